@@ -182,6 +182,8 @@ pub struct ServiceAccess {
     pub has_waiting_successor: bool,
     /// Whether the route of another service needs this one, as a forward login, an error page and a handover do.
     pub serves_other_routes: bool,
+    /// Whether the policy of the stack shares only some paths of one of the hosts of the routes.
+    pub is_guest: bool,
 }
 
 /// The ports of routes at which a new task must accept connections before it is ready.

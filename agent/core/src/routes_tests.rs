@@ -450,6 +450,7 @@ fn certificates_come_from_secrets_and_from_the_cluster() {
 fn the_tasks_of_a_guest_cannot_send_hsts() {
     for (stack, hsts, rule) in [
         ("", None, None),
+        ("admin", None, None),
         ("guest", None, Some("")),
         ("guest", Some(Hsts::default()), Some("max-age=31536000")),
     ] {
@@ -457,6 +458,7 @@ fn the_tasks_of_a_guest_cannot_send_hsts() {
         (other.id, other.stack) = (ServiceId(2), stack.into());
         other.access.routes[0].path = "/x".into();
         other.access.routes[0].rules.hsts = hsts;
+        other.access.is_guest = stack != "admin";
         set.services.insert(other.id, other.into());
         let table = wanted(&set).table;
         let found = table.hosts["a.test"].iter().map(|route| {

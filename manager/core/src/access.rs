@@ -48,6 +48,7 @@ pub use backups::{backups_hidden_before, check_backup};
 pub use check_write::check_write;
 pub use confine::confine;
 pub use decide::decide_as;
+pub(crate) use policy::is_guest;
 pub use policy_update::{PolicyChanges, update_policy};
 pub use registries::{check_lookup, check_registry};
 pub use rights::{authenticate, rights};

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::access::AccessEntry;
 use model::assignment::{
     AssignmentDiff, AssignmentSet, Backend, EarlierPort, Peer, ServiceAccess, ServiceEndpoints,
     ServiceNetwork,
@@ -583,7 +584,10 @@ pub fn affected(state: &State, changes: &Changes) -> Affected {
                     }
                 }
                 Object::Cluster(_) | Object::Node(_) | Object::Volume(_) | Object::Stack(_) => {}
-                Object::Access(record) => affected.everyone |= record.id == API_ID,
+                Object::Access(record) => {
+                    affected.everyone |=
+                        record.id == API_ID || matches!(record.entry, AccessEntry::Policy(_));
+                }
                 Object::Certificate(_) | Object::Issuers(_) => {}
             }
         }

@@ -113,22 +113,27 @@ impl TableBuilder<'_> {
         }))
     }
 
-    /// Browsers apply HSTS to a whole host. So on a shared host, only the tasks of the stack with the route for all paths may send it.
-    /// A rule for the header stays, because the managers have admitted it.
+    /// Browsers apply HSTS to a whole host. So the tasks of a guest may not send it on a shared host, unless their stack has the route for
+    /// all paths. A rule for the header stays, because the managers have admitted it.
     pub(super) fn remove_hsts_of_guests(&mut self) {
         let set = self.set;
+        if !set.services.values().any(|service| service.access.is_guest) {
+            return;
+        }
+        let mut guests: BTreeSet<String> = BTreeSet::new();
         let mut hosts: BTreeMap<&str, BTreeMap<&str, Vec<&Route>>> = BTreeMap::new();
         for service in set.services.values().filter(|service| !service.gone) {
             for route in &service.access.routes {
+                guests.extend(service.access.is_guest.then(|| route.name()));
                 let stacks = hosts.entry(route.host.as_str()).or_default();
                 stacks.entry(service.stack.as_str()).or_default().push(route);
             }
         }
         for (host, mut stacks) in hosts.into_iter().filter(|(_, stacks)| stacks.len() > 1) {
             stacks.retain(|_, routes| !routes.iter().any(|route| route.has_all_paths()));
-            let guests: BTreeSet<String> = stacks.into_values().flatten().map(Route::name).collect();
+            let partial: BTreeSet<String> = stacks.into_values().flatten().map(Route::name).collect();
             let entries = self.wanted.table.hosts.get_mut(host).into_iter().flatten();
-            for entry in entries.filter(|entry| guests.contains(&entry.id)) {
+            for entry in entries.filter(|entry| partial.contains(&entry.id) && guests.contains(&entry.id)) {
                 let headers = &mut entry.rules.get_or_insert_default().response_headers;
                 headers.entry(Hsts::HEADER.to_owned()).or_default();
             }

@@ -6,7 +6,7 @@ use ipnet::IpNet;
 use model::access::Rights;
 use model::object::{Object, Volume};
 use model::policy::{Allowance, NO_STACK, PolicySetting as S};
-use model::spec::BackupSpec;
+use model::spec::{BackupSpec, Route};
 
 use crate::routes::sharing::is_within;
 use crate::state::State;
@@ -28,6 +28,12 @@ pub(super) fn allows(state: &State, stack: Option<&str>, setting: S, wanted: &st
         given.setting == S::Everything.flag()
             || given.setting == setting.flag() && covers(setting, &given.value, wanted)
     })
+}
+
+/// Whether the policy of a stack shares the path of a route, but not its whole host.
+pub(crate) fn is_guest(state: &State, stack: Option<&str>, route: &Route) -> bool {
+    let shares = |path: &str| allows(state, stack, S::SharedRoute, &format!("{}{path}", route.host));
+    !route.path.is_empty() && shares(&route.path) && !shares("")
 }
 
 fn covers(setting: S, given: &str, wanted: &str) -> bool {

@@ -343,3 +343,18 @@ fn hsts_needs_the_right_to_the_whole_host() {
         shop_gets(&mut sim, &shop, wanted);
     }
 }
+
+#[test]
+fn only_an_exception_for_some_paths_makes_a_guest() {
+    for (exception, wanted) in [
+        (S::Route.with("a.test"), false),
+        (S::SharedRoute.with("a.test"), false),
+        (S::SharedRoute.with("a.test/x"), true),
+    ] {
+        let mut sim = Sim::new(1);
+        deploy(&mut sim, routed("shop", "a.test/x"));
+        sim.allow("shop", vec![exception]);
+        let web = service_named(&sim.state, "shop_web").unwrap();
+        assert_eq!(assignments::endpoints(&sim.state, web).access.is_guest, wanted);
+    }
+}

@@ -10,10 +10,11 @@ use model::spec::{Route, RouteAuth};
 use model::task_state::DesiredState;
 
 use super::task_ports;
+use crate::access::is_guest;
 use crate::floating;
 use crate::orchestrate;
 use crate::routes::{secret_named, service_named};
-use crate::state::State;
+use crate::state::{State, stack_of_service};
 
 /// Maximum number of differences that [`IngressDiffs`] keeps. Nearly all nodes have one of the last few versions.
 const DIFFS_MAX: usize = 8;
@@ -141,6 +142,9 @@ impl Routing {
             }
         }
         let mut access = ServiceAccess {
+            is_guest: routes
+                .iter()
+                .any(|route| is_guest(state, stack_of_service(service), route)),
             routes,
             allow_from: service.spec.allow_from.as_ref().map(ids),
             is_asleep: service.is_asleep,
