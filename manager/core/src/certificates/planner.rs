@@ -1,13 +1,13 @@
 //! Chooses the steps of all certificates that begin now, so that many names flood neither the log nor the authority.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::Timestamp;
 use model::object::{AcmeAccount, Certificate, Issuers, Secret, SignedChain};
 
 use super::choice::ChainChoice;
-use super::outcome::{CertificateOutcome, current};
+use super::outcome::{CertificateOutcome, current, generation};
 use super::sources::{CertificateSources, automatic_names};
 use super::step::{AcmeCall, AcmeStep, LeaderClocks, LeaderFacts, back_off, next};
 use crate::state::State;
@@ -58,8 +58,8 @@ impl CertificatePlan {
 pub struct CertificatePlanner {
     since: Timestamp,
     sources: CertificateSources,
-    /// The names whose calls have not ended.
-    calling: BTreeSet<String>,
+    /// The names whose calls have not ended, each with the [`Issuers::generation`] at its beginning.
+    calling: BTreeMap<String, u64>,
     is_registering: bool,
     ask_at: BTreeMap<String, Timestamp>,
     /// The times at which recent calls began that count for [`PACE_MAX`].
@@ -72,7 +72,7 @@ impl CertificatePlanner {
         let mut planner = Self {
             since: now,
             sources: CertificateSources::default(),
-            calling: BTreeSet::new(),
+            calling: BTreeMap::new(),
             is_registering: false,
             ask_at: BTreeMap::new(),
             begun: Vec::new(),
@@ -118,7 +118,7 @@ impl CertificatePlanner {
                 leads_since: self.since,
                 ask_at: self.ask_at.get(&certificate.name).copied().unwrap_or_default(),
             };
-            if self.calling.contains(&certificate.name) {
+            if self.calling.contains_key(&certificate.name) {
                 continue;
             }
             match next(state, certificate, facts, clocks) {
@@ -147,7 +147,10 @@ impl CertificatePlanner {
 
     fn plan_account(&mut self, state: &State, now: Timestamp, plan: &mut CertificatePlan) {
         let Some(issuers) = state.issuers() else { return };
-        if self.is_registering || !needs_registration(issuers) {
+        // A call with a dropped account may still report that it is unknown, which would drop the new one.
+        let awaits_calls =
+            issuers.account.is_none() && self.calling.values().any(|began| *began == issuers.generation);
+        if self.is_registering || awaits_calls || !needs_registration(issuers) {
             return;
         }
         let failure = current(state, issuers.failure.as_ref());
@@ -182,7 +185,7 @@ impl CertificatePlanner {
         let is_open = |c: &Certificate| c.order.is_some() && back_off(state, c, now).is_none();
         let mut open = state
             .certificates()
-            .filter(|c| is_open(c) || self.calling.contains(&c.name))
+            .filter(|c| is_open(c) || self.calling.contains_key(&c.name))
             .count();
         for (certificate, call) in calls {
             // Questions about renewals leave half of the room to orders.
@@ -196,7 +199,7 @@ impl CertificatePlanner {
             }
             self.begun.extend(is_first.then_some(now));
             open += usize::from(is_first);
-            self.calling.insert(certificate.name.clone());
+            self.calling.insert(certificate.name.clone(), generation(state));
             plan.steps.push((certificate.name.clone(), AcmeStep::Call(call)));
         }
     }

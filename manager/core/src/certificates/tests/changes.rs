@@ -352,3 +352,19 @@ fn a_name_below_a_wildcard_renews_its_own_certificate_while_that_serves() {
     assert_eq!(world.after(DAY), "AskRenewal");
     assert_eq!(world.after(10 * DAY), ISSUE);
 }
+
+#[test]
+fn a_new_account_waits_for_the_calls_of_the_unknown_one() {
+    let mut world = World::with_acme(&[SHOP]);
+    world.now();
+    world.sim.admit(renew(&world.sim.state, SHOP));
+    assert!(matches!(world.plan().steps[..], [(_, AcmeStep::Call(_))]));
+    let mut scratch = crate::state::Scratch::new(&world.sim.state);
+    super::super::outcome::edit_issuers(&mut scratch, |issuers| issuers.account = None);
+    let txn = scratch.into_txn();
+    world.sim.commit(txn);
+    assert!(!world.plan().registers);
+    let late = CertificateOutcome::Failed(world.failure(FailureCause::UnknownAccount));
+    world.planner.finished(SHOP, &late, world.wall);
+    assert!(world.plan().registers);
+}
