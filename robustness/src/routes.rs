@@ -18,7 +18,7 @@ pub(crate) enum Change {
     Deploy(&'static str, &'static str),
     /// A deploy with `--take-routes`.
     Take(&'static str, &'static str),
-    /// A deploy that must fail.
+    /// A deploy that must fail because another stack has the route.
     Refused(&'static str, &'static str),
     /// A line of the shell. `$SPARE` is the address of the spare host.
     Type(&'static str),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::action::{Action, Turn};
 use crate::checks;
 use crate::clients::{self, Answer, Door};
+use crate::cluster::last_words;
 use crate::routes::{Change, FEATURES, MAKE_SECRETS, Stage};
 use crate::violation::{Check, Outcome};
 use crate::workloads::{IMAGE, Workload};
@@ -69,7 +70,16 @@ fn reach(turn: &Turn, feature: &str, stage: &Stage) -> Outcome {
             Change::Type(line) => line.replace("$SPARE", &turn.world.cluster.spare().address().to_string()),
         };
         if matches!(change, Change::Refused(..)) {
-            if turn.world.attempt(turn.world.manager(), &line)?.ok() {
+            let output = turn.despite_troubles(|| {
+                turn.world.patience.until(|| {
+                    let output = turn.world.attempt(turn.world.manager(), &line)?;
+                    if output.ok() || output.err.contains("by a deploy with --take-routes") {
+                        return Ok(output);
+                    }
+                    Err(Check::ItHeals.broken("refusal-has-another-cause", feature, last_words(&output)))
+                })
+            })?;
+            if output.ok() {
                 return Err(Check::StrangersStayOutside.broken("route-is-not-refused", feature, line));
             }
         } else if !turn.attempt(&line)?.ok() {
