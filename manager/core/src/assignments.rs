@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::access::AccessEntry;
 use model::assignment::{
     AssignmentDiff, AssignmentSet, Backend, EarlierPort, Peer, ServiceAccess, ServiceEndpoints,
     ServiceNetwork,
 };
-use model::object::{Key, Node, NodeState, Object, Service, Task};
+use model::object::{AccessEntry, Key, Node, NodeState, Object, Service, Task};
 use model::spec::{EndpointMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode, TaskPort};
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
