@@ -19,6 +19,7 @@ use crate::backend_socket::BackendStream;
 use crate::clock::{self, Alarm};
 use crate::http2::SendFailure;
 use crate::link::BackendLink;
+use crate::outbox::OutboxSocket;
 use crate::pool::LivePool;
 use crate::received::{BodyError, ReceivedBody};
 use crate::upload::{RequestBody, UploadProgress};
@@ -309,7 +310,7 @@ impl AnswerBody {
     }
 
     /// Returns the socket and its unread bytes after an answer with the status 101.
-    pub(crate) fn take_socket(&mut self) -> Option<(BackendStream, Bytes)> {
+    pub(crate) fn take_socket(&mut self) -> Option<(OutboxSocket<BackendStream>, Bytes)> {
         let BackendLink::Http1(link) = self.attempt.link.take()? else {
             return None;
         };

@@ -21,6 +21,7 @@ use crate::client::{ClientSocket, ClientState};
 use crate::clock::{self, until};
 use crate::hello::TlsHello;
 use crate::http2::Http2Server;
+use crate::outbox::{MessagePeer, OutboxSocket};
 use crate::received::ReceivedBody;
 use crate::reply::{ReplyBody, RequestRecord};
 use crate::request::{self, SwitchedRequest};
@@ -149,6 +150,7 @@ async fn serve_http1(socket: ClientSocket, requests: Requests, client: &ClientSt
         .header_read_timeout(None)
         .max_header_size(MAX_HEAD as usize)
         .max_buf_size(MAX_BUFFER);
+    let socket = OutboxSocket::new(socket, MessagePeer::Client);
     let mut connection = builder.serve_connection(TokioIo::new(socket), requests);
     let ended = until(poll_fn(|cx| connection.poll_without_shutdown(cx)), |cx| {
         client.is_overdue(cx)
@@ -159,9 +161,11 @@ async fn serve_http1(socket: ClientSocket, requests: Requests, client: &ClientSt
         return None;
     }
     let parts = connection.into_parts();
+    let sent = until(parts.io.into_inner().into_inner(), |cx| client.is_overdue(cx));
+    let socket = Box::pin(sent).await?.ok()?;
     Some(ClientSocket {
         unread: parts.read_buf,
-        ..parts.io.into_inner()
+        ..socket
     })
 }
 
@@ -206,10 +210,11 @@ async fn serve_http2(socket: ClientSocket, requests: Requests, client: &ClientSt
 
 /// Copies bytes in both directions, until both ends have closed or the silence is too long.
 async fn tunnel(mut socket: ClientSocket, answer: &mut AnswerBody, client: &ClientState) {
-    let Some((mut backend, unread)) = answer.take_socket() else {
+    let Some((backend, unread)) = answer.take_socket() else {
         return;
     };
     let copy = async {
+        let mut backend = backend.into_inner().await?;
         socket.write_all(&unread).await?;
         socket.flush().await?;
         drop(unread);

@@ -16,6 +16,7 @@ use tokio::io::AsyncReadExt;
 use self::answer::AnswerReader;
 use self::outgoing::RequestWriter;
 use crate::backend_socket::BackendStream;
+use crate::outbox::{MessagePeer, OutboxSocket};
 use crate::received::BodyError;
 use crate::settings::MAX_BUFFER;
 use crate::upload::RequestBody;
@@ -25,7 +26,7 @@ const MIN_READ: usize = 8 * 1024;
 
 /// A connection to a backend. It takes another request only if both messages have ended exactly where they said.
 pub(crate) struct Http1Link {
-    socket: BackendStream,
+    socket: OutboxSocket<BackendStream>,
     writer: RequestWriter,
     reader: AnswerReader,
     unread: BytesMut,
@@ -36,7 +37,7 @@ pub(crate) struct Http1Link {
 impl Http1Link {
     pub(crate) fn new(socket: BackendStream) -> Self {
         Self {
-            socket,
+            socket: OutboxSocket::new(socket, MessagePeer::Backend),
             writer: RequestWriter::default(),
             reader: AnswerReader::default(),
             unread: BytesMut::new(),
@@ -50,7 +51,8 @@ impl Http1Link {
         self.writer.is_done()
             && self.reader.allows_reuse()
             && self.unread.is_empty()
-            && self.socket.is_quiet()
+            && !self.socket.has_unsent()
+            && self.socket.inspect(BackendStream::is_quiet)
     }
 
     /// Begins to send a request, and takes its body. The head stays for another attempt.
@@ -98,7 +100,7 @@ impl Http1Link {
     }
 
     /// Returns the socket and its unread bytes. A WebSocket continues with them.
-    pub(crate) fn into_socket(self) -> (BackendStream, Bytes) {
+    pub(crate) fn into_socket(self) -> (OutboxSocket<BackendStream>, Bytes) {
         (self.socket, self.unread.freeze())
     }
 

@@ -26,6 +26,7 @@ mod http1;
 mod http2;
 mod link;
 mod login;
+mod outbox;
 mod passwords;
 mod pool;
 mod postgres;

@@ -22,12 +22,12 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use crate::access_log::AccessRing;
 use crate::admission::Admissions;
 use crate::backend::UsedBackends;
-use crate::clock;
 use crate::passwords::Passwords;
 use crate::pool::{LivePool, StickyErrors};
 use crate::prepared_rules::PreparedRules;
 use crate::settings::ProxyLimits;
 use crate::tls::ProxyTls;
+use crate::{clock, outbox};
 
 /// The time between two searches for unused connections to backends.
 const CLEANING_INTERVAL: Duration = Duration::from_secs(1);
@@ -181,17 +181,21 @@ impl ProxyWorker {
             crowded_until: Cell::default(),
         });
         runtime.spawn_local(clock::ring_alarms());
+        runtime.spawn_local(outbox::keep_sending());
         runtime.block_on(async {
             let mut cleaning = tokio::time::interval(CLEANING_INTERVAL);
             loop {
                 tokio::select! {
                     job = jobs.recv() => match job {
                         Some(job) => job(&worker),
-                        None => return Ok(()),
+                        None => break,
                     },
                     _ = cleaning.tick() => worker.used_backends.close_unused(clock::now()),
                 }
             }
+            // The sockets in the outbox must not outlive the runtime.
+            outbox::send_all();
+            Ok(())
         })
     }
 

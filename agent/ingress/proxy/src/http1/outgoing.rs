@@ -13,6 +13,7 @@ use ingress_core::headers::{content_length, items};
 use tokio::io::AsyncWrite;
 
 use crate::backend_socket::BackendStream;
+use crate::outbox::OutboxSocket;
 use crate::received::BodyError;
 use crate::upload::RequestBody;
 
@@ -87,8 +88,9 @@ impl RequestWriter {
     pub(super) fn drive(
         &mut self,
         cx: &mut Context<'_>,
-        socket: &mut BackendStream,
+        socket: &mut OutboxSocket<BackendStream>,
     ) -> Result<(), BodyError> {
+        self.needs_flush |= socket.has_unsent();
         while !self.has_failed {
             self.take_arrived(cx).inspect_err(|_| self.has_failed = true)?;
             if !self.needs_flush {
@@ -175,7 +177,7 @@ impl RequestWriter {
     fn poll_write(
         &mut self,
         cx: &mut Context<'_>,
-        mut socket: Pin<&mut BackendStream>,
+        mut socket: Pin<&mut OutboxSocket<BackendStream>>,
     ) -> Poll<io::Result<()>> {
         while self.written < self.joined.len() || !self.large.is_empty() {
             let joined = &self.joined[self.written..];
