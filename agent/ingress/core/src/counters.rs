@@ -196,6 +196,8 @@ pub struct AccessLine {
     pub duration: Duration,
     /// The number of backends that were tried.
     pub attempts: u32,
+    /// The reason why the answer of the last backend was no valid HTTP/1.1, or nothing.
+    pub cause: String,
 }
 
 /// A part of the access log.

@@ -17,6 +17,7 @@ use ingress_core::{AttemptFailure, MachineState};
 use crate::backend::{BackendLease, LiveBackend, SURELY_OPEN};
 use crate::backend_socket::BackendStream;
 use crate::clock::{self, Alarm};
+use crate::http1::BadAnswer;
 use crate::http2::SendFailure;
 use crate::link::BackendLink;
 use crate::outbox::OutboxSocket;
@@ -160,6 +161,7 @@ pub(crate) struct BackendAttempt {
     alarm: Alarm,
     /// Whether the answer is an error. An attempt counts at most one.
     pub(crate) has_failed: bool,
+    pub(crate) bad_answer: Option<BadAnswer>,
 }
 
 impl BackendAttempt {
@@ -169,6 +171,7 @@ impl BackendAttempt {
             link: Some(link),
             alarm: Alarm::new(),
             has_failed: false,
+            bad_answer: None,
         }
     }
 
@@ -200,7 +203,10 @@ impl BackendAttempt {
                     link.begin(request);
                     poll_fn(|cx| match link.poll_head(cx, request.headers_mut()) {
                         Poll::Ready(Ok(head)) => Poll::Ready(Ok(head.map(|()| ReceivedBody::Empty))),
-                        Poll::Ready(Err(_)) => Poll::Ready(Err(lost(was_idle))),
+                        Poll::Ready(Err(error)) => {
+                            self.bad_answer = error.downcast_ref().copied();
+                            Poll::Ready(Err(lost(was_idle)))
+                        }
                         Poll::Pending => wait.poll_end(&self.alarm, cx).map(Err),
                     })
                     .await
@@ -352,7 +358,10 @@ impl Body for AnswerBody {
                 let is_error = frame.trailers_ref().is_some_and(has_grpc_error);
                 (Some(Ok(frame)), is_error)
             }
-            Poll::Ready(Some(Err(error))) => (Some(Err(error)), !this.terms.is_upload_broken()),
+            Poll::Ready(Some(Err(error))) => {
+                this.attempt.bad_answer = error.downcast_ref().copied();
+                (Some(Err(error)), !this.terms.is_upload_broken())
+            }
             Poll::Pending => {
                 let since = *this.silent_since.get_or_insert_with(clock::roughly_now);
                 let failure = std::task::ready!(this.poll_end(cx, since));

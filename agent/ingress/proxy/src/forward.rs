@@ -20,6 +20,7 @@ use rustix::io::Errno;
 use crate::attempt::{AnswerBody, AttemptTerms, BackendAttempt};
 use crate::backend::{BackendLease, LiveBackend};
 use crate::clock;
+use crate::http1::BadAnswer;
 use crate::link::{BackendLink, LinkProtocol};
 use crate::pool::PoolRequest;
 use crate::received::ReceivedBody;
@@ -37,6 +38,8 @@ pub(crate) struct Delivery {
     tried: Vec<Rc<LiveBackend>>,
     pub(crate) latest_backend: Option<Rc<LiveBackend>>,
     pub(crate) attempts: u32,
+    /// The fault in the answer of the latest backend.
+    pub(crate) bad_answer: Option<BadAnswer>,
     /// Whether a backend has refused the request and none has processed it, so that the client may send it again.
     pub(crate) is_refused: bool,
 }
@@ -122,6 +125,7 @@ impl Delivery {
                 }
                 Err(failure) => failure,
             };
+            self.bad_answer = attempt.bad_answer;
             match failure {
                 // The backend may be fine, but its other idle connections are probably closed too.
                 AttemptFailure::Unsent | AttemptFailure::ClosedWhileIdle if was_open => {
@@ -225,6 +229,7 @@ impl Delivery {
             })
         })?;
         self.attempts += 1;
+        self.bad_answer = None;
         self.latest_backend = Some(backends[index].clone());
         Some(terms.worker.used_backends.lease(backends[index].clone()))
     }

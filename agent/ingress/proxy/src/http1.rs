@@ -14,6 +14,7 @@ use http_body::Frame;
 use tokio::io::AsyncReadExt;
 
 use self::answer::AnswerReader;
+pub(crate) use self::answer::BadAnswer;
 use self::outgoing::RequestWriter;
 use crate::backend_socket::BackendStream;
 use crate::outbox::{MessagePeer, OutboxSocket};

@@ -73,6 +73,11 @@ impl RequestRecord {
         line.unix_micros = SystemTime::UNIX_EPOCH.elapsed().map_or(0, micros);
         (line.client, line.status, line.bytes) = (self.origin, status, self.bytes);
         (line.duration, line.attempts) = (duration, self.delivery.attempts);
+        line.cause = self
+            .delivery
+            .bad_answer
+            .map(|bad| bad.to_string())
+            .unwrap_or_default();
         let host = self
             .host
             .as_ref()
@@ -228,6 +233,7 @@ impl Drop for ReplyBody {
         };
         if let Some(record) = &mut self.record {
             record.has_failed = body.attempt.has_failed || body.is_broken;
+            record.delivery.bad_answer = body.attempt.bad_answer.or(record.delivery.bad_answer);
         }
     }
 }

@@ -24,3 +24,20 @@ async fn the_client_gets_many_fields_and_loose_ones_in_their_strict_form() {
         assert!(head.contains(&wanted), "{head}");
     }
 }
+
+#[tokio::test]
+async fn the_log_names_the_fault_in_an_answer() {
+    for (rest, wanted) in [
+        ("content-length: x\r\n\r\n", "invalid Content-Length"),
+        ("transfer-encoding: chunked\r\n\r\nx\r\n", "malformed chunk"),
+    ] {
+        let backend = RawBackend::start("a").await;
+        let proxy = TestProxy::start(std::slice::from_ref(&backend.1)).await;
+        let mut client = proxy.begin("POST /", "connection: close\r\n").await;
+        let (mut server, _) = backend.next().await;
+        server.send(&format!("HTTP/1.1 200 OK\r\n{rest}")).await;
+        client.rest().await;
+        let lines = proxy.control.access_log(0).await.unwrap().lines;
+        assert!(lines[0].cause.contains(wanted), "{lines:?}");
+    }
+}

@@ -18,7 +18,7 @@ const MAX_CHUNK_TEXT: usize = 16 * 1024;
 const MAX_NAME: usize = 65_535;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub(super) enum BadAnswer {
+pub(crate) enum BadAnswer {
     #[error("the backend sent a malformed or too long head")]
     Head,
     #[error("the backend sent an invalid Content-Length or Transfer-Encoding")]
