@@ -120,6 +120,7 @@ fn pages(lines: Vec<AccessLine>, tail: Option<u64>, dropped: u64) -> Vec<RouteLo
             bytes: line.bytes,
             duration_micros: micros(line.duration),
             attempts: line.attempts,
+            cause: line.cause,
         });
     }
     page.is_up_to_date = true;

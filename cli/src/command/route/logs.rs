@@ -59,7 +59,7 @@ fn text(node: &str, line: &RouteLogLine, is_json: bool) -> String {
         return json!({
             "Time": at, "Node": node, "Client": line.client, "Method": line.method, "Host": line.host, "Path": line.path,
             "Route": line.route, "Task": line.task, "Status": line.status, "Bytes": line.bytes,
-            "Seconds": line.duration_micros as f64 / 1e6, "Attempts": line.attempts,
+            "Seconds": line.duration_micros as f64 / 1e6, "Attempts": line.attempts, "Cause": line.cause,
         })
         .to_string();
     }
@@ -74,8 +74,12 @@ fn text(node: &str, line: &RouteLogLine, is_json: bool) -> String {
         0 | 1 => String::new(),
         number => format!(" ({number} attempts)"),
     };
+    let cause = match line.cause.as_str() {
+        "" => String::new(),
+        cause => format!(" ({cause})"),
+    };
     render::one_line(&format!(
-        "{at} {node} {} {} {}{} {} {} B {} {}{attempts}",
+        "{at} {node} {} {} {}{} {} {} B {} {}{attempts}{cause}",
         or_dash(&line.client),
         line.method,
         line.host,
@@ -102,5 +106,15 @@ mod tests {
             assert!(!text("h1", &line, is_json).contains(char::is_control));
         }
         assert!(text("h1", &line, false).ends_with("forged 0 0 B 0.0 ms - (2 attempts)"));
+    }
+
+    #[test]
+    fn a_line_names_the_fault_of_an_answer() {
+        let line = RouteLogLine {
+            cause: "bad head".into(),
+            ..RouteLogLine::default()
+        };
+        assert!(text("h1", &line, false).ends_with(" - (bad head)"));
+        assert!(text("h1", &line, true).contains(r#""Cause":"bad head""#));
     }
 }
