@@ -58,11 +58,11 @@ pub(crate) fn send_all() {
         outbox.messages.sort_by_key(|message| message.peer);
         for message in outbox.messages.drain(..) {
             let state = &mut *message.state.borrow_mut();
-            state.is_queued = false;
             match state.poll_flush(&mut Context::from_waker(&message.writer)) {
                 Poll::Ready(Ok(())) => outbox.spare.push(std::mem::take(&mut state.held)),
                 Poll::Ready(Err(_)) | Poll::Pending => message.writer.wake(),
             }
+            state.is_queued = false;
         }
     });
 }
@@ -82,6 +82,9 @@ impl<S: AsyncWrite + Unpin + ?Sized> HeldWrites<S> {
         if self.is_dirty && self.failure.is_none() {
             self.failure = ready!(self.poll_send(cx)).err().map(|error| error.kind());
             self.is_dirty = self.failure.is_some();
+            if !self.is_queued {
+                self.held = Vec::new();
+            }
         }
         Poll::Ready(self.failure.map_or(Ok(()), |kind| Err(kind.into())))
     }
@@ -256,6 +259,17 @@ mod tests {
         let mut got = Vec::new();
         tokio::try_join!(write, far.read_to_end(&mut got)).unwrap();
         assert!(got == parts.concat());
+    }
+
+    #[tokio::test]
+    async fn a_socket_keeps_no_buffer_after_a_delayed_message() {
+        let (near, mut far) = duplex(1);
+        let mut socket = OutboxSocket::new(near, MessagePeer::Client);
+        socket.write_all(b"ab").await.unwrap();
+        send_all();
+        far.read_u8().await.unwrap();
+        socket.flush().await.unwrap();
+        assert_eq!(socket.state.borrow().held.capacity(), 0);
     }
 
     #[tokio::test]
