@@ -113,6 +113,12 @@ pub(crate) fn remove_where(headers: &mut HeaderMap, is_unwanted: impl Fn(&str) -
     }
 }
 
+/// Whether [`remove_hop_by_hop`] would remove anything. One look at all names is cheaper than its searches.
+fn has_hop_by_hop(headers: &HeaderMap, also: impl Fn(&str) -> bool) -> bool {
+    let mut names = headers.keys().map(HeaderName::as_str);
+    names.any(|name| name == "connection" || is_hop_by_hop(name) || also(name))
+}
+
 /// Removes the headers that `Connection` names, the usual ones of one connection, and those that `also` selects.
 fn remove_hop_by_hop(headers: &mut HeaderMap, also: impl Fn(&str) -> bool) {
     let named = items(headers, &CONNECTION).filter(|item| !item.eq_ignore_ascii_case(b"keep-alive"));
@@ -159,15 +165,19 @@ pub fn prepare_request(
     sender: &RequestSender,
     options: &TableOptions,
 ) -> RequestOrigin {
-    let (is_trusted, takes_trailers) = (options.trusts(sender.address), has_item(headers, &TE, "trailers"));
+    let is_trusted = options.trusts(sender.address);
     // The proxy answers `Expect` itself. CGI would turn `Proxy` into the variable HTTP_PROXY.
-    remove_hop_by_hop(headers, |name| {
+    let is_unwanted = |name: &str| {
         matches!(name, "expect" | "proxy") || (describes_client(name) && (!is_trusted || name.contains('_')))
-    });
-    if takes_trailers {
-        headers.insert(TE, HeaderValue::from_static("trailers"));
+    };
+    if has_hop_by_hop(headers, is_unwanted) {
+        let takes_trailers = has_item(headers, &TE, "trailers");
+        remove_hop_by_hop(headers, is_unwanted);
+        if takes_trailers {
+            headers.insert(TE, HeaderValue::from_static("trailers"));
+        }
     }
-    if headers.get_all(COOKIE).iter().nth(1).is_some() {
+    if headers.len() > headers.keys_len() && headers.get_all(COOKIE).iter().nth(1).is_some() {
         join_fields(headers, COOKIE, b"; ");
     }
     let scheme = HeaderValue::from_static(if sender.is_tls { "https" } else { "http" });
@@ -220,6 +230,9 @@ fn first_untrusted(headers: &HeaderMap, options: &TableOptions) -> Option<IpAddr
 
 /// Turns the headers of a backend into those for the client.
 pub fn prepare_response(headers: &mut HeaderMap) {
+    if !has_hop_by_hop(headers, |_| false) {
+        return;
+    }
     if headers.contains_key(TRANSFER_ENCODING) {
         headers.remove(CONTENT_LENGTH);
     }

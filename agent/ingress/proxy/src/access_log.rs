@@ -35,6 +35,10 @@ impl AccessRing {
 /// Copies the beginning of a text. A client must not be able to write control characters to the operator's terminal.
 pub(crate) fn set_text(field: &mut String, text: &[u8]) {
     let text = &text[..text.len().min(MAX_TEXT)];
+    // The line that is replaced often has the same method and host.
+    if field.as_bytes() == text {
+        return;
+    }
     field.clear();
     match str::from_utf8(text) {
         Ok(plain) if text.iter().all(u8::is_ascii_graphic) => field.push_str(plain),

@@ -51,7 +51,7 @@ impl hyper::service::Service<Request<Incoming>> for Requests {
             self.switched.clone(),
         );
         let request = Box::new(request.map(|body| RequestBody::new(ReceivedBody::Http1(body))));
-        Box::pin(async { Ok(request::answer(request, record, switched).await) })
+        Box::pin(request::answer(request, record, switched))
     }
 }
 

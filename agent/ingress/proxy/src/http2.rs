@@ -1,6 +1,7 @@
 //! HTTP/2 towards clients and backends, directly on h2. `received.rs` says why hyper is not used for it.
 
 use std::cell::RefCell;
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
@@ -65,7 +66,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http2Server<S> {
         answer: impl Fn(Request<ReceivedBody>) -> F,
     ) -> Poll<()>
     where
-        F: Future<Output = Response<B>> + Unpin + 'static,
+        F: Future<Output = Result<Response<B>, Infallible>> + Unpin + 'static,
         B: Body<Data = Bytes, Error = BodyError> + Unpin + 'static,
     {
         self.arrivals.next_turn();
@@ -137,7 +138,7 @@ async fn skip_upload(upload: Rc<RefCell<StreamData>>) {
 /// Waits for an answer and sends it. Gives up, with `None`, as soon as the client does.
 /// An answer that has a [`Reason`] among its extensions becomes a reset.
 async fn send_answer<B>(
-    mut response: impl Future<Output = Response<B>> + Unpin,
+    mut response: impl Future<Output = Result<Response<B>, Infallible>> + Unpin,
     mut respond: SendResponse<Bytes>,
     wants_body: bool,
     mut upload: Option<Rc<RefCell<StreamData>>>,
@@ -148,7 +149,7 @@ where
     B: Body<Data = Bytes, Error = BodyError> + Unpin,
 {
     let (mut head, body) = poll_fn(|cx| match Pin::new(&mut response).poll(cx) {
-        Poll::Ready(response) => Poll::Ready(Some(response.into_parts())),
+        Poll::Ready(Ok(response)) => Poll::Ready(Some(response.into_parts())),
         Poll::Pending => {
             // Only an admitted request reads its body, and it begins to do so in this task.
             if is_held && upload.as_ref().is_some_and(|data| data.borrow().is_wanted) {

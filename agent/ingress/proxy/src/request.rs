@@ -1,6 +1,7 @@
 //! The way of one request: host and path, challenge, route, rules, login, backend.
 
 use std::cell::Cell;
+use std::convert::Infallible;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -38,11 +39,12 @@ struct RoutedRequest<'a> {
 }
 
 /// Answers one request. All steps borrow it from its box, because each future that owns a request has a copy of it.
+/// The result has the type that hyper wants, because a future around this one would copy it once more.
 pub(crate) async fn answer(
     mut request: Box<Request<RequestBody>>,
     mut record: Box<RequestRecord>,
     switched: SwitchedRequest,
-) -> Response<ReplyBody> {
+) -> Result<Response<ReplyBody>, Infallible> {
     let upload = request.body().progress();
     let response = route(&mut request, &mut record).await.unwrap_or_else(status_page);
     let (mut head, content) = response.into_parts();
@@ -68,7 +70,7 @@ pub(crate) async fn answer(
             ReplyBody::new(content, Some(record))
         }
     };
-    Response::from_parts(head, body)
+    Ok(Response::from_parts(head, body))
 }
 
 /// Returns the answer, or the status of the error page.
