@@ -10,6 +10,9 @@ use std::sync::LazyLock;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use ingress_core::WorkerSample;
+use rustix::time::{ClockId, clock_gettime};
+
 /// The time between two looks at the deadlines.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
@@ -104,8 +107,9 @@ pub(crate) fn wake_all() {
     wake_until(Duration::MAX);
 }
 
-/// Wakes the tasks whose deadlines have passed. It never returns.
-pub(crate) async fn ring_alarms() {
+/// Wakes the tasks whose deadlines have passed. It never returns. `report` gets the load of this thread in each tick.
+pub(crate) async fn ring_alarms(report: impl Fn(WorkerSample)) {
+    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
     loop {
         poll_fn(|cx| {
             ALARMS.with_borrow_mut(|alarms| {
@@ -120,8 +124,16 @@ pub(crate) async fn ring_alarms() {
             })
         })
         .await;
-        LATEST_TICK.set(now());
-        wake_until(LATEST_TICK.get());
+        let (start, used) = (now(), cpu_time());
+        LATEST_TICK.set(start);
+        wake_until(start);
         tokio::time::sleep(TICK).await;
+        let (at, used) = (now(), cpu_time().saturating_sub(used));
+        let passed = at.saturating_sub(start).max(TICK);
+        report(WorkerSample {
+            at,
+            percent: usize::try_from(100 * used.as_micros() / passed.as_micros()).unwrap_or(100),
+            lag: passed.saturating_sub(TICK),
+        });
     }
 }

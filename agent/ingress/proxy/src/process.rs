@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ingress_core::{AccessPage, Counters, MachineState, TableChange};
+use ingress_core::{AccessPage, Counters, MachineState, TableChange, WorkerSpread};
 use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
 use tokio::net::{UnixListener, UnixStream};
@@ -50,6 +50,7 @@ pub fn serve(
     } = settings;
     let (workers, certificates) = (workers.max(1), Arc::new(tls::CertificateStore::default()));
     limits.fit_to_descriptors(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX));
+    let (queues, jobs): (Vec<_>, Vec<_>) = (0..workers).map(|_| mpsc::unbounded_channel()).unzip();
     let state = Arc::new(ProcessState {
         limits,
         tls: tls::ProxyTls::new(certificates.clone()).map_err(io::Error::other)?,
@@ -60,6 +61,9 @@ pub fn serve(
         sticky_errors: Default::default(),
         password_threads: Arc::new(Semaphore::new(workers.div_ceil(2))),
         next_log_line: 0.into(),
+        spread: WorkerSpread::new(workers).into(),
+        width: 1.into(),
+        queues: queues.iter().map(mpsc::UnboundedSender::downgrade).collect(),
     });
     let plain = listeners.http.into_iter().map(|socket| (Arc::new(socket), false));
     let listeners: Vec<_> = plain
@@ -69,15 +73,14 @@ pub fn serve(
         .iter()
         .try_for_each(|(socket, _)| socket.set_nonblocking(true))?;
     control.set_nonblocking(true)?;
-    let (mut queues, mut threads) = (Vec::new(), Vec::new());
-    for number in 0..workers {
-        let ((queue, jobs), state) = (mpsc::unbounded_channel(), state.clone());
+    let mut threads = Vec::new();
+    for (number, jobs) in jobs.into_iter().enumerate() {
+        let state = state.clone();
         threads.push(
             std::thread::Builder::new()
                 .name(format!("worker-{number}"))
-                .spawn(|| ProxyWorker::run(state, jobs))?,
+                .spawn(move || ProxyWorker::run(number, state, jobs))?,
         );
-        queues.push(queue);
     }
     let process = Rc::new(ProxyProcess {
         build,

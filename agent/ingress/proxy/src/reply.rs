@@ -102,6 +102,7 @@ impl Drop for RequestRecord {
     fn drop(&mut self) {
         let (now, status) = (clock::now(), self.status.map_or(HUNG_UP, u16::from));
         self.client.end_request(self.status.is_none(), now);
+        self.client.seat.update(|seat| seat.after_answer(self.bytes));
         if self.is_health_check {
             return;
         }

@@ -18,6 +18,7 @@ use crate::clock::{self, until};
 use crate::hello::TlsHello;
 use crate::link::{LinkProtocol, TcpOpening};
 use crate::reply::RequestRecord;
+use crate::short_writes::JoiningSocket;
 use crate::tls::is_validation;
 use crate::worker::{LiveRoute, ProxyWorker};
 
@@ -97,7 +98,7 @@ async fn open(
     let (process, client) = (&client.worker.process, client.clone());
     let socket = if opening.is_passthrough {
         ClientSocket {
-            transport: Box::pin(hello.socket),
+            transport: Box::pin(JoiningSocket(hello.socket)),
             unread: hello.bytes.into(),
             client,
         }

@@ -7,15 +7,16 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, StatusCode, Uri};
 use ingress_core::{
     Counters, HeaderRuleError, MachineState, Pool, ProxyLogin, ProxyRoute, RouteCounters, TableOptions,
-    evades, find_host, longest_match, parse_users, refuse_shared,
+    WorkerSpread, evades, find_host, longest_match, parse_users, refuse_shared,
 };
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use rustls::RootCertStore;
 use tokio::sync::{Semaphore, mpsc, watch};
 
@@ -47,6 +48,11 @@ pub(crate) struct ProcessState {
     pub(crate) sticky_errors: StickyErrors,
     pub(crate) password_threads: Arc<Semaphore>,
     pub(crate) next_log_line: AtomicU64,
+    pub(crate) spread: Mutex<WorkerSpread>,
+    /// The latest result of `spread`. All workers read the same one, so that none sends a connection back.
+    pub(crate) width: AtomicUsize,
+    /// The queues of the workers. These senders keep no worker alive.
+    pub(crate) queues: Vec<mpsc::WeakUnboundedSender<WorkerJob>>,
 }
 
 /// A route in the form that requests need.
@@ -142,6 +148,7 @@ pub(crate) struct LiveRoute {
 }
 
 pub(crate) struct ProxyWorker {
+    pub(crate) number: usize,
     pub(crate) process: Arc<ProcessState>,
     hosts: RefCell<HashMap<String, Vec<Rc<LiveRoute>>>>,
     pools: RefCell<HashMap<String, Rc<LivePool>>>,
@@ -160,6 +167,7 @@ pub(crate) struct ProxyWorker {
 impl ProxyWorker {
     /// Runs a worker on this thread, until the last sender of jobs is dropped.
     pub(crate) fn run(
+        number: usize,
         process: Arc<ProcessState>,
         mut jobs: mpsc::UnboundedReceiver<WorkerJob>,
     ) -> io::Result<()> {
@@ -167,7 +175,8 @@ impl ProxyWorker {
             .enable_all()
             .build_local(Default::default())?;
         let worker = Rc::new(Self {
-            process,
+            number,
+            process: process.clone(),
             hosts: RefCell::default(),
             pools: RefCell::default(),
             machines: RefCell::default(),
@@ -180,7 +189,10 @@ impl ProxyWorker {
             retired_at: Cell::new(None),
             crowded_until: Cell::default(),
         });
-        runtime.spawn_local(clock::ring_alarms());
+        runtime.spawn_local(clock::ring_alarms(move |sample| {
+            let mut spread = process.spread.lock();
+            process.width.store(spread.report(number, sample), Relaxed);
+        }));
         runtime.spawn_local(outbox::keep_sending());
         runtime.block_on(async {
             let mut cleaning = tokio::time::interval(CLEANING_INTERVAL);

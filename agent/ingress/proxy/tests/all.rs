@@ -11,6 +11,7 @@ mod counters;
 mod error_pages;
 mod framing;
 mod logins;
+mod moves;
 mod paths;
 mod protocols;
 mod retries;
