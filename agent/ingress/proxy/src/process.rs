@@ -9,7 +9,7 @@ use std::net::TcpListener;
 use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::time::Duration;
 
 use ingress_core::{AccessPage, Counters, MachineState, TableChange, WorkerSpread};
@@ -60,6 +60,7 @@ pub fn serve(
         waiting: watch::Sender::default(),
         sticky_errors: Default::default(),
         password_threads: Arc::new(Semaphore::new(workers.div_ceil(2))),
+        access_logs: (0..workers).map(|_| Default::default()).collect(),
         next_log_line: 0.into(),
         spread: WorkerSpread::new(workers).into(),
         width: 1.into(),
@@ -366,10 +367,10 @@ impl ProxyProcess {
     }
 
     async fn access_log(&self, from: u64) -> AccessPage {
-        // Each worker has written all of its lines below this number before it runs the next job.
-        let next = self.state.next_log_line.load(Relaxed);
+        // A line gets its number under the lock of its ring, so no line below this number is missed.
+        let next = self.state.next_log_line.load(Acquire);
         let mut lines = self
-            .on_workers(move |worker| worker.access_log.borrow().lines(from..next))
+            .on_workers(move |worker| worker.process.access_logs[worker.number].lock().lines(from..next))
             .await
             .concat();
         lines.sort_by_key(|line| line.number);

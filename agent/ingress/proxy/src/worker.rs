@@ -47,6 +47,8 @@ pub(crate) struct ProcessState {
     pub(crate) waiting: watch::Sender<BTreeMap<String, usize>>,
     pub(crate) sticky_errors: StickyErrors,
     pub(crate) password_threads: Arc<Semaphore>,
+    /// One ring for each worker. A moved connection keeps the ring of its home, so gathered load still has the room of all rings.
+    pub(crate) access_logs: Vec<Mutex<AccessRing>>,
     pub(crate) next_log_line: AtomicU64,
     pub(crate) spread: Mutex<WorkerSpread>,
     /// The latest result of `spread`. All workers read the same one, so that none sends a connection back.
@@ -157,7 +159,6 @@ pub(crate) struct ProxyWorker {
     pub(crate) options: RefCell<TableOptions>,
     pub(crate) has_tcp_routes: Cell<bool>,
     pub(crate) used_backends: UsedBackends,
-    pub(crate) access_log: RefCell<AccessRing>,
     pub(crate) unrouted: Cell<u64>,
     pub(crate) retired_at: Cell<Option<Duration>>,
     /// Until this time, idle connections make room for new clients.
@@ -184,7 +185,6 @@ impl ProxyWorker {
             options: RefCell::default(),
             has_tcp_routes: Cell::new(false),
             used_backends: UsedBackends::default(),
-            access_log: RefCell::default(),
             unrouted: Cell::new(0),
             retired_at: Cell::new(None),
             crowded_until: Cell::default(),

@@ -49,3 +49,16 @@ async fn a_connection_changes_its_worker_and_loses_no_byte() {
         eventually("the place is free", async || connections().await <= 1).await;
     }
 }
+
+#[tokio::test]
+async fn gathered_connections_keep_the_access_logs_of_all_workers() {
+    let backend = TestBackend::start("a").await;
+    let proxy = TestProxy::start(&backend.specs()).await;
+    let mut clients = [proxy.connect().await, proxy.connect().await];
+    for _ in 0..1100 {
+        for client in &mut clients {
+            assert_eq!(client.ask("GET /", "").await.status, 200);
+        }
+    }
+    assert_eq!(proxy.control.access_log(0).await.unwrap().dropped, 0);
+}
