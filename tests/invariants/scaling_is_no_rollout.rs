@@ -1,7 +1,7 @@
 //! Changes to a service that need no new tasks, such as scaling, do not affect its rollout, its history, or the spec
 //! for a rollback (D4, D5).
 
-use model::object::Object;
+use model::object::{Object, UpdateState};
 
 use super::Seen;
 use crate::sim::log::Source;
@@ -16,7 +16,12 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         if seen.source != Source::Admit || !scaled {
             continue;
         }
-        if before.update != after.update {
+        let has_failed = before
+            .update
+            .as_ref()
+            .is_some_and(|u| u.state == UpdateState::Paused && !u.failed_slots.is_empty());
+        let may_resume = has_failed && before.spec.effective_routes() != after.spec.effective_routes();
+        if before.update != after.update && !may_resume {
             return Err(format!(
                 "scaling_is_no_rollout (D4): a change of service {} needed no rollout, but it changed the present rollout to {:?} from {:?}",
                 after.spec.name, after.update, before.update

@@ -31,7 +31,7 @@ pub(crate) use lost::give_up;
 pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use route_handover::RouteTakers;
-pub(crate) use update::drop_prepared;
+pub(crate) use update::{drop_prepared, is_paused_by_failure};
 
 use crate::state::volumes;
 use crate::state::{Scratch, State, references};

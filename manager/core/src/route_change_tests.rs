@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::assignment::{NeededPorts, ServiceAccess};
-use model::object::{Availability, ContainerStatus, Object, Task};
+use model::object::{Availability, ContainerStatus, Object, Task, UpdateState};
 use model::spec::{
     Maintenance, RestartCondition, Route, RouteAuth, RouteProtocol, SecretSpec, ServiceSpec, StackSpec,
     TaskPort, TaskTls,
@@ -470,5 +470,35 @@ fn a_change_of_the_login_alone_applies_during_a_handover() {
         deploy(&mut sim, vec![web, routed("s_sso", "a", &[])]);
         assert_eq!(answering(&sim), "s_a 2");
         assert!(sim.state.services().all(|s| s.earlier_logins().next().is_none()));
+    }
+}
+
+#[test]
+fn a_corrected_route_resumes_only_an_update_that_has_failed() {
+    use UpdateState::{Paused, Updating};
+    type Row = (&'static str, bool, fn(&mut Route), UpdateState);
+    let rows: [Row; 4] = [
+        ("a port", true, |r| r.port = 81, Updating),
+        (
+            "a protocol",
+            true,
+            |r| r.protocol = RouteProtocol::Http2,
+            Updating,
+        ),
+        ("another setting", true, |r| r.rules.compress = true, Paused),
+        ("the pause of an operator", false, |r| r.port = 81, Paused),
+    ];
+    for (name, has_failed, edit, wanted) in rows {
+        let mut sim = Sim::new(2);
+        sim.create(routed("web", "a", &[80]));
+        sim.update(image("unready"));
+        if !has_failed {
+            let pause = admit::steer_rollout(&sim.state, "web", None, admit::Steer::Pause, sim.now);
+            sim.admit(pause);
+        }
+        sim.run(60);
+        assert_eq!(sim.rollout(), Some(Paused), "{name}");
+        sim.update(|s| edit(&mut s.routes[0]));
+        assert_eq!(sim.rollout(), Some(wanted), "{name}");
     }
 }

@@ -148,11 +148,7 @@ pub fn steer_rollout(
         (Steer::Pause, UpdateState::Updating) => paused(status, UpdateState::Paused),
         (Steer::Pause, UpdateState::RollbackStarted) => paused(status, UpdateState::RollbackPaused),
         (Steer::Pause, _) => return no("the rollout is paused already"),
-        (Steer::Resume, UpdateState::Paused) => UpdateStatus {
-            promoted: status.promoted,
-            // Undecided canaries get a new trial.
-            ..UpdateStatus::begun(UpdateState::Updating, now, "update resumed")
-        },
+        (Steer::Resume, UpdateState::Paused) => revision::resumed(status, now),
         (Steer::Resume, UpdateState::RollbackPaused) => {
             UpdateStatus::begun(UpdateState::RollbackStarted, now, "rollback resumed")
         }

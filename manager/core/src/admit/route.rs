@@ -66,6 +66,17 @@ pub(super) fn check(
     Ok(())
 }
 
+/// Whether a route of both specs reaches the tasks at another port, or with another protocol or TLS.
+pub(super) fn changes_task_port(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let (old, new) = (old.effective_routes(), new.effective_routes());
+    let ports = BTreeMap::from_iter(old.iter().map(|route| (route.name(), route.task_port())));
+    new.iter().any(|route| {
+        ports
+            .get(&route.name())
+            .is_some_and(|port| *port != route.task_port())
+    })
+}
+
 /// The services that a spec names, each with the name of its setting.
 fn named_services(spec: &ServiceSpec) -> BTreeSet<(&'static str, &str)> {
     let allowed = (spec.allow_from.iter().flatten()).map(|name| ("allow_from", name.as_str()));

@@ -21,7 +21,7 @@ use super::{
 };
 use crate::allocate;
 use crate::node_health::heartbeat_for;
-use crate::orchestrate::revision;
+use crate::orchestrate::{is_paused_by_failure, revision};
 use crate::state::{Kind, Scratch, State};
 use crate::volumes::admission::{mounts, protection};
 
@@ -483,9 +483,14 @@ pub(super) fn change(
                 spec.name
             ));
         }
+        // New tasks fail at a route that does not reach them, so its correction deserves another attempt.
+        let resumes = is_paused_by_failure(&service) && route::changes_task_port(old, &spec);
         scratch.edit_service(id, |s| {
             s.spec = Arc::new(spec);
             s.repeated_version = 0;
+            if resumes {
+                s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now));
+            }
         });
     }
     Ok(())

@@ -48,6 +48,14 @@ pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now
     });
 }
 
+/// The status of a paused update that goes on. Its failures count no more, and undecided canaries get a new trial.
+pub(crate) fn resumed(paused: &UpdateStatus, now: Timestamp) -> UpdateStatus {
+    UpdateStatus {
+        promoted: paused.promoted,
+        ..UpdateStatus::begun(UpdateState::Updating, now, "update resumed")
+    }
+}
+
 /// Makes a revision of a spec that needs no other tasks. A rollback returns to the spec before it. No rollout may be
 /// incomplete, because a rollout knows its tasks by the number of the revision.
 pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {

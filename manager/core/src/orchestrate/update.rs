@@ -379,6 +379,16 @@ fn too_many_failed(status: &UpdateStatus, config: &UpdateConfig) -> bool {
     failed / total > config.max_failure_ratio
 }
 
+/// Whether failed tasks have paused the update, rather than an operator or the judge of canaries.
+pub(crate) fn is_paused_by_failure(service: &Service) -> bool {
+    let config = &service.spec.update;
+    config.failure_action != FailureAction::Continue
+        && service
+            .update
+            .as_ref()
+            .is_some_and(|u| u.state == UpdateState::Paused && too_many_failed(u, config))
+}
+
 /// Pauses the rollout or starts a rollback after too many slots failed. Returns whether the rollout has stopped.
 fn act_on_failure(
     scratch: &mut Scratch,
