@@ -122,7 +122,23 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::{Maintenance, TaskTls};
+    use crate::spec::{Maintenance, RouteTls, TaskTls};
+
+    #[test]
+    fn a_passthrough_with_a_name_needs_tls_with_any_certificate() {
+        for (host, wanted) in [("a.test", Some(true)), ("*.test", None)] {
+            let route = Route {
+                host: host.into(),
+                tls: RouteTls::Passthrough,
+                ..Route::default()
+            };
+            assert_eq!(
+                route.task_port().tls.map(|tls| tls.insecure_skip_verify),
+                wanted,
+                "{host}"
+            );
+        }
+    }
 
     #[test]
     fn redirects_and_maintenance_need_no_port_and_the_others_have_a_bound() {

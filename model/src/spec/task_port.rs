@@ -1,6 +1,6 @@
 //! Where and how a route speaks to a task.
 
-use super::route::{Route, RouteProtocol};
+use super::route::{Route, RouteProtocol, RouteTls};
 use super::route_rules::TaskTls;
 
 /// A port of a task, and how the proxy speaks there. A result for one protocol says nothing about another.
@@ -42,6 +42,13 @@ impl Route {
     /// Where and how this route speaks to tasks.
     pub fn task_port(&self) -> TaskPort {
         let mut tls = self.task_tls.clone();
+        // The clients judge the certificate. A wildcard has no name that the task surely accepts.
+        if self.tls == RouteTls::Passthrough && !self.host.contains('*') {
+            tls = Some(TaskTls {
+                insecure_skip_verify: true,
+                ..TaskTls::default()
+            });
+        }
         if let Some(tls) = &mut tls
             && tls.server_name.is_empty()
             && !self.host.contains('*')

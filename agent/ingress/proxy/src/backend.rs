@@ -120,9 +120,12 @@ impl LiveBackend {
         }
         let socket = TcpStream::connect(self.address).await?;
         socket.set_nodelay(true)?;
-        let secured = protocol.secure(socket, self.tls.as_deref()).await;
+        // In a passthrough, the client makes the handshake that the backend expects.
+        let is_passthrough = matches!(&protocol, LinkProtocol::Tcp(opening) if opening.is_passthrough);
+        let tls = self.tls.as_deref().filter(|_| !is_passthrough);
+        let secured = protocol.secure(socket, tls).await;
         // Without TLS in the pool, any client could cause a report by asking for the wrong protocol.
-        let error = secured.as_ref().err().filter(|_| self.tls.is_some());
+        let error = secured.as_ref().err().filter(|_| tls.is_some());
         self.tls_failure.replace(error.map(|error| {
             let cause: String = error
                 .to_string()

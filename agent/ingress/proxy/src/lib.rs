@@ -47,6 +47,6 @@ mod worker;
 
 pub use calls::{Listeners, ProxyHello, Unusable};
 pub use control::{Control, ControlError};
-pub use probe::probe_backend;
+pub use probe::{probe_backend, probe_tcp_backend};
 pub use process::serve;
 pub use settings::{ProxyLimits, ProxySettings};

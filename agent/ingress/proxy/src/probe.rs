@@ -12,6 +12,7 @@ use tokio::time::timeout;
 use crate::backend_socket::BackendStream;
 use crate::backend_tls::{PoolTls, root_store};
 use crate::link::secure_http;
+use crate::postgres;
 
 /// The preface of HTTP/2, with empty settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -52,6 +53,46 @@ pub async fn probe_backend(
         tokio::io::copy(&mut stream.take(ANSWER_MAX), &mut tokio::io::sink()).await
     }));
     fault.map_or(Ok(()), |fault| Err(io::Error::other(fault)))
+}
+
+/// Makes the TLS handshake of a TCP route in both ways that clients choose: at once, or after PostgreSQL's request.
+/// The arguments are those of [`probe_backend`].
+pub async fn probe_tcp_backend(
+    socket: TcpStream,
+    second: impl Future<Output = Option<TcpStream>>,
+    tls: BackendTls,
+    public: Vec<CertificateDer<'static>>,
+) -> io::Result<()> {
+    let tls = PoolTls::new(tls, root_store(public));
+    let Err(error) = offer_tls(&tls, socket).await else {
+        return Ok(());
+    };
+    let Some(mut socket) = second.await else {
+        return Err(error);
+    };
+    let answer = timeout(REFUSAL_TIME, postgres::ask_server(&mut socket)).await;
+    if matches!(answer, Ok(Ok(()))) {
+        offer_tls(&tls, socket).await
+    } else {
+        Err(error)
+    }
+}
+
+/// An alert passes: the backend speaks TLS, and may need a protocol or a certificate that only its clients offer.
+async fn offer_tls(tls: &PoolTls, socket: TcpStream) -> io::Result<()> {
+    match tls.connect(socket, None).await {
+        Ok(mut stream) => stream.shutdown().await.or(Ok(())),
+        Err(error) => {
+            let cause = error
+                .get_ref()
+                .and_then(|cause| cause.downcast_ref::<rustls::Error>());
+            if matches!(cause, Some(rustls::Error::AlertReceived(_))) {
+                Ok(())
+            } else {
+                Err(error)
+            }
+        }
+    }
 }
 
 /// Sends a message, and returns the first bytes of the answer.

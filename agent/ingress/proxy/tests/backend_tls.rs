@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ingress_core::{BackendTls, PoolBackend};
 use rustls::pki_types::PrivateKeyDer;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 
@@ -171,4 +172,33 @@ async fn the_backends_of_one_pool_may_speak_different_protocols() {
         seen[usize::from(answer.body.starts_with("GET https://a.test/ HTTP/2.0"))] = true;
     }
     assert_eq!(seen, [true; 2]);
+}
+
+#[tokio::test]
+async fn the_probe_of_a_tcp_route_checks_tls_also_behind_the_request_of_postgres() {
+    let plain = TestBackend::on("127.0.0.1:0", "a", false).await;
+    let (direct, of_direct) = tls_backend("mqtt", false).await;
+    let (acceptor, of_postgres) = tls_server("postgresql", false);
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let postgres = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        while let Ok((mut socket, _)) = listener.accept().await {
+            if socket.read_u64().await.unwrap() >> 32 == 8 {
+                socket.write_u8(b'S').await.unwrap();
+                drop(acceptor.accept(socket).await);
+            }
+        }
+    });
+    for (name, address, tls, passes) in [
+        ("no TLS", plain.spec.address, &of_direct, false),
+        ("TLS", direct.address, &of_direct, true),
+        ("another authority", direct.address, &of_postgres, false),
+        ("PostgreSQL", postgres, &of_postgres, true),
+        ("PostgreSQL, another authority", postgres, &of_direct, false),
+    ] {
+        let socket = TcpStream::connect(address).await.unwrap();
+        let second = async { TcpStream::connect(address).await.ok() };
+        let result = ingress_proxy::probe_tcp_backend(socket, second, tls.clone(), Vec::new()).await;
+        assert_eq!(result.is_ok(), passes, "{name}: {result:?}");
+    }
 }

@@ -113,7 +113,7 @@ async fn try_handshake(
     task: &Task,
     socket: TcpStream,
     address: SocketAddr,
-    is_http2: bool,
+    protocol: RouteProtocol,
     tls: Option<BackendTls>,
 ) -> std::io::Result<()> {
     let public = if tls
@@ -125,6 +125,16 @@ async fn try_handshake(
         Vec::new()
     };
     let second = async { context.network.dial(task.id, address).await.ok() };
+    if let (RouteProtocol::Tcp, Some(tls)) = (protocol, &tls) {
+        let attempt = Box::pin(ingress_proxy::probe_tcp_backend(
+            socket,
+            second,
+            tls.clone(),
+            public,
+        ));
+        return tokio::time::timeout(HANDSHAKE_TIMEOUT, attempt).await?;
+    }
+    let is_http2 = protocol == RouteProtocol::Http2;
     let attempt = ingress_proxy::probe_backend(socket, second, is_http2, tls, public);
     tokio::time::timeout(HANDSHAKE_TIMEOUT, attempt).await?
 }
@@ -151,19 +161,23 @@ async fn probe(
         return ProbeResult::Closed;
     };
     let kind = match port.protocol {
+        _ if tls.is_some() => "the TLS handshake",
         // The clients decide how a connection begins.
         RouteProtocol::Tcp => return ProbeResult::Open,
-        RouteProtocol::Http1 | RouteProtocol::Http2 if tls.is_some() => "the TLS handshake",
         RouteProtocol::Http1 => "plain HTTP/1.1",
         RouteProtocol::Http2 => "the HTTP/2 handshake",
     };
-    let is_http2 = port.protocol == RouteProtocol::Http2;
-    let Err(error) = try_handshake(&context, &task, socket, address, is_http2, tls).await else {
+    let Err(error) = try_handshake(&context, &task, socket, address, port.protocol, tls).await else {
         return ProbeResult::Open;
+    };
+    let key = if port.protocol == RouteProtocol::Tcp {
+        "tls"
+    } else {
+        "protocol"
     };
     let (port, cause) = (port.number, error.to_string().replace(char::is_control, " "));
     ProbeResult::Mismatch(format!(
-        "{kind} at port {port} of a route fails ({cause}): correct the route's protocol or task_tls"
+        "{kind} at port {port} of a route fails ({cause}): correct the route's {key} or task_tls"
     ))
 }
 
