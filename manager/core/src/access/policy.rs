@@ -31,9 +31,19 @@ pub(super) fn allows(state: &State, stack: Option<&str>, setting: S, wanted: &st
 }
 
 /// Whether the policy of a stack shares the path of a route, but not its whole host.
-pub(crate) fn is_guest(state: &State, stack: Option<&str>, route: &Route) -> bool {
+pub(super) fn is_invited(state: &State, stack: Option<&str>, route: &Route) -> bool {
     let shares = |path: &str| allows(state, stack, S::SharedRoute, &format!("{}{path}", route.host));
     !route.path.is_empty() && shares(&route.path) && !shares("")
+}
+
+/// Whether the policy of a stack gives it no more of a host than the path of a route. A route outlasts its exception.
+pub(crate) fn is_guest(state: &State, stack: Option<&str>, route: &Route) -> bool {
+    let has_host = |setting| allows(state, stack, setting, &route.host);
+    let is_left_over = !route.path.is_empty()
+        && state.policy(stack.unwrap_or(NO_STACK)).is_some()
+        && !has_host(S::Route)
+        && !has_host(S::SharedRoute);
+    is_left_over || is_invited(state, stack, route)
 }
 
 fn covers(setting: S, given: &str, wanted: &str) -> bool {

@@ -14,7 +14,7 @@ use super::policy::{allows, bind, gives_root, spelled};
 use super::verdict::PolicyVerdict;
 use super::violations;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
-use crate::state::{Scratch, State, policy_id};
+use crate::state::{Scratch, State, policy_id, stack_of_service};
 
 /// Maximum number of exceptions of one stack. Each setting of a deploy is compared with all of them.
 pub(super) const ALLOWANCES_MAX: usize = 500;
@@ -82,7 +82,14 @@ fn refused_now(state: &State, name: &str) -> PolicyVerdict {
 
 fn store(scratch: &mut Scratch, policy: &Policy) {
     let id = policy_id(&policy.stack);
-    if policy.allowed.is_empty() && !policy.is_enforced {
+    // Routes of a stack without a policy count as those of an administrator, so its removal would give them more rights.
+    let guards_routes = scratch.access(id).is_some()
+        && scratch.services().any(|service| {
+            let mut specs = [&service.spec].into_iter().chain(&service.previous_spec);
+            stack_of_service(service).unwrap_or(NO_STACK) == policy.stack
+                && specs.any(|spec| spec.has_routes())
+        });
+    if policy.allowed.is_empty() && !policy.is_enforced && !guards_routes {
         return scratch.delete(Key::Access(id));
     }
     let meta = scratch

@@ -358,3 +358,18 @@ fn only_an_exception_for_some_paths_makes_a_guest() {
         assert_eq!(assignments::endpoints(&sim.state, web).access.is_guest, wanted);
     }
 }
+
+#[test]
+fn a_guest_stays_one_without_its_last_exception() {
+    let mut sim = Sim::new(1);
+    sim.allow("shop", vec![S::SharedRoute.with("a.test/x")]);
+    deploy(&mut sim, routed("shop", "a.test/x"));
+    let changes = super::PolicyChanges {
+        stack: "shop".into(),
+        deny: vec![S::SharedRoute.with("a.test/x")],
+        ..super::PolicyChanges::default()
+    };
+    sim.admit(super::update_policy(&sim.state, &changes));
+    let web = service_named(&sim.state, "shop_web").unwrap();
+    assert!(assignments::endpoints(&sim.state, web).access.is_guest);
+}
