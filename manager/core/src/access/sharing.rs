@@ -7,13 +7,14 @@ use std::cell::LazyCell;
 use model::access::{Rights, Role};
 use model::object::Object;
 use model::policy::PolicySetting as S;
+use model::spec::{Route, ServiceSpec};
 
 use super::neighbours::Neighbourhood;
-use super::policy::allows;
+use super::policy::{allows, is_invited};
 use super::verdict::PolicyVerdict;
 use crate::admit::{Refusal, RefusalKind};
 use crate::routes::logins;
-use crate::routes::sharing::HostShares;
+use crate::routes::sharing::{HostShares, is_within};
 use crate::state::{State, stack_of_service};
 use crate::txn::Change;
 
@@ -32,7 +33,9 @@ pub(super) fn judge(
         };
         let what = format!("service {}", service.spec.name);
         for (name, user) in logins::adopted(before, after.stack, &service.spec) {
-            if !rights.has(Role::Deploy, stack_of_service(user)) {
+            let is_own =
+                after.has_name(name) && had(before, after.stack, |spec| spec.logins.contains_key(name));
+            if !is_own && !rights.has(Role::Deploy, stack_of_service(user)) {
                 let message = format!(
                     "E_POLICY: {what}: the name {name} is not available for a login: choose another one, or let an administrator define it"
                 );
@@ -42,7 +45,8 @@ pub(super) fn judge(
         for route in service.spec.effective_routes().iter() {
             let refused = shares
                 .entered(route)
-                .filter(|place| !allows(before, after.stack, S::SharedRoute, place));
+                .filter(|place| !allows(before, after.stack, S::SharedRoute, place))
+                .filter(|_| !returns_to_guests(before, after.stack, route));
             let hsts = route
                 .rules
                 .hsts_value()
@@ -54,4 +58,28 @@ pub(super) fn judge(
         }
     }
     Ok(())
+}
+
+/// Whether the history of a stack has such a spec.
+fn had(state: &State, stack: Option<&str>, is_wanted: impl Fn(&ServiceSpec) -> bool) -> bool {
+    stack.and_then(|name| state.stack(name)).is_some_and(|record| {
+        let mut earlier = record.history.iter().flat_map(|revision| &revision.before);
+        earlier.any(|object| matches!(object, Object::Service(old) if stack_of_service(old) == stack && is_wanted(&old.spec)))
+    })
+}
+
+/// Whether the stack had all paths of the host, only guests have stayed there, and the route takes no request from them.
+fn returns_to_guests(state: &State, stack: Option<&str>, route: &Route) -> bool {
+    let mut has_guests = false;
+    for service in state.services().filter(|s| stack_of_service(s) != stack) {
+        let routes = service.spec.effective_routes();
+        for other in routes.iter().filter(|other| other.host == route.host) {
+            if !is_invited(state, stack_of_service(service), other) || is_within(&route.path, &other.path) {
+                return false;
+            }
+            has_guests = true;
+        }
+    }
+    let is_root = |old: &Route| old.host == route.host && old.has_all_paths();
+    has_guests && had(state, stack, |spec| spec.effective_routes().iter().any(is_root))
 }

@@ -373,3 +373,52 @@ fn a_guest_stays_one_without_its_last_exception() {
     let web = service_named(&sim.state, "shop_web").unwrap();
     assert!(assignments::endpoints(&sim.state, web).access.is_guest);
 }
+
+#[test]
+fn a_stack_returns_to_its_host_beside_guests() {
+    for (earlier, exception, new, wanted) in [
+        ("a.test", S::SharedRoute.with("a.test/x"), "a.test a.test/y", ""),
+        (
+            "a.test",
+            S::SharedRoute.with("a.test/x"),
+            "a.test/x/y",
+            "--shared-route",
+        ),
+        ("a.test", S::Route.with("a.test"), "a.test", "--shared-route"),
+        (
+            "a.test/y",
+            S::SharedRoute.with("a.test/x"),
+            "a.test",
+            "--shared-route",
+        ),
+    ] {
+        let mut sim = Sim::new(1);
+        sim.allow("shop", vec![S::Route.with("a.test")]);
+        sim.allow("blog", vec![exception]);
+        deploy(&mut sim, routed("shop", earlier));
+        deploy(&mut sim, routed("blog", "a.test/x"));
+        deploy(&mut sim, stack("shop"));
+        shop_gets(&mut sim, &routed("shop", new), wanted);
+    }
+}
+
+#[test]
+fn a_stack_brings_back_only_its_own_login() {
+    for (definer, wanted) in [("shop", ""), ("blog", "not available for a login")] {
+        let with_login = |name: &str| {
+            let mut all = stack(name);
+            all.services[0]
+                .logins
+                .insert("shop_staff".into(), basic(&format!("{name}_key")));
+            all
+        };
+        let (mut sim, mut wiki) = (Sim::new(1), using("wiki"));
+        wiki.services[0].routes[0].auth = Some(RouteAuth::Named {
+            name: "shop_staff".into(),
+        });
+        deploy(&mut sim, with_login(definer));
+        deploy(&mut sim, wiki);
+        deploy(&mut sim, stack(definer));
+        shop_gets(&mut sim, &with_login("shop"), wanted);
+    }
+}
