@@ -1,6 +1,6 @@
 //! Handles the requests of operators: other settings for ACME, and a renewal at once.
 
-use model::object::{AcmeSettings, Confidential, Kind, ObjectKind};
+use model::object::{AcmeSettings, Confidential, Issuers, Kind, ObjectKind};
 use model::{Level, Timestamp};
 
 use super::accounts;
@@ -164,13 +164,30 @@ pub fn renew(state: &State, name: &str) -> Result<Admitted, Refusal> {
         .iter_mut()
         .for_each(|failure| failure.retry_at = Timestamp(0));
     let mut scratch = Scratch::new(state);
-    scratch.put(certificate.into_object());
-    edit_issuers(&mut scratch, |issuers| {
-        issuers.paused_until = None;
-        issuers
-            .failure
-            .iter_mut()
-            .for_each(|failure| failure.retry_at = Timestamp(0));
-    });
-    Ok(admitted(scratch, Vec::new()))
+    let certificate = certificate.into_object();
+    // The user needs the role for the certificate, also if it stays as it is.
+    let keys = vec![certificate.key()];
+    scratch.put(certificate);
+    edit_issuers(&mut scratch, end_waits);
+    Ok(Admitted {
+        keys,
+        ..admitted(scratch, Vec::new())
+    })
+}
+
+fn end_waits(issuers: &mut Issuers) {
+    issuers.paused_until = None;
+    if let Some(failure) = &mut issuers.failure {
+        failure.retry_at = Timestamp(0);
+    }
+}
+
+/// Whether the issuers change only as by [`renew`].
+pub(crate) fn only_ends_waits(old: &Issuers, new: &Issuers) -> bool {
+    let mut ended = Issuers {
+        meta: new.meta,
+        ..old.clone()
+    };
+    end_waits(&mut ended);
+    ended == *new
 }

@@ -1,5 +1,6 @@
 //! Changes of directories, accounts, secrets and wildcards, none of which may cost a good certificate.
 
+use model::access::{Rights, Role};
 use model::object::{Meta, Object, Secret};
 use model::spec::{RouteProtocol, RouteTls, SecretSpec};
 
@@ -367,4 +368,19 @@ fn a_new_account_waits_for_the_calls_of_the_unknown_one() {
     let late = CertificateOutcome::Failed(world.failure(FailureCause::UnknownAccount));
     world.planner.finished(SHOP, &late, world.wall);
     assert!(world.plan().registers);
+}
+
+#[test]
+fn the_role_deploy_renews_after_a_failure_of_the_authority() {
+    let mut world = World::with_acme(&[SHOP]);
+    world.failing = Some(("Order", FailureCause::Unavailable(None)));
+    world.now();
+    assert!(world.sim.state.issuers().unwrap().paused_until.is_some());
+    for role in [Role::Operate, Role::Deploy] {
+        let rights = Rights::everywhere(role);
+        let decision = crate::access::decide_as(&world.sim.state, &rights, Role::Deploy, |state| {
+            renew(state, SHOP)
+        });
+        assert_eq!(decision.is_ok(), role == Role::Deploy);
+    }
 }
