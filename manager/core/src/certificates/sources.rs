@@ -38,6 +38,8 @@ pub(super) struct CertificateSources {
     pub(super) automatic: BTreeSet<String>,
     /// The hosts whose secrets have a good certificate for them.
     given: BTreeMap<String, (SecretId, Arc<SignedChain>)>,
+    /// For each automatic name, the default certificate if it is trusted and good for the name.
+    defaults: BTreeMap<String, (SecretId, Option<Arc<SignedChain>>)>,
 }
 
 impl CertificateSources {
@@ -46,6 +48,24 @@ impl CertificateSources {
         state: &State,
         read: impl Fn(&Secret, &str) -> Option<SignedChain>,
     ) {
+        let copy = |secret: &Secret, host: &str| {
+            read(secret, host)
+                .filter(|signed| signed.chain.len() + signed.key.0.len() <= COPY_MAX)
+                .map(Arc::new)
+        };
+        let mut known = std::mem::take(&mut self.defaults);
+        if let Some(secret) = state
+            .default_certificate()
+            .and_then(|name| secret_named(state, name))
+        {
+            for name in self.automatic.iter().filter(|name| *name != "*") {
+                let entry = known
+                    .remove(name)
+                    .filter(|(id, _)| *id == secret.id)
+                    .unwrap_or_else(|| (secret.id, copy(secret, name).filter(|signed| signed.is_trusted)));
+                self.defaults.insert(name.clone(), entry);
+            }
+        }
         let mut known = std::mem::take(&mut self.given);
         let services = state.services().filter(|_| keeps_spares(state));
         let secrets: BTreeMap<&String, &Arc<Secret>> = (services.flat_map(|service| &service.spec.routes))
@@ -53,11 +73,10 @@ impl CertificateSources {
             .filter_map(|route| Some((&route.host, secret_named(state, route.tls_secret()?)?)))
             .collect();
         for (host, secret) in secrets {
-            let entry = known.remove(host).filter(|(id, _)| *id == secret.id).or_else(|| {
-                let signed = read(secret, host)
-                    .filter(|signed| signed.chain.len() + signed.key.0.len() <= COPY_MAX)?;
-                Some((secret.id, Arc::new(signed)))
-            });
+            let entry = known
+                .remove(host)
+                .filter(|(id, _)| *id == secret.id)
+                .or_else(|| Some((secret.id, copy(secret, host)?)));
             self.given.extend(entry.map(|entry| (host.clone(), entry)));
         }
     }
@@ -74,7 +93,7 @@ impl CertificateSources {
         self.given.get(name).map(|(_, signed)| signed)
     }
 
-    /// The certificate of its secret or its wildcard of which a name takes a copy.
+    /// The certificate of which a name takes a copy: that of its secret, that of its wildcard, or the default one.
     pub(super) fn offer(&self, state: &State, name: &str, now: Timestamp) -> Option<Arc<SignedChain>> {
         let choice = ChainChoice::new(state, name, now);
         if choice.is_api {
@@ -83,13 +102,17 @@ impl CertificateSources {
         if !self.automatic.contains(name) {
             return self.given(name).cloned();
         }
-        let wildcard = wildcard_above(name)?;
-        let offer = self
-            .given(&wildcard)
-            .or_else(|| state.certificate(&wildcard)?.issued.as_ref())?;
-        choice
-            .borrows(state.certificate(name).map(|own| &**own), offer)
-            .then(|| offer.clone())
+        let of_wildcard = wildcard_above(name).and_then(|wildcard| {
+            self.given(&wildcard)
+                .or_else(|| state.certificate(&wildcard)?.issued.as_ref())
+        });
+        let default = self.defaults.get(name).and_then(|(_, signed)| signed.as_ref());
+        let own = state.certificate(name).map(|own| &**own);
+        of_wildcard
+            .into_iter()
+            .chain(default)
+            .find(|offer| choice.borrows(own, offer))
+            .cloned()
     }
 
     /// The time until which a name orders nothing, because its wildcard has a certificate or will soon get one.

@@ -384,3 +384,36 @@ fn the_role_deploy_renews_after_a_failure_of_the_authority() {
         assert_eq!(decision.is_ok(), role == Role::Deploy);
     }
 }
+
+#[test]
+fn a_trusted_default_certificate_serves_its_names_until_the_signer_has_one_as_good() {
+    for is_trusted in [true, false] {
+        let mut world = World::new(&["other.test"]);
+        world.give_secret("other", false);
+        world.route_without_secrets(&[SHOP]);
+        let changes = admit::ClusterChanges {
+            balancer: Some(admit::BalancerChanges {
+                default_certificate: Some("pem".into()),
+                ..admit::BalancerChanges::default()
+            }),
+            ..admit::ClusterChanges::default()
+        };
+        world
+            .sim
+            .admit(admit::update_cluster(&world.sim.state, None, &changes));
+        let signed = SignedChain {
+            chain: "default".into(),
+            is_from_secret: true,
+            is_trusted,
+            expires_at: world.wall + 90 * DAY,
+            ..SignedChain::default()
+        };
+        world
+            .planner
+            .read_secrets(&world.sim.state, |_, _| Some(signed.clone()));
+        world.now();
+        assert_eq!(world.served(SHOP) == "default", is_trusted);
+        assert_eq!(world.move_to(PUBLIC), ISSUE);
+        assert_eq!(world.status(SHOP).issuer, PUBLIC);
+    }
+}
