@@ -354,6 +354,15 @@ fn request(sent: &RequestFacts, status: &RouteStatus) -> Verdict {
         }
     };
     let answered = format!("GET {url} answered {code} in {took} ms");
+    // The list of routes has only the stacks that the user may read.
+    if !sent.was_counted && (200..300).contains(&code) {
+        return (
+            format!(
+                "{answered}, but no proxy counted it for service {service}: a route of another stack or a cache may have answered"
+            ),
+            None,
+        );
+    }
     let route = status.route.clone().unwrap_or_default();
     let has_login =
         route.login.is_some() || !route.basic_auth_secret.is_empty() || !route.forward_auth_url.is_empty();
