@@ -36,6 +36,12 @@ pub(crate) async fn ask_server(socket: &mut TcpStream) -> io::Result<()> {
     socket.write_u64(TLS_REQUEST).await?;
     match socket.read_u8().await? {
         YES => Ok(()),
-        _ => Err(io::Error::other("it refuses PostgreSQL's request for TLS")),
+        NO => Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "it refuses PostgreSQL's request for TLS",
+        )),
+        _ => Err(io::Error::other(
+            "it does not understand PostgreSQL's request for TLS",
+        )),
     }
 }

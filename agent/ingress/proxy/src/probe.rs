@@ -23,6 +23,8 @@ const REQUEST: &[u8] =
     b"OPTIONS / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: rswarm-probe\r\nConnection: close\r\n\r\n";
 /// A server refuses a foreign protocol at once. After this time, it counts as a slow server of HTTP/1.1.
 const REFUSAL_TIME: Duration = Duration::from_secs(1);
+/// Time for a handshake of a TCP route. A backend may delay it for a certificate, whose challenge needs the route.
+const SILENCE_TIME: Duration = Duration::from_secs(4);
 /// The most bytes of an answer that are read.
 const ANSWER_MAX: u64 = 1 << 20;
 
@@ -64,34 +66,35 @@ pub async fn probe_tcp_backend(
     public: Vec<CertificateDer<'static>>,
 ) -> io::Result<()> {
     let tls = PoolTls::new(tls, root_store(public));
-    let Err(error) = offer_tls(&tls, socket).await else {
-        return Ok(());
-    };
-    let Some(mut socket) = second.await else {
-        return Err(error);
-    };
-    let answer = timeout(REFUSAL_TIME, postgres::ask_server(&mut socket)).await;
-    if matches!(answer, Ok(Ok(()))) {
-        offer_tls(&tls, socket).await
-    } else {
-        Err(error)
+    let direct = offer_tls(&tls, socket).await;
+    if !matches!(direct, Ok(true))
+        && let Some(mut socket) = second.await
+    {
+        match timeout(REFUSAL_TIME, postgres::ask_server(&mut socket)).await {
+            Ok(Ok(())) => return offer_tls(&tls, socket).await.map(drop),
+            Ok(Err(error)) if error.kind() == io::ErrorKind::Unsupported => return Err(error),
+            Ok(Err(_)) | Err(_) => {}
+        }
     }
+    direct.map(drop)
 }
 
-/// An alert passes: the backend speaks TLS, and may need a protocol or a certificate that only its clients offer.
-async fn offer_tls(tls: &PoolTls, socket: TcpStream) -> io::Result<()> {
-    match tls.connect(socket, None).await {
-        Ok(mut stream) => stream.shutdown().await.or(Ok(())),
-        Err(error) => {
-            let cause = error
-                .get_ref()
-                .and_then(|cause| cause.downcast_ref::<rustls::Error>());
-            if matches!(cause, Some(rustls::Error::AlertReceived(_))) {
-                Ok(())
-            } else {
-                Err(error)
-            }
-        }
+/// Returns whether the backend surely speaks TLS. It may need a protocol or a certificate that only its clients offer, so an alert
+/// passes. Without a certificate to check, only an answer in another protocol fails.
+async fn offer_tls(tls: &PoolTls, socket: TcpStream) -> io::Result<bool> {
+    let result = timeout(SILENCE_TIME, tls.connect(socket, None)).await;
+    let error = match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+        Ok(mut stream) => return stream.shutdown().await.map(|()| true).or(Ok(true)),
+        Err(error) => error,
+    };
+    match error
+        .get_ref()
+        .and_then(|cause| cause.downcast_ref::<rustls::Error>())
+    {
+        Some(rustls::Error::AlertReceived(_)) => Ok(true),
+        Some(rustls::Error::InvalidMessage(_)) => Err(error),
+        _ if tls.spec.skips_check => Ok(false),
+        _ => Err(error),
     }
 }
 

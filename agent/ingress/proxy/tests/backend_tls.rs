@@ -202,3 +202,26 @@ async fn the_probe_of_a_tcp_route_checks_tls_also_behind_the_request_of_postgres
         assert_eq!(result.is_ok(), passes, "{name}: {result:?}");
     }
 }
+
+#[tokio::test]
+async fn the_probe_of_a_passthrough_fails_only_at_an_answer_in_another_protocol() {
+    for (answer, passes) in [("", true), ("HTTP/1.1 400", false), ("N", false)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut socket, _)) = listener.accept().await {
+                socket.write_all(answer.as_bytes()).await.unwrap();
+                drop(socket.shutdown().await);
+                drop(socket.read_to_end(&mut Vec::new()).await);
+            }
+        });
+        let tls = BackendTls {
+            skips_check: true,
+            ..BackendTls::default()
+        };
+        let socket = TcpStream::connect(address).await.unwrap();
+        let second = async { TcpStream::connect(address).await.ok() };
+        let result = ingress_proxy::probe_tcp_backend(socket, second, tls, Vec::new()).await;
+        assert_eq!(result.is_ok(), passes, "{answer}: {result:?}");
+    }
+}
