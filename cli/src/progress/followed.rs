@@ -118,12 +118,18 @@ impl Followed {
 
     /// Whether the tasks of a slot fail again and again, and none of them runs at present.
     pub(super) fn is_crashing(&self) -> bool {
+        let deadline = self.service.spec.update.progress_deadline;
+        let limit = if self.takes_routes() && !deadline.is_zero() {
+            deadline.min(CRASHING_MAX)
+        } else {
+            CRASHING_MAX
+        };
         let is_loop = |ends: &BTreeSet<(Timestamp, TaskId)>| {
             let span = ends
                 .first()
                 .zip(ends.last())
                 .map(|(first, last)| last.0.since(first.0));
-            ends.len() >= CRASHES_MAX || span >= Some(CRASHING_MAX)
+            ends.len() >= CRASHES_MAX || span >= Some(limit)
         };
         let runs = |slot: SlotKey| {
             let has_begun = |t: &Task| t.is_live() && t.status.state >= TaskState::Starting;
@@ -132,6 +138,11 @@ impl Followed {
         self.crashes
             .iter()
             .any(|(slot, ends)| is_loop(ends) && !runs(*slot))
+    }
+
+    /// Whether a route of another service waits for the tasks of this one.
+    pub(super) fn takes_routes(&self) -> bool {
+        self.service.open_handovers().next().is_some()
     }
 
     /// Counts failures from zero again, because their cause may have gone.
@@ -261,7 +272,7 @@ impl Followed {
             .filter(|t| t.is_live() && t.is_ready() && service.is_current(t));
         let results = ready.map(|task| (service.port_standing(task, &ports), &task.status.error));
         // One task serves a route, but a handover waits for all.
-        let (standing, error) = if service.open_handovers().next().is_some() {
+        let (standing, error) = if self.takes_routes() {
             results.max()?
         } else {
             results.min()?

@@ -18,7 +18,7 @@ use crate::client::Fail;
 /// Whether a command waits for a service whose tasks fail again and again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnCrashes {
-    /// The command waits until its timeout, as Docker does.
+    /// The command waits until its timeout, as Docker does, unless the service takes over a route.
     KeepWaiting,
     /// The command fails, as soon as it waits for no other service.
     GiveUp,
@@ -303,7 +303,11 @@ impl<'a> Waiting<'a> {
     /// Returns the result if no service can make progress any more: each one has a result, crashes again and again, or
     /// waits for such a service.
     pub(super) fn result(&self) -> Option<Waited> {
-        let crashes = |f: &Followed| self.on_crashes == OnCrashes::GiveUp && f.is_crashing();
+        // A renamed service has no rollout that could fail, and its site may be down.
+        let gives_up = |f: &Followed| {
+            self.on_crashes == OnCrashes::GiveUp || (f.takes_routes() && f.service.update.is_none())
+        };
+        let crashes = |f: &Followed| gives_up(f) && f.is_crashing();
         if self.entries.len() < self.targets.len() || self.open().any(|f| !f.waits() && !crashes(f)) {
             return None;
         }
@@ -323,8 +327,14 @@ impl<'a> Waiting<'a> {
         let done: BTreeSet<&str> = done.map(|e| e.followed.name()).collect();
         let mut texts: Vec<String> = (self.open().filter(|f| crashes(f)))
             .map(|f| {
+                let site = f.service.open_handovers().next().map_or_else(String::new, |handover| {
+                    format!(
+                        ". The site {} is down if its earlier service has stopped: correct the service, or run `rswarm stack rollback` if the earlier version can still use the data",
+                        handover.route.name()
+                    )
+                });
                 format!(
-                    "service {} fails again and again{}; it is still restarted",
+                    "service {} fails again and again{}; it is still restarted{site}",
                     f.name(),
                     f.reason()
                 )

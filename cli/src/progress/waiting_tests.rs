@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use model::Timestamp;
-use model::object::{Activity, ContainerStatus, Meta, Service, Task};
-use model::spec::{Dependency, RestartCondition, ServiceSpec, TaskPort};
+use model::object::{Activity, ContainerStatus, Meta, RouteHandover, Service, Task};
+use model::spec::{Dependency, RestartCondition, Route, ServiceSpec, TaskPort};
 use model::task_state::{DesiredState, TaskState};
 
 use super::*;
@@ -323,4 +323,17 @@ fn a_route_with_its_earlier_login_is_no_success() {
     assert!(waiting.apply(true, objects, &[]).is_ok());
     waiting.pass_time(Instant::now() + std::time::Duration::from_secs(60));
     assert_eq!(waiting.result(), None);
+}
+
+#[test]
+fn the_wait_for_the_crashing_successor_of_a_route_ends_after_its_deadline() {
+    let mut all = services((Any, 0), None);
+    all[0].route_handovers = vec![RouteHandover::new(ServiceId(9), &Route::default())];
+    Arc::make_mut(&mut all[0].spec).update.progress_deadline = Duration::from_secs(12);
+    for (pause, want) in [(11, None), (12, Some((FAILED, "db".to_owned())))] {
+        assert_eq!(
+            result(&all, OnCrashes::KeepWaiting, (&[Failed; 2], pause), Running),
+            want
+        );
+    }
 }
