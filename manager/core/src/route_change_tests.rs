@@ -6,8 +6,8 @@ use std::time::Duration;
 use model::assignment::{NeededPorts, ServiceAccess};
 use model::object::{Availability, ContainerStatus, Object, Task, UpdateState};
 use model::spec::{
-    Maintenance, RestartCondition, Route, RouteAuth, RouteProtocol, SecretSpec, ServiceSpec, StackSpec,
-    TaskPort, TaskTls,
+    Maintenance, RestartCondition, Route, RouteAuth, RouteProtocol, RouteTls, SecretSpec, ServiceSpec,
+    StackSpec, TaskPort, TaskTls,
 };
 use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId};
@@ -500,5 +500,42 @@ fn a_corrected_route_resumes_only_an_update_that_has_failed() {
         assert_eq!(sim.rollout(), Some(Paused), "{name}");
         sim.update(|s| edit(&mut s.routes[0]));
         assert_eq!(sim.rollout(), Some(wanted), "{name}");
+    }
+}
+
+#[test]
+fn a_deploy_warns_of_a_change_that_cannot_wait_for_the_tasks() {
+    let mut sim = Sim::new(2);
+    for (name, authority, is_passthrough, port, warns) in [
+        ("a new route", "a", false, 80, false),
+        ("another port", "a", false, 81, false),
+        ("another authority", "b", false, 81, true),
+        ("passthrough to the same TLS", "b", true, 81, false),
+        ("HTTP at another port", "b", false, 80, true),
+    ] {
+        let mut web = routed("s_web", "a", &[port]);
+        let route = &mut web.routes[0];
+        if is_passthrough {
+            (route.protocol, route.tls) = (RouteProtocol::Tcp, RouteTls::Passthrough);
+        } else {
+            route.task_tls = Some(TaskTls {
+                ca_secret: "s_ca".into(),
+                ..TaskTls::default()
+            });
+        }
+        let secret = SecretSpec {
+            name: "s_ca".into(),
+            data: authority.into(),
+            ..SecretSpec::default()
+        };
+        let stack = StackSpec {
+            namespace: "s".into(),
+            services: vec![web],
+            secrets: vec![secret],
+            ..StackSpec::default()
+        };
+        let decision = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        let warnings = sim.admit(decision).warnings.concat();
+        assert_eq!(warnings.contains("applies at once"), warns, "{name}");
     }
 }

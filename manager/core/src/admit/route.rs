@@ -59,11 +59,38 @@ pub(super) fn check(
     for service in changed.iter().filter_map(|id| after.service(*id)) {
         let old = before.service(service.id);
         check_names(after, &service.spec, old.map(|old| &*old.spec), warnings)?;
+        if let Some(old) = old {
+            warnings.extend(sudden_change(before, after, &old.spec, &service.spec));
+        }
     }
     if (changed.iter().filter_map(|id| after.service(*id))).any(|s| s.spec.has_routes()) {
         warnings.extend(unserved(after));
     }
     Ok(())
+}
+
+/// The warning about the first change of a route that cannot wait until the tasks are ready for it.
+fn sudden_change(before: &State, after: &State, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+    let earlier = BTreeMap::from_iter(old.routes.iter().map(|route| (route.name(), route)));
+    let is_replaced = |name: &&str| {
+        secret_named(before, name)
+            .zip(secret_named(after, name))
+            .is_some_and(|(was, now)| was.id != now.id)
+    };
+    new.routes.iter().find_map(|route| {
+        let name = route.name();
+        let was = *earlier.get(&name)?;
+        let [from, to] = [was, route].map(|route| (route.port, route.task_port().tls.is_some()));
+        if was.redirect_to.is_empty() && route.redirect_to.is_empty() && !route.has_kind_of(was) && from != to {
+            return Some(format!(
+                "route {name}: a change between HTTP, tcp and passthrough applies at once, so requests fail until the tasks serve it: to avoid that, change port and task_tls in an earlier deploy"
+            ));
+        }
+        let secret = was.ca_secret().filter(is_replaced)?;
+        Some(format!(
+            "route {name}: the new content of secret {secret} applies at once, so requests to tasks of a removed authority fail: to avoid that, keep the secret, and name a second one in the ca of task_tls"
+        ))
+    })
 }
 
 /// Whether a route of both specs reaches the tasks at another port, or with another protocol or TLS.
