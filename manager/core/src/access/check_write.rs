@@ -13,7 +13,6 @@ use super::verdict::PolicyVerdict;
 use super::visible::{lacks_role, stack_of};
 use super::{backups, sharing, violations};
 use crate::admit::Refusal;
-use crate::certificates::only_ends_waits;
 use crate::routes;
 use crate::state::volumes::owner;
 use crate::state::{State, stack_of_service};
@@ -45,11 +44,6 @@ pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> R
     let mut stacks: BTreeMap<Option<&str>, Vec<&Change>> = BTreeMap::new();
     let mut outside = Vec::new();
     for change in &changes.items {
-        if let (Some(Object::Issuers(old)), Some(Object::Issuers(new))) = (&change.before, &change.after)
-            && only_ends_waits(old, new)
-        {
-            continue;
-        }
         let role = needs.max(role_for(change));
         let sides = [(before, &change.before), (&after, &change.after)].into_iter();
         let mut sides = sides.filter_map(|(state, object)| Some((state, object.as_ref()?)));

@@ -1,11 +1,13 @@
 //! Handles the requests of operators: other settings for ACME, and a renewal at once.
 
-use model::object::{AcmeSettings, Confidential, Issuers, Kind, ObjectKind};
+use model::access::{Rights, Role};
+use model::object::{AcmeSettings, Confidential, Kind, ObjectKind};
 use model::{Level, Timestamp};
 
 use super::accounts;
 use super::outcome::{admitted, edit_issuers};
 use super::sources::automatic_names;
+use super::step::back_off;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
 use crate::state::{Scratch, State};
 
@@ -150,6 +152,15 @@ pub fn update_acme(state: &State, changes: &AcmeChanges) -> Result<Admitted, Ref
 /// # Errors
 /// [`Refusal`] if no route with `tls: auto` has the name.
 pub fn renew(state: &State, name: &str) -> Result<Admitted, Refusal> {
+    renew_as(state, name, &Rights::everywhere(Role::Admin), Timestamp(0))
+}
+
+/// As [`renew`], for a user. All stacks share the limits of the authority, so only an administrator ends a wait that the authority
+/// may have asked for. `now` is the wall clock.
+///
+/// # Errors
+/// As [`renew`].
+pub fn renew_as(state: &State, name: &str, rights: &Rights, now: Timestamp) -> Result<Admitted, Refusal> {
     let found = state.certificate(&name.to_ascii_lowercase());
     let Some(found) = found.filter(|certificate| automatic_names(state).contains(&certificate.name)) else {
         let message = format!(
@@ -159,35 +170,33 @@ pub fn renew(state: &State, name: &str) -> Result<Admitted, Refusal> {
     };
     let mut certificate = (**found).clone();
     certificate.is_renewal_requested = true;
-    certificate
-        .failure
-        .iter_mut()
-        .for_each(|failure| failure.retry_at = Timestamp(0));
+    // A series that has only refusals has no `Retry-After`.
+    if let Some(failure) = &mut certificate.failure
+        && (rights.is_admin() || failure.refusals == failure.count)
+    {
+        failure.retry_at = Timestamp(0);
+    }
     let mut scratch = Scratch::new(state);
+    if rights.is_admin() {
+        edit_issuers(&mut scratch, |issuers| {
+            issuers.paused_until = None;
+            if let Some(failure) = &mut issuers.failure {
+                failure.retry_at = Timestamp(0);
+            }
+        });
+    }
+    let pause = scratch.issuers().and_then(|issuers| issuers.paused_until);
+    let start = pause.max(back_off(state, &certificate, now));
+    let warning = start.filter(|at| *at > now).map(|at| {
+        let minutes = at.since(now).as_secs() / 60 + 1;
+        format!("the renewal of {name} waits up to {minutes} min after a failed attempt: an administrator can start it at once with the same command")
+    });
     let certificate = certificate.into_object();
     // The user needs the role for the certificate, also if it stays as it is.
     let keys = vec![certificate.key()];
     scratch.put(certificate);
-    edit_issuers(&mut scratch, end_waits);
     Ok(Admitted {
         keys,
-        ..admitted(scratch, Vec::new())
+        ..admitted(scratch, Vec::from_iter(warning))
     })
-}
-
-fn end_waits(issuers: &mut Issuers) {
-    issuers.paused_until = None;
-    if let Some(failure) = &mut issuers.failure {
-        failure.retry_at = Timestamp(0);
-    }
-}
-
-/// Whether the issuers change only as by [`renew`].
-pub(crate) fn only_ends_waits(old: &Issuers, new: &Issuers) -> bool {
-    let mut ended = Issuers {
-        meta: new.meta,
-        ..old.clone()
-    };
-    end_waits(&mut ended);
-    ended == *new
 }

@@ -371,17 +371,25 @@ fn a_new_account_waits_for_the_calls_of_the_unknown_one() {
 }
 
 #[test]
-fn the_role_deploy_renews_after_a_failure_of_the_authority() {
-    let mut world = World::with_acme(&[SHOP]);
-    world.failing = Some(("Order", FailureCause::Unavailable(None)));
-    world.now();
-    assert!(world.sim.state.issuers().unwrap().paused_until.is_some());
-    for role in [Role::Operate, Role::Deploy] {
-        let rights = Rights::everywhere(role);
-        let decision = crate::access::decide_as(&world.sim.state, &rights, Role::Deploy, |state| {
-            renew(state, SHOP)
+fn the_role_deploy_renews_but_ends_no_wait_that_the_authority_asked_for() {
+    for (cause, waits) in [
+        (FailureCause::Unavailable(Some(DAY)), true),
+        (FailureCause::Refused, false),
+    ] {
+        let mut world = World::with_acme(&[SHOP]);
+        world.failing = Some(("Order", cause));
+        world.now();
+        let [operate, deploy] = [Role::Operate, Role::Deploy].map(|role| {
+            let rights = Rights::everywhere(role);
+            crate::access::decide_as(&world.sim.state, &rights, Role::Deploy, |state| {
+                crate::certificates::renew_as(state, SHOP, &rights, world.wall)
+            })
         });
-        assert_eq!(decision.is_ok(), role == Role::Deploy);
+        assert!(operate.is_err());
+        assert_eq!(world.sim.admit(deploy).warnings.len(), usize::from(waits));
+        assert_eq!(world.sim.state.issuers().unwrap().paused_until.is_some(), waits);
+        let failure = world.certificate(SHOP).failure.clone().unwrap();
+        assert_eq!(failure.retry_at > world.wall, waits);
     }
 }
 

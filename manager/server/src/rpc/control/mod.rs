@@ -448,8 +448,10 @@ impl Control for ControlRpc {
         request: Request<wire::RenewCertificateRequest>,
     ) -> RpcResult<wire::UpdateReply> {
         let (id, host) = (RequestOrigin::of(&request), request.into_inner().host);
-        let renew =
-            move |state: &State, _, _: &mut RandomIds| manager_core::certificates::renew(state, &host);
+        let rights = id.rights.clone();
+        let renew = move |state: &State, _, _: &mut RandomIds| {
+            manager_core::certificates::renew_as(state, &host, &rights, crate::clock::wall_clock())
+        };
         Ok(updated(self.write(id, renew).await?))
     }
 
