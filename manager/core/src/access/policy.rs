@@ -21,12 +21,32 @@ pub(super) fn is_confined(state: &State, rights: &Rights, stack: Option<&str>) -
 
 /// Whether the policy of a stack covers a setting. `wanted` has the spelling of [`spelled`].
 pub(super) fn allows(state: &State, stack: Option<&str>, setting: S, wanted: &str) -> bool {
-    let Some(policy) = state.policy(stack.unwrap_or(NO_STACK)) else {
-        return false;
-    };
-    policy.allowed.iter().any(|given| {
-        given.setting == S::Everything.flag()
-            || given.setting == setting.flag() && covers(setting, &given.value, wanted)
+    covering(state, stack, setting, wanted).next().is_some()
+}
+
+/// The exceptions of a stack that cover a setting.
+fn covering<'a>(
+    state: &'a State,
+    stack: Option<&'a str>,
+    setting: S,
+    wanted: &'a str,
+) -> impl Iterator<Item = &'a Allowance> {
+    let policy = state.policy(stack.unwrap_or(NO_STACK));
+    policy
+        .into_iter()
+        .flat_map(|policy| &policy.allowed)
+        .filter(move |given| {
+            given.setting == S::Everything.flag()
+                || given.setting == setting.flag() && covers(setting, &given.value, wanted)
+        })
+}
+
+/// Whether a stack may take the requests for `place` from a foreign route with the path `displaced`. An exception for a path ends
+/// where a foreign route below that path begins.
+pub(super) fn may_take(state: &State, stack: Option<&str>, place: &str, displaced: &str) -> bool {
+    covering(state, stack, S::SharedRoute, place).any(|given| {
+        let (_, path) = host_and_path(&given.value);
+        path.is_empty() || is_within(path, displaced)
     })
 }
 

@@ -10,7 +10,7 @@ use model::policy::PolicySetting as S;
 use model::spec::{Route, ServiceSpec};
 
 use super::neighbours::Neighbourhood;
-use super::policy::{allows, is_invited};
+use super::policy::{is_invited, may_take};
 use super::verdict::PolicyVerdict;
 use crate::admit::{Refusal, RefusalKind};
 use crate::routes::logins;
@@ -45,8 +45,12 @@ pub(super) fn judge(
         for route in service.spec.effective_routes().iter() {
             let refused = shares
                 .entered(route)
-                .filter(|place| !allows(before, after.stack, S::SharedRoute, place))
+                .filter(|place| !may_take(before, after.stack, place, shares.displaced_path(route)))
                 .filter(|_| !returns_to_guests(before, after.stack, route));
+            if refused.is_some() {
+                // The exception for the path is enough, and `--route` would give the whole host.
+                verdict.0.remove(&(S::Route, route.host.clone()));
+            }
             let hsts = route
                 .rules
                 .hsts_value()

@@ -422,3 +422,18 @@ fn a_stack_brings_back_only_its_own_login() {
         shop_gets(&mut sim, &with_login("shop"), wanted);
     }
 }
+
+#[test]
+fn a_guest_needs_one_more_exception_for_a_foreign_route_below_its_path() {
+    for new in ["a.test/api/admin$", "a.test/api/admin/users", "a.test/other"] {
+        let mut sim = Sim::new(1);
+        deploy(&mut sim, routed("blog", "a.test a.test/api/admin"));
+        sim.allow("shop", vec![S::SharedRoute.with("a.test/api")]);
+        shop_gets(&mut sim, &routed("shop", "a.test/api"), "");
+        let wanted = routed("shop", &format!("a.test/api {new}"));
+        let exception = S::SharedRoute.with(new.trim_end_matches('$'));
+        shop_gets(&mut sim, &wanted, &format!("allow shop {exception}"));
+        sim.allow("shop", vec![exception]);
+        shop_gets(&mut sim, &wanted, "");
+    }
+}

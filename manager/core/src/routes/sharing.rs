@@ -84,13 +84,24 @@ impl HostShares {
         if is_new_hsts && !has_root && !foreign.is_empty() {
             return Some(host.clone());
         }
-        let closest = |routes: &[Route]| {
-            let serving = routes.iter().filter(|known| match known.exact {
-                true => route.exact && known.path == route.path,
-                false => is_within(&route.path, &known.path),
-            });
-            serving.map(|known| (known.path.len(), known.exact)).max()
-        };
-        (!foreign.is_empty() && closest(own) <= closest(foreign)).then(|| format!("{host}{}", route.path))
+        (!foreign.is_empty() && closest(own, route) <= closest(foreign, route))
+            .then(|| format!("{host}{}", route.path))
     }
+
+    /// The path of the foreign route from which a route takes requests; empty if there is none.
+    pub(crate) fn displaced_path(&self, route: &Route) -> &str {
+        let foreign = self.foreign.get(&route.host);
+        foreign
+            .and_then(|all| closest(all, route))
+            .map_or("", |(path, _)| path)
+    }
+}
+
+/// The path and `exact` of the route among `routes` that gets the requests of `route`. Of two results, the proxy prefers the greater.
+fn closest<'a>(routes: &'a [Route], route: &Route) -> Option<(&'a str, bool)> {
+    let serving = routes.iter().filter(|known| match known.exact {
+        true => route.exact && known.path == route.path,
+        false => is_within(&route.path, &known.path),
+    });
+    serving.map(|known| (known.path.as_str(), known.exact)).max()
 }
