@@ -33,8 +33,14 @@ pub(super) fn judge(
         };
         let what = format!("service {}", service.spec.name);
         for (name, user) in logins::adopted(before, after.stack, &service.spec) {
-            let is_own =
-                after.has_name(name) && had(before, after.stack, |spec| spec.logins.contains_key(name));
+            // A login that another stack has defined too may have been handed over.
+            let is_own = after.has_name(name)
+                && after.stack.is_some_and(|own| {
+                    let stacks = before.stacks().map(|stack| stack.name.as_str());
+                    stacks
+                        .filter(|&stack| had(before, Some(stack), |spec| spec.logins.contains_key(name)))
+                        .eq([own])
+                });
             if !is_own && !rights.has(Role::Deploy, stack_of_service(user)) {
                 let message = format!(
                     "E_POLICY: {what}: the name {name} is not available for a login: choose another one, or let an administrator define it"

@@ -404,7 +404,11 @@ fn a_stack_returns_to_its_host_beside_guests() {
 
 #[test]
 fn a_stack_brings_back_only_its_own_login() {
-    for (definer, wanted) in [("shop", ""), ("blog", "not available for a login")] {
+    for (definers, wanted) in [
+        ("shop", ""),
+        ("blog", "not available for a login"),
+        ("shop blog", "not available for a login"),
+    ] {
         let with_login = |name: &str| {
             let mut all = stack(name);
             all.services[0]
@@ -416,9 +420,11 @@ fn a_stack_brings_back_only_its_own_login() {
         wiki.services[0].routes[0].auth = Some(RouteAuth::Named {
             name: "shop_staff".into(),
         });
-        deploy(&mut sim, with_login(definer));
-        deploy(&mut sim, wiki);
-        deploy(&mut sim, stack(definer));
+        for definer in definers.split(' ') {
+            deploy(&mut sim, with_login(definer));
+            deploy(&mut sim, wiki.clone());
+            deploy(&mut sim, stack(definer));
+        }
         shop_gets(&mut sim, &with_login("shop"), wanted);
     }
 }
