@@ -118,6 +118,13 @@ fn host_and_path(text: &str) -> (&str, &str) {
     text.split_at(text.find('/').unwrap_or(text.len()))
 }
 
+/// A host as the proxy reads it. `*.` stays, because `*` would stand for any host.
+fn without_final_dot(host: &str) -> &str {
+    host.strip_suffix('.')
+        .filter(|name| !matches!(*name, "" | "*"))
+        .unwrap_or(host)
+}
+
 /// The modes of a bind. Each one includes the earlier ones.
 const MODES: [&str; 3] = ["ro", "rw", "shared"];
 
@@ -199,9 +206,11 @@ pub(super) fn spelled(setting: S, value: &str) -> Result<String, String> {
             Ok(upper.strip_prefix("CAP_").unwrap_or(&upper).to_owned())
         }
         S::BackupTarget if value.len() > 1 => Ok(value.trim_end_matches('/').into()),
-        S::Route | S::Alias => Ok(value.to_ascii_lowercase()),
+        S::Route => Ok(without_final_dot(value).to_ascii_lowercase()),
+        S::Alias => Ok(value.to_ascii_lowercase()),
         S::SharedRoute => {
             let (host, path) = host_and_path(value);
+            let host = without_final_dot(host);
             if host != "*" {
                 model::check::route_host(host)?;
             }

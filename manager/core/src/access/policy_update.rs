@@ -120,7 +120,8 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
     for given in &changes.deny {
         let (setting, value) = checked(given)?;
         let wanted = setting.with(value);
-        if !allowed.remove(&wanted) {
+        // An older build may have stored another spelling.
+        if !(allowed.remove(&wanted) | allowed.remove(given)) {
             let message = format!(
                 "stack {stack} has no exception {wanted}: `rswarm policy inspect {stack}` shows those that it has"
             );

@@ -121,7 +121,7 @@ fn a_token_needs_an_exception_for_requests_that_its_stack_did_not_have() {
 fn a_guest_stays_within_its_path_and_uses_the_certificate_of_the_host() {
     let mut sim = Sim::new(1);
     deploy(&mut sim, with_tls(routed("blog", "a.test/api/v1"), "blog_key"));
-    sim.allow("shop", vec![S::SharedRoute.with("A.test/api/")]);
+    sim.allow("shop", vec![S::SharedRoute.with("A.test./api/")]);
     for (route, secret, wanted) in [
         ("a.test/apix", "blog_key", "--shared-route a.test/apix"),
         (

@@ -211,6 +211,7 @@ fn an_exception_covers_no_more_than_it_says() {
         (S::Volume, "data", |s| mount(s, volume("data{{.Task.Slot}}")), false),
         (S::Port, "8000-8100", |s| s.endpoint.ports = ports(Protocol::Tcp, [8100]), true),
         (S::Port, "8000-8100", |s| s.endpoint.ports = ports(Protocol::Udp, [8100]), false),
+        (S::Route, "shop.test.", |s| route(s, None, RouteTls::Off), true),
         (S::Route, "*.test", |s| route(s, None, RouteTls::Off), true),
         (S::Route, "*.shop.test", |s| route(s, None, RouteTls::Off), false),
         (S::Priority, "10", |s| s.task.priority = 9, true),
