@@ -173,10 +173,21 @@ fn dns(facts: &CheckFacts) -> Verdict {
 
 fn route(facts: &CheckFacts) -> Verdict {
     let (host, path) = (&facts.host, &facts.path);
+    // The list of routes has only the stacks that the user may read.
+    let is_bypassed = (facts.request.as_ref())
+        .is_some_and(|sent| !sent.was_counted && matches!(sent.outcome, RequestOutcome::Answered { .. }));
     match &facts.route {
         Some(route) if is_in_maintenance(route) => problem(
             format!("{} is closed for maintenance", super::name(route)),
             format!("remove maintenance from the route of service {}", route.service),
+        ),
+        Some(route) if is_bypassed => (
+            format!(
+                "{} of service {} is the closest route that you may see, but no proxy counted the request for it",
+                super::name(route),
+                route.service
+            ),
+            None,
         ),
         Some(route) => (
             format!("{} leads to service {}", super::name(route), route.service),

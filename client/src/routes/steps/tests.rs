@@ -110,6 +110,7 @@ const ROWS: &[Row] = &[
     (|f| { elsewhere(f); sent(f).was_unnamed = true; spec(f).allow = vec!["10.0.0.0/8".into()]; }, Some("balancer"), "--proxy-protocol"),
     (|f| { sent(f).was_unnamed = true; spec(f).allow = vec!["10.0.0.0/8".into()]; }, None, "answered 200"),
     (|f| sent(f).was_counted = false, None, "a route of another stack"),
+    (|f| sent(f).was_counted = false, None, "the closest route that you may see"),
     (|f| f.nodes[0].is_down = true, Some("DNS"), "start h1"),
     (|f| { elsewhere(f); floats(f, ["h2", "h2"], ""); }, None, "198.51.100.7 (node h2)"),
     (|f| floats(f, ["", ""], ""), Some("address"), "no node holds"),
