@@ -68,26 +68,33 @@ pub(crate) fn assignment(
     }))
 }
 
+/// The reason why no node can hold a floating address, if the state shows one.
+pub fn obstacle(state: &State) -> Option<&'static str> {
+    if state.is_drill() {
+        Some(
+            "this cluster was restored and the original may still run: if this is no drill, run `rswarm swarm update --successor`",
+        )
+    } else if suitable_nodes(state).next().is_none() {
+        Some("each node is drained or fails the ingress constraints: see `rswarm node ls`")
+    } else if !state.has_health_path() && !state.services().any(|service| service.spec.has_routes()) {
+        Some("no proxy runs: give a service a route, or run `rswarm swarm update --health-path /healthz`")
+    } else {
+        None
+    }
+}
+
 /// A warning if the state keeps nodes from holding the floating address.
 pub fn advice(state: &State) -> Option<String> {
     let address = state.cluster()?.ingress.floating_address?.addr();
-    let reason = match suitable_nodes(state).count() {
-        _ if state.is_drill() => {
-            "this cluster was restored and the original may still run: if this is no drill, run `rswarm swarm update --successor`"
-        }
-        0 => "each node is drained or fails the ingress constraints: see `rswarm node ls`",
-        _ if !state.has_health_path() && !state.services().any(|service| service.spec.has_routes()) => {
-            "no proxy runs: give a service a route, or run `rswarm swarm update --health-path /healthz`"
-        }
-        1..=CANDIDATES_MAX => return None,
-        _ => {
-            return Some(format!(
-                "only the {CANDIDATES_MAX} oldest nodes that serve routes can hold the floating address {address}: choose nodes with \
-                 `rswarm swarm update --ingress-constraint`"
-            ));
-        }
-    };
-    Some(format!(
-        "no node holds the floating address {address}, because {reason}"
-    ))
+    if let Some(reason) = obstacle(state) {
+        return Some(format!(
+            "no node holds the floating address {address}, because {reason}"
+        ));
+    }
+    (suitable_nodes(state).count() > CANDIDATES_MAX).then(|| {
+        format!(
+            "only the {CANDIDATES_MAX} oldest nodes that serve routes can hold the floating address {address}: choose nodes with \
+             `rswarm swarm update --ingress-constraint`"
+        )
+    })
 }

@@ -169,8 +169,7 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         report_level(client, wanted, reply.level).await?;
     }
     if sets_floating {
-        // The leader warns if no node can hold the address yet.
-        for problem in client::routes::floating::wait(client, reply.warnings.is_empty()).await? {
+        for problem in client::routes::floating::wait(client, reply.can_hold_floating_address).await? {
             render::warn(&format!("floating address: {problem}"));
         }
     }

@@ -7,7 +7,7 @@ use model::object::{Availability, Cluster, Node, NodeState, Object};
 use model::{Level, NodeId};
 
 use crate::admit::{self, Admitted, ClusterChanges, Refusal};
-use crate::floating::{CANDIDATES_MAX, advice, assignment};
+use crate::floating::{CANDIDATES_MAX, advice, assignment, obstacle};
 use crate::orchestrate_tests::Sim;
 use crate::txn::{Action, Txn};
 
@@ -123,4 +123,16 @@ fn a_health_path_is_enough_for_a_holder() {
         cluster.ingress.balancer.health_path = Some("/up".into())
     });
     assert_eq!(advice(&sim.state), None);
+}
+
+#[test]
+fn a_warning_is_no_obstacle_for_a_holder() {
+    let mut sim = Sim::new(CANDIDATES_MAX as u128 + 1);
+    assert!(obstacle(&sim.state).is_some());
+    edit_cluster(&mut sim, |cluster| {
+        cluster.ingress.balancer.health_path = Some("/up".into())
+    });
+    sim.admit(set(&sim, "192.0.2.10", ""));
+    assert!(advice(&sim.state).is_some());
+    assert_eq!(obstacle(&sim.state), None);
 }

@@ -348,6 +348,7 @@ impl ControlRpc {
             unlock_key: key.map(|key| unlock_text(key)).unwrap_or_default(),
             level: cluster.map_or(0, |c| c.level.number()),
             warnings,
+            can_hold_floating_address: manager_core::floating::obstacle(&state).is_none(),
         }))
     }
 
