@@ -30,6 +30,9 @@ pub enum LinkObstacle {
     /// Another program has added the address.
     #[error("another program has given the address to this host: remove it there, or choose another address")]
     Configured,
+    /// The subnet reserves the address. The managers can tell this only if the setting has a prefix.
+    #[error("the address is the first or the last one of the subnet of this host: choose another address")]
+    Reserved,
 }
 
 /// A floating address on this host. Dropping this value leaves the address until its lease ends.
@@ -81,9 +84,15 @@ impl FloatingLink {
                 .transpose()
                 .map_err(failed_to("open a socket to the neighbours"))?;
         }
+        // A subnet with one or two addresses reserves none (RFC 3021).
+        let is_reserved = others.iter().map(|entry| entry.net).any(|net| {
+            net.prefix_len() + 1 < net.max_prefix_len()
+                && [net.network(), net.broadcast()].contains(&address.addr())
+        });
         Ok(match chosen {
             Some(link) if !link.is_running => Some(LinkObstacle::NoCarrier),
             _ if same.iter().any(|entry| !entry.is_leased) => Some(LinkObstacle::Configured),
+            Some(_) if is_reserved => Some(LinkObstacle::Reserved),
             Some(_) => None,
             None => Some(LinkObstacle::OtherSubnet),
         })
@@ -184,6 +193,12 @@ mod tests {
             inside(&lan.namespace(host), work).unwrap()
         };
         assert_eq!(open(1, [192, 0, 2, 1].into()).0, Some(LinkObstacle::OtherSubnet));
+        for last in [0, 255] {
+            assert_eq!(
+                open(1, TestLan::address(last).into()).0,
+                Some(LinkObstacle::Reserved)
+            );
+        }
         for family in [Family::V4, Family::V6]
             .into_iter()
             .filter(|family| ipv6::families().contains(family))
