@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::NodeId;
 use model::assignment::{FloatingAssignment, FloatingCandidate};
 use model::object::{Availability, Cluster, Node, NodeState};
 use sha2::{Digest, Sha256};
@@ -95,6 +96,23 @@ pub fn advice(state: &State) -> Option<String> {
         format!(
             "only the {CANDIDATES_MAX} oldest nodes that serve routes can hold the floating address {address}: choose nodes with \
              `rswarm swarm update --ingress-constraint`"
+        )
+    })
+}
+
+/// A warning about the candidates that miss the removal of the floating address. `state` still has the address.
+pub fn removal_warning(state: &State, is_connected: impl Fn(NodeId) -> bool) -> Option<String> {
+    let told = assignment(state, None)?;
+    let absent: Vec<&str> = (told.candidates.iter())
+        .filter(|candidate| !is_connected(candidate.node))
+        .map(|candidate| candidate.hostname.as_str())
+        .collect();
+    (!absent.is_empty()).then(|| {
+        format!(
+            "nodes that are not connected may still hold the floating address {} ({}): connect their daemons or turn off their hosts \
+             before you give the address to another machine",
+            told.address.addr(),
+            absent.join(", ")
         )
     })
 }

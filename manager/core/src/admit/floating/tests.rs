@@ -7,7 +7,7 @@ use model::object::{Availability, Cluster, Node, NodeState, Object};
 use model::{Level, NodeId};
 
 use crate::admit::{self, Admitted, ClusterChanges, Refusal};
-use crate::floating::{CANDIDATES_MAX, advice, assignment, obstacle};
+use crate::floating::{CANDIDATES_MAX, advice, assignment, obstacle, removal_warning};
 use crate::orchestrate_tests::Sim;
 use crate::txn::{Action, Txn};
 
@@ -135,4 +135,14 @@ fn a_warning_is_no_obstacle_for_a_holder() {
     sim.admit(set(&sim, "192.0.2.10", ""));
     assert!(advice(&sim.state).is_some());
     assert_eq!(obstacle(&sim.state), None);
+}
+
+#[test]
+fn a_removal_names_the_candidates_that_miss_it() {
+    let mut sim = Sim::new(2);
+    assert_eq!(removal_warning(&sim.state, |_| false), None);
+    sim.admit(set(&sim, "192.0.2.10", ""));
+    assert_eq!(removal_warning(&sim.state, |_| true), None);
+    let warning = removal_warning(&sim.state, |node| node == NodeId(1)).unwrap();
+    assert!(warning.contains("192.0.2.10 (n2)"), "{warning}");
 }

@@ -328,7 +328,13 @@ impl ControlRpc {
                     0 => admit::level::newest(state),
                     level => Level::new(level),
                 });
-                let admitted = admit::update_cluster(state, expected, &changes)?;
+                let mut admitted = admit::update_cluster(state, expected, &changes)?;
+                if changes.floating_address.as_ref().is_some_and(String::is_empty) {
+                    let warning = manager_core::floating::removal_warning(state, |node| {
+                        sessions.connected(node).is_some()
+                    });
+                    admitted.warnings.extend(warning);
+                }
                 if let Some(level) = changes.level {
                     admit::level::check_sessions(state, level, |node| sessions.connected(node).is_some())?;
                 }
