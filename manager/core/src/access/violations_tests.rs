@@ -200,7 +200,7 @@ fn each_refusal_names_the_exception_that_lifts_it() {
 fn an_exception_covers_no_more_than_it_says() {
     type Edit = fn(&mut ServiceSpec);
     #[rustfmt::skip]
-    let rows: [(S, &str, Edit, bool); 14] = [
+    let rows: [(S, &str, Edit, bool); 15] = [
         (S::Bind, "/srv", |s| mount(s, bind("/srv", true)), true),
         (S::Bind, "/srv:ro", |s| mount(s, bind("/srv", false)), false),
         (S::Bind, "/srv", |s| mount(s, bind("/srv/below", true)), false),
