@@ -125,6 +125,11 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         given => given,
     };
     let sets_floating = args.floating_address.is_some() || args.floating_driver.is_some();
+    let earlier = if sets_floating {
+        Some(client.cluster().await?)
+    } else {
+        None
+    };
     let request = UpdateClusterRequest {
         version: 0,
         floating_address: args.floating_address.map(unless_none),
@@ -164,14 +169,24 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
     }
     // A new unlock key is valid even if the rest has failed.
     unlock_line(&reply.unlock_key);
+    // A wrong address must be taken back even if the rest has failed.
+    if let Some(earlier) = earlier {
+        let waited = client::routes::floating::wait_or_restore(
+            client,
+            &earlier.ingress,
+            reply.can_hold_floating_address,
+        )
+        .await;
+        if let (Err(fail), Err(_)) = (&applied, &waited) {
+            render::warn(&fail.message);
+        }
+        for problem in waited? {
+            render::warn(&format!("floating address: {problem}"));
+        }
+    }
     applied?;
     if let Some(wanted) = level {
         report_level(client, wanted, reply.level).await?;
-    }
-    if sets_floating {
-        for problem in client::routes::floating::wait(client, reply.can_hold_floating_address).await? {
-            render::warn(&format!("floating address: {problem}"));
-        }
     }
     Ok(())
 }
