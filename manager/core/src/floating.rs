@@ -100,6 +100,11 @@ pub fn advice(state: &State) -> Option<String> {
     })
 }
 
+/// A warning if a change, such as the removal of the last route, leaves the floating address without a holder.
+pub(crate) fn loss_warning(before: &State, after: &State) -> Option<String> {
+    advice(after).filter(|_| obstacle(after).is_some() && obstacle(before).is_none())
+}
+
 /// A warning about the candidates that miss the removal of the floating address. `state` still has the address.
 pub fn removal_warning(state: &State, is_connected: impl Fn(NodeId) -> bool) -> Option<String> {
     let told = assignment(state, None)?;

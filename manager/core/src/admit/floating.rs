@@ -14,15 +14,15 @@ use model::spec::check_name;
 use super::{Refusal, level};
 use crate::state::{Scratch, State};
 
-/// Sets the values that are given. An empty one removes its setting. Returns a warning.
+/// Sets the values that are given. An empty one removes its setting, and the driver goes with the address. Returns a warning.
 pub(super) fn change(
     state: &State,
     cluster: &mut Cluster,
     address: Option<&str>,
     driver: Option<&str>,
 ) -> Result<Option<String>, Refusal> {
-    if address.is_none() && driver.is_none() {
-        return Ok(None);
+    if address == Some("") {
+        cluster.ingress.floating_driver.clear();
     }
     if let Some(text) = address {
         cluster.ingress.floating_address = (!text.is_empty()).then(|| parse(state, text)).transpose()?;
@@ -38,6 +38,9 @@ pub(super) fn change(
     }
     let mut after = Scratch::new(state);
     after.put(Object::Cluster(Arc::new(cluster.clone())));
+    if address.is_none() && driver.is_none() {
+        return Ok(crate::floating::loss_warning(state, &after));
+    }
     level::require(&after, Level::FLOATING, "the floating address", "lose it")?;
     Ok(crate::floating::advice(&after))
 }

@@ -56,6 +56,7 @@ pub(super) fn check(
 ) -> Result<(), Refusal> {
     routes::check(before, after, changed)?;
     warnings.extend(route_sharing::check(before, after, changed)?);
+    warnings.extend(crate::floating::loss_warning(before, after));
     for service in changed.iter().filter_map(|id| after.service(*id)) {
         let old = before.service(service.id);
         check_names(after, &service.spec, old.map(|old| &*old.spec), warnings)?;

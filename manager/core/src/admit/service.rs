@@ -619,6 +619,7 @@ pub fn remove_services(state: &State, references: &[String]) -> Result<Admitted,
         keys.push(key);
     }
     let mut warnings = super::route_sharing::lost_logins(state, &scratch);
+    warnings.extend(crate::floating::loss_warning(state, &scratch));
     warnings.extend(keys.iter().filter_map(|key| stranded_task(state, *key)));
     Ok(Admitted {
         warnings,

@@ -67,5 +67,8 @@ fn remove(state: &State, namespaces: &[String], purge: bool) -> Result<Admitted,
     }
     let lost = super::route_sharing::lost_logins(state, &change.scratch);
     change.warnings.extend(lost);
+    change
+        .warnings
+        .extend(crate::floating::loss_warning(state, &change.scratch));
     Ok(change.finish())
 }

@@ -8,7 +8,7 @@ use model::{Level, NodeId};
 
 use crate::admit::{self, Admitted, ClusterChanges, Refusal};
 use crate::floating::{CANDIDATES_MAX, advice, assignment, obstacle, removal_warning};
-use crate::orchestrate_tests::Sim;
+use crate::orchestrate_tests::{Sim, spec};
 use crate::txn::{Action, Txn};
 
 fn set(sim: &Sim, address: &str, driver: &str) -> Result<Admitted, Refusal> {
@@ -145,4 +145,41 @@ fn a_removal_names_the_candidates_that_miss_it() {
     assert_eq!(removal_warning(&sim.state, |_| true), None);
     let warning = removal_warning(&sim.state, |node| node == NodeId(1)).unwrap();
     assert!(warning.contains("192.0.2.10 (n2)"), "{warning}");
+}
+
+#[test]
+fn the_driver_goes_with_the_address() {
+    let mut sim = Sim::new(1);
+    sim.admit(set(&sim, "192.0.2.10", "cloud"));
+    let changes = ClusterChanges {
+        floating_address: Some(String::new()),
+        ..ClusterChanges::default()
+    };
+    sim.admit(admit::update_cluster(&sim.state, None, &changes));
+    assert_eq!(sim.state.cluster().unwrap().ingress.floating_driver, "");
+}
+
+#[test]
+fn the_removal_of_the_last_route_warns() {
+    let mut sim = Sim::new(1);
+    sim.create(spec("a", 0));
+    sim.admit(set(&sim, "192.0.2.10", ""));
+    let warns =
+        |decision: Result<Admitted, Refusal>| decision.unwrap().warnings.concat().contains("192.0.2.10");
+    assert!(!warns(admit::remove_services(&sim.state, &["web".into()])));
+    sim.update(|spec| {
+        spec.routes.push(model::spec::Route {
+            host: "a.test".into(),
+            port: 80,
+            ..model::spec::Route::default()
+        });
+    });
+    assert!(warns(admit::remove_services(&sim.state, &["web".into()])));
+    assert!(warns(admit::update_service(
+        &sim.state,
+        "web",
+        None,
+        spec("a", 0),
+        sim.now
+    )));
 }
