@@ -2,12 +2,12 @@
 
 use ipnet::IpNet;
 use model::Level;
-use model::object::{Object, Secret};
+use model::object::{Object, ObjectKind, Secret, SignedChain};
 use model::spec::{BalancerSettings, IngressSettings};
 
 use super::{Refusal, RefusalKind, level};
 use crate::routes::{Lack, secret_named};
-use crate::state::State;
+use crate::state::{Scratch, State};
 use crate::txn::{Action, Txn};
 
 /// Maximum number of subnets that send the PROXY protocol. The proxy compares each client with all of them.
@@ -92,6 +92,33 @@ pub(super) fn check_removal(state: &State, object: &Object) -> Result<(), Refusa
         "secret {name} is in use as the default certificate: first name another secret, or an empty text, with `rswarm swarm update --default-certificate`"
     );
     Err(Refusal::new(RefusalKind::InUse, message))
+}
+
+/// Takes the copies of the default certificate from all names, if `new` names another secret or none. Returns a warning.
+pub(super) fn withdraw_default(before: &State, new: &str, txn: &mut Txn) -> Option<String> {
+    let name = before.default_certificate().filter(|name| *name != new)?;
+    let pem = String::from_utf8_lossy(&secret_named(before, name)?.spec.data);
+    // The secret may have its key between the certificates.
+    let is_copy =
+        |signed: &SignedChain| signed.is_from_secret && signed.chain.lines().all(|line| pem.contains(line));
+    let (mut after, mut example) = (Scratch::new(before), None);
+    for known in before
+        .certificates()
+        .filter(|known| known.issued.as_deref().is_some_and(is_copy))
+    {
+        let mut certificate = (**known).clone();
+        // The leader chooses the next one. A spare one may be worse than the new default certificate.
+        certificate.issued = None;
+        after.put(certificate.into_object());
+        example = Some(&known.name);
+    }
+    let Txn { expect, actions } = after.into_txn();
+    txn.expect.extend(expect);
+    txn.actions.extend(actions);
+    Some(format!(
+        "secret {name} no longer serves as the default certificate of hosts such as {}: check with `rswarm route ls` that they have another trusted one",
+        example?
+    ))
 }
 
 /// A warning about trusted proxies. No request shows whether a balancer has written its headers, or only passed them on.

@@ -140,7 +140,7 @@ pub fn update_cluster(
     changes: &ClusterChanges,
 ) -> Result<Admitted, Refusal> {
     let mut warnings = Vec::new();
-    let admitted = edit_cluster(state, expected, |cluster| {
+    let mut admitted = edit_cluster(state, expected, |cluster| {
         cluster.is_drill &= !changes.successor;
         if let Some(limit) = changes.task_history_limit {
             cluster.task_history_limit = limit;
@@ -200,6 +200,9 @@ pub fn update_cluster(
         warnings.extend(floating::change(state, cluster, address, driver)?);
         Ok(())
     })?;
+    if let Some(new) = (changes.balancer.as_ref()).and_then(|new| new.default_certificate.as_deref()) {
+        warnings.extend(balancer::withdraw_default(state, new, &mut admitted.txn));
+    }
     Ok(Admitted { warnings, ..admitted })
 }
 

@@ -106,7 +106,13 @@ impl CertificateSources {
             self.given(&wildcard)
                 .or_else(|| state.certificate(&wildcard)?.issued.as_ref())
         });
-        let default = self.defaults.get(name).and_then(|(_, signed)| signed.as_ref());
+        // The state may be newer than the last reading of the secrets, and a withdrawn copy must not come back.
+        let secret = state
+            .default_certificate()
+            .and_then(|name| secret_named(state, name));
+        let default = (self.defaults.get(name))
+            .filter(|(id, _)| secret.is_some_and(|secret| secret.id == *id))
+            .and_then(|(_, signed)| signed.as_ref());
         let own = state.certificate(name).map(|own| &**own);
         of_wildcard
             .into_iter()

@@ -105,7 +105,8 @@ pub(super) fn next(
         return AcmeStep::Record(CertificateOutcome::Used(facts.is_used));
     }
     let choice = ChainChoice::new(state, &certificate.name, now);
-    if !certificate.chains().eq(&choice.ranked(certificate, facts.offer)) {
+    let ranked = choice.ranked(certificate, facts.offer);
+    if certificate.issued.as_ref() != ranked.first() || !certificate.chains().eq(&ranked) {
         return AcmeStep::Record(CertificateOutcome::Chosen(facts.offer.cloned()));
     }
     // The order and its TXT record belong to the original cluster.

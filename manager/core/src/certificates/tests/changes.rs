@@ -44,6 +44,7 @@ impl World {
             is_earlier: false,
             spec: SecretSpec {
                 name: "pem".into(),
+                data: chain.into(),
                 ..SecretSpec::default()
             }
             .into(),
@@ -423,5 +424,42 @@ fn a_trusted_default_certificate_serves_its_names_until_the_signer_has_one_as_go
         assert_eq!(world.served(SHOP) == "default", is_trusted);
         assert_eq!(world.move_to(PUBLIC), ISSUE);
         assert_eq!(world.status(SHOP).issuer, PUBLIC);
+    }
+}
+
+#[test]
+fn the_copies_of_the_default_certificate_go_with_the_setting() {
+    for (directory, issuer) in [("", "cluster"), (DIRECTORY, DIRECTORY)] {
+        let mut world = World::new(&["other.test"]);
+        world.give_secret("default", true);
+        world.route_without_secrets(&[SHOP]);
+        let set = |world: &mut World, name: &str| {
+            let changes = admit::ClusterChanges {
+                balancer: Some(admit::BalancerChanges {
+                    default_certificate: Some(name.into()),
+                    ..admit::BalancerChanges::default()
+                }),
+                ..admit::ClusterChanges::default()
+            };
+            let decision = admit::update_cluster(&world.sim.state, None, &changes);
+            world.sim.admit(decision).warnings.concat()
+        };
+        set(&mut world, "pem");
+        let signed = SignedChain {
+            chain: "default".into(),
+            is_from_secret: true,
+            is_trusted: true,
+            expires_at: world.wall + 90 * DAY,
+            ..SignedChain::default()
+        };
+        world
+            .planner
+            .read_secrets(&world.sim.state, |_, _| Some(signed.clone()));
+        world.move_to(directory);
+        set(&mut world, "pem");
+        assert_eq!(world.served(SHOP), "default");
+        assert!(set(&mut world, "").contains(SHOP));
+        world.now();
+        assert_eq!(world.status(SHOP).issuer, issuer);
     }
 }
