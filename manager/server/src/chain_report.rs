@@ -39,6 +39,13 @@ pub(crate) fn timestamp(seconds: i64) -> Timestamp {
     Timestamp(u64::try_from(seconds).unwrap_or(0).saturating_mul(1000))
 }
 
+/// The start of the validity of the first certificate in a PEM text.
+pub(crate) fn valid_from(chain: &str) -> Option<Timestamp> {
+    let der = CertificateDer::from_pem_slice(chain.as_bytes()).ok()?;
+    let (_, first) = x509_parser::parse_x509_certificate(&der).ok()?;
+    Some(dates(&first).0)
+}
+
 /// Where a chain leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ChainTrust {

@@ -1,7 +1,9 @@
 //! Handles the requests of operators: other settings for ACME, and a renewal at once.
 
+use std::time::Duration;
+
 use model::access::{Rights, Role};
-use model::object::{AcmeSettings, Confidential, Kind, ObjectKind};
+use model::object::{AcmeSettings, Confidential, Kind, ObjectKind, SignedChain};
 use model::{Level, Timestamp};
 
 use super::accounts;
@@ -15,6 +17,8 @@ use crate::state::{Scratch, State};
 const TEXT_MAX: usize = 1024;
 /// Maximum size of the root certificates, in bytes. A bundle of all public roots fits.
 const ROOTS_MAX: usize = 512 * 1024;
+/// Age below which only an administrator replaces a good certificate. Let's Encrypt counts certificates by the week.
+const RENEWAL_AGE_MIN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Changes of the [`AcmeSettings`]. An absent field stays as it is, and an empty text removes the setting.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -152,15 +156,27 @@ pub fn update_acme(state: &State, changes: &AcmeChanges) -> Result<Admitted, Ref
 /// # Errors
 /// [`Refusal`] if no route with `tls: auto` has the name.
 pub fn renew(state: &State, name: &str) -> Result<Admitted, Refusal> {
-    renew_as(state, name, &Rights::everywhere(Role::Admin), Timestamp(0))
+    renew_as(
+        state,
+        name,
+        &Rights::everywhere(Role::Admin),
+        Timestamp(0),
+        |_| None,
+    )
 }
 
 /// As [`renew`], for a user. All stacks share the limits of the authority, so only an administrator ends a wait that the authority
-/// may have asked for. `now` is the wall clock.
+/// may have asked for, or replaces a young certificate. `now` is the wall clock, and `valid_from` reads the start of a validity.
 ///
 /// # Errors
-/// As [`renew`].
-pub fn renew_as(state: &State, name: &str, rights: &Rights, now: Timestamp) -> Result<Admitted, Refusal> {
+/// As [`renew`], and if the certificate is too young.
+pub fn renew_as(
+    state: &State,
+    name: &str,
+    rights: &Rights,
+    now: Timestamp,
+    valid_from: impl Fn(&SignedChain) -> Option<Timestamp>,
+) -> Result<Admitted, Refusal> {
     let found = state.certificate(&name.to_ascii_lowercase());
     let Some(found) = found.filter(|certificate| automatic_names(state).contains(&certificate.name)) else {
         let message = format!(
@@ -168,6 +184,17 @@ pub fn renew_as(state: &State, name: &str, rights: &Rights, now: Timestamp) -> R
         );
         return Err(Refusal::new(RefusalKind::NotFound, message));
     };
+    if !rights.is_admin()
+        && let Some(signed) = state.acme().and_then(|acme| found.signed_by(&acme.directory))
+    {
+        let allowed_at = (valid_from(signed).unwrap_or(now) + RENEWAL_AGE_MIN).min(signed.renew_at);
+        if now < allowed_at {
+            return Err(Refusal::forbidden(format!(
+                "the certificate of {name} is too new for a renewal, because all stacks share the limits of the authority: try again after {}, or ask an administrator",
+                allowed_at.rfc3339()
+            )));
+        }
+    }
     let mut certificate = (**found).clone();
     certificate.is_renewal_requested = true;
     // A series that has only refusals has no `Retry-After`.

@@ -383,7 +383,7 @@ fn the_role_deploy_renews_but_ends_no_wait_that_the_authority_asked_for() {
         let [operate, deploy] = [Role::Operate, Role::Deploy].map(|role| {
             let rights = Rights::everywhere(role);
             crate::access::decide_as(&world.sim.state, &rights, Role::Deploy, |state| {
-                crate::certificates::renew_as(state, SHOP, &rights, world.wall)
+                crate::certificates::renew_as(state, SHOP, &rights, world.wall, |_| None)
             })
         });
         assert!(operate.is_err());
@@ -461,5 +461,21 @@ fn the_copies_of_the_default_certificate_go_with_the_setting() {
         assert!(set(&mut world, "").contains(SHOP));
         world.now();
         assert_eq!(world.status(SHOP).issuer, issuer);
+    }
+}
+
+#[test]
+fn only_an_administrator_replaces_a_young_certificate_of_an_authority() {
+    for (directory, role, days, wanted) in [
+        (DIRECTORY, Role::Deploy, 6, false),
+        (DIRECTORY, Role::Deploy, 7, true),
+        (DIRECTORY, Role::Admin, 0, true),
+        ("", Role::Deploy, 0, true),
+    ] {
+        let mut world = World::new(&[SHOP]);
+        world.move_to(directory);
+        let (rights, now) = (Rights::everywhere(role), world.wall + DAY * days);
+        let decision = renew_as(&world.sim.state, SHOP, &rights, now, |_| Some(world.wall));
+        assert_eq!(decision.is_ok(), wanted, "{directory} {role:?} {days}");
     }
 }

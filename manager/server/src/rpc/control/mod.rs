@@ -450,7 +450,13 @@ impl Control for ControlRpc {
         let (id, host) = (RequestOrigin::of(&request), request.into_inner().host);
         let rights = id.rights.clone();
         let renew = move |state: &State, _, _: &mut RandomIds| {
-            manager_core::certificates::renew_as(state, &host, &rights, crate::clock::wall_clock())
+            manager_core::certificates::renew_as(
+                state,
+                &host,
+                &rights,
+                crate::clock::wall_clock(),
+                |signed| crate::chain_report::valid_from(&signed.chain),
+            )
         };
         Ok(updated(self.write(id, renew).await?))
     }
