@@ -7,9 +7,10 @@ use model::Timestamp;
 use model::object::{
     Key, Kind, Object, REMOVED_STACK_AGE, REMOVED_STACKS_MAX, STACK_HISTORY_AGE, Stack, StackRevision,
 };
+use model::policy::{NO_STACK, Policy};
 
 use crate::state::stack_history::{differs, with_counters_of};
-use crate::state::{Scratch, State, references, user_of_object};
+use crate::state::{Scratch, State, policy_id, references, stack_of_service, user_of_object};
 use crate::txn::Change;
 
 /// The objects of a stack at one revision, including the earlier versions of secrets and configs that its services used.
@@ -92,7 +93,7 @@ pub(crate) fn retire(scratch: &mut Scratch, key: Key) {
     }
 }
 
-/// Removes old revisions, old removed stacks, unused pruned objects and unneeded earlier versions. Returns the time when
+/// Removes old revisions, old removed stacks, unused pruned objects, and unneeded earlier versions and policies. Returns the time when
 /// the next revision or removed stack becomes too old.
 pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<Timestamp> {
     let mut removed: Vec<_> = (scratch.stacks())
@@ -119,7 +120,10 @@ pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<T
             scratch.put(Object::Stack(Arc::new(stack)));
         }
     }
-    for key in unneeded_versions(scratch) {
+    for key in unneeded_versions(scratch)
+        .into_iter()
+        .chain(unneeded_policies(scratch))
+    {
         scratch.delete(key);
     }
     let ends = scratch.stacks().flat_map(|stack| {
@@ -127,6 +131,27 @@ pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<T
         [replaced, stack.removed_at().map(|at| at + REMOVED_STACK_AGE)]
     });
     ends.flatten().min()
+}
+
+/// Whether a policy allows and enforces nothing.
+pub(crate) fn is_blank(policy: &Policy) -> bool {
+    policy.allowed.is_empty() && !policy.is_enforced
+}
+
+/// The stacks with routes, also in a rollback target. They keep a blank policy: without one, routes count as those of an administrator.
+pub(crate) fn with_routes(state: &State) -> BTreeSet<&str> {
+    (state.services())
+        .filter(|s| s.spec.has_routes() || s.previous_spec.as_ref().is_some_and(|spec| spec.has_routes()))
+        .map(|service| stack_of_service(service).unwrap_or(NO_STACK))
+        .collect()
+}
+
+fn unneeded_policies(state: &State) -> Vec<Key> {
+    let routed = std::cell::LazyCell::new(|| with_routes(state));
+    (state.policies())
+        .filter(|policy| is_blank(policy) && !routed.contains(policy.stack.as_str()))
+        .map(|policy| Key::Access(policy_id(&policy.stack)))
+        .collect()
 }
 
 /// The earlier versions to which no service, rollback target, revision or task refers.

@@ -14,7 +14,8 @@ use super::policy::{allows, bind, gives_root, spelled};
 use super::verdict::PolicyVerdict;
 use super::violations;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
-use crate::state::{Scratch, State, policy_id, stack_of_service};
+use crate::stacks::{is_blank, with_routes};
+use crate::state::{Scratch, State, policy_id};
 
 /// Maximum number of exceptions of one stack. Each setting of a deploy is compared with all of them.
 pub(super) const ALLOWANCES_MAX: usize = 500;
@@ -82,14 +83,8 @@ fn refused_now(state: &State, name: &str) -> PolicyVerdict {
 
 fn store(scratch: &mut Scratch, policy: &Policy) {
     let id = policy_id(&policy.stack);
-    // Routes of a stack without a policy count as those of an administrator, so its removal would give them more rights.
-    let guards_routes = scratch.access(id).is_some()
-        && scratch.services().any(|service| {
-            let mut specs = [&service.spec].into_iter().chain(&service.previous_spec);
-            stack_of_service(service).unwrap_or(NO_STACK) == policy.stack
-                && specs.any(|spec| spec.has_routes())
-        });
-    if policy.allowed.is_empty() && !policy.is_enforced && !guards_routes {
+    let guards_routes = scratch.access(id).is_some() && with_routes(scratch).contains(policy.stack.as_str());
+    if is_blank(policy) && !guards_routes {
         return scratch.delete(Key::Access(id));
     }
     let meta = scratch

@@ -370,8 +370,16 @@ fn a_guest_stays_one_without_its_last_exception() {
         ..super::PolicyChanges::default()
     };
     sim.admit(super::update_policy(&sim.state, &changes));
+    sim.settle();
     let web = service_named(&sim.state, "shop_web").unwrap();
     assert!(assignments::endpoints(&sim.state, web).access.is_guest);
+    sim.admit(admit::remove_services(&sim.state, &["shop_web".into()]));
+    sim.settle();
+    assert_eq!(
+        sim.state.policy("shop"),
+        None,
+        "the policy goes with the last route"
+    );
 }
 
 #[test]
