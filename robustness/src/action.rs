@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use hosts::{CommandOutput, Host};
 use parking_lot::Mutex;
 
-use crate::cluster::INTERRUPTED;
+use crate::cluster::{INTERRUPTED, last_words};
 use crate::schedule::Event;
 use crate::violation::{Check, Outcome, Violation};
 use crate::workloads::{Keeps, Service, Workload};
@@ -230,6 +230,15 @@ impl Turn<'_> {
         let output = self.attempt(line)?;
         self.world.expected.lock().learn(facts, output.ok());
         Ok(output)
+    }
+
+    /// Notes a violation if a command has another exit code. A trouble or an interruption excuses that.
+    pub(crate) fn expect_code(&self, output: &CommandOutput, code: i32, subject: &str) {
+        if output.code != Some(code) && self.time.is_zero() && self.round.troubles() == 0 {
+            let detail = format!("expected exit code {code}, but got {}", last_words(output));
+            let violation = Check::ItTellsTheTruth.broken("wrong-exit-code", subject, detail);
+            self.round.noticed.lock().push(violation);
+        }
     }
 
     /// Types a command on a manager until it succeeds. It must do so once the troubles of the round are over.

@@ -20,8 +20,8 @@ const KNOWN: &[Known] = &[
     // Projects.
     Known {
         name: "down removes a stack that has the name of the folder",
-        symptoms: &["port-is-dead"],
-        subjects: &["site_web"],
+        symptoms: &["port-is-dead", "turned-away", "wrong-exit-code"],
+        subjects: &["site_web", "web.test", "floating-address"],
         during: &["project-namesake"],
         after: &[],
     },

@@ -8,13 +8,15 @@ use crate::world::World;
 
 pub(crate) const STEPS: &[Action] = &[Action {
     name: STEP,
-    variants: &["other", "none"],
+    variants: &["other", "none", "reserved", "reserved-with-warning"],
     workload: Some(Workload::Web),
     run: change,
     ..Action::USUAL
 }];
 
 const UPDATE: &str = "swarm update --floating-address";
+/// The broadcast address of the hosts. Only the nodes can tell that, so the managers store it.
+const RESERVED: &str = "10.99.0.255";
 
 fn is_known(world: &World) -> Outcome<bool> {
     world.knows(&format!("{UPDATE} none"))
@@ -35,11 +37,34 @@ fn change(turn: &Turn) -> Outcome {
         return Ok(());
     }
     let old = turn.world.expected.lock().floating;
-    let new = ADDRESSES
-        .into_iter()
-        .find(|address| turn.variant == "other" && Some(*address) != old);
+    let new = match turn.variant {
+        "other" => ADDRESSES.into_iter().find(|address| Some(*address) != old),
+        "none" => None,
+        _ => {
+            mistake(turn)?;
+            old
+        }
+    };
     let value = new.map_or_else(|| "none".to_owned(), |address| address.to_string());
     turn.insist(&format!("rswarm {UPDATE} {value}"))?;
     turn.world.expected.lock().floating = new;
+    Ok(())
+}
+
+/// An address that no node can hold fails, even if another option warns.
+fn mistake(turn: &Turn) -> Outcome {
+    let warns = turn.variant == "reserved-with-warning";
+    let option = if warns {
+        "--trusted-proxies 10.99.0.200/32"
+    } else {
+        ""
+    };
+    let line = format!("rswarm {UPDATE} {RESERVED} {option}");
+    // The schedule must not interrupt this command: a frozen daemon could apply it after its correction.
+    let output = turn.world.attempt(turn.world.manager(), &line)?;
+    turn.expect_code(&output, 1, STEP);
+    if warns {
+        turn.insist("rswarm swarm update --trusted-proxies none")?;
+    }
     Ok(())
 }

@@ -34,6 +34,11 @@ const ROLLOUT: &str = "deploy: {update_config: {order: start-first, monitor: 1s}
 const SECRETS: &str =
     r#"{users: {file: "$LAN/users"}, pem: {file: "$LAN/task.pem"}, crt: {file: "$LAN/task.crt"}}"#;
 
+/// A release has all of these features or none.
+pub(super) fn has_features(turn: &Turn) -> Outcome<bool> {
+    turn.world.knows("stack deploy --take-routes")
+}
+
 fn walk(turn: &Turn, name: &str) -> Outcome {
     let world = turn.world;
     let Some(&(feature, stages)) = FEATURES.iter().find(|(feature, _)| *feature == name) else {
@@ -43,8 +48,7 @@ fn walk(turn: &Turn, name: &str) -> Outcome {
             format!("routes have no feature {name}"),
         ));
     };
-    // A release has all of these features or none.
-    if !world.knows("stack deploy --take-routes")? {
+    if !has_features(turn)? {
         turn.skip();
         return Ok(());
     }
@@ -99,7 +103,7 @@ fn deploy(name: &str, keys: &str, option: &str) -> String {
 }
 
 /// Asks the nodes for a route while `work` runs. Only a trouble excuses a refusal.
-fn under_load(turn: &Turn, route: &'static str, work: impl FnOnce() -> Outcome + Send) -> Outcome {
+pub(super) fn under_load(turn: &Turn, route: &'static str, work: impl FnOnce() -> Outcome + Send) -> Outcome {
     thread::scope(|scope| {
         let worker = scope.spawn(work);
         let nodes = turn.world.cluster.nodes().iter().cycle();

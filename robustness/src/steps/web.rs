@@ -1,5 +1,6 @@
 //! Steps on the services behind routes: updates through every client, rollbacks, and versions that must not get through.
 
+use super::routes::{has_features, under_load};
 use crate::action::{Action, Harm, Turn};
 use crate::checks::rest;
 use crate::cluster::last_words;
@@ -56,7 +57,14 @@ pub(crate) const STEPS: &[Action] = &[
     },
     Action {
         name: "web-mistake",
-        variants: &["crash", "no-image", "second-port"],
+        variants: &[
+            "crash",
+            "no-image",
+            "second-port",
+            "protocol",
+            "task-tls",
+            "protocol-in-rollout",
+        ],
         harm: Harm::Outage,
         run: mistake,
         ..WEB
@@ -153,6 +161,11 @@ fn steer(turn: &Turn) -> Outcome {
 /// A bad version replaces no good one, whatever the command says.
 fn mistake(turn: &Turn) -> Outcome {
     let change = match turn.variant {
+        "protocol" => return wrong_route(turn, "protocol=http2", 1),
+        "task-tls" => return wrong_route(turn, "task_tls", 1),
+        "protocol-in-rollout" => {
+            return wrong_route(turn, "protocol=http2 --force --update-failure-action pause", 4);
+        }
         "crash" => "--env-add MOOD=crash".to_owned(),
         "no-image" => format!("--image {IMAGE}:missing"),
         _ => format!("--image {IMAGE}:two-ports"),
@@ -165,6 +178,26 @@ fn mistake(turn: &Turn) -> Outcome {
             .until(|| rest::serves(world, service, world.cluster.nodes()))
     };
     let checked = turn.despite_troubles(|| Workload::Web.services().try_for_each(serves));
+    turn.deploy_again(Workload::Web)?;
+    checked
+}
+
+/// A route that does not fit its tasks fails with this exit code, its correction succeeds, and visitors notice neither.
+fn wrong_route(turn: &Turn, change: &str, code: i32) -> Outcome {
+    const UPDATE: &str = "rswarm service update -q --route-add web.test,tls=off";
+    if !has_features(turn)? {
+        turn.skip();
+        return Ok(());
+    }
+    // An earlier step may have left a rollout unfinished.
+    turn.deploy_again(Workload::Web)?;
+    let checked = under_load(turn, "web.test", || {
+        let wrong = turn.attempt(&format!("{UPDATE},{change} site_web"))?;
+        turn.expect_code(&wrong, code, "site_web");
+        let corrected = turn.attempt(&format!("{UPDATE} site_web"))?;
+        turn.expect_code(&corrected, 0, "site_web");
+        Ok(())
+    });
     turn.deploy_again(Workload::Web)?;
     checked
 }
