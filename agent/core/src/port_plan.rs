@@ -6,7 +6,7 @@ use ingress_core::BackendTls;
 use model::assignment::{AssignmentSet, NeededPorts, ServiceAccess};
 use model::object::Task;
 use model::route_ports::{CHECKED_PORTS_MAX, PortFault, checked_ports};
-use model::spec::{PortSpec, TaskPort};
+use model::spec::{PortSpec, RouteTls, TaskPort};
 
 use crate::routes::rules::backend_tls;
 
@@ -24,6 +24,8 @@ pub struct PortPlan {
     /// Earlier ports of the routes, which count where one port is enough.
     fallback: BTreeSet<Option<TaskPort>>,
     is_one_enough: bool,
+    /// The handshakes of the routes with `tls: passthrough`, each with the number 0.
+    passed_through: BTreeSet<TaskPort>,
 }
 
 impl PortPlan {
@@ -71,7 +73,18 @@ impl PortPlan {
             fallback: access.fallback_ports.iter().map(resolve).collect(),
             awaited: reached.filter(is_awaited).collect(),
             is_one_enough,
+            passed_through: access
+                .routes
+                .iter()
+                .filter(|route| route.tls == RouteTls::Passthrough)
+                .map(|route| route.task_port().at(0))
+                .collect(),
         })
+    }
+
+    /// Whether the clients make the handshake of a port, and not the proxy.
+    pub fn is_passthrough(&self, port: &TaskPort) -> bool {
+        self.passed_through.contains(&port.at(0))
     }
 
     /// The reason why a new task is not ready, if `found` tells which ports have accepted a connection.
@@ -106,9 +119,14 @@ mod tests {
             }),
             ..Route::default()
         };
-        let port = route.task_port().at(80);
+        let passed = Route {
+            host: "a.test".into(),
+            tls: RouteTls::Passthrough,
+            ..Route::default()
+        };
+        let [port, passed_port] = [&route, &passed].map(|route| route.task_port().at(80));
         let access = ServiceAccess {
-            routes: vec![route],
+            routes: vec![route, passed],
             authorities: [("ca".into(), "pem".into())].into(),
             port_check: Some(PortCheck {
                 needed: NeededPorts::All,
@@ -130,6 +148,7 @@ mod tests {
             (Some("pem"), false)
         );
         assert!(!plan.awaits_handshakes, "no rollout is active");
+        assert!(plan.is_passthrough(&passed_port) && !plan.is_passthrough(&port));
     }
 
     #[test]

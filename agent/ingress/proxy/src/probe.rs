@@ -58,20 +58,21 @@ pub async fn probe_backend(
 }
 
 /// Makes the TLS handshake of a TCP route in both ways that clients choose: at once, or after PostgreSQL's request.
-/// The arguments are those of [`probe_backend`].
+/// With `is_passthrough`, only an answer in another protocol fails. The other arguments are those of [`probe_backend`].
 pub async fn probe_tcp_backend(
     socket: TcpStream,
     second: impl Future<Output = Option<TcpStream>>,
     tls: BackendTls,
+    is_passthrough: bool,
     public: Vec<CertificateDer<'static>>,
 ) -> io::Result<()> {
     let tls = PoolTls::new(tls, root_store(public));
-    let direct = offer_tls(&tls, socket).await;
+    let direct = offer_tls(&tls, socket, is_passthrough).await;
     if !matches!(direct, Ok(true))
         && let Some(mut socket) = second.await
     {
         match timeout(REFUSAL_TIME, postgres::ask_server(&mut socket)).await {
-            Ok(Ok(())) => return offer_tls(&tls, socket).await.map(drop),
+            Ok(Ok(())) => return offer_tls(&tls, socket, is_passthrough).await.map(drop),
             Ok(Err(error)) if error.kind() == io::ErrorKind::Unsupported => return Err(error),
             Ok(Err(_)) | Err(_) => {}
         }
@@ -80,8 +81,8 @@ pub async fn probe_tcp_backend(
 }
 
 /// Returns whether the backend surely speaks TLS. It may need a protocol or a certificate that only its clients offer, so an alert
-/// passes. Without a certificate to check, only an answer in another protocol fails.
-async fn offer_tls(tls: &PoolTls, socket: TcpStream) -> io::Result<bool> {
+/// passes. Silence or a closed connection fails if the proxy itself has to make this handshake.
+async fn offer_tls(tls: &PoolTls, socket: TcpStream, is_passthrough: bool) -> io::Result<bool> {
     let result = timeout(SILENCE_TIME, tls.connect(socket, None)).await;
     let error = match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
         Ok(mut stream) => return stream.shutdown().await.map(|()| true).or(Ok(true)),
@@ -93,7 +94,7 @@ async fn offer_tls(tls: &PoolTls, socket: TcpStream) -> io::Result<bool> {
     {
         Some(rustls::Error::AlertReceived(_)) => Ok(true),
         Some(rustls::Error::InvalidMessage(_)) => Err(error),
-        _ if tls.spec.skips_check => Ok(false),
+        _ if is_passthrough => Ok(false),
         _ => Err(error),
     }
 }

@@ -198,14 +198,19 @@ async fn the_probe_of_a_tcp_route_checks_tls_also_behind_the_request_of_postgres
     ] {
         let socket = TcpStream::connect(address).await.unwrap();
         let second = async { TcpStream::connect(address).await.ok() };
-        let result = ingress_proxy::probe_tcp_backend(socket, second, tls.clone(), Vec::new()).await;
+        let result = ingress_proxy::probe_tcp_backend(socket, second, tls.clone(), false, Vec::new()).await;
         assert_eq!(result.is_ok(), passes, "{name}: {result:?}");
     }
 }
 
 #[tokio::test]
 async fn the_probe_of_a_passthrough_fails_only_at_an_answer_in_another_protocol() {
-    for (answer, passes) in [("", true), ("HTTP/1.1 400", false), ("N", false)] {
+    for (answer, is_passthrough, passes) in [
+        ("", true, true),
+        ("", false, false),
+        ("HTTP/1.1 400", true, false),
+        ("N", true, false),
+    ] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         tokio::spawn(async move {
@@ -221,7 +226,7 @@ async fn the_probe_of_a_passthrough_fails_only_at_an_answer_in_another_protocol(
         };
         let socket = TcpStream::connect(address).await.unwrap();
         let second = async { TcpStream::connect(address).await.ok() };
-        let result = ingress_proxy::probe_tcp_backend(socket, second, tls, Vec::new()).await;
+        let result = ingress_proxy::probe_tcp_backend(socket, second, tls, is_passthrough, Vec::new()).await;
         assert_eq!(result.is_ok(), passes, "{answer}: {result:?}");
     }
 }

@@ -115,6 +115,7 @@ async fn try_handshake(
     address: SocketAddr,
     protocol: RouteProtocol,
     tls: Option<BackendTls>,
+    is_passthrough: bool,
 ) -> std::io::Result<()> {
     let public = if tls
         .as_ref()
@@ -130,6 +131,7 @@ async fn try_handshake(
             socket,
             second,
             tls.clone(),
+            is_passthrough,
             public,
         ));
         return tokio::time::timeout(HANDSHAKE_TIMEOUT, attempt).await?;
@@ -144,6 +146,7 @@ async fn probe(
     task: Arc<Task>,
     port: TaskPort,
     tls: Option<BackendTls>,
+    is_passthrough: bool,
     mut pause: Duration,
 ) -> ProbeResult {
     let ip = task.addresses.first().map(|(_, ip)| *ip);
@@ -167,7 +170,17 @@ async fn probe(
         RouteProtocol::Http1 => "plain HTTP/1.1",
         RouteProtocol::Http2 => "the HTTP/2 handshake",
     };
-    let Err(error) = try_handshake(&context, &task, socket, address, port.protocol, tls).await else {
+    let Err(error) = try_handshake(
+        &context,
+        &task,
+        socket,
+        address,
+        port.protocol,
+        tls,
+        is_passthrough,
+    )
+    .await
+    else {
         return ProbeResult::Open;
     };
     let key = if port.protocol == RouteProtocol::Tcp {
@@ -214,6 +227,7 @@ impl Worker {
                     self.task.clone(),
                     port.clone(),
                     tls.clone(),
+                    plan.is_passthrough(&port),
                     pause,
                 );
                 ports.running.spawn(async move {
