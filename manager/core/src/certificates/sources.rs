@@ -117,7 +117,9 @@ impl CertificateSources {
         of_wildcard
             .into_iter()
             .chain(default)
-            .find(|offer| choice.borrows(own, offer))
+            .filter(|offer| choice.borrows(own, offer))
+            // A secret is offered in each pass, so an untrusted one would hide the default certificate for ever.
+            .min_by_key(|offer| offer.is_from_secret && !offer.is_trusted)
             .cloned()
     }
 

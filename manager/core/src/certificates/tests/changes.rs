@@ -396,10 +396,13 @@ fn the_role_deploy_renews_but_ends_no_wait_that_the_authority_asked_for() {
 
 #[test]
 fn a_trusted_default_certificate_serves_its_names_until_the_signer_has_one_as_good() {
-    for is_trusted in [true, false] {
-        let mut world = World::new(&["other.test"]);
+    for (other, is_trusted) in [
+        ("other.test", true),
+        ("other.test", false),
+        ("*.example.com", true),
+    ] {
+        let mut world = World::new(&[other, SHOP]);
         world.give_secret("other", false);
-        world.route_without_secrets(&[SHOP]);
         let changes = admit::ClusterChanges {
             balancer: Some(admit::BalancerChanges {
                 default_certificate: Some("pem".into()),
