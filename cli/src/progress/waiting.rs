@@ -329,7 +329,7 @@ impl<'a> Waiting<'a> {
             .map(|f| {
                 let site = f.service.open_handovers().next().map_or_else(String::new, |handover| {
                     format!(
-                        ". The site {} is down if its earlier service has stopped: correct the service, or run `rswarm stack rollback` if the earlier version can still use the data",
+                        ". The site {} is down if its earlier service has stopped: correct the service, or go back if the earlier version can still use the data. Within one stack, run `rswarm stack rollback`. If the route came from another stack, deploy that stack with --take-routes",
                         handover.route.name()
                     )
                 });
