@@ -57,11 +57,12 @@ pub(super) fn is_invited(state: &State, stack: Option<&str>, route: &Route) -> b
 }
 
 /// Whether the policy of a stack gives it no more of a host than the path of a route. A route outlasts its exception.
-pub(crate) fn is_guest(state: &State, stack: Option<&str>, route: &Route) -> bool {
+/// `has_other_owner` says that another stack has the route for all paths, which `--route` then does not give.
+pub(crate) fn is_guest(state: &State, stack: Option<&str>, route: &Route, has_other_owner: bool) -> bool {
     let has_host = |setting| allows(state, stack, setting, &route.host);
     let is_left_over = !route.path.is_empty()
         && state.policy(stack.unwrap_or(NO_STACK)).is_some()
-        && !has_host(S::Route)
+        && (has_other_owner || !has_host(S::Route))
         && !has_host(S::SharedRoute);
     is_left_over || is_invited(state, stack, route)
 }

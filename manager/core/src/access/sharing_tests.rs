@@ -360,6 +360,26 @@ fn only_an_exception_for_some_paths_makes_a_guest() {
 }
 
 #[test]
+fn a_stack_with_the_right_to_a_host_is_a_guest_beside_its_owner() {
+    for (foreign, own, wanted) in [
+        ("a.test", "a.test/x", true),
+        ("a.test/y", "a.test/x", false),
+        ("a.test/y", "a.test a.test/x", false),
+    ] {
+        let mut sim = Sim::new(1);
+        deploy(&mut sim, routed("blog", foreign));
+        deploy(&mut sim, routed("shop", own));
+        sim.allow("shop", vec![S::Route.with("a.test")]);
+        let web = service_named(&sim.state, "shop_web").unwrap();
+        assert_eq!(
+            assignments::endpoints(&sim.state, web).access.is_guest,
+            wanted,
+            "{own} beside {foreign}"
+        );
+    }
+}
+
+#[test]
 fn a_guest_stays_one_without_its_last_exception() {
     let mut sim = Sim::new(1);
     sim.allow("shop", vec![S::SharedRoute.with("a.test/x")]);

@@ -30,6 +30,8 @@ pub struct Routing {
     pub(super) named_logins: Arc<BTreeMap<String, RouteAuth>>,
     /// The services from which others are taking routes.
     pub(super) handing_over: Arc<BTreeSet<ServiceId>>,
+    /// The result of [`host_owners`].
+    host_owners: Arc<BTreeMap<String, Option<String>>>,
     /// The value of [`State::certificates_changed`] for the certificates in `ingress`.
     certificates_of: u64,
 }
@@ -98,6 +100,7 @@ impl Routing {
             ingress: Some(ingress),
             logins: Arc::new(logins_and_pages(state, &named)),
             named_logins: named.clone(),
+            host_owners: Arc::new(host_owners(state)),
             certificates_of,
         }
     }
@@ -142,9 +145,15 @@ impl Routing {
             }
         }
         let mut access = ServiceAccess {
-            is_guest: routes
-                .iter()
-                .any(|route| is_guest(state, stack_of_service(service), route)),
+            is_guest: routes.iter().any(|route| {
+                let (stack, owner) = (stack_of_service(service), self.host_owners.get(&route.host));
+                is_guest(
+                    state,
+                    stack,
+                    route,
+                    owner.is_some_and(|owner| owner.as_deref() != stack),
+                )
+            }),
             routes,
             allow_from: service.spec.allow_from.as_ref().map(ids),
             is_asleep: service.is_asleep,
@@ -159,6 +168,21 @@ impl Routing {
         task_ports::add(&mut access, state, service, &placed);
         access
     }
+}
+
+/// For each host, the stack with the route for all paths. Empty without policies, because only they make guests.
+fn host_owners(state: &State) -> BTreeMap<String, Option<String>> {
+    let mut owners = BTreeMap::new();
+    if state.policies().next().is_none() {
+        return owners;
+    }
+    for service in state.services() {
+        let routes = service.spec.effective_routes();
+        for route in routes.iter().filter(|route| route.has_all_paths()) {
+            owners.insert(route.host.clone(), stack_of_service(service).map(str::to_owned));
+        }
+    }
+    owners
 }
 
 /// The routes that may name secrets and services. Routes from labels name none.
