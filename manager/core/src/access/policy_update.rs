@@ -15,7 +15,7 @@ use super::verdict::PolicyVerdict;
 use super::violations;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
 use crate::stacks::{is_blank, with_routes};
-use crate::state::{Scratch, State, policy_id};
+use crate::state::{Scratch, State, policy_id, stack_of_service};
 
 /// Maximum number of exceptions of one stack. Each setting of a deploy is compared with all of them.
 pub(super) const ALLOWANCES_MAX: usize = 500;
@@ -146,6 +146,13 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
         )));
     }
     let mut warnings = dangers(&old, &policy);
+    if changes
+        .deny
+        .iter()
+        .any(|given| given.setting == S::SharedRoute.flag())
+    {
+        warnings.extend(kept_routes(state, &scratch, stack));
+    }
     let refused = refused_now(&scratch, stack).0.into_iter().take(WARNINGS_MAX);
     warnings.extend(refused.map(|((setting, value), object)| {
         let object = if object.is_empty() {
@@ -163,6 +170,26 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
         warnings,
         ..Admitted::default()
     })
+}
+
+/// Warns about the routes that outlast their `--shared-route`. Only a new route needs it, so [`refused_now`] does not find them.
+fn kept_routes(before: &State, after: &State, name: &str) -> Vec<String> {
+    let stack = Some(name).filter(|name| *name != NO_STACK);
+    let mut warnings = Vec::new();
+    for service in after.services().filter(|s| stack_of_service(s) == stack) {
+        for route in service.spec.effective_routes().iter() {
+            let place = format!("{}{}", route.host, route.path);
+            if allows(before, stack, S::SharedRoute, &place) && !allows(after, stack, S::SharedRoute, &place)
+            {
+                warnings.push(format!(
+                    "service {} keeps the route {place} and its requests: to end that, remove the route from the service",
+                    service.spec.name
+                ));
+            }
+        }
+    }
+    warnings.truncate(WARNINGS_MAX);
+    warnings
 }
 
 /// Warns about the new exceptions that give root.

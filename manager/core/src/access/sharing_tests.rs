@@ -380,6 +380,34 @@ fn a_stack_with_the_right_to_a_host_is_a_guest_beside_its_owner() {
 }
 
 #[test]
+fn a_revoked_exception_names_the_routes_that_stay() {
+    let mut sim = Sim::new(1);
+    let [used, unused] = ["a.test/x", "a.test/y"].map(|place| S::SharedRoute.with(place));
+    sim.allow(
+        "shop",
+        vec![S::Route.with("a.test"), used.clone(), unused.clone()],
+    );
+    deploy(&mut sim, routed("blog", "a.test"));
+    deploy(&mut sim, routed("shop", "a.test/x"));
+    for (exception, wanted) in [(unused, false), (used, true)] {
+        let changes = super::PolicyChanges {
+            stack: "shop".into(),
+            deny: vec![exception],
+            ..super::PolicyChanges::default()
+        };
+        let said = sim
+            .admit(super::update_policy(&sim.state, &changes))
+            .warnings
+            .join("\n");
+        assert_eq!(
+            said.contains("shop_web keeps the route a.test/x"),
+            wanted,
+            "{said}"
+        );
+    }
+}
+
+#[test]
 fn a_guest_stays_one_without_its_last_exception() {
     let mut sim = Sim::new(1);
     sim.allow("shop", vec![S::SharedRoute.with("a.test/x")]);
