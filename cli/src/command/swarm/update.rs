@@ -125,7 +125,8 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         given => given,
     };
     let sets_floating = args.floating_address.is_some() || args.floating_driver.is_some();
-    let earlier = if sets_floating {
+    // A successor begins to hold the address, which a host of the original cluster may still have.
+    let earlier = if sets_floating || args.successor {
         Some(client.cluster().await?)
     } else {
         None
