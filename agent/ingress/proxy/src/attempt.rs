@@ -74,6 +74,24 @@ impl AttemptTerms {
         }
     }
 
+    fn count_unanswered(&self, backend: &LiveBackend, started: Duration) {
+        let process = &self.worker.process;
+        let is_excused = started < backend.added + process.limits.warm_up
+            || backend.machine_state.get().is_some()
+            || (self.upload.as_ref()).is_some_and(|upload| upload.waits_for_client.get());
+        let backends = self.pool.backends.borrow();
+        if !is_excused
+            && let Some(canary) = backends.iter().find(|backend| backend.is_canary.get())
+            && self.sticky_client.is_none_or(|client| {
+                process
+                    .sticky_errors
+                    .counts_unanswered(client, canary, clock::now())
+            })
+        {
+            self.pool.count(backend, |side| side.unanswered += 1);
+        }
+    }
+
     fn is_upload_broken(&self) -> bool {
         self.upload.as_ref().is_some_and(|upload| upload.is_broken.get())
     }
@@ -127,21 +145,7 @@ impl AnswerWait<'_> {
 
     fn count_unanswered(&self) {
         self.is_open.set(false);
-        let (terms, process) = (self.terms, &self.terms.worker.process);
-        let is_excused = self.started < self.backend.added + process.limits.warm_up
-            || self.backend.machine_state.get().is_some()
-            || (terms.upload.as_ref()).is_some_and(|upload| upload.waits_for_client.get());
-        let backends = terms.pool.backends.borrow();
-        if !is_excused
-            && let Some(canary) = backends.iter().find(|backend| backend.is_canary.get())
-            && terms.sticky_client.is_none_or(|client| {
-                process
-                    .sticky_errors
-                    .counts_unanswered(client, canary, clock::now())
-            })
-        {
-            terms.pool.count(&self.backend, |side| side.unanswered += 1);
-        }
+        self.terms.count_unanswered(&self.backend, self.started);
     }
 }
 
@@ -159,6 +163,8 @@ pub(crate) struct BackendAttempt {
     pub(crate) backend: BackendLease,
     link: Option<BackendLink>,
     alarm: Alarm,
+    /// The start of the attempt, while its body may still count as unanswered.
+    watched_from: Option<Duration>,
     /// Whether the answer is an error. An attempt counts at most one.
     pub(crate) has_failed: bool,
     pub(crate) bad_answer: Option<BadAnswer>,
@@ -170,6 +176,7 @@ impl BackendAttempt {
             backend,
             link: Some(link),
             alarm: Alarm::new(),
+            watched_from: None,
             has_failed: false,
             bad_answer: None,
         }
@@ -240,6 +247,7 @@ impl BackendAttempt {
         let (terms, started) = (wait.terms, wait.started);
         // A request that has hung is counted already, and long polls would hide all other latency.
         let is_timed = wait.is_open.replace(false);
+        self.watched_from = is_timed.then_some(started);
         let is_error = match result {
             Ok(answer) => answer.status().is_server_error() || has_grpc_error(answer.headers()),
             Err(failure) if failure.blames_backend() => true,
@@ -323,6 +331,24 @@ impl AnswerBody {
         Some(link.into_socket())
     }
 
+    /// Counts a body that hangs. The alarm has one deadline, so this replaces only a later timeout.
+    fn watch(&mut self, cx: &Context<'_>, silent_since: Duration) {
+        let limits = &self.terms.worker.process.limits;
+        if !self.is_stream
+            && self.attempt.watched_from.is_some()
+            && limits.hanging < self.terms.timeout.unwrap_or(limits.stream)
+            && self.attempt.alarm.is_due(cx, silent_since + limits.hanging)
+        {
+            self.count_unanswered();
+        }
+    }
+
+    fn count_unanswered(&mut self) {
+        if let Some(started) = self.attempt.watched_from.take() {
+            self.terms.count_unanswered(&self.attempt.backend, started);
+        }
+    }
+
     /// Waits for a reason to end a stream whose last data moved at `latest`.
     pub(crate) fn poll_end(&self, cx: &Context<'_>, latest: Duration) -> Poll<AttemptFailure> {
         let (limits, known) = (&self.terms.worker.process.limits, self.ends_at.take());
@@ -364,7 +390,9 @@ impl Body for AnswerBody {
             }
             Poll::Pending => {
                 let since = *this.silent_since.get_or_insert_with(clock::roughly_now);
-                let failure = std::task::ready!(this.poll_end(cx, since));
+                let end = this.poll_end(cx, since);
+                this.watch(cx, since);
+                let failure = std::task::ready!(end);
                 this.is_broken = failure == AttemptFailure::MachineLost;
                 (
                     Some(Err(io::Error::from(io::ErrorKind::TimedOut).into())),
@@ -396,6 +424,12 @@ impl Body for AnswerBody {
 
 impl Drop for AnswerBody {
     fn drop(&mut self) {
+        if let Some(since) = self.silent_since
+            && !self.is_stream
+            && since + self.terms.worker.process.limits.given_up <= clock::now()
+        {
+            self.count_unanswered();
+        }
         if let Some(BackendLink::Http1(link)) = self.attempt.link.take() {
             self.attempt.backend.give_back(link);
         }

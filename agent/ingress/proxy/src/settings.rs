@@ -78,7 +78,7 @@ pub struct ProxyLimits {
     pub error_page: Duration,
     /// The time after which a backend is warm, so that its latency counts.
     pub warm_up: Duration,
-    /// The silence before an answer after which a request counts as unanswered, although its client still waits.
+    /// The silence before an answer or in its body after which a request counts as unanswered, although its client still waits.
     pub hanging: Duration,
     /// The silence from which on a client that gives up leaves an unanswered request. Browsers cancel many requests earlier.
     pub given_up: Duration,

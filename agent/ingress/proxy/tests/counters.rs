@@ -141,3 +141,40 @@ async fn a_request_that_hangs_or_is_given_up_counts_once_against_its_side() {
         assert_eq!((canary.unanswered, canary.errors), (wanted[1], 0));
     }
 }
+
+#[tokio::test]
+async fn a_body_that_hangs_is_no_answer_unless_it_is_a_stream() {
+    let (never, at_once) = (Duration::from_secs(50), Duration::ZERO);
+    // The two limits, the type of the body, and the count while the client waits and after it has left.
+    for (hanging, given_up, kind, wanted) in [
+        (SHORT, at_once, "text/html", [1, 1]),
+        (never, at_once, "text/html", [0, 1]),
+        (never, never, "text/html", [0, 0]),
+        (never, at_once, "text/event-stream", [0, 0]),
+    ] {
+        let backend = RawBackend::start("a").await;
+        let limits = ProxyLimits {
+            warm_up: at_once,
+            hanging,
+            given_up,
+            ..Default::default()
+        };
+        let mut proxy = TestProxy::with(1, limits, std::slice::from_ref(&backend.1)).await;
+        proxy.edit_pool(|pool| pool.backends[0].is_canary = true).await;
+        let mut client = proxy.begin("GET /", "").await;
+        let (mut server, _) = backend.next().await;
+        let start = format!("HTTP/1.1 200 OK\r\ncontent-type: {kind}\r\ncontent-length: 99\r\n\r\n<p>");
+        server.send(&start).await;
+        client.read_until("<p>").await;
+        eventually("the body hangs", async || {
+            proxy.pool().await.canary.unanswered == wanted[0]
+        })
+        .await;
+        drop(client);
+        eventually("the request has ended", async || {
+            proxy.pool().await.in_flight == 0
+        })
+        .await;
+        assert_eq!(proxy.pool().await.canary.unanswered, wanted[1], "{kind}");
+    }
+}
