@@ -29,6 +29,8 @@ use crate::worker::{ProcessState, ProxyWorker};
 
 /// After this time without a connection, a backend on another machine is tried as well.
 const SECOND_CONNECTION_AFTER: Duration = Duration::from_millis(250);
+/// The pause between two rounds of connections to a pool that starts.
+const STARTING_PAUSE: Duration = Duration::from_millis(250);
 
 /// The way of one request through a pool. It counts in the load of the pool until it is dropped.
 #[derive(Default)]
@@ -42,9 +44,12 @@ pub(crate) struct Delivery {
     pub(crate) bad_answer: Option<BadAnswer>,
     /// Whether a backend has refused the request and none has processed it, so that the client may send it again.
     pub(crate) is_refused: bool,
+    /// Whether the request has had a connection. Until then it is unchanged.
+    has_connected: bool,
 }
 
 /// Where and how a request is sent.
+#[derive(Clone)]
 pub(crate) struct Destination<'a> {
     pub(crate) pool: &'a str,
     pub(crate) authority: HeaderValue,
@@ -106,6 +111,7 @@ impl Delivery {
                     attempt
                 }
             };
+            self.has_connected = true;
             let is_http2 = allows_http2 && attempt.backend.is_http2;
             authority
                 .take()
@@ -152,6 +158,31 @@ impl Delivery {
                     return Err(status);
                 }
             }
+        }
+    }
+
+    /// Like [`Self::send`], for a pool whose backends may join before they listen. The request waits while the pool starts.
+    pub(crate) async fn send_patiently(
+        worker: &Rc<ProxyWorker>,
+        request: &mut Request<RequestBody>,
+        to: Destination<'_>,
+    ) -> Result<Response<AnswerBody>, StatusCode> {
+        let waiting = worker.process.limits.waiting;
+        let (deadline, mut place) = (clock::now() + waiting, None);
+        loop {
+            let mut delivery = Self::default();
+            let status = match delivery.send(worker, request, to.clone()).await {
+                Err(status) if !delivery.has_connected && clock::now() < deadline => status,
+                result => return result,
+            };
+            if !worker.pool(to.pool).is_some_and(|pool| pool.is_starting(waiting)) {
+                return Err(status);
+            }
+            place = place.or_else(|| WaitingPlace::take(&worker.process, to.pool));
+            if place.is_none() {
+                return Err(status);
+            }
+            tokio::time::sleep(STARTING_PAUSE).await;
         }
     }
 

@@ -94,7 +94,7 @@ async fn ask_server(
         timeout: None,
         sticky: None,
     };
-    let mut answer = Delivery::default().send(worker, &mut question, to).await?;
+    let mut answer = Delivery::send_patiently(worker, &mut question, to).await?;
     headers::prepare_response(answer.headers_mut());
     if answer.status().is_informational() {
         return Err(StatusCode::BAD_GATEWAY);

@@ -37,6 +37,8 @@ pub(crate) struct LivePool {
     pub(crate) holds_until: Cell<Duration>,
     pub(crate) ends_streams: Cell<bool>,
     pub(crate) is_removed: Cell<bool>,
+    /// The time at which the pool was made, until it has its first backend.
+    new_since: Cell<Option<Duration>>,
     counters: RefCell<PoolCounters>,
     /// The time up to which `busy_micros` is complete.
     counted_until: Cell<u64>,
@@ -47,6 +49,7 @@ impl LivePool {
         Self {
             key: key.to_owned(),
             cookie_name: sticky::cookie_name(key),
+            new_since: Cell::new(Some(clock::now())),
             ..Self::default()
         }
     }
@@ -103,6 +106,9 @@ impl LivePool {
         }
         self.has_http2
             .set(spec.http2 || spec.others.iter().any(|other| other.http2));
+        if !spec.backends.is_empty() {
+            self.new_since.set(None);
+        }
         self.canary_share.set(spec.canary_share);
         self.holds_until
             .update(|until| match (spec.asleep, spec.backends.is_empty()) {
@@ -111,6 +117,14 @@ impl LivePool {
                 (false, false) => Duration::ZERO,
             });
         self.changed.notify_waiters();
+    }
+
+    /// Whether a backend is younger than `time`, or the pool is so young and awaits its first one.
+    pub(crate) fn is_starting(&self, time: Duration) -> bool {
+        let newest = self.backends.borrow().iter().map(|backend| backend.added).max();
+        newest
+            .or(self.new_since.get())
+            .is_some_and(|since| clock::now() < since + time)
     }
 
     pub(crate) fn remove(&self) {

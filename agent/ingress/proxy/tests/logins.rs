@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use base64::Engine;
 use ingress_core::{Pool, ProxyLogin, ProxyRoute};
+use ingress_proxy::ProxyLimits;
 
 use crate::setup::*;
 
@@ -167,4 +168,54 @@ async fn a_login_server_admits_or_answers_and_only_it_sets_its_headers() {
         (302, Some("https://login.test/"), "go")
     );
     assert_eq!(backend.requests.load(SeqCst), 1);
+}
+
+/// Returns a proxy whose pool `web` is empty, and is also the login server of its route.
+async fn with_new_login_server(limits: ProxyLimits) -> TestProxy {
+    let mut proxy = TestProxy::with(1, limits, &[]).await;
+    let login = ProxyLogin::Forward {
+        pool: "web".into(),
+        authority: "login".into(),
+        path: "/".into(),
+        copy_headers: Vec::new(),
+    };
+    proxy.edit_route(|route| route.login = Some(login)).await;
+    proxy
+}
+
+#[tokio::test]
+async fn a_request_waits_until_a_new_login_server_has_a_task_that_listens() {
+    let mut proxy = with_new_login_server(ProxyLimits::default()).await;
+    let mut client = proxy.begin("GET /", "").await;
+    eventually("the pool is asked", async || proxy.pool().await.requests > 0).await;
+    let (starting, port) = refusing("login");
+    proxy.edit_pool(|pool| pool.backends = vec![starting]).await;
+    eventually("a connection fails", async || proxy.pool().await.old.errors > 0).await;
+    let listener = port.listen(1).unwrap();
+    let mut server = RawClient(soon(listener.accept()).await.unwrap().0);
+    server.read_until("\r\n\r\n").await;
+    server
+        .send("HTTP/1.1 302 Found\r\ncontent-length: 0\r\n\r\n")
+        .await;
+    assert_eq!(client.answer().await.status, 302);
+
+    proxy.edit_pool(|pool| pool.backends.clear()).await;
+    assert_eq!(
+        proxy.get("/", "").await.status,
+        503,
+        "a stopped server holds no request"
+    );
+}
+
+#[tokio::test]
+async fn the_wait_for_a_login_server_ends() {
+    let limits = ProxyLimits {
+        waiting: SHORT,
+        ..Default::default()
+    };
+    let mut proxy = with_new_login_server(limits).await;
+    assert_eq!(proxy.get("/", "").await.status, 503);
+    let (dead, _port) = refusing("login");
+    proxy.edit_pool(|pool| pool.backends = vec![dead]).await;
+    assert_eq!(proxy.get("/", "").await.status, 502);
 }
