@@ -9,6 +9,8 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use ingress_core::counted_address;
 use parking_lot::Mutex;
 
+use crate::postgres::PostgresSessions;
+
 /// The open client connections of the process.
 pub(crate) struct Admissions {
     by_worker: Vec<AtomicUsize>,
@@ -22,6 +24,7 @@ pub(crate) struct AddressLoad {
     pub(crate) requests: AtomicUsize,
     /// An address has one password checked at a time, so its guesses delay other clients by one check at most.
     pub(crate) password_turn: tokio::sync::Mutex<()>,
+    pub(crate) postgres: PostgresSessions,
 }
 
 /// The place of one connection. Dropping it frees the place.

@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::{Accept, LazyConfigAcceptor, StartHandshake};
 
-use crate::postgres;
+use crate::postgres::{self, PostgresSessions};
 use crate::settings::MAX_HEAD;
 use crate::short_writes::JoiningSocket;
 
@@ -34,8 +34,9 @@ impl TlsHello {
         mut socket: TcpStream,
         server: Option<IpAddr>,
         may_be_tcp: bool,
+        sessions: &PostgresSessions,
     ) -> io::Result<Self> {
-        let is_postgres = may_be_tcp && postgres::greet_client(&mut socket).await?;
+        let is_postgres = may_be_tcp && postgres::greet_client(&mut socket, sessions).await?;
         let mut bytes = Vec::new();
         let (reader, writer) = socket.split();
         let reader = CopiedReader(reader.take(u64::from(MAX_HEAD)), may_be_tcp.then_some(&mut bytes));

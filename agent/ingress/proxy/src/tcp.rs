@@ -60,9 +60,12 @@ async fn relay(
     let (socket, opening) = Box::pin(open(hello, route, &client))
         .await
         .map_err(|_| StatusCode::BAD_REQUEST)?;
+    let is_postgres = opening.is_postgres || opening.protocol.as_deref() == Some(b"postgresql".as_slice());
     let protocol = LinkProtocol::Tcp(Rc::new(opening));
     let (mut attempt, terms) = Box::pin(record.delivery.open(&client.worker, route, protocol)).await?;
     let mut backend = attempt.take_stream().ok_or(StatusCode::BAD_GATEWAY)?;
+    let sessions = &client.permit.load.postgres;
+    let _session = is_postgres.then(|| sessions.add(route.pool.clone(), attempt.backend.address));
     let (began, silence) = (clock::now(), client.worker.process.limits.stream);
     record.switched_at = Some(began);
     let mut socket = RelayedSocket {

@@ -154,3 +154,19 @@ async fn a_connection_outlives_a_drain_and_ends_with_silence_or_its_machine() {
         .unwrap();
     assert_eq!(client.rest().await, "");
 }
+
+#[tokio::test]
+async fn a_plain_cancel_request_of_postgres_follows_the_session_of_its_client() {
+    const CANCEL: u128 = 0x0000_0010_04d2_162e_0000_0007_1234_5678;
+    let (proxy, backend) = start(TcpMode::Terminate).await;
+    let mut client = RawClient(connect(&proxy, &connector("postgresql"), "a.test").await.unwrap());
+    let mut session = backend.accept().await;
+    session.send("ready\n").await;
+    client.read_until("\n").await;
+    let mut second = RawClient(TcpStream::connect(proxy.https).await.unwrap());
+    second.0.write_u128(CANCEL).await.unwrap();
+    let mut server = backend.accept().await;
+    assert_eq!(soon(server.0.read_u128()).await.unwrap(), CANCEL);
+    drop(server);
+    assert_eq!(second.rest().await, "");
+}
