@@ -424,9 +424,10 @@ impl Body for AnswerBody {
 
 impl Drop for AnswerBody {
     fn drop(&mut self) {
+        // The start of the silence was rounded up to a tick.
         if let Some(since) = self.silent_since
             && !self.is_stream
-            && since + self.terms.worker.process.limits.given_up <= clock::now()
+            && since + self.terms.worker.process.limits.given_up <= clock::now() + clock::TICK
         {
             self.count_unanswered();
         }
