@@ -126,7 +126,8 @@ async fn open_tls(
     client: &Rc<ClientState>,
 ) -> io::Result<OpenedConnection> {
     let may_be_tcp = client.worker.has_tcp_routes.get();
-    let hello = TlsHello::read(socket, server, may_be_tcp, &client.permit.load.postgres).await?;
+    let sessions = &client.permit.load.postgres;
+    let hello = TlsHello::read(socket, server, may_be_tcp, client.sender.address(), sessions).await?;
     if may_be_tcp && let Some(route) = tcp::route_of(&hello, &client.worker) {
         return Ok(OpenedConnection::Tcp(Box::new(hello), route));
     } else if hello.is_postgres {

@@ -34,9 +34,10 @@ impl TlsHello {
         mut socket: TcpStream,
         server: Option<IpAddr>,
         may_be_tcp: bool,
+        client: IpAddr,
         sessions: &PostgresSessions,
     ) -> io::Result<Self> {
-        let is_postgres = may_be_tcp && postgres::greet_client(&mut socket, sessions).await?;
+        let is_postgres = may_be_tcp && postgres::greet_client(&mut socket, client, sessions).await?;
         let mut bytes = Vec::new();
         let (reader, writer) = socket.split();
         let reader = CopiedReader(reader.take(u64::from(MAX_HEAD)), may_be_tcp.then_some(&mut bytes));

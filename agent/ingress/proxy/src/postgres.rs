@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 
@@ -20,28 +20,38 @@ const CANCEL_CODE: u64 = 80_877_102;
 /// A cancel request has its length, its code, the ID of a process and a key of 4 to 256 bytes.
 const CANCEL_LENGTHS: RangeInclusive<u64> = 16..=268;
 
-/// The other end of an open connection of PostgreSQL.
+/// The ends of an open connection of PostgreSQL.
 pub(crate) struct PostgresSession {
+    /// The route has allowed this address, and maybe no other one of its subnet.
+    client: IpAddr,
     pool: String,
     backend: SocketAddr,
 }
 
-/// The sessions of one client address. Its limit of connections bounds their number.
+/// The sessions of one IPv4 address or IPv6 subnet. Its limit of connections bounds their number.
 #[derive(Default)]
 pub(crate) struct PostgresSessions(Mutex<Vec<Weak<PostgresSession>>>);
 
 impl PostgresSessions {
     /// Remembers a session until the result is dropped.
-    pub(crate) fn add(&self, pool: String, backend: SocketAddr) -> Arc<PostgresSession> {
-        let (session, mut all) = (Arc::new(PostgresSession { pool, backend }), self.0.lock());
+    pub(crate) fn add(&self, client: IpAddr, pool: String, backend: SocketAddr) -> Arc<PostgresSession> {
+        let (session, mut all) = (
+            Arc::new(PostgresSession {
+                client,
+                pool,
+                backend,
+            }),
+            self.0.lock(),
+        );
         all.retain(|known| known.strong_count() > 0);
         all.push(Arc::downgrade(&session));
         session
     }
 
     /// The backends for a cancel request, which names no host. With several pools there are none: no other service may learn the key.
-    fn backends(&self) -> BTreeSet<SocketAddr> {
-        let open = Vec::from_iter(self.0.lock().iter().filter_map(Weak::upgrade));
+    fn backends(&self, client: IpAddr) -> BTreeSet<SocketAddr> {
+        let mut open = Vec::from_iter(self.0.lock().iter().filter_map(Weak::upgrade));
+        open.retain(|session| session.client == client);
         if open.iter().any(|session| session.pool != open[0].pool) {
             return BTreeSet::new();
         }
@@ -58,8 +68,12 @@ async fn cancel_at(backend: SocketAddr, request: Vec<u8>) -> io::Result<()> {
 }
 
 /// Agrees to TLS if the client asks for it as PostgreSQL does, and returns whether it did.
-/// A cancel request goes to the backends of its `sessions`, and ends the connection.
-pub(crate) async fn greet_client(socket: &mut TcpStream, sessions: &PostgresSessions) -> io::Result<bool> {
+/// A cancel request goes to the backends of the `sessions` of `client`, and ends the connection.
+pub(crate) async fn greet_client(
+    socket: &mut TcpStream,
+    client: IpAddr,
+    sessions: &PostgresSessions,
+) -> io::Result<bool> {
     let mut first = [0_u8];
     socket.peek(&mut first).await?;
     // No record of TLS begins with a zero.
@@ -77,7 +91,7 @@ pub(crate) async fn greet_client(socket: &mut TcpStream, sessions: &PostgresSess
         whole.resize(usize::try_from(length).map_err(io::Error::other)?, 0);
         socket.read_exact(&mut whole[size_of::<u64>()..]).await?;
         let mut calls = JoinSet::new();
-        for backend in sessions.backends() {
+        for backend in sessions.backends(client) {
             calls.spawn(cancel_at(backend, whole.clone()));
         }
         while calls.join_next().await.is_some() {}
@@ -114,11 +128,14 @@ mod tests {
         let (sessions, at) = (PostgresSessions::default(), |port: u16| {
             SocketAddr::from(([127, 0, 0, 1], port))
         });
-        let own = [1, 1, 2].map(|port| sessions.add("a".into(), at(port)));
-        assert_eq!(Vec::from_iter(sessions.backends()), [at(1), at(2)]);
-        let _other = sessions.add("b".into(), at(3));
-        assert!(sessions.backends().is_empty());
+        let [client, neighbour] = ["fd00::1", "fd00::2"].map(|text| text.parse::<IpAddr>().unwrap());
+        let own = [1, 1, 2].map(|port| sessions.add(client, "a".into(), at(port)));
+        assert!(sessions.backends(neighbour).is_empty());
+        let _beside = sessions.add(neighbour, "b".into(), at(4));
+        assert_eq!(Vec::from_iter(sessions.backends(client)), [at(1), at(2)]);
+        let _other = sessions.add(client, "b".into(), at(3));
+        assert!(sessions.backends(client).is_empty());
         drop(own);
-        assert_eq!(Vec::from_iter(sessions.backends()), [at(3)]);
+        assert_eq!(Vec::from_iter(sessions.backends(client)), [at(3)]);
     }
 }

@@ -65,7 +65,13 @@ async fn relay(
     let (mut attempt, terms) = Box::pin(record.delivery.open(&client.worker, route, protocol)).await?;
     let mut backend = attempt.take_stream().ok_or(StatusCode::BAD_GATEWAY)?;
     let sessions = &client.permit.load.postgres;
-    let _session = is_postgres.then(|| sessions.add(route.pool.clone(), attempt.backend.address));
+    let _session = is_postgres.then(|| {
+        sessions.add(
+            client.sender.address(),
+            route.pool.clone(),
+            attempt.backend.address,
+        )
+    });
     let (began, silence) = (clock::now(), client.worker.process.limits.stream);
     record.switched_at = Some(began);
     let mut socket = RelayedSocket {
