@@ -46,7 +46,13 @@ impl PortPlan {
     ) -> Option<Self> {
         let check = access.port_check?;
         let resolve = |port: &TaskPort| port.resolved(exposed, published);
-        let (ports, moved) = (checked_ports(&access.routes), access.moved_ports.get(&task.id));
+        // For a service without routes, the fallback ports are those of its logins.
+        let ports = if access.routes.is_empty() {
+            access.fallback_ports.clone()
+        } else {
+            checked_ports(&access.routes)
+        };
+        let moved = access.moved_ports.get(&task.id);
         let is_old = task.spec_version < check.first_revision;
         let is_one_enough = check.needed == NeededPorts::One || is_old;
         let reached = ports
@@ -109,6 +115,21 @@ mod tests {
     use model::spec::{Route, TaskTls};
 
     use super::*;
+
+    #[test]
+    fn a_login_server_waits_for_one_port_of_its_logins() {
+        let access = ServiceAccess {
+            fallback_ports: [80, 81].map(TaskPort::plain).into(),
+            port_check: Some(PortCheck {
+                needed: NeededPorts::One,
+                first_revision: 0,
+            }),
+            ..ServiceAccess::default()
+        };
+        let plan = PortPlan::new(&Task::default(), &AssignmentSet::default(), &access, &[], None).unwrap();
+        assert_eq!(plan.fault(&BTreeMap::new()), Some(PortFault::Closed(80)));
+        assert_eq!(plan.fault(&[(TaskPort::plain(81), true)].into()), None);
+    }
 
     #[test]
     fn a_node_without_a_proxy_checks_the_authority_too() {

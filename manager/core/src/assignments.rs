@@ -242,8 +242,11 @@ impl Views {
         let known = self.known.get(&service.id);
         // The secrets of routes are never old, so the routes that name them must not be. A route that moves must not appear twice.
         let had_routes = known.is_some_and(|(.., view)| !view.access.routes.is_empty());
-        let may_be_old =
-            |index: u64| service.meta.version <= index || !(had_routes || service.spec.has_routes());
+        // A new task must not begin with the port check of an earlier spec.
+        let had_check = known.is_some_and(|(.., view)| view.access.port_check.is_some());
+        let may_be_old = |index: u64| {
+            service.meta.version <= index || !(had_routes || had_check || service.spec.has_routes())
+        };
         if let Some((at, index, view)) = known
             && (*index >= state.index() || (now.since(*at) < age && may_be_old(*index)))
         {

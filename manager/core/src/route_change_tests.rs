@@ -298,6 +298,26 @@ fn old_tasks_keep_their_protocol_during_a_rollout() {
 }
 
 #[test]
+fn a_login_server_needs_its_port_but_a_wrong_url_blocks_no_restart() {
+    let needed = |sim: &Sim| access(sim).port_check.unwrap().needed;
+    let mut sim = Sim::new(2);
+    sim.create(routed("web", "a", &[]));
+    let mut site = routed("site", "a", &[80]);
+    site.routes[0].auth = Some(RouteAuth::Forward {
+        url: "http://web:90".into(),
+        headers: Vec::new(),
+    });
+    sim.create(site);
+    assert_eq!(Vec::from_iter(access(&sim).fallback_ports), [TaskPort::plain(90)]);
+    for (is_open, wanted) in [(true, NeededPorts::One), (false, NeededPorts::Nothing)] {
+        report(&mut sim, &[(90, is_open)]);
+        assert_eq!(needed(&sim), wanted);
+    }
+    sim.update(image("b"));
+    assert_eq!(needed(&sim), NeededPorts::One);
+}
+
+#[test]
 fn at_an_older_level_only_a_rollout_checks_ports() {
     let mut sim = Sim::new(1);
     sim.write_at(Level::ROUTES);

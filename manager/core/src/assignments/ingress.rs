@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::ServiceId;
 use model::assignment::{BalancerAssignment, IngressAssignment, IngressRemoval, ServiceAccess};
 use model::object::{Availability, Node, Service, Task};
-use model::spec::{Route, RouteAuth};
+use model::spec::{Route, RouteAuth, TaskPort};
 use model::task_state::DesiredState;
 
 use super::task_ports;
@@ -26,6 +26,8 @@ pub struct Routing {
     pub(super) ingress: Option<Arc<IngressAssignment>>,
     /// The services that forward logins and error pages name.
     pub(super) logins: Arc<BTreeSet<ServiceId>>,
+    /// The result of [`login_ports`].
+    login_ports: Arc<BTreeMap<ServiceId, BTreeSet<TaskPort>>>,
     /// The definitions of the named logins that routes use.
     pub(super) named_logins: Arc<BTreeMap<String, RouteAuth>>,
     /// The services from which others are taking routes.
@@ -99,6 +101,7 @@ impl Routing {
             handing_over: Arc::new(handing_over(state).collect()),
             ingress: Some(ingress),
             logins: Arc::new(logins_and_pages(state, &named)),
+            login_ports: Arc::new(login_ports(state, &named)),
             named_logins: named.clone(),
             host_owners: Arc::new(host_owners(state)),
             certificates_of,
@@ -166,6 +169,9 @@ impl Routing {
             ..ServiceAccess::default()
         };
         task_ports::add(&mut access, state, service, &placed);
+        if let Some(ports) = self.login_ports.get(&service.id) {
+            task_ports::add_logins(&mut access, state, service, ports);
+        }
         access
     }
 }
@@ -196,12 +202,26 @@ fn written_routes(state: &State) -> impl Iterator<Item = &Route> {
 
 /// The services that forward logins and error pages name. `named` has the definitions of the named logins.
 fn logins_and_pages(state: &State, named: &BTreeMap<String, RouteAuth>) -> BTreeSet<ServiceId> {
-    let addresses = named.values().filter_map(RouteAuth::address);
-    let logins = (written_routes(state).filter_map(Route::login).chain(addresses))
-        .filter_map(|login| service_named(state, login.service));
     let pages = written_routes(state).flat_map(Route::page_addresses);
-    let all = logins.chain(pages.filter_map(|page| service_named(state, page.service)));
-    all.map(|service| service.id).collect()
+    let pages = pages.filter_map(|page| Some(service_named(state, page.service)?.id));
+    login_ports(state, named).into_keys().chain(pages).collect()
+}
+
+/// The ports at which forward logins ask each service.
+fn login_ports(
+    state: &State,
+    named: &BTreeMap<String, RouteAuth>,
+) -> BTreeMap<ServiceId, BTreeSet<TaskPort>> {
+    let mut all: BTreeMap<ServiceId, BTreeSet<TaskPort>> = BTreeMap::new();
+    let addresses = named.values().filter_map(RouteAuth::address);
+    for login in written_routes(state).filter_map(Route::login).chain(addresses) {
+        if let Some(service) = service_named(state, login.service) {
+            all.entry(service.id)
+                .or_default()
+                .insert(TaskPort::plain(login.port));
+        }
+    }
+    all
 }
 
 fn handing_over(state: &State) -> impl Iterator<Item = ServiceId> {

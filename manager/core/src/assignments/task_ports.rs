@@ -38,12 +38,30 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
     }
     access.authorities = authorities(state, access);
     access.port_check = Some(PortCheck {
-        needed: needed_ports(state, service, access),
+        needed: needed_ports(state, service, access, &checked_ports(&access.routes)),
         first_revision: if service.is_between_specs() {
             service.spec_version
         } else {
             0
         },
+    });
+}
+
+/// Makes the new tasks of a service without routes wait for the `ports` of its logins.
+/// One port is enough, so that a wrong URL in one route cannot stop the login server of all others.
+pub(super) fn add_logins(
+    access: &mut ServiceAccess,
+    state: &State,
+    service: &Service,
+    ports: &BTreeSet<TaskPort>,
+) {
+    if !access.routes.is_empty() || state.level() < Level::READY_ROUTES || ports.len() > CHECKED_PORTS_MAX {
+        return;
+    }
+    access.fallback_ports.clone_from(ports);
+    access.port_check = Some(PortCheck {
+        needed: needed_ports(state, service, access, ports).min(NeededPorts::One),
+        first_revision: 0,
     });
 }
 
@@ -99,17 +117,21 @@ fn rolls_forward(service: &Service) -> bool {
 }
 
 /// A new spec must serve all routes. A spec that has run beside a broken route keeps its other clients after a restart.
-fn needed_ports(state: &State, service: &Service, access: &ServiceAccess) -> NeededPorts {
+fn needed_ports(
+    state: &State,
+    service: &Service,
+    access: &ServiceAccess,
+    ports: &BTreeSet<TaskPort>,
+) -> NeededPorts {
     if rolls_forward(service) {
         return NeededPorts::All;
     }
-    let ports = checked_ports(&access.routes);
     let have_run = || {
         state
             .tasks_of_service(service.id)
             .filter(|task| task.running_at.is_some() && service.is_current(task))
     };
-    if have_run().any(|task| service.port_standing(task, &ports) == PortStanding::Open) {
+    if have_run().any(|task| service.port_standing(task, ports) == PortStanding::Open) {
         NeededPorts::All
     } else if have_run().next().is_some() {
         NeededPorts::Nothing
