@@ -181,7 +181,15 @@ fn has_claims(spec: &ServiceSpec) -> bool {
 }
 
 fn check_claims(state: &State, changed: &[ServiceId]) -> Result<(), RouteError> {
-    let routed = state.services().filter(|s| has_claims(&s.spec));
+    // Routes conflict only within a host, and a cluster may have thousands of other hosts.
+    let hosts = sharing::hosts_of(state, changed);
+    let routed = state.services().filter(|s| {
+        !s.spec.logins.is_empty()
+            || s.spec
+                .effective_routes()
+                .iter()
+                .any(|route| hosts.contains(&route.host))
+    });
     let mut all: Vec<_> = routed
         .map(|s| (changed.contains(&s.id), s, Object::Service(s.clone())))
         .collect();

@@ -39,7 +39,7 @@ pub(super) fn take(
         "--take-routes",
         "send requests to tasks that are not ready",
     )?;
-    let (mut taken, own) = (TakenRoutes::default(), by_host(before, |of| of == Some(stack)));
+    let (mut taken, own) = (TakenRoutes::default(), by_host(before, |of, _| of == Some(stack)));
     for service in deployed.iter().filter_map(|id| scratch.service(*id)) {
         taken.logins.extend(service.spec.logins.keys().cloned());
         for route in service.spec.effective_routes().iter() {

@@ -9,7 +9,7 @@ use model::{Level, ServiceId};
 
 use super::{Refusal, level};
 use crate::routes::logins;
-use crate::routes::sharing::{HostShares, by_host, fallbacks};
+use crate::routes::sharing::{HostShares, by_host, fallbacks, hosts_of};
 use crate::state::{State, stack_of_service};
 
 /// Maximum number of warnings of one kind.
@@ -46,13 +46,15 @@ pub(super) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Res
             }
         }
     }
-    warnings.extend(lost_paths(before, after));
+    warnings.extend(lost_paths(before, after, changed));
     Ok(warnings)
 }
 
 /// Warns of each new host that lacks a path which a wildcard has served there.
-fn lost_paths(before: &State, after: &State) -> Vec<String> {
-    let [old, new] = [before, after].map(|state| by_host(state, |_| true));
+fn lost_paths(before: &State, after: &State, changed: &[ServiceId]) -> Vec<String> {
+    let hosts = hosts_of(after, changed);
+    let [old, new] =
+        [before, after].map(|state| by_host(state, |_, host| host.starts_with('*') || hosts.contains(host)));
     let added = new.iter().filter(|(host, _)| !old.contains_key(*host));
     let warnings = added.filter_map(|(host, own)| {
         let wider = fallbacks(host).find(|name| old.contains_key(name))?;

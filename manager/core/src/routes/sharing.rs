@@ -1,7 +1,8 @@
 //! Finds the places where a new route of one stack meets the routes of other stacks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use model::ServiceId;
 use model::spec::{Hsts, Route, RouteRules};
 
 use crate::state::{State, stack_of_service};
@@ -17,14 +18,31 @@ pub(crate) fn fallbacks(host: &str) -> impl Iterator<Item = String> {
     wildcard.into_iter().chain(["*".to_owned()])
 }
 
-/// The routes of the chosen stacks, by their hosts. They have only the fields that choose a route and its certificate, and HSTS.
+/// The hosts in the routes of these services.
+pub(crate) fn hosts_of(state: &State, services: &[ServiceId]) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    for service in services.iter().filter_map(|id| state.service(*id)) {
+        hosts.extend(
+            service
+                .spec
+                .effective_routes()
+                .iter()
+                .map(|route| route.host.clone()),
+        );
+    }
+    hosts
+}
+
+/// The routes whose stack and host are chosen, by their hosts. They have only the fields that choose a route and its
+/// certificate, and HSTS.
 pub(crate) fn by_host(
     state: &State,
-    is_chosen: impl Fn(Option<&str>) -> bool,
+    is_chosen: impl Fn(Option<&str>, &str) -> bool,
 ) -> BTreeMap<String, Vec<Route>> {
     let mut hosts: BTreeMap<String, Vec<Route>> = BTreeMap::new();
-    for service in state.services().filter(|s| is_chosen(stack_of_service(s))) {
-        for route in service.spec.effective_routes().iter() {
+    for service in state.services() {
+        let (stack, routes) = (stack_of_service(service), service.spec.effective_routes());
+        for route in routes.iter().filter(|route| is_chosen(stack, &route.host)) {
             let hsts = route
                 .rules
                 .hsts_value()
@@ -53,8 +71,8 @@ pub(crate) struct HostShares {
 impl HostShares {
     pub(crate) fn new(before: &State, after: &State, stack: Option<&str>) -> Self {
         Self {
-            own: by_host(before, |of| of == stack),
-            foreign: by_host(after, |of| of != stack),
+            own: by_host(before, |of, _| of == stack),
+            foreign: by_host(after, |of, _| of != stack),
         }
     }
 
