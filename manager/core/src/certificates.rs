@@ -25,6 +25,6 @@ pub use choice::wildcard_above;
 pub use dns_job::DnsAction;
 pub use outcome::{AttemptFailure, CertificateOutcome, FailureCause, IssuerOutcome, record, record_issuer};
 pub use planner::{CertificatePlan, CertificatePlanner, needs_registration};
-pub use requests::{AcmeChanges, renew, renew_as, update_acme};
+pub use requests::{AcmeChanges, renew_as, update_acme};
 pub use status::{CertificateStatus, status};
 pub use step::{AcmeCall, AcmeStep, LeaderClocks};

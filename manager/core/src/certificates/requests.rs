@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::access::{Rights, Role};
+use model::access::Rights;
 use model::object::{AcmeSettings, Confidential, Kind, ObjectKind, SignedChain};
 use model::{Level, Timestamp};
 
@@ -151,25 +151,11 @@ pub fn update_acme(state: &State, changes: &AcmeChanges) -> Result<Admitted, Ref
     Ok(admitted(scratch, warnings))
 }
 
-/// Asks for a new certificate for a host name at once, also during a back-off. An open order is continued.
+/// Asks for a new certificate for a host name. An open order is continued. All stacks share the limits of the authority, so only an
+/// administrator ends a back-off, or replaces a young certificate. `now` is the wall clock, and `valid_from` reads the start of a validity.
 ///
 /// # Errors
-/// [`Refusal`] if no route with `tls: auto` has the name.
-pub fn renew(state: &State, name: &str) -> Result<Admitted, Refusal> {
-    renew_as(
-        state,
-        name,
-        &Rights::everywhere(Role::Admin),
-        Timestamp(0),
-        |_| None,
-    )
-}
-
-/// As [`renew`], for a user. All stacks share the limits of the authority, so only an administrator ends a wait that the authority
-/// may have asked for, or replaces a young certificate. `now` is the wall clock, and `valid_from` reads the start of a validity.
-///
-/// # Errors
-/// As [`renew`], and if the certificate is too young.
+/// [`Refusal`] if no route with `tls: auto` has the name, or if the certificate is too young.
 pub fn renew_as(
     state: &State,
     name: &str,
@@ -197,14 +183,11 @@ pub fn renew_as(
     }
     let mut certificate = (**found).clone();
     certificate.is_renewal_requested = true;
-    // A series that has only refusals has no `Retry-After`.
-    if let Some(failure) = &mut certificate.failure
-        && (rights.is_admin() || failure.refusals == failure.count)
-    {
-        failure.retry_at = Timestamp(0);
-    }
     let mut scratch = Scratch::new(state);
     if rights.is_admin() {
+        if let Some(failure) = &mut certificate.failure {
+            failure.retry_at = Timestamp(0);
+        }
         edit_issuers(&mut scratch, |issuers| {
             issuers.paused_until = None;
             if let Some(failure) = &mut issuers.failure {

@@ -5,6 +5,7 @@ mod changes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use model::access::{Rights, Role};
 use model::object::{
     AcmeAccount, AcmeChallenge, AcmeOrder, AcmeSettings, Authority, Certificate, ChallengeMethod,
     Confidential, SignedChain,
@@ -315,6 +316,11 @@ impl World {
 
 const ISSUE: &str = "Order Validate Finalize";
 
+fn renew_as_admin(world: &World, name: &str) -> Result<admit::Admitted, admit::Refusal> {
+    let rights = Rights::everywhere(Role::Admin);
+    renew_as(&world.sim.state, name, &rights, world.wall, |_| None)
+}
+
 #[test]
 fn each_name_has_its_signer() {
     for (directory, names, by_acme) in [
@@ -425,7 +431,7 @@ fn failures_back_off_and_leave_the_old_certificate() {
             ("no luck".into(), &old)
         );
         world.failing = None;
-        world.sim.admit(renew(&world.sim.state, "SHOP.example.com"));
+        world.sim.admit(renew_as_admin(&world, "SHOP.example.com"));
         assert!(world.now().ends_with("Finalize"), "{cause:?}");
         assert_eq!((world.status(SHOP).failures, world.issues(SHOP)), (0, 2));
     }
@@ -510,7 +516,7 @@ fn a_certificate_without_routes_is_kept_for_thirty_days_and_reaches_no_node() {
             world.sim.state.served_certificates().is_empty()
                 && world.sim.state.certificates_changed() > changed
         );
-        assert!(renew(&world.sim.state, SHOP).is_err());
+        assert!(renew_as_admin(&world, SHOP).is_err());
         assert_eq!(world.after(time), "");
         world.route(&[SHOP]);
         assert_eq!(world.now(), calls);

@@ -1,6 +1,5 @@
 //! Changes of directories, accounts, secrets and wildcards, none of which may cost a good certificate.
 
-use model::access::{Rights, Role};
 use model::object::{Meta, Object, Secret};
 use model::spec::{RouteProtocol, RouteTls, SecretSpec};
 
@@ -116,7 +115,7 @@ fn a_worse_signer_takes_over_at_the_end_or_on_request_but_staging_not_on_request
         assert_eq!(world.status(SHOP).issuer, PUBLIC);
         assert_eq!(world.plan().wake, Some(world.wall + MINUTE));
         if is_requested {
-            world.sim.admit(renew(&world.sim.state, SHOP));
+            world.sim.admit(renew_as_admin(&world, SHOP));
         }
         world.after(MINUTE * u32::from(!is_requested));
         assert_eq!(world.status(SHOP).issuer, issuer, "{directory} {is_requested}");
@@ -255,7 +254,7 @@ fn the_certificate_of_a_secret_serves_until_the_signer_has_one_as_good() {
         let mut world = World::new(&[SHOP]);
         world.give_secret("bought", is_trusted);
         assert_eq!(world.move_to(directory), "");
-        assert!(renew(&world.sim.state, SHOP).is_err());
+        assert!(renew_as_admin(&world, SHOP).is_err());
         world.route_without_secrets(&[SHOP]);
         assert_eq!(world.served(SHOP), "bought", "the nodes have it already");
         world.now();
@@ -328,7 +327,7 @@ fn a_failed_request_for_a_renewal_does_not_pass_to_a_worse_signer() {
         let mut world = World::new(&[SHOP]);
         world.move_to(PUBLIC);
         world.failing = Some(("Order", FailureCause::Refused));
-        world.sim.admit(renew(&world.sim.state, SHOP));
+        world.sim.admit(renew_as_admin(&world, SHOP));
         assert_eq!(world.now(), "Order");
         world.failing = None;
         world.move_to(directory);
@@ -359,7 +358,7 @@ fn a_name_below_a_wildcard_renews_its_own_certificate_while_that_serves() {
 fn a_new_account_waits_for_the_calls_of_the_unknown_one() {
     let mut world = World::with_acme(&[SHOP]);
     world.now();
-    world.sim.admit(renew(&world.sim.state, SHOP));
+    world.sim.admit(renew_as_admin(&world, SHOP));
     assert!(matches!(world.plan().steps[..], [(_, AcmeStep::Call(_))]));
     let mut scratch = crate::state::Scratch::new(&world.sim.state);
     super::super::outcome::edit_issuers(&mut scratch, |issuers| issuers.account = None);
@@ -372,8 +371,8 @@ fn a_new_account_waits_for_the_calls_of_the_unknown_one() {
 }
 
 #[test]
-fn the_role_deploy_renews_but_ends_no_wait_that_the_authority_asked_for() {
-    for (cause, waits) in [
+fn the_role_deploy_renews_but_ends_no_wait() {
+    for (cause, pauses) in [
         (FailureCause::Unavailable(Some(DAY)), true),
         (FailureCause::Refused, false),
     ] {
@@ -387,10 +386,10 @@ fn the_role_deploy_renews_but_ends_no_wait_that_the_authority_asked_for() {
             })
         });
         assert!(operate.is_err());
-        assert_eq!(world.sim.admit(deploy).warnings.len(), usize::from(waits));
-        assert_eq!(world.sim.state.issuers().unwrap().paused_until.is_some(), waits);
+        assert_eq!(world.sim.admit(deploy).warnings.len(), 1);
+        assert_eq!(world.sim.state.issuers().unwrap().paused_until.is_some(), pauses);
         let failure = world.certificate(SHOP).failure.clone().unwrap();
-        assert_eq!(failure.retry_at > world.wall, waits);
+        assert!(failure.retry_at > world.wall);
     }
 }
 
