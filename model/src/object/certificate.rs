@@ -79,8 +79,8 @@ pub struct SignedChain {
     pub key: Confidential,
     /// URL of the ACME directory that issued the certificate; absent: the cluster signed it, or a secret had it.
     pub directory: Option<String>,
-    /// Whether it is a copy of the certificate in the secret of a route.
-    pub is_from_secret: bool,
+    /// Name of the secret from which it was copied.
+    pub secret: Option<String>,
     /// Whether the leader's host trusted its authority.
     pub is_trusted: bool,
     /// End of the validity.
@@ -92,14 +92,16 @@ pub struct SignedChain {
 impl SignedChain {
     /// Whether the authority of the cluster signed it.
     pub fn is_of_cluster(&self) -> bool {
-        self.directory.is_none() && !self.is_from_secret
+        self.directory.is_none() && self.secret.is_none()
     }
 
     /// The URL of the ACME directory, `secret` or `cluster`.
     pub fn source(&self) -> &str {
-        self.directory
-            .as_deref()
-            .unwrap_or(if self.is_from_secret { "secret" } else { "cluster" })
+        self.directory.as_deref().unwrap_or(if self.secret.is_some() {
+            "secret"
+        } else {
+            "cluster"
+        })
     }
 }
 

@@ -12,7 +12,7 @@ checked_messages! {
 }
 
 messages! {
-    s: m::SignedChain, w::SignedChain { chain, key, directory, is_from_secret, is_trusted; expires_at: expires_at_ms, renew_at: renew_at_ms };
+    s: m::SignedChain, w::SignedChain { chain, key, directory, secret, is_trusted; expires_at: expires_at_ms, renew_at: renew_at_ms };
     o: m::AcmeOrder, w::AcmeOrder { account, url, key, challenge; since: since_ms };
     c: m::AcmeChallenge, w::AcmeChallenge { method, token, key_authorization };
     f: m::AcmeFailure, w::AcmeFailure { message, count, refusals, generation; retry_at: retry_at_ms };

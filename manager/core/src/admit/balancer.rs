@@ -97,10 +97,8 @@ pub(super) fn check_removal(state: &State, object: &Object) -> Result<(), Refusa
 /// Takes the copies of the default certificate from all names, if `new` names another secret or none. Returns a warning.
 pub(super) fn withdraw_default(before: &State, new: &str, txn: &mut Txn) -> Option<String> {
     let name = before.default_certificate().filter(|name| *name != new)?;
-    let pem = String::from_utf8_lossy(&secret_named(before, name)?.spec.data);
-    // The secret may have its key between the certificates.
-    let is_copy =
-        |signed: &SignedChain| signed.is_from_secret && signed.chain.lines().all(|line| pem.contains(line));
+    let secret = &secret_named(before, name)?.spec.name;
+    let is_copy = |signed: &SignedChain| signed.secret.as_ref() == Some(secret);
     let (mut after, mut example) = (Scratch::new(before), None);
     for known in before
         .certificates()

@@ -72,7 +72,7 @@ impl<'a> ChainChoice<'a> {
     }
 
     pub(super) fn is_of_signer(self, signed: &SignedChain) -> bool {
-        !signed.is_from_secret && signed.directory.as_deref() == self.signer
+        signed.secret.is_none() && signed.directory.as_deref() == self.signer
     }
 
     /// The time from which any valid certificate is better than this one.
@@ -92,7 +92,7 @@ impl<'a> ChainChoice<'a> {
                 ChainGrade::Trusted
             }
             Some(_) => ChainGrade::Private,
-            None if signed.is_from_secret || self.signer.is_none() => ChainGrade::Local,
+            None if signed.secret.is_some() || self.signer.is_none() => ChainGrade::Local,
             None => ChainGrade::StandIn,
         };
         (self.now < self.end(signed)).then_some(grade)
@@ -109,7 +109,7 @@ impl<'a> ChainChoice<'a> {
     pub(super) fn borrows(self, own: Option<&Certificate>, offer: &SignedChain) -> bool {
         let mut own = own.into_iter().flat_map(|certificate| certificate.chains());
         let is_progress = own.find(|own| own.source() == offer.source()).is_none_or(|own| {
-            if offer.is_from_secret {
+            if offer.secret.is_some() {
                 self.grade(offer) >= self.grade(own)
             } else {
                 offer.expires_at > own.expires_at
@@ -132,7 +132,7 @@ impl<'a> ChainChoice<'a> {
         let mut all: Vec<Arc<SignedChain>> = old.chain(new).cloned().collect();
         if certificate.unused_since.is_some() {
             all.retain(|signed| {
-                !signed.is_from_secret && lender(self.state, &certificate.name, signed).is_none()
+                signed.secret.is_none() && lender(self.state, &certificate.name, signed).is_none()
             });
         }
         all.sort_by_key(|signed| {

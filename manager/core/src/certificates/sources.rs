@@ -119,7 +119,7 @@ impl CertificateSources {
             .chain(default)
             .filter(|offer| choice.borrows(own, offer))
             // A secret is offered in each pass, so an untrusted one would hide the default certificate for ever.
-            .min_by_key(|offer| offer.is_from_secret && !offer.is_trusted)
+            .min_by_key(|offer| offer.secret.is_some() && !offer.is_trusted)
             .cloned()
     }
 

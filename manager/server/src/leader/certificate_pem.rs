@@ -115,7 +115,7 @@ pub(super) fn given(secret: &Secret, host: &str, now: Timestamp) -> Option<Signe
     let pem = ingress_core::split_pem(&String::from_utf8_lossy(&secret.spec.data));
     let (signed, _) = accepted(host, pem.chain, Confidential(pem.key), now).ok()?;
     Some(SignedChain {
-        is_from_secret: true,
+        secret: Some(secret.spec.name.clone()),
         ..signed
     })
 }

@@ -55,7 +55,7 @@ impl World {
             .update(|spec| spec.routes[0].tls = RouteTls::Secret("pem".into()));
         let signed = SignedChain {
             chain: chain.into(),
-            is_from_secret: true,
+            secret: Some("pem".into()),
             is_trusted,
             expires_at: self.wall + 90 * DAY,
             renew_at: self.wall + 60 * DAY,
@@ -267,7 +267,7 @@ fn the_certificate_of_a_secret_serves_until_the_signer_has_one_as_good() {
                 .state
                 .certificates()
                 .flat_map(|c| c.chains())
-                .all(|signed| !signed.is_from_secret)
+                .all(|signed| signed.secret.is_none())
         );
     }
 }
@@ -414,7 +414,7 @@ fn a_trusted_default_certificate_serves_its_names_until_the_signer_has_one_as_go
             .admit(admit::update_cluster(&world.sim.state, None, &changes));
         let signed = SignedChain {
             chain: "default".into(),
-            is_from_secret: true,
+            secret: Some("pem".into()),
             is_trusted,
             expires_at: world.wall + 90 * DAY,
             ..SignedChain::default()
@@ -433,7 +433,8 @@ fn a_trusted_default_certificate_serves_its_names_until_the_signer_has_one_as_go
 fn the_copies_of_the_default_certificate_go_with_the_setting() {
     for (directory, issuer) in [("", "cluster"), (DIRECTORY, DIRECTORY)] {
         let mut world = World::new(&["other.test"]);
-        world.give_secret("default", true);
+        // A copy may be from an earlier version of the secret.
+        world.give_secret("newer", true);
         world.route_without_secrets(&[SHOP]);
         let set = |world: &mut World, name: &str| {
             let changes = admit::ClusterChanges {
@@ -449,7 +450,7 @@ fn the_copies_of_the_default_certificate_go_with_the_setting() {
         set(&mut world, "pem");
         let signed = SignedChain {
             chain: "default".into(),
-            is_from_secret: true,
+            secret: Some("pem".into()),
             is_trusted: true,
             expires_at: world.wall + 90 * DAY,
             ..SignedChain::default()
