@@ -75,6 +75,8 @@ pub struct FloatingAssignment {
     pub key: Vec<u8>,
     /// The nodes that may hold the address.
     pub candidates: Vec<FloatingCandidate>,
+    /// The new setting that the candidates must try.
+    pub trial: Option<crate::spec::FloatingTrial>,
 }
 
 impl std::fmt::Debug for FloatingAssignment {

@@ -294,7 +294,7 @@ classify! {
     control::RouteLoad { requests_per_second, error_share, p95_micros }
     control::RouteCertificate { issuer, is_stand_in, expires_at_ms, error, failures, retry_at_ms, flaw, is_untrusted, note }
     control::ProxyStatus { is_serving, problems, has_route, requests, unnamed, floating }
-    control::FloatingStatus { address, holder, is_holder, problem, driver, is_settled }
+    control::FloatingStatus { address, holder, is_holder, problem, driver, is_settled, trial_problem }
     control::ServiceWhyReply { tasks, waiting }
     control::TaskWhy { task, name, message, nodes }
     control::NodeWhy { node, hostname, reason }

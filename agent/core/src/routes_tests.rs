@@ -204,6 +204,7 @@ fn the_default_certificate_replaces_the_signed_one_and_a_subnet_of_balancers_spa
         version: 1,
         key: Vec::new(),
         candidates: Vec::new(),
+        trial: None,
     }));
     let mut set = set_of(web(), ingress);
     for number in [1, 2] {

@@ -9,6 +9,7 @@ mod keeper;
 mod messages;
 mod order;
 mod proxy_check;
+mod trial;
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -19,15 +20,18 @@ use std::time::Duration;
 use agent_core::floating::ROUND;
 use model::NodeId;
 use model::assignment::{AssignmentSet, FloatingAssignment};
+use model::spec::FloatingTrial;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 use proto::control::FloatingStatus;
+use proto::dispatch::EndFloatingTrialRequest;
 use runtime::Runtime;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 
+use crate::manager_session::ManagerSession;
 use order::{KeeperOrder, KeeperReport, write_line};
 
 pub use keeper::run_address_keeper;
@@ -37,6 +41,8 @@ pub(crate) use order::FloatingFolders;
 const START_EVERY: Duration = Duration::from_secs(1);
 /// A keeper that reports nothing for this time is stuck.
 const REPORT_LIMIT: Duration = Duration::from_secs(10);
+/// Pause between two attempts in a trial, and between two reports of its result.
+const TRIAL_PAUSE: Duration = Duration::from_secs(2);
 
 #[derive(Clone, PartialEq)]
 enum FloatingRole {
@@ -46,12 +52,23 @@ enum FloatingRole {
     Candidate(NodeId, Arc<FloatingAssignment>),
 }
 
+impl FloatingRole {
+    fn trial(&self) -> Option<&FloatingTrial> {
+        match self {
+            Self::Candidate(_, told) => told.trial.as_ref(),
+            Self::Unknown | Self::Bystander => None,
+        }
+    }
+}
+
 /// The part of this node in the floating address.
 pub(crate) struct FloatingAddress {
     folders: FloatingFolders,
     runtime: Runtime,
     role: watch::Sender<FloatingRole>,
     report: Mutex<KeeperReport>,
+    /// Why the last attempt of the present trial has failed.
+    trial_problem: Mutex<String>,
 }
 
 impl FloatingAddress {
@@ -61,6 +78,7 @@ impl FloatingAddress {
             runtime,
             role: watch::Sender::new(FloatingRole::Unknown),
             report: Mutex::default(),
+            trial_problem: Mutex::default(),
         }
     }
 
@@ -100,6 +118,67 @@ impl FloatingAddress {
             }
             let _ = roles.changed().await;
         }
+    }
+
+    /// Tries each new setting. Runs as long as the session with the leader.
+    pub(crate) async fn serve_session(&self, manager: ManagerSession) {
+        let mut roles = self.role.subscribe();
+        loop {
+            self.trial_problem.lock().clear();
+            let present = roles.borrow_and_update().trial().cloned();
+            let replaced = async {
+                let _ = roles.wait_for(|role| role.trial() != present.as_ref()).await;
+            };
+            match &present {
+                Some(trial) => tokio::select! {
+                    () = self.run_trial(trial, manager.clone()) => {}
+                    () = replaced => {}
+                },
+                None => replaced.await,
+            }
+        }
+    }
+
+    /// Tries a setting, and repeats the result to the leader. Never returns.
+    async fn run_trial(&self, trial: &FloatingTrial, mut manager: ManagerSession) {
+        let attempts = async {
+            while !self.can_hold(trial).await {
+                tokio::time::sleep(TRIAL_PAUSE).await;
+            }
+        };
+        let can_hold = tokio::time::timeout(FloatingTrial::TIME_MAX, attempts)
+            .await
+            .is_ok();
+        loop {
+            let request = EndFloatingTrialRequest {
+                session: manager.session.clone(),
+                number: trial.number,
+                can_hold,
+            };
+            if let Err(status) = manager.client.end_floating_trial(request).await {
+                tracing::debug!(%status, "the manager did not end the trial of the floating address");
+            }
+            tokio::time::sleep(TRIAL_PAUSE).await;
+        }
+    }
+
+    /// Makes one attempt, and notes its problem.
+    async fn can_hold(&self, new: &FloatingTrial) -> bool {
+        let role = self.role.borrow().clone();
+        let FloatingRole::Candidate(own, told) = role else {
+            return false;
+        };
+        let holder = self.report.lock().holder;
+        let result = trial::attempt(KeeperOrder::new(own, &told, self.folders.clone()), new, holder).await;
+        let (problem, mut known) = (
+            result.clone().err().unwrap_or_default(),
+            self.trial_problem.lock(),
+        );
+        if problem != *known && !problem.is_empty() {
+            tracing::warn!("new floating address {}: {problem}", new.address.addr());
+        }
+        *known = problem;
+        result.unwrap_or(false)
     }
 
     /// Starts a keeper, which replaces all earlier ones. Returns when it fails, or when the node is no candidate any more.
@@ -201,6 +280,7 @@ impl FloatingAddress {
             holder: holder.map(NodeId).map(name).unwrap_or_default(),
             is_holder,
             problem,
+            trial_problem: self.trial_problem.lock().clone(),
         })
     }
 

@@ -436,6 +436,7 @@ async fn serve(
         ended = take_assignments(session.clone(), tasks, parts, &applied, &canaries) => ended,
         () = traffic::report(ingress, session.clone(), canaries.subscribe()) => "the reports about the traffic ended".into(),
         () = traffic::wake_services(ingress, session.clone()) => "the calls that wake services ended".into(),
+        () = ingress.floating().serve_session(session.clone()) => "the trials of floating addresses ended".into(),
         () = context.usage.report_tasks(session.clone()) => "the reports about the resource use of tasks ended".into(),
         () = context.keeper.report(session.clone()) => "the reports about volumes ended".into(),
         () = context.usage.measure_node() => "the measurement of this node's resource use ended".into(),

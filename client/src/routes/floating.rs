@@ -1,9 +1,9 @@
-//! Waits until a new setting of the floating address has its effect, and restores the earlier one if it has none.
+//! Waits until a new setting of the floating address has its effect. The cluster decides, so the wait may end at any time.
 
 use std::time::{Duration, Instant};
 
-use model::spec::IngressSettings;
-use proto::control::{FloatingStatus, UpdateClusterRequest};
+use model::spec::{FloatingTrial, IngressSettings};
+use proto::control::{FloatingStatus, ServingNode};
 use tonic::Status;
 
 use super::check::inspect;
@@ -16,81 +16,27 @@ const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Number of questions in a row after which the problems of all candidates count as final. A proxy starts sooner.
 const STUCK_ROUNDS: u32 = 5;
 
-/// Waits until the candidates work with the present setting, and returns their remaining problems. Without `needs_holder`, the address
-/// may stay free. A failure restores the address and the driver of `earlier`, if that has an address.
-pub async fn wait_or_restore<E: CallError>(
+/// Waits until the candidates work with the newest setting in `stored`, and returns their remaining problems. Without `needs_holder`,
+/// the address may stay free.
+pub async fn wait<E: CallError>(
     client: &Client<E>,
-    earlier: &IngressSettings,
+    stored: &IngressSettings,
     needs_holder: bool,
 ) -> Result<Vec<String>, E> {
-    let cluster = client.cluster().await?;
-    let problems = match wait(client, &cluster.ingress, needs_holder).await? {
-        Ok(problems) => return Ok(problems),
-        Err(problems) => problems.join("\n"),
+    let (address, driver) = match (&stored.floating_trial, stored.floating_address) {
+        (Some(trial), _) => (trial.address.addr().to_string(), &trial.driver),
+        (None, Some(net)) => (net.addr().to_string(), &stored.floating_driver),
+        (None, None) => return Ok(Vec::new()),
     };
-    let present = client.cluster().await.unwrap_or_else(|_| cluster.clone());
-    let result = match way_back(earlier, &cluster.ingress, &present.ingress) {
-        Some(setting) => {
-            let request = UpdateClusterRequest {
-                version: present.meta.version,
-                floating_address: Some(setting.clone()),
-                floating_driver: Some(earlier.floating_driver.clone()),
-                ..UpdateClusterRequest::default()
-            };
-            let restored = client.control().update_cluster(request).await;
-            if let Err(status) = restored {
-                format!("{setting} could not be restored ({}): set it and its driver with `rswarm swarm update` on a manager", status.message())
-            } else if matches!(wait(client, earlier, needs_holder).await, Ok(Ok(_))) {
-                format!("the earlier setting with {setting} is restored: solve the problems of the nodes, and try again")
-            } else {
-                format!("the earlier setting with {setting} is restored, but is not ready either: see `rswarm route check`")
-            }
-        }
-        None => "the nodes keep trying: solve their problems, or run `rswarm swarm update --floating-address none`".to_owned(),
-    };
-    let text = format!("the new setting of the floating address is not ready, and {result}\n{problems}");
-    Err(Status::failed_precondition(text.trim_end()).into())
-}
-
-/// The address to restore after `tried` has failed. A later change by another command stays.
-fn way_back(earlier: &IngressSettings, tried: &IngressSettings, present: &IngressSettings) -> Option<String> {
-    let is_tried = |other: &IngressSettings| {
-        other.floating_address == tried.floating_address && other.floating_driver == tried.floating_driver
-    };
-    let address = earlier.floating_address?;
-    (is_tried(present) && !is_tried(earlier)).then(|| address.to_string())
-}
-
-/// Returns the problems of the nodes: as `Ok` if the settings have their effect.
-async fn wait<E: CallError>(
-    client: &Client<E>,
-    settings: &IngressSettings,
-    needs_holder: bool,
-) -> Result<Result<Vec<String>, Vec<String>>, E> {
-    let Some(address) = settings.floating_address.map(|net| net.addr().to_string()) else {
-        return Ok(Ok(Vec::new()));
-    };
-    let (began, mut stuck_rounds) = (Instant::now(), 0);
     let nodes = super::list(client, &[]).await?.nodes;
+    if let Some(trial) = &stored.floating_trial {
+        wait_for_trial(client, &nodes, trial).await?;
+    }
+    let (began, mut stuck_rounds) = (Instant::now(), 0);
     loop {
-        tokio::time::sleep(ASK_EVERY).await;
-        let proxies = inspect(client, &nodes, "").await;
-        let (mut statuses, mut problems) = (Vec::new(), Vec::new());
-        for (node, proxy) in nodes.iter().zip(proxies) {
-            let problem = match proxy.map(|proxy| proxy.floating) {
-                Ok(None) => continue,
-                Ok(Some(status)) => {
-                    statuses.push(status.clone());
-                    status.problem
-                }
-                Err(why) => why,
-            };
-            if !problem.is_empty() {
-                problems.push(format!("node {}: {problem}", node.hostname));
-            }
-        }
-        if has_effect(&statuses, &address, &settings.floating_driver, needs_holder) {
-            return Ok(Ok(if needs_holder { problems } else { Vec::new() }));
+        let (statuses, problems) = ask(client, &nodes, |status| status.problem).await;
+        if has_effect(&statuses, &address, driver, needs_holder) {
+            return Ok(if needs_holder { problems } else { Vec::new() });
         }
         stuck_rounds = if needs_holder && is_stuck(&statuses, &address) {
             stuck_rounds + 1
@@ -98,9 +44,72 @@ async fn wait<E: CallError>(
             0
         };
         if stuck_rounds >= STUCK_ROUNDS || began.elapsed() > WAIT_MAX {
-            return Ok(Err(problems));
+            let result = "the nodes keep trying: solve their problems, or run `rswarm swarm update --floating-address none`";
+            return Err(not_ready(result, &problems).into());
         }
     }
+}
+
+/// Waits until the setting of a trial is that of the cluster.
+async fn wait_for_trial<E: CallError>(
+    client: &Client<E>,
+    nodes: &[ServingNode],
+    trial: &FloatingTrial,
+) -> Result<(), E> {
+    let (began, mut stuck_rounds, mut last_problems) = (Instant::now(), 0, Vec::new());
+    loop {
+        let (statuses, problems) = ask(client, nodes, |status| status.trial_problem).await;
+        let cluster = client.cluster().await?;
+        let present = &cluster.ingress;
+        if present.floating_address == Some(trial.address) && present.floating_driver == trial.driver {
+            return Ok(());
+        }
+        if present.floating_trial.as_ref() != Some(trial) {
+            let result = "the cluster has dropped it: see the present one with `rswarm info`, solve the problems of the nodes, and try again";
+            return Err(not_ready(result, &last_problems).into());
+        }
+        let may_succeed = statuses.iter().any(|status| status.trial_problem.is_empty());
+        stuck_rounds = if may_succeed { 0 } else { stuck_rounds + 1 };
+        if stuck_rounds >= STUCK_ROUNDS || began.elapsed() > FloatingTrial::TIME_MAX + WAIT_MAX {
+            let seconds = FloatingTrial::TIME_MAX.as_secs();
+            let result = format!(
+                "the earlier one stays unless a node can hold the new one within {seconds} s: solve the problems of the nodes, and try again"
+            );
+            return Err(not_ready(&result, &problems).into());
+        }
+        last_problems = problems;
+    }
+}
+
+fn not_ready(result: &str, problems: &[String]) -> Status {
+    let problems = problems.join("\n");
+    let text = format!("the new setting of the floating address is not ready, and {result}\n{problems}");
+    Status::failed_precondition(text.trim_end())
+}
+
+/// Pauses, and returns the statuses of the candidates and a line for each node with a problem.
+async fn ask<E: CallError>(
+    client: &Client<E>,
+    nodes: &[ServingNode],
+    problem_of: fn(FloatingStatus) -> String,
+) -> (Vec<FloatingStatus>, Vec<String>) {
+    tokio::time::sleep(ASK_EVERY).await;
+    let proxies = inspect(client, nodes, "").await;
+    let (mut statuses, mut problems) = (Vec::new(), Vec::new());
+    for (node, proxy) in nodes.iter().zip(proxies) {
+        let problem = match proxy.map(|proxy| proxy.floating) {
+            Ok(None) => continue,
+            Ok(Some(status)) => {
+                statuses.push(status.clone());
+                problem_of(status)
+            }
+            Err(why) => why,
+        };
+        if !problem.is_empty() {
+            problems.push(format!("node {}: {problem}", node.hostname));
+        }
+    }
+    (statuses, problems)
 }
 
 /// Whether each candidate that answers has a reason not to hold the address.
@@ -136,23 +145,6 @@ mod tests {
             });
             assert_eq!(is_stuck(&statuses, "192.0.2.10"), wanted, "{name}");
             assert!(!is_stuck(&statuses, "192.0.2.11"), "{name}");
-        }
-    }
-
-    #[test]
-    fn a_failure_takes_back_only_its_own_change() {
-        let (old, new) = ("192.0.2.10/24", "192.0.2.11/32");
-        for (name, addresses, wanted) in [
-            ("a change", [old, new, new], Some(old)),
-            ("the first address", ["", new, new], None),
-            ("no change", [old, old, old], None),
-            ("removed meanwhile", [old, new, ""], None),
-        ] {
-            let [earlier, tried, present] = addresses.map(|text| IngressSettings {
-                floating_address: text.parse().ok(),
-                ..IngressSettings::default()
-            });
-            assert_eq!(way_back(&earlier, &tried, &present).as_deref(), wanted, "{name}");
         }
     }
 

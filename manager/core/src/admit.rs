@@ -38,6 +38,7 @@ use crate::volumes::admission::protection;
 pub use attachment::{AttachRequest, attach_container, detach_container};
 pub use balancer::{BalancerChanges, new_default_certificate};
 pub use cluster::{ClusterChanges, ClusterRequest, EXPIRY_DEFAULT, init_cluster, update_cluster};
+pub use floating::end_floating_trial;
 pub use job::run_job;
 pub use join::{
     JoinRequest, Revival, TokenRequest, begin_rotation, end_rotation, join, leave, make_token, registered,

@@ -66,6 +66,7 @@ pub(crate) fn assignment(
         version,
         key,
         candidates: candidates.collect(),
+        trial: cluster.ingress.floating_trial.clone(),
     }))
 }
 

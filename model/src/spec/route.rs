@@ -251,6 +251,22 @@ pub enum RouteTls {
     Passthrough,
 }
 
+/// A new setting of the floating address, which the nodes try while the present one serves.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FloatingTrial {
+    /// Each request gets a higher number, so that a late result decides no other trial.
+    pub number: u64,
+    /// The address, with the prefix that the operator gave.
+    pub address: IpNet,
+    /// The name of the driver; empty: there is none.
+    pub driver: String,
+}
+
+impl FloatingTrial {
+    /// Time after which the nodes give up. A driver runs for up to 30 s, and a mistake must not take effect days later.
+    pub const TIME_MAX: Duration = Duration::from_secs(40);
+}
+
 /// The settings of a cluster for its routes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct IngressSettings {
@@ -258,6 +274,8 @@ pub struct IngressSettings {
     pub floating_address: Option<IpNet>,
     /// The program that leads the floating address to its holder; empty: the holder announces it in its subnet.
     pub floating_driver: String,
+    /// The setting that replaces these two as soon as a node can hold it.
+    pub floating_trial: Option<FloatingTrial>,
     /// Subnets of load balancers whose `X-Forwarded-*` headers are believed.
     pub trusted_proxies: Vec<IpNet>,
     /// The other settings for load balancers.

@@ -46,7 +46,7 @@ enums! {
 }
 
 checked_messages! {
-    f: m::FloatingAssignment, w::FloatingAssignment, in "ingress.floating" { address, driver, version, key, candidates };
+    f: m::FloatingAssignment, w::FloatingAssignment, in "ingress.floating" { address, driver, version, key, candidates, trial };
     c: m::FloatingCandidate, w::FloatingCandidate, in "ingress.floating.candidates" { node, hostname, address, is_away };
 }
 

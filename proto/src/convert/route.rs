@@ -14,7 +14,8 @@ classify! {
     }
     w::RouteLogin { basic_secret, forward_url, forward_headers }
     w::AllowFrom { services }
-    w::IngressSettings { trusted_proxies, constraints, floating_address, floating_driver, balancer }
+    w::IngressSettings { trusted_proxies, constraints, floating_address, floating_driver, floating_trial, balancer }
+    w::FloatingTrial { number, address, driver }
     w::BalancerSettings { proxy_protocol, default_certificate, health_path }
 }
 
@@ -41,9 +42,11 @@ checked_messages! {
     write { http2: p.protocol == m::RouteProtocol::Http2, tcp: p.protocol == m::RouteProtocol::Tcp }
     read { protocol: protocol(p.tcp, p.http2) };
 
-    s: m::IngressSettings, w::IngressSettings { trusted_proxies, constraints, floating_address, floating_driver }
+    s: m::IngressSettings, w::IngressSettings { trusted_proxies, constraints, floating_address, floating_driver, floating_trial }
     write { balancer: (s.balancer != m::BalancerSettings::default()).then(|| (&s.balancer).into()) }
     read { balancer: s.balancer.unwrap_or_default().try_into()? };
+
+    t: m::FloatingTrial, w::FloatingTrial, in "floating_trial" { number, address, driver };
 
     b: m::BalancerSettings, w::BalancerSettings, in "balancer" { proxy_protocol, default_certificate, health_path };
 }

@@ -15,7 +15,7 @@ pub(crate) const STEPS: &[Action] = &[Action {
 }];
 
 const UPDATE: &str = "swarm update --floating-address";
-/// The broadcast address of the hosts. Only the nodes can tell that, so the managers store it.
+/// The broadcast address of the hosts. Only the nodes can tell that, so the managers admit it.
 const RESERVED: &str = "10.99.0.255";
 
 fn is_known(world: &World) -> Outcome<bool> {

@@ -46,13 +46,15 @@ pub(crate) fn the_address_survives_its_daemon_and_its_host(bed: &Bed) -> Outcome
     testapp::load_image(bed, "v1")?;
     bed.ok(
         1,
-        &format!("swarm update --floating-address {ADDRESS} --ingress-constraint node.hostname==h1"),
+        "swarm update --floating-address 10.99.0.101 --ingress-constraint node.hostname==h1",
     )?;
     bed.ok(
         1,
         &format!("service create -d --name web --mode global --route web.test,tls=off {MOUNT} app:v1"),
     )?;
     bed.runs(1, "web", 3)?;
+    // A proxy runs now, so this address must pass its trial.
+    bed.ok(1, &format!("swarm update --floating-address {ADDRESS}"))?;
     answers(bed)?;
     bed.ok(1, "swarm update --ingress-constraint none")?;
 

@@ -133,10 +133,7 @@ impl Candidacy {
     /// The first reason why this host cannot serve at the address.
     fn trouble(&mut self, proxy: Option<ProxyTrouble>) -> Option<(Fitness, String)> {
         let port = self.port.open(&self.order);
-        if let Some(obstacle) = self
-            .obstacle
-            .filter(|found| !self.has_driver() || *found == LinkObstacle::NoCarrier)
-        {
+        if let Some(obstacle) = self.obstacle.filter(|found| self.order.is_stopped_by(*found)) {
             return Some((Fitness::Unfit, obstacle.to_string()));
         }
         // A holder may have its clients already, so only the result of a run counts there.
@@ -183,7 +180,7 @@ fn no_answer(order: &KeeperOrder, nodes: &[u128]) -> Option<String> {
     ))
 }
 
-fn taken_by(mac: [u8; 6]) -> String {
+pub(super) fn taken_by(mac: [u8; 6]) -> String {
     format!(
         "the machine {} has the address: remove it there, or choose another address; if that machine is a node, let the nodes reach each other at 2377/udp",
         mac.map(|byte| format!("{byte:02x}")).join(":")

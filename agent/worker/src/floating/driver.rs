@@ -67,7 +67,7 @@ pub(super) fn find(order: &KeeperOrder) -> Result<PathBuf, String> {
         .map_err(|why| format!("the driver {} {why}", order.driver))
 }
 
-async fn run(order: KeeperOrder) -> Result<(), String> {
+pub(super) async fn run(order: KeeperOrder) -> Result<(), String> {
     let address = order.address.addr().to_string();
     let own = order
         .own_address

@@ -8,6 +8,7 @@ use agent_core::floating::Electorate;
 use ipnet::IpNet;
 use model::NodeId;
 use model::assignment::FloatingAssignment;
+use net::LinkObstacle;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::OwnedWriteHalf;
@@ -60,6 +61,11 @@ impl KeeperOrder {
                 .map(|c| (c.node.0, c.hostname.clone()))
                 .collect(),
         }
+    }
+
+    /// Whether an obstacle keeps this node from holding the address. A driver needs no subnet.
+    pub(super) fn is_stopped_by(&self, obstacle: LinkObstacle) -> bool {
+        self.driver.is_empty() || obstacle == LinkObstacle::NoCarrier
     }
 
     pub(super) fn electorate(&self) -> Electorate {

@@ -125,12 +125,6 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         given => given,
     };
     let sets_floating = args.floating_address.is_some() || args.floating_driver.is_some();
-    // A successor begins to hold the address, which a host of the original cluster may still have.
-    let earlier = if sets_floating || args.successor {
-        Some(client.cluster().await?)
-    } else {
-        None
-    };
     let request = UpdateClusterRequest {
         version: 0,
         floating_address: args.floating_address.map(unless_none),
@@ -148,6 +142,12 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
     };
     let reply = client.control().update_cluster(request).await?.into_inner();
     reply.warnings.iter().for_each(|w| render::warn(w));
+    // A successor begins to hold the address, which a host of the original cluster may still have.
+    let awaited = if sets_floating || args.successor {
+        Some(client.cluster().await)
+    } else {
+        None
+    };
     let applied = if (sets_ingress && reply.level < Level::ROUTES.number())
         || (sets_balancer && reply.level < Level::BALANCERS.number())
     {
@@ -165,27 +165,19 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         Ok(()) => update_api(client, args.api_host, args.api_port).await,
         failed => failed,
     };
-    if applied.is_ok() {
+    if applied.is_ok() && awaited.is_none() {
         render::line("Swarm updated.");
     }
     // A new unlock key is valid even if the rest has failed.
     unlock_line(&reply.unlock_key);
-    // A wrong address must be taken back even if the rest has failed.
-    if let Some(earlier) = earlier {
-        let waited = client::routes::floating::wait_or_restore(
-            client,
-            &earlier.ingress,
-            reply.can_hold_floating_address,
-        )
-        .await;
-        if let (Err(fail), Err(_)) = (&applied, &waited) {
-            render::warn(&fail.message);
-        }
-        for problem in waited? {
+    applied?;
+    if let Some(stored) = awaited.transpose()? {
+        let needs_holder = reply.can_hold_floating_address;
+        for problem in client::routes::floating::wait(client, &stored.ingress, needs_holder).await? {
             render::warn(&format!("floating address: {problem}"));
         }
+        render::line("Swarm updated.");
     }
-    applied?;
     if let Some(wanted) = level {
         report_level(client, wanted, reply.level).await?;
     }

@@ -7,20 +7,24 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use ipnet::IpNet;
-use model::Level;
-use model::object::{Cluster, Object};
-use model::spec::check_name;
+use model::object::{Cluster, Key, Object};
+use model::spec::{FloatingTrial, check_name};
+use model::{Level, NodeId};
 
-use super::{Refusal, level};
+use super::{Admitted, Refusal, level};
+use crate::floating::{is_suitable, obstacle};
 use crate::state::{Scratch, State};
 
 /// Sets the values that are given. An empty one removes its setting, and the driver goes with the address. Returns a warning.
+///
+/// An address that may have clients stays, and the new values go on trial.
 pub(super) fn change(
     state: &State,
     cluster: &mut Cluster,
     address: Option<&str>,
     driver: Option<&str>,
 ) -> Result<Option<String>, Refusal> {
+    let old = cluster.ingress.clone();
     if address == Some("") {
         cluster.ingress.floating_driver.clear();
     }
@@ -42,17 +46,57 @@ pub(super) fn change(
         return Ok(crate::floating::loss_warning(state, &after));
     }
     level::require(&after, Level::FLOATING, "the floating address", "lose it")?;
+    let settings = &mut cluster.ingress;
+    settings.floating_trial = None;
+    if let (Some(present), Some(new)) = (old.floating_address, settings.floating_address)
+        && (present, &old.floating_driver) != (new, &settings.floating_driver)
+        && obstacle(state).is_none()
+        && obstacle(&after).is_none()
+    {
+        settings.floating_address = Some(present);
+        settings.floating_trial = Some(FloatingTrial {
+            number: cluster.meta.version,
+            address: new,
+            driver: std::mem::replace(&mut settings.floating_driver, old.floating_driver),
+        });
+    }
     Ok(crate::floating::advice(&after))
 }
 
-/// Refuses a node that advertises the floating address.
+/// Ends the trial with this number. Its setting takes effect if `node` can hold it, and is dropped otherwise.
+pub fn end_floating_trial(state: &State, node: NodeId, number: u64, can_hold: bool) -> Admitted {
+    let mut scratch = Scratch::new(state);
+    if state.node(node).is_some_and(|node| is_suitable(state, node))
+        && let Some(mut cluster) = state.cluster().map(|known| (**known).clone())
+        && let Some(trial) = cluster
+            .ingress
+            .floating_trial
+            .take_if(|trial| trial.number == number)
+    {
+        if can_hold {
+            cluster.ingress.floating_address = Some(trial.address);
+            cluster.ingress.floating_driver = trial.driver;
+        }
+        scratch.put(Object::Cluster(Arc::new(cluster)));
+    }
+    Admitted::new(scratch, vec![Key::Cluster])
+}
+
+/// Refuses a node that advertises the floating address, or the one on trial.
 pub(super) fn check_advertised(cluster: &Cluster, hostname: &str, advertised: &str) -> Result<(), Refusal> {
     let is_own = |net: &IpNet| {
         advertised
             .parse()
             .is_ok_and(|at: SocketAddr| at.ip() == net.addr())
     };
-    match cluster.ingress.floating_address.filter(is_own) {
+    let on_trial = cluster.ingress.floating_trial.as_ref().map(|trial| trial.address);
+    match cluster
+        .ingress
+        .floating_address
+        .into_iter()
+        .chain(on_trial)
+        .find(is_own)
+    {
         Some(net) => Err(Refusal::invalid(format!(
             "{} cannot be both the floating address and the address of node {hostname}: give one of them an address that no host has",
             net.addr()

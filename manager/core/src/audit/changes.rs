@@ -270,6 +270,16 @@ fn of_cluster(old: &Cluster, new: &Cluster) -> Vec<String> {
                     .unwrap_or_default(),
             ),
             ("ingress.floating_driver", cluster.ingress.floating_driver.clone()),
+            (
+                "ingress.floating_trial",
+                (cluster.ingress.floating_trial.as_ref())
+                    .map(|trial| {
+                        format!("{} {}", trial.address, trial.driver)
+                            .trim_end()
+                            .to_owned()
+                    })
+                    .unwrap_or_default(),
+            ),
             ("drill", cluster.is_drill.to_string()),
             (
                 "certificate_expiry",

@@ -144,6 +144,25 @@ impl Dispatcher for DispatcherRpc {
         Ok(Response::new(wire::WakeReply {}))
     }
 
+    async fn end_floating_trial(
+        &self,
+        request: Request<wire::EndFloatingTrialRequest>,
+    ) -> RpcResult<wire::EndFloatingTrialReply> {
+        let node = calling_node(&request)?;
+        let wire::EndFloatingTrialRequest {
+            session,
+            number,
+            can_hold,
+        } = request.into_inner();
+        let cluster = self.manager.require_cluster()?;
+        cluster.dispatcher.sessions.check(node, &session)?;
+        let decide = move |state: &State, _, _: &mut RandomIds| {
+            Ok(admit::end_floating_trial(state, node, number, can_hold))
+        };
+        cluster.writer.write(decide).await?;
+        Ok(Response::new(wire::EndFloatingTrialReply {}))
+    }
+
     async fn assignments(
         &self,
         request: Request<wire::AssignmentsRequest>,

@@ -183,3 +183,43 @@ fn the_removal_of_the_last_route_warns() {
         sim.now
     )));
 }
+
+#[test]
+fn a_served_address_stays_until_a_node_can_hold_the_new_one() {
+    let (old, new, third) = ("192.0.2.10/32", "192.0.2.11/32", "192.0.2.12/32");
+    let told = |sim: &Sim| assignment(&sim.state, None).unwrap();
+    for (name, meanwhile, node, can_hold, wanted, goes_on) in [
+        ("a success", None, 1, true, (new, "cloud"), false),
+        ("the time is over", None, 1, false, (old, ""), false),
+        ("no candidate", None, 9, true, (old, ""), true),
+        ("taken back", Some(old), 1, true, (old, ""), false),
+        ("a later trial", Some(third), 1, true, (old, ""), true),
+    ] {
+        let mut sim = Sim::new(1);
+        // Without a proxy, no client can lose an address.
+        sim.admit(set(&sim, third, ""));
+        sim.admit(set(&sim, old, ""));
+        edit_cluster(&mut sim, |cluster| {
+            cluster.ingress.balancer.health_path = Some("/up".into())
+        });
+        sim.admit(set(&sim, new, "cloud"));
+        assert_eq!(told(&sim).address.to_string(), old, "{name}");
+        let number = told(&sim).trial.as_ref().unwrap().number;
+        if let Some(address) = meanwhile {
+            sim.admit(set(&sim, address, ""));
+        }
+        sim.admit(Ok(admit::end_floating_trial(
+            &sim.state,
+            NodeId(node),
+            number,
+            can_hold,
+        )));
+        let after = told(&sim);
+        assert_eq!(
+            (after.address.to_string().as_str(), after.driver.as_str()),
+            wanted,
+            "{name}"
+        );
+        assert_eq!(after.trial.is_some(), goes_on, "{name}");
+    }
+}
