@@ -30,8 +30,8 @@ pub enum LinkObstacle {
     /// Another program has added the address.
     #[error("another program has given the address to this host: remove it there, or choose another address")]
     Configured,
-    /// The subnet reserves the address. The managers can tell this only if the setting has a prefix.
-    #[error("the address is the first or the last one of the subnet of this host: choose another address")]
+    /// The subnet of an interface, or the prefix of the setting, reserves the address.
+    #[error("the address is the first or the last one of its subnet: choose another address")]
     Reserved,
 }
 
@@ -85,7 +85,7 @@ impl FloatingLink {
                 .map_err(failed_to("open a socket to the neighbours"))?;
         }
         // A subnet with one or two addresses reserves none (RFC 3021).
-        let is_reserved = others.iter().map(|entry| entry.net).any(|net| {
+        let is_reserved = others.iter().map(|entry| entry.net).chain([address]).any(|net| {
             net.prefix_len() + 1 < net.max_prefix_len()
                 && [net.network(), net.broadcast()].contains(&address.addr())
         });

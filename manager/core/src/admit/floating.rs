@@ -121,10 +121,6 @@ fn parse(state: &State, text: &str) -> Result<IpNet, Refusal> {
     if is_reserved || address.is_unspecified() || address.is_loopback() || address.is_multicast() {
         return Err(refuse("is reserved for another purpose"));
     }
-    // A subnet with one or two addresses reserves none (RFC 3021).
-    if net.prefix_len() + 1 < net.max_prefix_len() && [net.network(), net.broadcast()].contains(&address) {
-        return Err(refuse("is the first or the last address of its subnet"));
-    }
     match (state.networks()).find(|network| network.subnets.iter().any(|subnet| subnet.contains(&address))) {
         Some(network) => Err(refuse(&format!(
             "belongs to the containers of network {}",

@@ -56,7 +56,6 @@ fn only_a_free_address_of_a_host_is_admitted() {
         ("127.0.0.1", "", "is reserved"),
         ("fe80::1", "", "is reserved"),
         ("::ffff:192.0.2.1", "", "is reserved"),
-        ("192.0.2.255/24", "", "the last address"),
         ("192.0.2.1/24", "", "the address of node n1"),
         (of_containers.as_str(), "", "belongs to the containers"),
         ("192.0.2.10", "../sh", "floating driver"),
