@@ -118,6 +118,8 @@ pub struct FloatingFacts {
     pub other_owner: Option<OtherOwner>,
     /// The state of the driver.
     pub driver: DriverProgress,
+    /// Whether the node has no session with the leader, so that its electorate may be old.
+    pub lacks_leader: bool,
 }
 
 /// The work of one round. The messages leave last, so that a successor finds the address free.
@@ -253,7 +255,10 @@ impl FloatingElection {
                 })
             }
             ElectionPhase::Holding(tenure) => {
-                tenure.plan(facts, self.contacts.has_consent(&self.electorate), &mut plan);
+                // The other side of a split may have a new arbiter.
+                let is_cut_off = facts.lacks_leader && !self.contacts.is_in_majority(&self.electorate);
+                let may_repeat = !is_cut_off && self.contacts.has_consent(&self.electorate);
+                tenure.plan(facts, may_repeat, &mut plan);
                 Some(FloatingStatement::Hold { term: self.term })
             }
         };

@@ -61,11 +61,21 @@ impl FloatingRole {
     }
 }
 
+/// Clears the flag of a session when the session ends.
+struct SessionFlag<'a>(&'a watch::Sender<bool>);
+
+impl Drop for SessionFlag<'_> {
+    fn drop(&mut self) {
+        self.0.send_replace(false);
+    }
+}
+
 /// The part of this node in the floating address.
 pub(crate) struct FloatingAddress {
     folders: FloatingFolders,
     runtime: Runtime,
     role: watch::Sender<FloatingRole>,
+    has_session: watch::Sender<bool>,
     report: Mutex<KeeperReport>,
     /// Why the last attempt of the present trial has failed.
     trial_problem: Mutex<String>,
@@ -77,6 +87,7 @@ impl FloatingAddress {
             folders,
             runtime,
             role: watch::Sender::new(FloatingRole::Unknown),
+            has_session: watch::Sender::new(false),
             report: Mutex::default(),
             trial_problem: Mutex::default(),
         }
@@ -120,8 +131,10 @@ impl FloatingAddress {
         }
     }
 
-    /// Tries each new setting. Runs as long as the session with the leader.
+    /// Tells the keeper about the session with the leader, and tries each new setting. Runs as long as the session.
     pub(crate) async fn serve_session(&self, manager: ManagerSession) {
+        self.has_session.send_replace(true);
+        let _flag = SessionFlag(&self.has_session);
         let mut roles = self.role.subscribe();
         loop {
             self.trial_problem.lock().clear();
@@ -194,14 +207,19 @@ impl FloatingAddress {
         claims::add(&self.folders.claims, pid)?;
         let (from, mut to) = ours.into_split();
         let send_orders = async {
-            let mut roles = self.role.subscribe();
+            let (mut roles, mut sessions) = (self.role.subscribe(), self.has_session.subscribe());
             loop {
                 let role = roles.borrow_and_update().clone();
                 let FloatingRole::Candidate(own, told) = role else {
                     return io::Result::Ok(());
                 };
-                write_line(&mut to, &KeeperOrder::new(own, &told, self.folders.clone())).await?;
-                let _ = roles.changed().await;
+                let mut order = KeeperOrder::new(own, &told, self.folders.clone());
+                order.has_session = *sessions.borrow_and_update();
+                write_line(&mut to, &order).await?;
+                tokio::select! {
+                    _ = roles.changed() => {}
+                    _ = sessions.changed() => {}
+                }
             }
         };
         let read_reports = async {

@@ -43,6 +43,12 @@ impl Contacts {
         self.answers.contains_key(&node)
     }
 
+    /// Whether this node and those that answer it are more than half of the candidates.
+    pub(super) fn is_in_majority(&self, electorate: &Electorate) -> bool {
+        let is_reached = |node: &&u128| **node == electorate.own || self.has_answered(**node);
+        2 * electorate.eligible.iter().filter(is_reached).count() > electorate.eligible.len()
+    }
+
     /// Whether the arbiter answers and hears no other holder, or no arbiter has to be asked.
     pub(super) fn has_consent(&self, electorate: &Electorate) -> bool {
         let own = electorate.own;

@@ -317,3 +317,22 @@ fn a_new_process_learns_from_the_others_that_it_is_the_holder() {
     lan.machines[1] = with_arbiter([0; 3]).machines.remove(1);
     assert_eq!(lan.run(50), [1]);
 }
+
+#[test]
+fn an_arbiter_that_is_cut_off_leaves_the_address_to_the_majority() {
+    let mut lan = with_arbiter([0; 3]);
+    assert_eq!(lan.run(30), [0]);
+    (lan.machines[2].side, lan.machines[2].facts.lacks_leader) = (1, true);
+    for own in [0, 1] {
+        lan.machines[own].facts.lacks_leader = true;
+        lan.machines[own].election.set_electorate(Electorate {
+            arbiter: Some(1),
+            ..electorate(own, 2, 0..2)
+        });
+    }
+    lan.run(700);
+    for _ in 0..700 {
+        lan.run(1);
+        assert_eq!(lan.target, Some(0));
+    }
+}

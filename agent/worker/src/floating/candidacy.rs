@@ -95,6 +95,7 @@ impl Candidacy {
                 }
             }),
             driver: self.driver.progress(),
+            lacks_leader: !self.order.has_session,
         };
         let plan = self.election.round(&facts, &self.port.receive(&self.order));
         if let Err(error) = self.apply(&plan, is_survey || plan.holds != was_holder) {

@@ -53,6 +53,7 @@ async fn keep() -> io::Result<()> {
                 orders.send_replace(order);
             }
         }
+        orders.send_modify(|order| order.has_session = false);
     };
     let others = async {
         tokio::join!(

@@ -35,6 +35,8 @@ pub(super) struct KeeperOrder {
     pub(super) own_address: Option<SocketAddr>,
     pub(super) others: Vec<SocketAddr>,
     pub(super) version: u64,
+    /// Whether the daemon has a session with the leader.
+    pub(super) has_session: bool,
     /// The IDs and host names of the candidates that are not away, the oldest first.
     pub(super) eligible: Vec<(u128, String)>,
 }
@@ -56,6 +58,7 @@ impl KeeperOrder {
                 .filter_map(|c| c.address.parse().ok())
                 .collect(),
             version: told.version,
+            has_session: false,
             eligible: all()
                 .filter(|c| !c.is_away)
                 .map(|c| (c.node.0, c.hostname.clone()))
