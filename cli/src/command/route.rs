@@ -27,7 +27,7 @@ pub(crate) enum Command {
         after_help = "Clients need it for the hosts that get no certificate by ACME: curl --cacert FILE."
     )]
     Ca,
-    /// Get a new certificate for a host now, also during the pause after a failed attempt
+    /// Get a new certificate for a host now; only an administrator ends the pause after a failed attempt
     #[command(
         after_help = "The command does not wait for the authority. `rswarm route check HOST` shows the result."
     )]
