@@ -20,7 +20,12 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
             .update
             .as_ref()
             .is_some_and(|u| u.state == UpdateState::Paused && !u.failed_slots.is_empty());
-        let may_resume = has_failed && before.spec.effective_routes() != after.spec.effective_routes();
+        let (old, new) = (before.spec.effective_routes(), after.spec.effective_routes());
+        let has_new_port = new.iter().any(|route| {
+            old.iter()
+                .any(|was| was.name() == route.name() && was.task_port() != route.task_port())
+        });
+        let may_resume = has_failed && has_new_port;
         if before.update != after.update && !may_resume {
             return Err(format!(
                 "scaling_is_no_rollout (D4): a change of service {} needed no rollout, but it changed the present rollout to {:?} from {:?}",

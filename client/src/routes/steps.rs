@@ -51,6 +51,13 @@ pub(super) struct RequestFacts {
     pub was_unnamed: bool,
 }
 
+impl RequestFacts {
+    /// Whether something else than the route has answered. The list of routes has only the stacks that the user may read.
+    fn has_bypassed_route(&self) -> bool {
+        !self.was_counted && matches!(self.outcome, RequestOutcome::Answered { .. })
+    }
+}
+
 impl CheckFacts {
     fn node_at(&self, address: IpAddr) -> Option<&ServingNode> {
         let own = self.nodes.iter().find(|node| node.address.parse() == Ok(address));
@@ -173,9 +180,10 @@ fn dns(facts: &CheckFacts) -> Verdict {
 
 fn route(facts: &CheckFacts) -> Verdict {
     let (host, path) = (&facts.host, &facts.path);
-    // The list of routes has only the stacks that the user may read.
-    let is_bypassed = (facts.request.as_ref())
-        .is_some_and(|sent| !sent.was_counted && matches!(sent.outcome, RequestOutcome::Answered { .. }));
+    let is_bypassed = facts
+        .request
+        .as_ref()
+        .is_some_and(RequestFacts::has_bypassed_route);
     match &facts.route {
         Some(route) if is_in_maintenance(route) => problem(
             format!("{} is closed for maintenance", super::name(route)),
@@ -364,14 +372,10 @@ fn request(sent: &RequestFacts, status: &RouteStatus) -> Verdict {
             );
         }
     };
-    let answered = format!("GET {url} answered {code} in {took} ms");
-    // The list of routes has only the stacks that the user may read.
-    if !sent.was_counted && (200..300).contains(&code) {
-        return (
-            format!(
-                "{answered}, but no proxy counted it for service {service}: a route of another stack or a cache may have answered"
-            ),
-            None,
+    let mut answered = format!("GET {url} answered {code} in {took} ms");
+    if sent.has_bypassed_route() {
+        answered = format!(
+            "{answered} (no proxy counted it for service {service}: a route of another stack or a cache may have answered)"
         );
     }
     let route = status.route.clone().unwrap_or_default();
