@@ -173,8 +173,11 @@ pub struct ServiceAccess {
     /// For each task that still listens as an earlier revision said: its own port, by the port that the routes have now.
     pub moved_ports: BTreeMap<TaskId, BTreeMap<TaskPort, TaskPort>>,
     /// Earlier ports of the routes. Nodes probe them too, while a task has no open port for a route.
-    /// For a service without routes: the ports of its logins.
     pub fallback_ports: BTreeSet<TaskPort>,
+    /// The ports at which forward logins ask the service. Nodes probe them too.
+    pub login_ports: BTreeSet<TaskPort>,
+    /// Whether a new task waits for one of the [`ServiceAccess::login_ports`].
+    pub awaits_login_port: bool,
     /// The certificates of the authorities for present and earlier ports, as PEM, by the name of their secret. Keys are left out.
     pub authorities: BTreeMap<String, String>,
     /// How nodes check the ports of the routes; absent: they do not.

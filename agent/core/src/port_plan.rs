@@ -24,6 +24,8 @@ pub struct PortPlan {
     /// Earlier ports of the routes, which count where one port is enough.
     fallback: BTreeSet<Option<TaskPort>>,
     is_one_enough: bool,
+    /// The ports of logins, of which a new task needs one.
+    logins: BTreeSet<TaskPort>,
     /// The handshakes of the routes with `tls: passthrough`, each with the number 0.
     passed_through: BTreeSet<TaskPort>,
 }
@@ -46,12 +48,7 @@ impl PortPlan {
     ) -> Option<Self> {
         let check = access.port_check?;
         let resolve = |port: &TaskPort| port.resolved(exposed, published);
-        // For a service without routes, the fallback ports are those of its logins.
-        let ports = if access.routes.is_empty() {
-            access.fallback_ports.clone()
-        } else {
-            checked_ports(&access.routes)
-        };
+        let ports = checked_ports(&access.routes);
         let moved = access.moved_ports.get(&task.id);
         let is_old = task.spec_version < check.first_revision;
         let is_one_enough = check.needed == NeededPorts::One || is_old;
@@ -67,11 +64,23 @@ impl PortPlan {
             .take(CHECKED_PORTS_MAX)
             .flat_map(|(of_routes, of_task)| [of_routes, of_task]);
         Some(Self {
-            present: ports.iter().filter(|_| !is_old).filter_map(resolve).collect(),
+            logins: access
+                .login_ports
+                .iter()
+                .filter(|_| access.awaits_login_port && !is_old)
+                .cloned()
+                .collect(),
+            present: ports
+                .iter()
+                .chain(&access.login_ports)
+                .filter(|_| !is_old)
+                .filter_map(resolve)
+                .collect(),
             awaits_handshakes: check.first_revision != 0 && !is_one_enough,
             probed: ports
                 .iter()
                 .chain(ends)
+                .chain(&access.login_ports)
                 .chain(&access.fallback_ports)
                 .filter_map(resolve)
                 .map(|port| (port.clone(), backend_tls(&port, set, access)))
@@ -95,6 +104,14 @@ impl PortPlan {
 
     /// The reason why a new task is not ready, if `found` tells which ports have accepted a connection.
     pub fn fault(&self, found: &BTreeMap<TaskPort, bool>) -> Option<PortFault> {
+        self.fault_of_routes(found).or_else(|| {
+            let first = self.logins.first()?;
+            let answers = self.logins.iter().any(|port| found.get(port) == Some(&true));
+            (!answers).then_some(PortFault::Closed(first.number))
+        })
+    }
+
+    fn fault_of_routes(&self, found: &BTreeMap<TaskPort, bool>) -> Option<PortFault> {
         let is_open =
             |port: &Option<TaskPort>| port.as_ref().is_some_and(|port| found.get(port) == Some(&true));
         if self.is_one_enough && self.awaited.iter().chain(&self.fallback).any(is_open) {
@@ -119,7 +136,12 @@ mod tests {
     #[test]
     fn a_login_server_waits_for_one_port_of_its_logins() {
         let access = ServiceAccess {
-            fallback_ports: [80, 81].map(TaskPort::plain).into(),
+            routes: vec![Route {
+                port: 70,
+                ..Route::default()
+            }],
+            awaits_login_port: true,
+            login_ports: [80, 81].map(TaskPort::plain).into(),
             port_check: Some(PortCheck {
                 needed: NeededPorts::One,
                 first_revision: 0,
@@ -127,8 +149,12 @@ mod tests {
             ..ServiceAccess::default()
         };
         let plan = PortPlan::new(&Task::default(), &AssignmentSet::default(), &access, &[], None).unwrap();
-        assert_eq!(plan.fault(&BTreeMap::new()), Some(PortFault::Closed(80)));
-        assert_eq!(plan.fault(&[(TaskPort::plain(81), true)].into()), None);
+        let fault =
+            |open: &[u16]| plan.fault(&open.iter().map(|port| (TaskPort::plain(*port), true)).collect());
+        assert_eq!(plan.probed.len(), 3);
+        assert_eq!(fault(&[70]), Some(PortFault::Closed(80)));
+        assert_eq!(fault(&[81]), Some(PortFault::Closed(70)));
+        assert_eq!(fault(&[70, 81]), None);
     }
 
     #[test]

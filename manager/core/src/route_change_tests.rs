@@ -299,22 +299,24 @@ fn old_tasks_keep_their_protocol_during_a_rollout() {
 
 #[test]
 fn a_login_server_needs_its_port_but_a_wrong_url_blocks_no_restart() {
-    let needed = |sim: &Sim| access(sim).port_check.unwrap().needed;
-    let mut sim = Sim::new(2);
-    sim.create(routed("web", "a", &[]));
-    let mut site = routed("site", "a", &[80]);
-    site.routes[0].auth = Some(RouteAuth::Forward {
-        url: "http://web:90".into(),
-        headers: Vec::new(),
-    });
-    sim.create(site);
-    assert_eq!(Vec::from_iter(access(&sim).fallback_ports), [TaskPort::plain(90)]);
-    for (is_open, wanted) in [(true, NeededPorts::One), (false, NeededPorts::Nothing)] {
-        report(&mut sim, &[(90, is_open)]);
-        assert_eq!(needed(&sim), wanted);
+    for own_ports in [&[][..], &[80]] {
+        let mut sim = Sim::new(2);
+        sim.create(routed("web", "a", own_ports));
+        let mut site = routed("site", "a", &[80]);
+        site.routes[0].host = "site.test".into();
+        site.routes[0].auth = Some(RouteAuth::Forward {
+            url: "http://web:90".into(),
+            headers: Vec::new(),
+        });
+        sim.create(site);
+        assert_eq!(Vec::from_iter(access(&sim).login_ports), [TaskPort::plain(90)]);
+        for is_open in [true, false] {
+            report(&mut sim, &[(90, is_open)]);
+            assert_eq!(access(&sim).awaits_login_port, is_open);
+        }
+        sim.update(image("b"));
+        assert!(access(&sim).awaits_login_port && access(&sim).port_check.is_some());
     }
-    sim.update(image("b"));
-    assert_eq!(needed(&sim), NeededPorts::One);
 }
 
 #[test]

@@ -12,11 +12,13 @@ use crate::dispatch as w;
 
 checked_messages! {
     a: m::ServiceAccess, w::ServiceAccess, in "services.access" {
-        routes, is_asleep, canary_weight, serves_other_routes, port_check, handovers, has_waiting_successor, is_guest
+        routes, is_asleep, canary_weight, serves_other_routes, port_check, handovers, has_waiting_successor, is_guest,
+        awaits_login_port
     }
     write {
         moved_ports: a.moved_ports.keys().flat_map(|task| w::MovedPort::of(a, *task)).collect(),
         fallback_ports: a.fallback_ports.iter().map(Into::into).collect(),
+        login_ports: a.login_ports.iter().map(Into::into).collect(),
         authorities: a.authorities.clone(),
         allow_from: a.allow_from.as_ref().map(|ids| crate::types::AllowFrom { services: ids.to_wire() }),
         canaries: a.canaries.iter().map(ToString::to_string).collect(),
@@ -25,6 +27,7 @@ checked_messages! {
     read {
         moved_ports: moved_ports(a.moved_ports)?,
         fallback_ports: a.fallback_ports.into_iter().map(TaskPort::try_from).collect::<Result<_, _>>()?,
+        login_ports: a.login_ports.into_iter().map(TaskPort::try_from).collect::<Result<_, _>>()?,
         authorities: a.authorities,
         allow_from: a.allow_from.map(|ids| Field::from_wire(ids.services, "services.access.allow_from")).transpose()?,
         canaries: a.canaries.iter().map(|task| parse(task, "services.access.canaries")).collect::<Result<_, _>>()?,

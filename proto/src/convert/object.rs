@@ -160,8 +160,8 @@ fn read_route_ports(ports: w::RoutePorts) -> BTreeMap<TaskPort, bool> {
             .iter()
             .all(|tls| tls.server_name.len() + tls.ca_secret.len() <= TLS_NAMES_MAX)
     });
-    // A node probes the ports of the routes, and both ends of as many moved ports.
-    valid.take(4 * model::route_ports::CHECKED_PORTS_MAX).collect()
+    // A node probes the present and earlier ports of the routes, those of logins, and both ends of as many moved ports.
+    valid.take(5 * model::route_ports::CHECKED_PORTS_MAX).collect()
 }
 
 enums! {

@@ -97,11 +97,12 @@ impl Routing {
                 floating,
             })
         });
+        let login_ports = login_ports(state, &named);
         Self {
             handing_over: Arc::new(handing_over(state).collect()),
             ingress: Some(ingress),
-            logins: Arc::new(logins_and_pages(state, &named)),
-            login_ports: Arc::new(login_ports(state, &named)),
+            logins: Arc::new(login_ports.keys().copied().chain(page_services(state)).collect()),
+            login_ports: Arc::new(login_ports),
             named_logins: named.clone(),
             host_owners: Arc::new(host_owners(state)),
             certificates_of,
@@ -200,14 +201,13 @@ fn written_routes(state: &State) -> impl Iterator<Item = &Route> {
     state.services().flat_map(|s| &s.spec.routes).chain(earlier)
 }
 
-/// The services that forward logins and error pages name. `named` has the definitions of the named logins.
-fn logins_and_pages(state: &State, named: &BTreeMap<String, RouteAuth>) -> BTreeSet<ServiceId> {
+/// The services that error pages name.
+fn page_services(state: &State) -> impl Iterator<Item = ServiceId> {
     let pages = written_routes(state).flat_map(Route::page_addresses);
-    let pages = pages.filter_map(|page| Some(service_named(state, page.service)?.id));
-    login_ports(state, named).into_keys().chain(pages).collect()
+    pages.filter_map(move |page| Some(service_named(state, page.service)?.id))
 }
 
-/// The ports at which forward logins ask each service.
+/// The ports at which forward logins ask each service. `named` has the definitions of the named logins.
 fn login_ports(
     state: &State,
     named: &BTreeMap<String, RouteAuth>,
@@ -233,8 +233,12 @@ pub(super) fn is_any_behind_proxy(state: &State, ids: &BTreeSet<ServiceId>) -> b
     ids.iter()
         .filter_map(|id| state.service(*id))
         .any(|s| s.spec.has_routes())
-        || handing_over(state).any(|id| ids.contains(&id))
-        || !logins_and_pages(state, &crate::routes::logins::needed(state)).is_disjoint(ids)
+        || handing_over(state)
+            .chain(page_services(state))
+            .any(|id| ids.contains(&id))
+        || login_ports(state, &crate::routes::logins::needed(state))
+            .keys()
+            .any(|id| ids.contains(id))
 }
 
 /// The part of a node that the proxies of other nodes know: whether it fails the health path, and may hold the floating address.

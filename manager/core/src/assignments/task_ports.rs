@@ -47,7 +47,7 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
     });
 }
 
-/// Makes the new tasks of a service without routes wait for the `ports` of its logins.
+/// Makes the new tasks of a service wait for the `ports` of its logins.
 /// One port is enough, so that a wrong URL in one route cannot stop the login server of all others.
 pub(super) fn add_logins(
     access: &mut ServiceAccess,
@@ -55,12 +55,13 @@ pub(super) fn add_logins(
     service: &Service,
     ports: &BTreeSet<TaskPort>,
 ) {
-    if !access.routes.is_empty() || state.level() < Level::READY_ROUTES || ports.len() > CHECKED_PORTS_MAX {
+    if state.level() < Level::READY_ROUTES || ports.len() > CHECKED_PORTS_MAX {
         return;
     }
-    access.fallback_ports.clone_from(ports);
-    access.port_check = Some(PortCheck {
-        needed: needed_ports(state, service, access, ports).min(NeededPorts::One),
+    access.login_ports.clone_from(ports);
+    access.awaits_login_port = needed_ports(state, service, access, ports) != NeededPorts::Nothing;
+    access.port_check.get_or_insert(PortCheck {
+        needed: NeededPorts::Nothing,
         first_revision: 0,
     });
 }
