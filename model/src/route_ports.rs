@@ -125,16 +125,19 @@ mod tests {
     use crate::spec::{Maintenance, RouteTls, TaskTls};
 
     #[test]
-    fn a_passthrough_with_a_name_needs_tls_with_any_certificate() {
-        for (host, wanted) in [("a.test", Some(true)), ("*.test", None)] {
+    fn a_passthrough_needs_tls_with_any_certificate() {
+        for (host, wanted) in [("a.test", "a.test"), ("*.test", "")] {
             let route = Route {
                 host: host.into(),
                 tls: RouteTls::Passthrough,
                 ..Route::default()
             };
             assert_eq!(
-                route.task_port().tls.map(|tls| tls.insecure_skip_verify),
-                wanted,
+                route
+                    .task_port()
+                    .tls
+                    .map(|tls| (tls.insecure_skip_verify, tls.server_name)),
+                Some((true, wanted.to_owned())),
                 "{host}"
             );
         }

@@ -42,8 +42,8 @@ impl Route {
     /// Where and how this route speaks to tasks.
     pub fn task_port(&self) -> TaskPort {
         let mut tls = self.task_tls.clone();
-        // The clients judge the certificate. A wildcard has no name that the task surely accepts.
-        if self.tls == RouteTls::Passthrough && !self.host.contains('*') {
+        // The clients judge the certificate. For a wildcard, the handshake has no name, and the task may refuse it.
+        if self.tls == RouteTls::Passthrough {
             tls = Some(TaskTls {
                 insecure_skip_verify: true,
                 ..TaskTls::default()

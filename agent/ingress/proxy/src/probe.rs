@@ -74,10 +74,28 @@ pub async fn probe_tcp_backend(
         match timeout(REFUSAL_TIME, postgres::ask_server(&mut socket)).await {
             Ok(Ok(())) => return offer_tls(&tls, socket, is_passthrough).await.map(drop),
             Ok(Err(error)) if error.kind() == io::ErrorKind::Unsupported => return Err(error),
-            Ok(Err(_)) | Err(_) => {}
+            Ok(Err(_)) => {}
+            Err(_) => {
+                if direct.is_ok()
+                    && matches!(
+                        timeout(REFUSAL_TIME, answers_in_text(&mut socket)).await,
+                        Ok(Ok(true))
+                    )
+                {
+                    return Err(io::Error::other("it answers in plain text"));
+                }
+            }
         }
     }
     direct.map(drop)
+}
+
+/// A server of a text protocol may be silent only because it waits for the end of a line.
+async fn answers_in_text(socket: &mut TcpStream) -> io::Result<bool> {
+    socket.write_all(b"\r\n\r\n").await?;
+    let mut head = [0_u8; 3];
+    socket.read_exact(&mut head).await?;
+    Ok(head.iter().all(u8::is_ascii_graphic))
 }
 
 /// Returns whether the backend surely speaks TLS. It may need a protocol or a certificate that only its clients offer, so an alert

@@ -230,3 +230,21 @@ async fn the_probe_of_a_passthrough_fails_only_at_an_answer_in_another_protocol(
         assert_eq!(result.is_ok(), passes, "{answer}: {result:?}");
     }
 }
+
+#[tokio::test]
+async fn the_probe_of_a_passthrough_finds_a_server_that_waits_for_a_line() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(async move {
+        drop(listener.accept().await);
+        let (mut socket, _) = listener.accept().await.unwrap();
+        while socket.read_u8().await.unwrap() != b'\n' {}
+        socket.write_all(b"HTTP/1.1 400").await.unwrap();
+        drop(socket.read_to_end(&mut Vec::new()).await);
+    });
+    let socket = TcpStream::connect(address).await.unwrap();
+    let second = async { TcpStream::connect(address).await.ok() };
+    let result =
+        ingress_proxy::probe_tcp_backend(socket, second, BackendTls::default(), true, Vec::new()).await;
+    assert!(result.is_err());
+}
