@@ -180,9 +180,13 @@ pub struct ServiceAccess {
     pub awaits_login_port: bool,
     /// The certificates of the authorities for present and earlier ports, as PEM, by the name of their secret. Keys are left out.
     pub authorities: BTreeMap<String, String>,
+    /// The present content alone, where [`ServiceAccess::authorities`] has earlier content too. The new tasks of a rollout must fit it.
+    pub new_authorities: BTreeMap<String, String>,
+    /// For each task, the ports of routes whose clients it must not get, because its revision has routes of another kind.
+    pub unfit_ports: BTreeMap<TaskId, BTreeSet<TaskPort>>,
     /// How nodes check the ports of the routes; absent: they do not.
     pub port_check: Option<PortCheck>,
-    /// The routes whose requests still go to another service.
+    /// The routes whose requests still go to another service, or through a route of an earlier kind.
     pub handovers: Vec<RouteHandover>,
     /// Whether a new task may be waiting for the end of an old one.
     pub has_waiting_successor: bool,

@@ -41,8 +41,10 @@ fn access_of(service: &ServiceEndpoints, task: TaskId) -> Option<w::ServiceAcces
     let port = service.access.exposed_ports.get(&task);
     let is_canary = service.access.canaries.contains(&task);
     let moved_ports = w::MovedPort::of(&service.access, task);
-    (is_canary || port.is_some() || !moved_ports.is_empty()).then(|| w::ServiceAccess {
+    let unfit = w::UnfitPorts::of(&service.access, task);
+    (is_canary || port.is_some() || unfit.is_some() || !moved_ports.is_empty()).then(|| w::ServiceAccess {
         moved_ports,
+        unfit_ports: Vec::from_iter(unfit),
         canaries: Vec::from_iter(is_canary.then(|| task.to_string())),
         exposed_ports: BTreeMap::from_iter(port.map(|port| (task.to_string(), (*port).into()))),
         ..w::ServiceAccess::default()
@@ -84,6 +86,7 @@ impl CutList {
         let others = std::mem::take(&mut head.others).into_iter();
         let routes = head.access.as_mut().map(|access| {
             (access.canaries, access.exposed_ports, access.moved_ports) = Default::default();
+            access.unfit_ports.clear();
             std::mem::take(&mut access.routes)
         });
         let routes = routes.into_iter().flatten().map(|route| {

@@ -213,9 +213,10 @@ classify! {
     types::NodeUse { cpu, memory }
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, status, previous_version, made, history, scaled,
-        repeated_version, owner, job, tally, is_asleep, oldest_revision, route_handovers
+        repeated_version, owner, job, tally, is_asleep, oldest_revision, route_handovers, earlier_authorities
     }
-    types::RouteHandover { earlier_service, route, is_switched, until_ms }
+    types::RouteHandover { earlier_service, route, is_switched, until_ms, is_whole }
+    types::EarlierAuthority { version, successor }
     types::Scaled { at_ms, from, to, why }
     types::Revision { number, spec, made }
     types::Made { at_ms, by, cause }

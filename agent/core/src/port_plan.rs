@@ -63,6 +63,13 @@ impl PortPlan {
             .flatten()
             .take(CHECKED_PORTS_MAX)
             .flat_map(|(of_routes, of_task)| [of_routes, of_task]);
+        let check_of = |port: &TaskPort| {
+            let mut tls = backend_tls(port, set, access)?;
+            if !is_old && let Some(new) = port.ca_secret().and_then(|name| access.new_authorities.get(name)) {
+                tls.authorities = Some(new.clone());
+            }
+            Some(tls)
+        };
         Some(Self {
             logins: access
                 .login_ports
@@ -83,7 +90,7 @@ impl PortPlan {
                 .chain(&access.login_ports)
                 .chain(&access.fallback_ports)
                 .filter_map(resolve)
-                .map(|port| (port.clone(), backend_tls(&port, set, access)))
+                .map(|port| (port.clone(), check_of(&port)))
                 .collect(),
             fallback: access.fallback_ports.iter().map(resolve).collect(),
             awaited: reached.filter(is_awaited).collect(),
@@ -91,6 +98,7 @@ impl PortPlan {
             passed_through: access
                 .routes
                 .iter()
+                .chain(access.handovers.iter().map(|handover| &handover.route))
                 .filter(|route| route.tls == RouteTls::Passthrough)
                 .map(|route| route.task_port().at(0))
                 .collect(),
@@ -174,7 +182,8 @@ mod tests {
         let [port, passed_port] = [&route, &passed].map(|route| route.task_port().at(80));
         let access = ServiceAccess {
             routes: vec![route, passed],
-            authorities: [("ca".into(), "pem".into())].into(),
+            authorities: [("ca".into(), "pem and earlier".into())].into(),
+            new_authorities: [("ca".into(), "pem".into())].into(),
             port_check: Some(PortCheck {
                 needed: NeededPorts::All,
                 first_revision: 0,

@@ -77,7 +77,19 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
     builder.add_balancer();
     for service in services() {
         let handed_over = handed_over(set, service);
+        let kept = kept_hosts(set, service);
+        for (earlier, route) in kept.values().flatten() {
+            builder.add_route(earlier, route);
+        }
         for route in &service.access.routes {
+            if kept.contains_key(route.host.as_str()) {
+                let name = &service.name;
+                let problem = format!(
+                    "the host keeps its earlier protocol and tls until the tasks of {name} serve the new ones: see rswarm service ps {name}"
+                );
+                builder.wanted.problems.insert(route.name(), problem);
+                continue;
+            }
             match handed_over.get(&route.name()) {
                 Some((earlier, handover)) => {
                     let login = if handover.route.auth.is_some() {
@@ -253,10 +265,17 @@ impl TableBuilder<'_> {
             })
         };
         let is_ready = |task: &&Backend| !task.is_early && !node.withdrawn.contains(&task.task);
-        let ready = || service.backends.iter().filter(is_ready);
+        let fits = |task: &&Backend| {
+            access
+                .unfit_ports
+                .get(&task.task)
+                .is_none_or(|ports| !ports.contains(port))
+        };
+        let ready = || service.backends.iter().filter(is_ready).filter(fits);
         // Between the old and the new task of a single replica or of a handover, requests wait instead of failing.
-        let expects_task =
-            (service.is_single && service.tasks().next().is_some()) || !access.handovers.is_empty();
+        let expects_task = (service.is_single && service.tasks().next().is_some())
+            || !access.handovers.is_empty()
+            || !access.unfit_ports.is_empty();
         let is_between_tasks = expects_task && ready().next().is_none();
         let backends = ready().filter_map(backend).collect();
         let others = others.into_iter().map(|(own, backends)| OtherHandshake {
@@ -290,12 +309,52 @@ fn port_of(service: &ServiceEndpoints, task: &Backend, port: &TaskPort) -> Optio
         .resolved(access.exposed_ports.get(&task.task).copied(), &service.ports)
 }
 
+/// The hosts of a service that keep their routes of an earlier kind, each route with the service that answers it.
+fn kept_hosts<'a>(
+    set: &'a AssignmentSet,
+    service: &'a ServiceEndpoints,
+) -> BTreeMap<&'a str, Vec<(&'a ServiceEndpoints, &'a Route)>> {
+    let mut hosts: BTreeMap<&str, Vec<(&ServiceEndpoints, &Route)>> = BTreeMap::new();
+    let mut lost = BTreeSet::new();
+    for handover in service
+        .access
+        .handovers
+        .iter()
+        .filter(|handover| handover.is_whole)
+    {
+        let host = handover.route.host.as_str();
+        if let Some(earlier) = set.services.get(&handover.from) {
+            hosts.entry(host).or_default().push((&**earlier, &handover.route));
+        } else {
+            lost.insert(host);
+        }
+    }
+    // Another service may have got a path of the host meanwhile, with guards of its own.
+    let others = || {
+        set.services
+            .values()
+            .filter(|s| s.id != service.id)
+            .flat_map(|s| &s.access.routes)
+    };
+    hosts.retain(|host, routes| {
+        !lost.contains(host)
+            && routes.iter().any(|(earlier, _)| !earlier.backends.is_empty())
+            && others().all(|route| route.host != *host)
+    });
+    hosts
+}
+
 /// The routes of a service that the tasks of other services still answer, by name, each with the way to those tasks.
 fn handed_over<'a>(
     set: &'a AssignmentSet,
     service: &'a ServiceEndpoints,
 ) -> BTreeMap<String, (&'a ServiceEndpoints, &'a RouteHandover)> {
-    let served = service.access.handovers.iter().filter_map(|handover| {
+    let partial = service
+        .access
+        .handovers
+        .iter()
+        .filter(|handover| !handover.is_whole);
+    let served = partial.filter_map(|handover| {
         let earlier = set
             .services
             .get(&handover.from)

@@ -347,6 +347,27 @@ fn a_task_with_an_earlier_protocol_stays_in_the_pool() {
 }
 
 #[test]
+fn a_route_of_an_earlier_kind_stands_in_with_its_certificate_and_its_tasks() {
+    let mut service = web();
+    let route = &mut service.access.routes[0];
+    (route.port, route.tls) = (80, RouteTls::Secret("pem".into()));
+    let kept = RouteHandover {
+        route: route.clone(),
+        is_whole: true,
+        ..RouteHandover::new(WEB, route)
+    };
+    (route.protocol, route.tls) = (RouteProtocol::Tcp, RouteTls::Passthrough);
+    service.access.handovers.push(kept);
+    service.backends.push(task(2));
+    service.access.unfit_ports = [(TaskId(2), [TaskPort::plain(80)].into())].into();
+    let WantedRoutes { table, problems } = wanted(&set_of(service, with_secret("pem", "")));
+    let routes = &table.hosts["a.test"];
+    assert_eq!((routes.len(), routes[0].tcp), (1, None));
+    assert_eq!(table.pools[&routes[0].pool].backends.len(), 1);
+    assert!(table.certificates.contains_key("a.test") && problems.contains_key("a.test"));
+}
+
+#[test]
 fn only_a_route_with_rules_has_them_in_the_table() {
     let mut service = web();
     service.access.serves_other_routes = true;

@@ -140,7 +140,7 @@ impl Followed {
             .any(|(slot, ends)| is_loop(ends) && !runs(*slot))
     }
 
-    /// Whether a route of another service waits for the tasks of this one.
+    /// Whether a route of another service, or of another kind, waits for the tasks of this one.
     pub(super) fn takes_routes(&self) -> bool {
         self.service.open_handovers().next().is_some()
     }
@@ -252,7 +252,9 @@ impl Followed {
         if let Some(standing) = self.standing_of_routes() {
             return standing;
         }
-        if service.earlier_logins().next().is_some() && !self.was_rolled_back() {
+        let keeps_earlier =
+            service.earlier_logins().next().is_some() || service.kept_routes().next().is_some();
+        if keeps_earlier && !self.was_rolled_back() {
             return Standing::Busy;
         }
         // The manager has already monitored a completed update for the `monitor` period.

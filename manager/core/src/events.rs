@@ -285,6 +285,7 @@ mod tests {
             scaled: None,
             is_asleep: false,
             route_handovers: Vec::new(),
+            earlier_authorities: Vec::new(),
             endpoint: Endpoint::default(),
             job: None,
         }))

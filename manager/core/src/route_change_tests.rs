@@ -525,29 +525,120 @@ fn a_corrected_route_resumes_only_an_update_that_has_failed() {
     }
 }
 
+fn pass_through(spec: &mut ServiceSpec) {
+    (spec.routes[0].protocol, spec.routes[0].tls) = (RouteProtocol::Tcp, RouteTls::Passthrough);
+}
+
 #[test]
-fn a_deploy_warns_of_a_change_that_cannot_wait_for_the_tasks() {
-    let mut sim = Sim::new(2);
-    for (name, authority, is_passthrough, port, warns) in [
-        ("a new route", "a", false, 80, false),
-        ("another port", "a", false, 81, false),
-        ("another authority", "b", false, 81, true),
-        ("passthrough to the same TLS", "b", true, 81, false),
-        ("HTTP at another port", "b", false, 80, true),
-    ] {
-        let mut web = routed("s_web", "a", &[port]);
-        let route = &mut web.routes[0];
-        if is_passthrough {
-            (route.protocol, route.tls) = (RouteProtocol::Tcp, RouteTls::Passthrough);
+fn a_host_keeps_its_kind_until_half_of_the_tasks_serve_the_new_one() {
+    let (mut sim, old) = (Sim::new(2), routed("web", "a", &[80]));
+    sim.create(old.clone());
+    sim.update(|s| {
+        image("b")(s);
+        pass_through(s);
+        s.update.canary = 1;
+    });
+    sim.run(15);
+    let during = access(&sim);
+    assert_eq!(during.handovers[0].route, old.routes[0]);
+    assert_eq!(during.unfit_ports.len(), 2);
+    for (task, ports) in &during.unfit_ports {
+        assert_eq!(
+            ports.contains(&TaskPort::plain(80)),
+            during.canaries.contains(task)
+        );
+    }
+    let promote = admit::steer_rollout(&sim.state, "web", None, admit::Steer::Promote, sim.now);
+    sim.admit(promote);
+    sim.run(1);
+    assert!(sim.web().route_handovers.is_empty());
+}
+
+#[test]
+fn a_new_kind_alone_waits_for_its_handshake_and_can_be_taken_back() {
+    for is_taken_back in [false, true] {
+        let mut sim = Sim::new(2);
+        sim.create(routed("web", "a", &[80]));
+        report(&mut sim, &[(80, true)]);
+        sim.update(pass_through);
+        let port = access(&sim).routes[0].task_port();
+        report_handshakes(&mut sim, &[(port.clone(), false)], 2);
+        sim.settle();
+        assert_eq!(sim.web().kept_routes().count(), 1);
+        if is_taken_back {
+            sim.update(|s| s.routes = routed("web", "a", &[80]).routes);
         } else {
-            route.task_tls = Some(TaskTls {
-                ca_secret: "s_ca".into(),
-                ..TaskTls::default()
-            });
+            report_handshakes(&mut sim, &[(port, true)], 2);
+            sim.settle();
         }
+        assert!(sim.web().route_handovers.is_empty());
+    }
+}
+
+#[test]
+fn a_route_of_an_earlier_kind_is_never_more_open_than_the_new_one() {
+    type Row = (&'static str, fn(&mut Route), bool);
+    let rows: [Row; 4] = [
+        ("no guard", |_| {}, true),
+        (
+            "fewer clients",
+            |r| r.allow = vec!["10.0.0.0/8".parse().unwrap()],
+            true,
+        ),
+        ("one path", |r| r.path = "/api".into(), false),
+        (
+            "a login",
+            |r| {
+                r.auth = Some(RouteAuth::Forward {
+                    url: "http://s_sso".into(),
+                    headers: Vec::new(),
+                })
+            },
+            false,
+        ),
+    ];
+    for (name, edit, is_kept) in rows {
+        for next in ["s_a", "s_b"] {
+            let (mut sim, mut old, mut new) = (
+                Sim::new(2),
+                routed("s_a", "a", &[443]),
+                routed(next, "unready", &[80]),
+            );
+            pass_through(&mut old);
+            edit(&mut new.routes[0]);
+            let wanted = is_kept.then(|| (443, new.routes[0].allow.clone()));
+            deploy(&mut sim, vec![old]);
+            deploy(&mut sim, vec![new, routed("s_sso", "a", &[])]);
+            let kept = sim.state.services().find_map(|s| s.kept_routes().next());
+            assert_eq!(kept.map(|r| (r.port, r.allow.clone())), wanted, "{name}, {next}");
+        }
+    }
+}
+
+#[test]
+fn a_replaced_authority_is_trusted_until_its_rollout_is_complete() {
+    let pem = |bodies: &str| {
+        String::from_iter(
+            bodies
+                .chars()
+                .map(|body| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n")),
+        )
+    };
+    let mut sim = Sim::new(2);
+    for (name, image, authority, trusted, warns) in [
+        ("a new route", "a", "1", "1", false),
+        ("the tasks stay", "a", "2", "2", true),
+        ("a rollout that hangs", "unready", "3", "32", false),
+        ("a complete rollout", "b", "3", "3", false),
+    ] {
+        let mut web = routed("s_web", image, &[80]);
+        web.routes[0].task_tls = Some(TaskTls {
+            ca_secret: "s_ca".into(),
+            ..TaskTls::default()
+        });
         let secret = SecretSpec {
             name: "s_ca".into(),
-            data: authority.into(),
+            data: pem(authority).into_bytes(),
             ..SecretSpec::default()
         };
         let stack = StackSpec {
@@ -559,5 +650,14 @@ fn a_deploy_warns_of_a_change_that_cannot_wait_for_the_tasks() {
         let decision = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
         let warnings = sim.admit(decision).warnings.concat();
         assert_eq!(warnings.contains("applies at once"), warns, "{name}");
+        sim.run(60);
+        let access = assignments::endpoints(&sim.state, sim.state.services().next().unwrap()).access;
+        assert_eq!(access.authorities["s_ca"], pem(trusted), "{name}");
+        let for_new_tasks = (trusted != authority).then(|| pem(authority));
+        assert_eq!(
+            access.new_authorities.get("s_ca"),
+            for_new_tasks.as_ref(),
+            "{name}"
+        );
     }
 }

@@ -165,6 +165,9 @@ fn unneeded_versions(state: &State) -> BTreeSet<Key> {
         .filter(|c| c.is_earlier)
         .map(|c| Key::Config(c.id));
     let mut unneeded: BTreeSet<Key> = secrets.chain(configs).collect();
+    for authority in state.services().flat_map(|s| &s.earlier_authorities) {
+        unneeded.remove(&Key::Secret(authority.version));
+    }
     let of_services = state.services().flat_map(|s| {
         let revisions = s.history.iter().map(|r| &r.spec);
         [&s.spec].into_iter().chain(&s.previous_spec).chain(revisions)

@@ -3,16 +3,28 @@
 use ipnet::IpNet;
 
 use crate::spec::{Route, RouteProtocol, RouteTls};
-use crate::{ServiceId, Timestamp};
+use crate::{SecretId, ServiceId, Timestamp};
 
-/// A route that a service has taken from another one. Only from [`crate::Level::READY_ROUTES`] on.
+/// The replaced content of a route's `ca`, which the proxies trust for the tasks from before the change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct EarlierAuthority {
+    /// The earlier version of the secret.
+    pub version: SecretId,
+    /// The version that has replaced it. The trust ends if that one is not the present version.
+    pub successor: SecretId,
+}
+
+/// A route that a service has taken from another one, or has given another kind. Only from [`crate::Level::READY_ROUTES`] on.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouteHandover {
-    /// The earlier service of the route. It may have been removed.
+    /// The earlier service of the route. It may have been removed. For a whole route, it may be the same service.
     pub from: ServiceId,
     /// The name of the route, and the way in which it reached the tasks of that service. Its only guard is the earlier login,
     /// if the new route has another one or none.
     pub route: Route,
+    /// Whether `route` is the whole earlier route, because its host changes between HTTP, TCP and passthrough. Such routes stand
+    /// in for all new routes of the host.
+    pub is_whole: bool,
     /// Whether the new service has the requests. The proxies still reach the earlier one, so that its requests can end.
     pub is_switched: bool,
     /// The end of the handover, by the clock of the log; absent until the switch.
@@ -31,6 +43,7 @@ impl RouteHandover {
         Self {
             from,
             route: name.reaching_tasks_as(earlier),
+            is_whole: false,
             is_switched: false,
             until: None,
         }
@@ -66,15 +79,20 @@ impl Route {
             && self.keeps_guards_of(earlier)
     }
 
-    /// Whether both routes pass on the same thing: requests, decrypted bytes or encrypted bytes.
+    /// Whether both routes pass on the same thing to tasks.
     pub fn has_kind_of(&self, other: &Self) -> bool {
+        self.redirect_to.is_empty() && other.redirect_to.is_empty() && self.reads_like(other)
+    }
+
+    /// Whether both routes read the same thing from clients: requests, decrypted bytes or encrypted bytes.
+    pub fn reads_like(&self, other: &Self) -> bool {
         let kind = |route: &Self| {
             (
                 route.protocol == RouteProtocol::Tcp,
                 route.tls == RouteTls::Passthrough,
             )
         };
-        self.redirect_to.is_empty() && other.redirect_to.is_empty() && kind(self) == kind(other)
+        kind(self) == kind(other)
     }
 
     /// Whether this route admits no client that `earlier` turned away.

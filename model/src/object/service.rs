@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::{Meta, RouteHandover, SlotKey, Task};
+use super::{EarlierAuthority, Meta, RouteHandover, SlotKey, Task};
 use crate::fields::EncodedSize;
 use crate::job::JobStatus;
 use crate::spec::{PortSpec, PublishMode, ServiceMode, ServiceSpec};
@@ -48,8 +48,10 @@ pub struct Service {
     /// Whether autoscaling has removed the last task, so that the next request to a route wakes the service. The spec has the
     /// number of replicas with which it wakes.
     pub is_asleep: bool,
-    /// The routes that the service is taking from other services, each at most once.
+    /// The routes that the service is taking from other services or giving another kind, each at most once.
     pub route_handovers: Vec<RouteHandover>,
+    /// The replaced authorities that its routes still trust, the oldest first.
+    pub earlier_authorities: Vec<EarlierAuthority>,
     /// The published ports and virtual addresses that the cluster assigned to the service.
     pub endpoint: Endpoint,
     /// The runs of the job; absent: the service is not a job.
@@ -116,6 +118,7 @@ impl Service {
             scaled: None,
             is_asleep: false,
             route_handovers: Vec::new(),
+            earlier_authorities: Vec::new(),
             endpoint: Endpoint::default(),
         }
     }
@@ -142,6 +145,13 @@ impl Service {
     pub fn earlier_logins(&self) -> impl Iterator<Item = &crate::spec::RouteAuth> {
         self.open_handovers()
             .filter_map(|handover| handover.route.auth.as_ref())
+    }
+
+    /// The earlier routes that stand in for new ones of another kind.
+    pub fn kept_routes(&self) -> impl Iterator<Item = &crate::spec::Route> {
+        self.open_handovers()
+            .filter(|handover| handover.is_whole)
+            .map(|handover| &handover.route)
     }
 
     /// The handovers whose requests still go to the earlier service.

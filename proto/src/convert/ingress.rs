@@ -1,6 +1,6 @@
 //! Converts the parts of assignments that the proxy and the network policy of a node need.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::assignment as m;
@@ -20,6 +20,8 @@ checked_messages! {
         fallback_ports: a.fallback_ports.iter().map(Into::into).collect(),
         login_ports: a.login_ports.iter().map(Into::into).collect(),
         authorities: a.authorities.clone(),
+        new_authorities: a.new_authorities.clone(),
+        unfit_ports: a.unfit_ports.keys().filter_map(|task| w::UnfitPorts::of(a, *task)).collect(),
         allow_from: a.allow_from.as_ref().map(|ids| crate::types::AllowFrom { services: ids.to_wire() }),
         canaries: a.canaries.iter().map(ToString::to_string).collect(),
         exposed_ports: a.exposed_ports.iter().map(|(task, port)| (task.to_string(), (*port).into())).collect()
@@ -29,6 +31,8 @@ checked_messages! {
         fallback_ports: a.fallback_ports.into_iter().map(TaskPort::try_from).collect::<Result<_, _>>()?,
         login_ports: a.login_ports.into_iter().map(TaskPort::try_from).collect::<Result<_, _>>()?,
         authorities: a.authorities,
+        new_authorities: a.new_authorities,
+        unfit_ports: a.unfit_ports.into_iter().map(unfit_ports).collect::<Result<_, _>>()?,
         allow_from: a.allow_from.map(|ids| Field::from_wire(ids.services, "services.access.allow_from")).transpose()?,
         canaries: a.canaries.iter().map(|task| parse(task, "services.access.canaries")).collect::<Result<_, _>>()?,
         exposed_ports: a.exposed_ports.into_iter().map(exposed_port).collect::<Result<_, _>>()?
@@ -68,6 +72,24 @@ impl w::MovedPort {
         });
         entries.collect()
     }
+}
+
+impl w::UnfitPorts {
+    /// The entry of one task, if it has one.
+    pub(crate) fn of(access: &m::ServiceAccess, task: model::TaskId) -> Option<Self> {
+        access.unfit_ports.get(&task).map(|ports| Self {
+            task: task.to_string(),
+            ports: ports.iter().map(Into::into).collect(),
+        })
+    }
+}
+
+fn unfit_ports(unfit: w::UnfitPorts) -> Result<(model::TaskId, BTreeSet<TaskPort>), WireError> {
+    let ports = unfit.ports.into_iter().map(TaskPort::try_from);
+    Ok((
+        parse(&unfit.task, "services.access.unfit_ports")?,
+        ports.collect::<Result<_, _>>()?,
+    ))
 }
 
 fn moved_ports(

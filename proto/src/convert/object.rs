@@ -29,7 +29,7 @@ checked_messages! {
 
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
-        is_asleep, oldest_revision, route_handovers;
+        is_asleep, oldest_revision, route_handovers, earlier_authorities;
         origin: made
     }
     write { ports: s.endpoint.ports.to_wire(), vips: s.endpoint.vips.to_wire(), status: None, tally: None }
@@ -37,7 +37,8 @@ checked_messages! {
         endpoint: m::Endpoint { ports: Field::from_wire(s.ports, "ports")?, vips: Field::from_wire(s.vips, "vips")? }
     };
 
-    h: m::RouteHandover, w::RouteHandover, in "route_handovers" { route, is_switched; from: earlier_service, until: until_ms };
+    a: m::EarlierAuthority, w::EarlierAuthority, in "earlier_authorities" { version, successor };
+    h: m::RouteHandover, w::RouteHandover, in "route_handovers" { route, is_whole, is_switched; from: earlier_service, until: until_ms };
 
     r: m::Revision, w::Revision, in "revision" { number, spec }
     write { made: r.origin.to_wire() }

@@ -10,7 +10,7 @@ use model::{Level, ServiceId, check};
 
 use super::{Refusal, RefusalKind, level, route_sharing};
 use crate::routes::{self, Lack, RouteError, secret_named, serves_routes, service_named};
-use crate::state::State;
+use crate::state::{State, moved_routes};
 use crate::txn::{Action, Txn};
 
 /// Maximum number of trusted subnets. The proxy compares each client with all of them.
@@ -60,38 +60,59 @@ pub(super) fn check(
     for service in changed.iter().filter_map(|id| after.service(*id)) {
         let old = before.service(service.id);
         check_names(after, &service.spec, old.map(|old| &*old.spec), warnings)?;
-        if let Some(old) = old {
-            warnings.extend(sudden_change(before, after, &old.spec, &service.spec));
-        }
+        warnings.extend(old.and_then(|old| sudden_authority(before, after, old, service)));
     }
+    warnings.extend(sudden_kind(before, after, changed));
     if (changed.iter().filter_map(|id| after.service(*id))).any(|s| s.spec.has_routes()) {
         warnings.extend(unserved(after));
     }
     Ok(())
 }
 
-/// The warning about the first change of a route that cannot wait until the tasks are ready for it.
-fn sudden_change(before: &State, after: &State, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
-    let earlier = BTreeMap::from_iter(old.routes.iter().map(|route| (route.name(), route)));
-    let is_replaced = |name: &&str| {
+/// The warning about the first host that gets another kind, and cannot keep its earlier routes until the tasks are ready.
+fn sudden_kind(before: &State, after: &State, changed: &[ServiceId]) -> Option<String> {
+    let mut earlier: BTreeMap<String, Route> = BTreeMap::new();
+    for old in changed.iter().filter_map(|id| before.service(*id)) {
+        let routes = old.spec.effective_routes();
+        earlier.extend(
+            routes
+                .iter()
+                .chain(old.kept_routes())
+                .map(|route| (route.host.clone(), route.clone())),
+        );
+    }
+    let renewed =
+        std::cell::LazyCell::new(|| BTreeMap::from_iter(moved_routes::handovers(before, after, changed)));
+    for service in changed.iter().filter_map(|id| after.service(*id)) {
+        let handovers = || (*renewed).get(&service.id).unwrap_or(&service.route_handovers);
+        for route in service.spec.effective_routes().iter() {
+            let host = &route.host;
+            if earlier.get(host).is_some_and(|was| !route.reads_like(was))
+                && !handovers().iter().any(|h| h.is_whole && h.route.host == *host)
+            {
+                return Some(format!(
+                    "host {host}: this change between HTTP, tcp and passthrough applies at once, so requests fail until the tasks serve it: to avoid that, change its logins, allow, maintenance, paths and stack in another deploy"
+                ));
+            }
+        }
+    }
+    None
+}
+
+/// The warning about the first authority that is replaced, although the tasks stay.
+fn sudden_authority(before: &State, after: &State, old: &Service, new: &Service) -> Option<String> {
+    if new.is_between_specs() && old.spec != new.spec {
+        return None;
+    }
+    let secret = new.spec.routes.iter().filter_map(Route::ca_secret).find(|name| {
         secret_named(before, name)
             .zip(secret_named(after, name))
             .is_some_and(|(was, now)| was.id != now.id)
-    };
-    new.routes.iter().find_map(|route| {
-        let name = route.name();
-        let was = *earlier.get(&name)?;
-        let [from, to] = [was, route].map(|route| (route.port, route.task_port().tls.is_some()));
-        if was.redirect_to.is_empty() && route.redirect_to.is_empty() && !route.has_kind_of(was) && from != to {
-            return Some(format!(
-                "route {name}: a change between HTTP, tcp and passthrough applies at once, so requests fail until the tasks serve it: to avoid that, change port and task_tls in an earlier deploy"
-            ));
-        }
-        let secret = was.ca_secret().filter(is_replaced)?;
-        Some(format!(
-            "route {name}: the new content of secret {secret} applies at once, so requests to tasks of a removed authority fail: to avoid that, keep the secret, and name a second one in the ca of task_tls"
-        ))
-    })
+    })?;
+    Some(format!(
+        "service {}: the new content of secret {secret} applies at once, so requests to tasks of a removed authority fail: to avoid that, give the tasks their new certificates in the same deploy",
+        new.spec.name
+    ))
 }
 
 /// Whether a route of both specs reaches the tasks at another port, or with another protocol or TLS.

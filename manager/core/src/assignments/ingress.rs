@@ -170,6 +170,9 @@ impl Routing {
             ..ServiceAccess::default()
         };
         task_ports::add(&mut access, state, service, &placed);
+        if self.handing_over.contains(&service.id) {
+            task_ports::add_authorities_of_takers(&mut access, state, service.id);
+        }
         if let Some(ports) = self.login_ports.get(&service.id) {
             task_ports::add_logins(&mut access, state, service, ports);
         }

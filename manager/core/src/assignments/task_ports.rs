@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::assignment::{NeededPorts, PortCheck, ServiceAccess};
-use model::object::{Service, Task, UpdateState};
+use model::object::{Secret, Service, Task, UpdateState};
 use model::route_ports::{CHECKED_PORTS_MAX, PortStanding, checked_ports};
 use model::spec::{Route, TaskPort};
-use model::{Level, TaskId};
+use model::{Level, ServiceId, TaskId};
 
 use crate::routes::secret_named;
 use crate::state::State;
@@ -34,9 +34,15 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
     }
     access.moved_ports = moved;
     if state.level() >= Level::READY_ROUTES {
-        access.fallback_ports = fallback.into_iter().take(CHECKED_PORTS_MAX).collect();
+        let kept = BTreeSet::from_iter(own_kept_routes(service).map(Route::task_port));
+        access.fallback_ports = kept.into_iter().chain(fallback).take(CHECKED_PORTS_MAX).collect();
+        access.unfit_ports = unfit_ports(service, access, placed);
     }
     access.authorities = authorities(state, access);
+    let present = add_earlier_authorities(access, state, service);
+    if rolls_forward(service) || !access.handovers.is_empty() && !service.is_between_specs() {
+        access.new_authorities = present;
+    }
     access.port_check = Some(PortCheck {
         needed: needed_ports(state, service, access, &checked_ports(&access.routes)),
         first_revision: if service.is_between_specs() {
@@ -77,7 +83,7 @@ fn authorities(state: &State, access: &ServiceAccess) -> BTreeMap<String, String
     let (mut all, mut size) = (BTreeMap::<String, String>::new(), 0);
     for name in present.chain(earlier.filter_map(TaskPort::ca_secret)) {
         if let Some(secret) = secret_named(state, name).filter(|_| !all.contains_key(name)) {
-            let text = certificates_in(&String::from_utf8_lossy(&secret.spec.data));
+            let text = certificates_of(secret);
             size += text.len();
             if size > AUTHORITIES_MAX {
                 break;
@@ -86,6 +92,50 @@ fn authorities(state: &State, access: &ServiceAccess) -> BTreeMap<String, String
         }
     }
     all
+}
+
+/// Adds the replaced authorities that the routes of `service` still trust. Returns the present content of their secrets.
+fn add_earlier_authorities(
+    access: &mut ServiceAccess,
+    state: &State,
+    service: &Service,
+) -> BTreeMap<String, String> {
+    let mut all = BTreeMap::new();
+    let mut size: usize = access.authorities.values().map(String::len).sum();
+    for authority in &service.earlier_authorities {
+        let successor = state
+            .secret(authority.successor)
+            .filter(|secret| !secret.is_earlier);
+        let Some((was, now)) = state.secret(authority.version).zip(successor) else {
+            continue;
+        };
+        let (name, earlier, present) = (&now.spec.name, certificates_of(was), certificates_of(now));
+        size += earlier.len() + present.len();
+        if size > AUTHORITIES_MAX {
+            break;
+        }
+        access
+            .authorities
+            .entry(name.clone())
+            .or_insert_with(|| present.clone())
+            .push_str(&earlier);
+        all.insert(name.clone(), present);
+    }
+    all
+}
+
+/// Lets the proxies trust the tasks of `from`, whose routes have moved to other services and got new authorities.
+pub(super) fn add_authorities_of_takers(access: &mut ServiceAccess, state: &State, from: ServiceId) {
+    for taker in state
+        .services()
+        .filter(|s| s.id != from && s.open_handovers().any(|h| h.from == from))
+    {
+        add_earlier_authorities(access, state, taker);
+    }
+}
+
+fn certificates_of(secret: &Secret) -> String {
+    certificates_in(&String::from_utf8_lossy(&secret.spec.data))
 }
 
 /// The certificates of a PEM file, without its keys and other text.
@@ -142,6 +192,65 @@ fn needed_ports(
     } else {
         NeededPorts::All
     }
+}
+
+/// The routes of an earlier kind that lead to the tasks of the service itself.
+fn own_kept_routes(service: &Service) -> impl Iterator<Item = &Route> {
+    let own = service
+        .open_handovers()
+        .filter(move |handover| handover.from == service.id);
+    own.map(|handover| &handover.route)
+        .filter(|route| route.redirect_to.is_empty())
+}
+
+/// The ports whose routes leave each task out during a rollout. Its revision decides, because a probe cannot tell all kinds apart.
+fn unfit_ports(
+    service: &Service,
+    access: &ServiceAccess,
+    placed: &[&Arc<Task>],
+) -> BTreeMap<TaskId, BTreeSet<TaskPort>> {
+    let mut all: BTreeMap<TaskId, BTreeSet<TaskPort>> = BTreeMap::new();
+    if !service.is_between_specs() {
+        return all;
+    }
+    let has_old = placed
+        .iter()
+        .any(|task| task.is_live() && !service.is_current(task));
+    let mut by_revision = BTreeMap::new();
+    for task in placed.iter().filter(|task| has_old || !service.is_current(task)) {
+        let [same, other] = &*by_revision
+            .entry(task.spec_version)
+            .or_insert_with(|| ports_by_kind(service, &access.routes, task));
+        let moved = access.moved_ports.get(&task.id);
+        for port in other {
+            let own = moved.and_then(|moved| moved.get(port)).unwrap_or(port);
+            if !same.contains(port) || service.port_standing(task, [own]) > PortStanding::Pending {
+                all.entry(task.id).or_default().insert(port.clone());
+            }
+        }
+    }
+    all
+}
+
+/// The ports of the present and kept routes whose host has the same kind in a revision of a task, and of those whose host has another.
+fn ports_by_kind(service: &Service, routes: &[Route], task: &Task) -> [BTreeSet<TaskPort>; 2] {
+    let (mut same, mut other) = (BTreeSet::new(), BTreeSet::new());
+    let specs = service.history.iter().map(|r| &r.spec).chain([&service.spec]);
+    for spec in specs.filter(|spec| spec.task.runs_like(&task.spec)) {
+        let own = spec.effective_routes();
+        let hosts = BTreeMap::from_iter(own.iter().map(|route| (route.host.as_str(), route)));
+        for route in routes.iter().chain(own_kept_routes(service)) {
+            if let Some(was) = hosts.get(route.host.as_str()) {
+                let ports = if route.reads_like(was) {
+                    &mut same
+                } else {
+                    &mut other
+                };
+                ports.insert(route.task_port());
+            }
+        }
+    }
+    [same, other]
 }
 
 /// The moved ports of each task, and the earlier ports at which tasks without an open one may listen.

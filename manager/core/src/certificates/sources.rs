@@ -25,7 +25,10 @@ pub(super) fn automatic_names(state: &State) -> BTreeSet<String> {
     let mut names = BTreeSet::from_iter(state.api().map(|api| api.host.clone()));
     for service in state.services().filter(|_| state.level() >= Level::ROUTES) {
         let routes = service.spec.effective_routes();
-        let automatic = routes.iter().filter(|route| route.tls == RouteTls::Auto);
+        let automatic = routes
+            .iter()
+            .chain(service.kept_routes())
+            .filter(|route| route.tls == RouteTls::Auto);
         names.extend(automatic.map(|route| route.host.clone()));
     }
     names

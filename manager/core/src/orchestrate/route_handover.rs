@@ -1,11 +1,12 @@
 //! Drives the handovers of routes: switches to the new service when it is ready, and keeps the old tasks until then.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::{Service, Task};
+use model::object::{RouteHandover, Service, Task, UpdateState};
 use model::route_ports::{PortStanding, checked_ports};
-use model::spec::{Mount, OnDisconnect, Reservations, ServiceMode, TaskSpec};
+use model::spec::{Mount, OnDisconnect, Reservations, ServiceMode, TaskPort, TaskSpec};
 use model::task_state::DesiredState;
 use model::{Level, ServiceId, Timestamp};
 
@@ -18,7 +19,7 @@ const LINGER: Duration = Duration::from_secs(60);
 pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Option<Timestamp> {
     let service = scratch
         .service(id)
-        .filter(|s| !s.route_handovers.is_empty())?
+        .filter(|s| !s.route_handovers.is_empty() || !s.earlier_authorities.is_empty())?
         .clone();
     // A plan without room may not have created the tasks yet.
     if !scratch.has_room(id) {
@@ -26,30 +27,68 @@ pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Opt
     }
     let is_ready = is_ready(scratch, &service);
     let mut handovers = service.route_handovers.clone();
+    let own = service.open_handovers().filter(|handover| handover.from == id);
+    let mut due_hosts = BTreeSet::from_iter(own.map(|handover| handover.route.host.as_str()));
+    due_hosts.retain(|host| has_new_kind_won(scratch, &service, host));
     handovers.retain_mut(|handover| {
-        if !handover.is_switched && is_ready {
+        if !handover.is_switched && (is_ready || due_hosts.contains(handover.route.host.as_str())) {
+            if handover.from == id {
+                return false;
+            }
+            *handover = RouteHandover::new(handover.from, &handover.route);
             (handover.is_switched, handover.until) = (true, Some(now + LINGER));
-            handover.route.auth = None;
         }
         handover.until.is_none_or(|until| until > now)
     });
     let next = handovers.iter().filter_map(|handover| handover.until).min();
+    // A rollback of the service restores its tasks, but not the secret of a route.
+    if !service.earlier_authorities.is_empty()
+        && service
+            .update
+            .as_ref()
+            .is_none_or(|update| update.state == UpdateState::Completed)
+        && handovers.iter().all(|handover| handover.is_switched)
+    {
+        scratch.edit_service(id, |s| s.earlier_authorities.clear());
+    }
     if handovers != service.route_handovers {
         scratch.edit_service(id, |s| s.route_handovers = handovers);
     }
     next
 }
 
+/// Whether half of the ready tasks serve the new routes of a host. A host has one kind at a time, and a rollout stops old tasks as it
+/// goes, so neither side gets all clients with fewer tasks. Canaries alone get them only if no other task is left.
+fn has_new_kind_won(state: &State, service: &Service, host: &str) -> bool {
+    let routes = service.spec.effective_routes();
+    let mut ports = checked_ports(&routes);
+    ports.retain(|port| {
+        routes
+            .iter()
+            .any(|route| route.host == host && route.task_port() == *port)
+    });
+    let tasks = || state.tasks_of_service(service.id).map(|task| &**task);
+    let new = service
+        .count(tasks().filter(|task| serves(service, task, &ports)))
+        .0;
+    let old = service.count(tasks()).0 - new;
+    new >= old.max(1) && (old == 0 || service.canary_split().is_none())
+}
+
+fn serves(service: &Service, task: &Task, ports: &BTreeSet<TaskPort>) -> bool {
+    service.is_current(task) && service.port_standing(task, ports) < PortStanding::Pending
+}
+
 /// Whether all wanted tasks have the present spec, and accept the connections of the routes.
 fn is_ready(state: &State, service: &Service) -> bool {
     let ports = checked_ports(&service.spec.effective_routes());
     let tasks = || state.tasks_of_service(service.id).map(|task| &**task);
-    let serves = |task: &&Task| {
-        service.is_current(task) && service.port_standing(task, &ports) < PortStanding::Pending
-    };
     // A global service that fits no node wants no task.
     let least = usize::from(service.spec.mode.is_global());
-    service.count(tasks().filter(serves)).0 >= service.count(tasks()).1.max(least)
+    service
+        .count(tasks().filter(|task| serves(service, task, &ports)))
+        .0
+        >= service.count(tasks()).1.max(least)
 }
 
 /// The services whose routes still lead to the tasks of another one.

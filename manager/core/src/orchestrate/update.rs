@@ -446,7 +446,10 @@ fn outage(state: &State, service: &Service, is_rollback: bool) -> Option<String>
     }
     let routes = service.spec.effective_routes();
     let route = routes.iter().find(|route| {
-        route.redirect_to.is_empty() && service.open_handovers().all(|h| h.route.name() != route.name())
+        route.redirect_to.is_empty()
+            && service
+                .open_handovers()
+                .all(|h| h.from == service.id || h.route.name() != route.name())
     })?;
     let name = &service.spec.name;
     let way_out = if is_rollback || service.previous_spec.is_none() {

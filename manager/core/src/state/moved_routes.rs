@@ -1,16 +1,18 @@
-//! Finds the routes that a decision moves from one service to another, and begins their handovers.
+//! Finds the routes that a decision moves from one service to another or gives another kind, and begins their handovers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ipnet::IpNet;
 use model::ServiceId;
 use model::object::{Key, RouteHandover, Service};
 use model::route_ports::{PortStanding, resolve_port};
 use model::spec::{Route, RouteAuth};
 
+use super::stack_names::stack_of_service;
 use super::{Kind, State};
 
 /// The new handovers of those `changed` services whose handovers differ after a decision.
-pub(super) fn handovers(
+pub(crate) fn handovers(
     before: &State,
     after: &State,
     changed: &[ServiceId],
@@ -21,21 +23,29 @@ pub(super) fn handovers(
     // Each route as it was, and the handover that leads to the tasks which answered it.
     let mut earlier: BTreeMap<String, (Route, RouteHandover)> = BTreeMap::new();
     for service in changed.iter().filter_map(|id| before.service(*id)) {
-        let stays = |name: &String| {
+        let stays = |was: &Route| {
             after.service(service.id).is_some_and(|s| {
                 s.spec
                     .effective_routes()
                     .iter()
-                    .any(|route| route.name() == *name)
+                    .any(|route| route.name() == was.name() && route.reads_like(was))
             })
         };
         let known: BTreeMap<String, &RouteHandover> = (service.route_handovers.iter())
             .map(|handover| (handover.route.name(), handover))
             .collect();
+        for kept in service.open_handovers().filter(|handover| handover.is_whole) {
+            let way = RouteHandover::new(kept.from, &kept.route);
+            earlier.insert(kept.route.name(), (kept.route.clone(), way));
+        }
+        let kept_hosts = BTreeSet::from_iter(service.kept_routes().map(|route| &route.host));
         for route in service.spec.effective_routes().iter() {
+            if kept_hosts.contains(&route.host) {
+                continue;
+            }
             let name = route.name();
             let handover = match known.get(&name).copied() {
-                Some(known) if !known.is_switched || stays(&name) => known.clone(),
+                Some(known) if !known.is_switched || stays(route) => known.clone(),
                 Some(_) | None => begin(before, service, route),
             };
             let mut was = route.clone();
@@ -55,6 +65,10 @@ pub(super) fn handovers(
             .filter(|(name, _)| !present.contains(*name))
             .map(|(_, old)| old),
     );
+    let mut by_host: BTreeMap<&str, Vec<&(Route, RouteHandover)>> = BTreeMap::new();
+    for old in earlier.values() {
+        by_host.entry(old.0.host.as_str()).or_default().push(old);
+    }
     let mut all = Vec::new();
     for service in changed.iter().filter_map(|id| after.service(*id)) {
         let taken = |route: &Route| {
@@ -87,13 +101,73 @@ pub(super) fn handovers(
             }
             (route.may_lead_to(was) && !uncovers).then_some(handover)
         };
-        let handovers: Vec<RouteHandover> =
-            service.spec.effective_routes().iter().filter_map(taken).collect();
+        let routes = service.spec.effective_routes();
+        let mut handovers: Vec<RouteHandover> = routes.iter().filter_map(taken).collect();
+        // An earlier TCP route reaches all paths, so it may stand in only for routes that do.
+        for route in routes.iter().filter(|route| route.has_all_paths()) {
+            if let Some(old) = by_host.get(route.host.as_str())
+                && old.iter().all(|(was, _)| !route.reads_like(was))
+            {
+                handovers.extend(whole_routes(before, after, service, &route.host, old).unwrap_or_default());
+            }
+        }
         if handovers != service.route_handovers {
             all.push((service.id, handovers));
         }
     }
     all
+}
+
+/// The `old` routes of a host that `service` gives another kind. `None` if one of them would be more open than the new routes, would
+/// hide those of another service, or would show its rules to another stack.
+fn whole_routes(
+    before: &State,
+    after: &State,
+    service: &Service,
+    host: &str,
+    old: &[&(Route, RouteHandover)],
+) -> Option<Vec<RouteHandover>> {
+    let has_host = |s: &Service| s.spec.effective_routes().iter().any(|route| route.host == host);
+    if after.services().any(|s| s.id != service.id && has_host(s))
+        || before
+            .services()
+            .any(|s| has_host(s) && stack_of_service(s) != stack_of_service(service))
+    {
+        return None;
+    }
+    let (routes, mut all) = (service.spec.effective_routes(), Vec::new());
+    for (was, way) in old {
+        let mut route = way.applied_to(was);
+        if let Some(login) = &was.auth {
+            route.auth = Some(kept_login(before, after, login)?);
+        }
+        for new in routes.iter().filter(|new| new.host == host) {
+            route.allow = common_clients(&route.allow, &new.allow)?;
+            if !route.keeps_guards_of(new) {
+                return None;
+            }
+        }
+        all.push(RouteHandover {
+            route,
+            is_whole: true,
+            ..RouteHandover::new(way.from, was)
+        });
+    }
+    Some(all)
+}
+
+/// The `allow` that admits only the clients of both lists; `None` if there are none.
+fn common_clients(one: &[IpNet], other: &[IpNet]) -> Option<Vec<IpNet>> {
+    if one.is_empty() || other.is_empty() {
+        return Some([one, other].concat());
+    }
+    let is_in_both = |net: &IpNet| {
+        [one, other]
+            .iter()
+            .all(|list| list.iter().any(|wide| wide.contains(net)))
+    };
+    let common = BTreeSet::from_iter(one.iter().chain(other).copied().filter(is_in_both));
+    (!common.is_empty()).then(|| Vec::from_iter(common))
 }
 
 /// The login that protects the earlier tasks until the switch; `None` if it cannot work after the decision.

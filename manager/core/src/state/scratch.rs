@@ -11,8 +11,8 @@ use model::{Level, ServiceId, TaskId};
 use super::State;
 use super::apply::naming_oldest_revision;
 use super::budget::Budget;
-use super::moved_routes;
 use super::stack_history::{self, Occasion};
+use super::{earlier_authorities, moved_routes};
 use crate::txn::{Action, Change, Txn};
 
 /// A copy of the state for one decision, which records the changed objects.
@@ -149,7 +149,8 @@ impl Scratch {
         }
     }
 
-    /// Begins a handover for each route that the decision has given to another service. A later call replaces the result.
+    /// Begins a handover for each route that the decision has given to another service or another kind, and keeps replaced
+    /// authorities. A later call replaces the result.
     pub(crate) fn record_moved_routes(&mut self) {
         if self.origin.level() < Level::READY_ROUTES {
             return;
@@ -164,6 +165,13 @@ impl Scratch {
         let changed: Vec<ServiceId> = self.touched.keys().filter_map(service).collect();
         for (id, handovers) in moved_routes::handovers(&self.origin, &self.now, &changed) {
             self.edit_service(id, |s| s.route_handovers = handovers);
+        }
+        for id in changed {
+            let service = self.now.service(id);
+            if let Some(all) = service.and_then(|s| earlier_authorities::renewed(&self.origin, &self.now, s))
+            {
+                self.edit_service(id, |s| s.earlier_authorities = all);
+            }
         }
     }
 

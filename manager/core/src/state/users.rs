@@ -56,11 +56,11 @@ pub(crate) fn user_of_object(state: &State, key: Key) -> Option<String> {
         .or_else(|| is_used_by_handover(state, &object).then(|| "the handover of a route".to_owned()))
 }
 
-/// Whether the earlier side of a route needs an object: the secret of its login, or a network of its tasks.
+/// Whether the earlier side of a route needs an object: one of its secrets, or a network of its tasks.
 pub(crate) fn is_used_by_handover(state: &State, object: &Object) -> bool {
     let mut handovers = state.services().flat_map(|s| s.open_handovers());
     if let Object::Secret(secret) = object {
-        return !secret.is_earlier && handovers.any(|h| h.route.users_secret() == Some(object.name()));
+        return !secret.is_earlier && handovers.any(|h| h.route.secrets().any(|name| name == object.name()));
     }
     matches!(object, Object::Network(_))
         && handovers

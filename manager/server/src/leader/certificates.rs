@@ -205,6 +205,7 @@ fn changes_routes(event: &LogEvent) -> bool {
         .any(|change| match (&change.before, &change.after) {
             (Some(Object::Service(old)), Some(Object::Service(new))) => {
                 old.spec.effective_routes() != new.spec.effective_routes()
+                    || old.kept_routes().ne(new.kept_routes())
             }
             (Some(Object::Service(only)), None) | (None, Some(Object::Service(only))) => {
                 only.spec.has_routes()

@@ -87,7 +87,9 @@ fn with_tasks(state: &State, service: &Service, route: &Route) -> RouteStatus {
         .collect();
     let is_in_handover = service
         .open_handovers()
-        .filter(|handover| handover.route.name() == route.name())
+        .filter(|handover| {
+            handover.route.name() == route.name() || (handover.is_whole && handover.route.host == route.host)
+        })
         .flat_map(|handover| state.tasks_of_service(handover.from))
         .any(|task| task.is_live() && task.is_ready());
     RouteStatus {
