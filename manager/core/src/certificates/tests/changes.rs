@@ -297,12 +297,44 @@ fn the_cluster_signs_for_any_host_and_nobody_for_a_passthrough() {
             (route.protocol, route.tls) = (RouteProtocol::Tcp, RouteTls::Passthrough);
         }
     });
+    world.sim.settle();
     world.planner.read_routes(&world.sim.state);
     assert_eq!(world.now(), "");
     assert_eq!(
         Vec::from_iter(world.sim.state.served_certificates().into_keys()),
         ["*"]
     );
+}
+
+#[test]
+fn a_host_keeps_its_certificate_until_its_tasks_serve_a_passthrough() {
+    let mut world = World::with_acme(&[SHOP]);
+    world.sim.scale(2);
+    world.sim.run(10);
+    assert_eq!(world.now(), ISSUE);
+    let chain = world.served(SHOP);
+    let passed = (RouteProtocol::Tcp, RouteTls::Passthrough);
+    let http = (Route::default().protocol, RouteTls::Auto);
+    for (name, image, kind, is_served) in [
+        ("a rollout that hangs", "unready", passed.clone(), true),
+        ("a complete rollout", "b", passed, false),
+        ("the way back", "a", http, true),
+    ] {
+        world.sim.update(|spec| {
+            crate::orchestrate_tests::image(image)(spec);
+            (spec.routes[0].protocol, spec.routes[0].tls) = kind;
+        });
+        world.sim.run(30);
+        // A new leader knows only the log.
+        world.planner = CertificatePlanner::new(&world.sim.state, world.wall);
+        assert_eq!(world.now(), "", "{name}");
+        let served = world.sim.state.served_certificates();
+        assert_eq!(
+            served.get(SHOP).map(|c| &c.chain),
+            is_served.then_some(&chain),
+            "{name}"
+        );
+    }
 }
 
 #[test]
