@@ -629,7 +629,8 @@ fn a_replaced_authority_is_trusted_until_its_rollout_is_complete() {
         ("a new route", "a", "1", "1", false),
         ("the tasks stay", "a", "2", "2", true),
         ("a rollout that hangs", "unready", "3", "32", false),
-        ("a complete rollout", "b", "3", "3", false),
+        ("a correction of the secret alone", "unready", "4", "423", false),
+        ("a complete rollout", "b", "4", "4", false),
     ] {
         let mut web = routed("s_web", image, &[80]);
         web.routes[0].task_tls = Some(TaskTls {

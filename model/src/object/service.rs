@@ -161,6 +161,11 @@ impl Service {
             .filter(|handover| !handover.is_switched)
     }
 
+    /// Whether a rollout or a handover is incomplete, so that routes may lead to tasks from before it.
+    pub fn may_serve_from_old_tasks(&self) -> bool {
+        self.is_between_specs() || self.open_handovers().next().is_some()
+    }
+
     /// The number of [`Service::previous_spec`].
     pub fn previous_number(&self) -> u64 {
         match self.previous_version {

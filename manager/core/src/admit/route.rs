@@ -101,7 +101,7 @@ fn sudden_kind(before: &State, after: &State, changed: &[ServiceId]) -> Option<S
 
 /// The warning about the first authority that is replaced, although the tasks stay.
 fn sudden_authority(before: &State, after: &State, old: &Service, new: &Service) -> Option<String> {
-    if new.is_between_specs() && old.spec != new.spec {
+    if new.may_serve_from_old_tasks() && (old.spec != new.spec || !old.earlier_authorities.is_empty()) {
         return None;
     }
     let secret = new.spec.routes.iter().filter_map(Route::ca_secret).find(|name| {

@@ -13,7 +13,7 @@ const VERSIONS_MAX: usize = 4;
 
 /// The new [`Service::earlier_authorities`] of a service of `after`; `None` if they stay.
 pub(super) fn renewed(before: &State, after: &State, service: &Service) -> Option<Vec<EarlierAuthority>> {
-    if !service.is_between_specs() && service.open_handovers().next().is_none() {
+    if !service.may_serve_from_old_tasks() {
         return None;
     }
     let old = before.service(service.id);

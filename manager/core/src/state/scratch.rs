@@ -162,9 +162,21 @@ impl Scratch {
                 None
             }
         };
-        let changed: Vec<ServiceId> = self.touched.keys().filter_map(service).collect();
+        let mut changed: Vec<ServiceId> = self.touched.keys().filter_map(service).collect();
         for (id, handovers) in moved_routes::handovers(&self.origin, &self.now, &changed) {
             self.edit_service(id, |s| s.route_handovers = handovers);
+        }
+        // The correction of an authority may change no service, and the old tasks still need the first one.
+        if self.touched.keys().any(|key| matches!(key, Key::Secret(_))) {
+            for service in self.now.services() {
+                let mut successors = service
+                    .earlier_authorities
+                    .iter()
+                    .map(|a| Key::Secret(a.successor));
+                if successors.any(|key| self.touched.contains_key(&key)) {
+                    changed.push(service.id);
+                }
+            }
         }
         for id in changed {
             let service = self.now.service(id);
