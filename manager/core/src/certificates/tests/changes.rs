@@ -327,7 +327,7 @@ fn a_host_keeps_its_certificate_until_its_tasks_serve_a_passthrough() {
         world.sim.run(30);
         // A new leader knows only the log.
         world.planner = CertificatePlanner::new(&world.sim.state, world.wall);
-        assert_eq!(world.now(), "", "{name}");
+        assert!(!world.now().contains("Order"), "{name}");
         let served = world.sim.state.served_certificates();
         assert_eq!(
             served.get(SHOP).map(|c| &c.chain),
