@@ -116,6 +116,8 @@ impl Level {
     pub const SPARE_CERTIFICATES: Self = Self(6);
     /// Lowest level at which a restored cluster begins a new life. An older agent would remove the backups of other lives.
     pub const LIVES: Self = Self(6);
+    /// Lowest level at which the revisions of a stack keep its files and their origin. An older manager would lose them.
+    pub const SOURCES: Self = Self(6);
     /// Lowest level with a floating address. An older manager would lose the setting, and an older agent would not hold the address.
     pub const FLOATING: Self = Self(6);
     /// Lowest level at which a volume has an owner, and remembers that it had a backup. An older manager would lose both.

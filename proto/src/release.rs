@@ -11,6 +11,7 @@ pub const CLIENT_LEVEL: &str = "rswarm-level";
 const LATER_CALLS: &[(&str, Level)] = &[
     ("/rswarm.control.Audit/", Level::ACCESS),
     ("/rswarm.control.Control/CompareStack", Level::PROJECTS),
+    ("/rswarm.control.Control/GetStackSource", Level::SOURCES),
     ("/rswarm.control.Control/ListClusterVolumes", Level::HOMES),
     ("/rswarm.control.Control/ListRoutes", Level::ROUTES),
     ("/rswarm.control.Control/PlanStack", Level::PROJECTS),

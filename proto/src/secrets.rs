@@ -264,7 +264,7 @@ classify! {
     control::ListReply { objects, index, total }
     control::ServiceHistoryReply { revisions, previous }
     control::StackHistoryReply { revisions, target }
-    control::StackRevisionSummary { namespace, number, made, reading, changes, more_changes, kept_until_ms }
+    control::StackRevisionSummary { namespace, number, made, reading, changes, more_changes, kept_until_ms, origin, commit }
     control::StackChange { kind, name, id, change }
     control::CompareStackReply { revision, objects }
     control::ObjectVersions { before, after }

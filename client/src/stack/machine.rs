@@ -7,11 +7,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use deploy::{EntryKind, Files, FolderEntry, ReadError};
+use model::spec::StackOrigin;
 
 use super::frontend::StackError;
 
 /// The place where a project is read.
 pub struct Machine {
+    /// What the machine is. A deploy turns [`StackOrigin::Outside`] into the node, if the daemon runs on this machine.
+    pub origin: StackOrigin,
     /// The absolute working folder.
     pub folder: String,
     /// The home folder of the user, for `~`.
@@ -35,7 +38,11 @@ impl Machine {
         let vars: BTreeMap<String, String> = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
             .collect();
+        let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
         Ok(Self {
+            origin: StackOrigin::Outside {
+                host: host.trim().to_owned(),
+            },
             folder: folder.to_owned(),
             home: vars.get("HOME").cloned().unwrap_or_default(),
             vars,

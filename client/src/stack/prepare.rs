@@ -30,6 +30,8 @@ pub struct DeployOptions {
     pub force_recreate: bool,
     /// Whether the stack may get another reading than that of its last deploy.
     pub change_reading: bool,
+    /// Whether the deploy goes on although it leaves the data of another origin behind, or replaces a project with the same name.
+    pub change_origin: bool,
     /// Whether the stack takes its routes and logins from other services that have them.
     pub take_routes: bool,
     /// The index of the plan that the user has seen.
@@ -372,6 +374,7 @@ impl<F: Frontend> Deploy<'_, F> {
         DeployStackRequest {
             stack: Some(proto::types::StackSpec {
                 takes_routes: self.options.take_routes,
+                changes_origin: self.options.change_origin,
                 ..proto::types::StackSpec::from(&self.stack)
             }),
             prune: self.options.prune,

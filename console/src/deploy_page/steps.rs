@@ -155,6 +155,7 @@ impl StackDraft {
         // Browsers send the line ends of Windows.
         let files = texts.map(|(name, text)| (format!("{FOLDER}/{name}"), text.replace("\r\n", "\n").into()));
         let machine = Machine {
+            origin: model::spec::StackOrigin::Console,
             folder: FOLDER.into(),
             home: FOLDER.into(),
             vars: BTreeMap::new(),

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use model::object::{
-    Key, Kind, Object, REMOVED_STACK_AGE, REMOVED_STACKS_MAX, STACK_HISTORY_AGE, Stack, StackRevision,
+    Key, Kind, Object, REMOVED_STACK_AGE, REMOVED_STACKS_MAX, STACK_HISTORY_AGE, SourceRole, Stack,
+    StackRevision,
 };
 use model::policy::{NO_STACK, Policy};
 
@@ -23,6 +24,15 @@ pub fn objects_at(state: &State, stack: &Stack, number: u64) -> StackObjects {
         undo(&mut objects, revision);
     }
     objects
+}
+
+/// Whether other commands have changed the services of a stack between the deploy of its source and the revision `number`.
+pub fn differs_from_source(state: &State, stack: &Stack, number: u64) -> bool {
+    let services =
+        |number| (objects_at(state, stack, number).into_values()).filter(|o| matches!(o, Object::Service(_)));
+    let is_deployed = |r: &StackRevision| r.source_role != SourceRole::Bypassed;
+    let last = (stack.history.iter()).rfind(|r| r.number <= number && (is_deployed(r) || r.source.is_some()));
+    last.is_none_or(|r| !is_deployed(r) || !differences(services(r.number), services(number)).is_empty())
 }
 
 /// Takes a revision back. Returns the objects that it had made.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Key, Meta, Object, RevisionOrigin};
-use crate::spec::Reading;
+use crate::spec::{Reading, StackSource};
 use crate::{StackId, Timestamp};
 
 /// Maximum number of revisions that are kept of a stack.
@@ -57,8 +57,24 @@ pub struct StackRevision {
     /// Those of the changed objects that existed before, as they were. The managers add them when they apply a log
     /// entry, so transactions leave this field empty.
     pub before: Vec<Object>,
-    /// An upper bound of the size of `changed` and `before`, in bytes.
+    /// The source from this revision on; absent: it stays. [`Stack::source_at`] finds that of any revision.
+    pub source: Option<Arc<StackSource>>,
+    /// What the change has to do with the source.
+    pub source_role: SourceRole,
+    /// An upper bound of the size of `changed`, `before` and `source`, in bytes.
     pub bytes: u64,
+}
+
+/// What a revision has to do with the source of its stack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum SourceRole {
+    /// Another command has changed the objects.
+    #[default]
+    Bypassed,
+    /// The objects were made from the source.
+    Deployed,
+    /// A new source has given the same objects.
+    Reworded,
 }
 
 /// A moment in the history of a stack.
@@ -76,6 +92,20 @@ impl Stack {
         self.history.last().map(|r| r.reading).unwrap_or_default()
     }
 
+    /// The source of the revision `number`, or of the last one before it. A stack that is made again after its removal inherits none.
+    pub fn source_at(&self, number: u64) -> Option<&Arc<StackSource>> {
+        let earlier = self.history.iter().rev().skip_while(|r| r.number > number);
+        let mut life = earlier
+            .enumerate()
+            .take_while(|(age, r)| *age == 0 || !r.is_removed);
+        life.find_map(|(_, r)| r.source.as_ref())
+    }
+
+    /// The source of the present stack, or of the removed one.
+    pub fn source(&self) -> Option<&Arc<StackSource>> {
+        self.source_at(u64::MAX)
+    }
+
     /// The time when the stack lost its last object; `None` if it has objects.
     pub fn removed_at(&self) -> Option<Timestamp> {
         self.history.last().filter(|r| r.is_removed).map(|r| r.origin.at)
@@ -91,7 +121,10 @@ impl Stack {
 
     /// The revision to which a rollback returns: the newest one with objects before the last change that a user made.
     pub fn previous(&self) -> Option<&Arc<StackRevision>> {
-        let undone = self.history.iter().rposition(|r| !r.is_automatic)?;
+        let undone = self
+            .history
+            .iter()
+            .rposition(|r| !r.is_automatic && r.source_role != SourceRole::Reworded)?;
         let undone = undone.min(self.start_of_removal().unwrap_or(undone));
         self.history[..undone].iter().rfind(|r| !r.is_removed)
     }
@@ -114,9 +147,11 @@ impl Stack {
     pub fn forget_before(&mut self, number: u64) {
         self.oldest = self.oldest.max(number);
         let count = self.history.iter().take_while(|r| r.number < number).count();
+        let source = self.source_at(number).cloned();
         self.history.drain(..count);
         if let Some(first) = self.history.first_mut().filter(|_| count > 0) {
             let first = Arc::make_mut(first);
+            first.source = source;
             (first.changed, first.before, first.bytes) = (Vec::new(), Vec::new(), 0);
         }
     }

@@ -1,6 +1,8 @@
 //! Stacks: services, networks, secrets and configs that are deployed together.
 
-use super::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec};
+use std::sync::Arc;
+
+use super::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec, StackSource};
 
 /// Label that contains the name of an object's stack. It is Docker's label, so that Docker's tools find it.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -37,6 +39,10 @@ pub struct StackSpec {
     pub namespace: String,
     /// The rules by which the files of the stack were read.
     pub reading: Reading,
+    /// The files and variables from which the stack was made; absent: the client does not tell them.
+    pub source: Option<Arc<StackSource>>,
+    /// Whether this deploy goes on although it leaves the data of another origin behind, or replaces a project with the same name.
+    pub changes_origin: bool,
     /// Services of the stack.
     pub services: Vec<ServiceSpec>,
     /// Networks of the stack. Missing ones are created.

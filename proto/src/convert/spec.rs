@@ -70,7 +70,8 @@ checked_messages! {
     };
 
     s: m::StackSpec, w::StackSpec {
-        namespace, reading, services, networks, secrets, configs, external_networks, external_secrets, external_configs, takes_routes
+        namespace, reading, services, networks, secrets, configs, external_networks, external_secrets, external_configs, takes_routes,
+        source, changes_origin
     };
 }
 

@@ -2,6 +2,7 @@
 
 use model::Timestamp;
 use model::object as m;
+use model::spec::{StackOrigin, StackSource};
 
 use super::need;
 use super::table::Field;
@@ -11,9 +12,55 @@ use crate::types as w;
 checked_messages! {
     s: m::Stack, w::Stack { id, meta, name, oldest, history, pruned };
 
-    r: m::StackRevision, w::StackRevision, in "history" { number, reading, is_automatic, is_removed, changed, before, bytes }
+    r: m::StackRevision, w::StackRevision, in "history" { number, reading, is_automatic, is_removed, changed, before, source, source_role, bytes }
     write { made: r.origin.to_wire() }
     read { origin: need(r.made, "history.made")?.into() };
+}
+
+enums! {
+    m::SourceRole, w::SourceRole { Bypassed: Bypassed, Deployed: Deployed, Reworded: Reworded }
+}
+
+messages! {
+    s: StackSource, w::StackSource {
+        origin, folder, folder_id, home, compose_files, env_files, profiles, files, variables, omitted, is_too_large
+    };
+}
+
+values! {
+    StackOrigin, Option<w::StackOrigin>: |origin| Some(write_origin(origin)), |wire| read_origin(wire.unwrap_or_default());
+}
+
+fn write_origin(origin: &StackOrigin) -> w::StackOrigin {
+    let mut wire = w::StackOrigin::default();
+    match origin.clone() {
+        StackOrigin::Node { id, host } => (wire.node, wire.host) = (id.to_string(), Some(host)),
+        StackOrigin::Outside { host } => wire.host = Some(host),
+        StackOrigin::Console => {}
+        StackOrigin::Commit {
+            repository,
+            reference,
+            path,
+            commit,
+        } => {
+            (wire.repository, wire.reference, wire.path, wire.commit) = (repository, reference, path, commit);
+        }
+    }
+    wire
+}
+
+fn read_origin(wire: w::StackOrigin) -> StackOrigin {
+    match (wire.node.parse(), wire.host) {
+        _ if !wire.repository.is_empty() => StackOrigin::Commit {
+            repository: wire.repository,
+            reference: wire.reference,
+            path: wire.path,
+            commit: wire.commit,
+        },
+        (Ok(id), Some(host)) => StackOrigin::Node { id, host },
+        (Err(_), Some(host)) => StackOrigin::Outside { host },
+        (_, None) => StackOrigin::Console,
+    }
 }
 
 checked_values! {

@@ -162,6 +162,9 @@ pub(crate) struct ChangeArgs {
     /// Let a stack that `stack deploy` made be read as a Compose project, or the other way round; some values may change
     #[arg(long)]
     change_reading: bool,
+    /// Deploy a Compose project from this folder although its data is in another folder or on another node, or another project has its name
+    #[arg(long)]
+    change_origin: bool,
     /// Take the routes and logins of the files from other services that have them, and change the tls of a shared host for all stacks
     #[arg(long)]
     take_routes: bool,
@@ -205,6 +208,7 @@ impl ChangeArgs {
             prune: self.prune,
             force_recreate: self.force_recreate,
             change_reading: self.change_reading,
+            change_origin: self.change_origin,
             take_routes: self.take_routes,
             check_index: mode.check_index,
             is_dry_run: mode.is_dry_run,

@@ -7,8 +7,8 @@ use ipnet::IpNet;
 use model::ids::IdSource;
 use model::object::{Key, Network, Object, ObjectKind, STACK_HISTORY_BYTES, Service};
 use model::spec::{
-    Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading, ServiceSpec, StackSpec,
-    check_name,
+    Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading, STACK_SOURCE_BYTES,
+    ServiceSpec, StackSpec, check_name,
 };
 use model::{ConfigId, Level, SecretId, ServiceId, Timestamp};
 
@@ -268,6 +268,10 @@ impl<'a> StackUpdate<'a> {
         }
         if self.state.level() >= Level::PROJECTS {
             self.prune_objects(&namespace, &external, prune);
+        }
+        if self.state.level() >= Level::SOURCES {
+            self.scratch.occasion.source = stack.source.filter(|source| source.bytes() <= STACK_SOURCE_BYTES);
+            self.scratch.occasion.changes_origin = stack.changes_origin;
         }
         self.scratch.occasion.reading = Some((namespace, stack.reading));
         Ok(())

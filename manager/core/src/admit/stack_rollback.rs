@@ -92,9 +92,11 @@ pub fn rollback_stack(
     }
     let objects = stacks::objects_at(state, record, number);
     let mut change = StackUpdate::new(state, &format!("rollback to {number}"));
+    change.scratch.occasion.bypasses_source = stacks::differs_from_source(state, record, number);
     let mut stack = StackSpec {
         namespace: name.to_owned(),
         reading: revision.reading,
+        source: record.source_at(number).cloned(),
         ..StackSpec::default()
     };
     for object in objects.values().filter(|o| !o.is_earlier()) {

@@ -25,6 +25,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("RemoveStacks", "stack rm"),
     ("RollbackStack", "stack rollback"),
     ("StackHistory", "stack history"),
+    ("GetStackSource", "stack source"),
     ("CompareStack", "stack diff"),
     ("PlanStack", "stack diff"),
     ("RehomeVolume", "volume adopt|reset"),

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use model::fields::EncodedSize;
 use model::object::{
-    Key, Kind, Meta, Object, RevisionOrigin, STACK_HISTORY_BYTES, STACK_REVISIONS_MAX, Service, Stack,
-    StackRevision,
+    Key, Kind, Meta, Object, RevisionOrigin, STACK_HISTORY_BYTES, STACK_REVISIONS_MAX, Service, SourceRole,
+    Stack, StackRevision,
 };
-use model::spec::{Reading, ServiceMode, ServiceSpec};
+use model::spec::{Reading, ServiceMode, ServiceSpec, StackSource};
 use model::{StackId, Timestamp};
 
 use super::{State, name_key};
@@ -27,6 +27,12 @@ pub(crate) struct Occasion {
     pub(crate) cause: Option<String>,
     /// A stack and its reading from now on.
     pub(crate) reading: Option<(String, Reading)>,
+    /// The source of that stack from now on; absent: it stays.
+    pub(crate) source: Option<Arc<StackSource>>,
+    /// Whether the objects differ from those that this source gave.
+    pub(crate) bypasses_source: bool,
+    /// Whether the origin of this source is recorded even if nothing else changes.
+    pub(crate) changes_origin: bool,
     /// Whether no user asked for the changes.
     pub(crate) is_automatic: bool,
 }
@@ -116,9 +122,27 @@ pub(super) fn next(
     let first = (changes.iter()).find(|c| differs(c.before.as_ref(), c.after.as_ref()));
     let prunes_more =
         (stack.pruned.iter()).any(|key| before.stack(name).is_none_or(|known| !known.pruned.contains(key)));
-    if first.is_none() && !prunes_more && (reading == stack.reading() || !after.has_stack(name)) {
+    let source = asked.and(occasion.source.as_ref());
+    let known = stack.source().filter(|_| stack.removed_at().is_none());
+    let new_source = source.filter(|_| source != known).cloned();
+    // Another machine or commit alone is no change: a pipeline would fill the history.
+    let is_reworded = new_source.as_ref().is_some_and(|new| {
+        occasion.changes_origin
+            || known.is_none_or(|old| {
+                !old.has_texts_of(new) || (new.commit().is_some() && !old.has_place_of(new))
+            })
+    });
+    let is_same = first.is_none() && !prunes_more && (reading == stack.reading() || !after.has_stack(name));
+    if is_same && !(is_reworded && after.has_stack(name)) {
         return None;
     }
+    let source_role = if source.is_none() || occasion.bypasses_source {
+        SourceRole::Bypassed
+    } else if is_same {
+        SourceRole::Reworded
+    } else {
+        SourceRole::Deployed
+    };
     if stack.history.is_empty() {
         stack.history.extend(found(before, name));
     }
@@ -138,7 +162,10 @@ pub(super) fn next(
         bytes: (changes
             .iter()
             .map(|c| OBJECT_BYTES + c.before.as_ref().map_or(0, size)))
+        .chain(new_source.iter().map(|source| source.bytes() as u64))
         .sum(),
+        source: new_source,
+        source_role,
     }));
     // A revision is of use only together with all later ones. The oldest one needs no objects.
     let mut bytes = 0;

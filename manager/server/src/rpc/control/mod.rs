@@ -514,6 +514,13 @@ impl Control for ControlRpc {
         self.read_as(request, stacks::history).await
     }
 
+    async fn get_stack_source(
+        &self,
+        request: Request<wire::GetStackSourceRequest>,
+    ) -> RpcResult<wire::GetStackSourceReply> {
+        self.read_as(request, stacks::source).await
+    }
+
     async fn compare_stack(
         &self,
         request: Request<wire::CompareStackRequest>,

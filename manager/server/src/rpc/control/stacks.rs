@@ -7,7 +7,7 @@ use manager_core::admit::{self, Pinning, ResolveImage, StackVerdict};
 use manager_core::{Admitted, Change, Refusal, State, preview, stacks};
 use model::Timestamp;
 use model::access::{Rights, Role};
-use model::object::{Key, Object, REMOVED_STACK_AGE, Stack, StackPoint, StackRevision};
+use model::object::{Key, Object, REMOVED_STACK_AGE, SourceRole, Stack, StackPoint, StackRevision};
 use model::spec::StackSpec;
 use proto::control as wire;
 use proto::secrets::Classified;
@@ -161,7 +161,14 @@ fn summary(stack: &Stack, revision: &StackRevision, changes: &[Change]) -> wire:
         .history
         .last()
         .is_some_and(|last| last.number == revision.number);
+    let source = (stack.source_at(revision.number))
+        .filter(|_| revision.source_role != SourceRole::Bypassed || revision.source.is_some());
     wire::StackRevisionSummary {
+        origin: source.map(|source| source.place()).unwrap_or_default(),
+        commit: format!(
+            "{:.64}",
+            source.and_then(|source| source.commit()).unwrap_or_default()
+        ),
         namespace: stack.name.clone(),
         number: revision.number,
         made: Some((&revision.origin).into()),
@@ -202,6 +209,24 @@ pub(super) fn history(
             .map(|(revision, changes)| summary(stack, revision, &changes))
             .collect(),
         target: target.map_or(0, |revision| revision.number),
+    })
+}
+
+/// The source of a revision.
+pub(super) fn source(
+    sight: Sight<'_>,
+    request: &wire::GetStackSourceRequest,
+) -> Result<wire::GetStackSourceReply, Status> {
+    (sight.require(Role::Deploy, Some(&request.namespace))).map_err(refused)?;
+    let stack = record(sight, &request.namespace)?;
+    let point = request.point.map(StackPoint::try_from).transpose()?;
+    let last = stack.history.last().map(|r| StackPoint::Revision(r.number));
+    let revision = admit::find_revision(stack, point.or(last)).map_err(refused)?;
+    Ok(wire::GetStackSourceReply {
+        source: stack.source_at(revision.number).map(|source| (&**source).into()),
+        reading: types::Reading::from(revision.reading).into(),
+        revision: revision.number,
+        is_changed: stacks::differs_from_source(sight.state, stack, revision.number),
     })
 }
 
