@@ -114,6 +114,7 @@ pub fn service(s: &Service, networks: &[Arc<Network>]) -> Value {
         "Scaled": s.scaled.as_ref().map(|s| json!({
             "At": s.at.rfc3339(), "From": s.from, "To": s.to, "Why": s.why,
         })),
+        "Stopped": s.is_stopped.then_some(true),
         "Asleep": s.is_asleep.then_some(true),
         "JobStatus": s.job.as_ref().map(job),
         "Endpoint": {

@@ -23,9 +23,11 @@ pub mod diff;
 mod outcome;
 mod remove;
 mod shown_plan;
+mod switch;
 pub use outcome::{ServiceAddress, addresses, last_lines};
 pub use remove::{StackVolumes, declared_volumes, remove_from_cluster, remove_volumes, wait_until_gone};
 pub use shown_plan::ShownPlan;
+pub use switch::{restart, start, stop};
 
 use std::sync::Arc;
 

@@ -94,6 +94,7 @@ pub(crate) fn convert(
         external_secrets,
         external_configs,
         takes_routes: false,
+        starts: None,
     };
     let mut image_mounts = Vec::new();
     if reading == Reading::Compose {

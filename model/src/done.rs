@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::Timestamp;
 use crate::object::{Service, SlotKey, Task};
 use crate::spec::{RestartCondition, ServiceMode};
 use crate::task_state::{DesiredState, TaskState};
@@ -14,7 +15,13 @@ impl Task {
 }
 
 impl Service {
-    /// The newest task of each slot, if it has the current spec. `tasks` are the tasks of the service.
+    /// Whether a task had ended when a user started the service again. Its result does not count any more.
+    pub fn is_of_earlier_start(&self, task: &Task) -> bool {
+        let is_earlier = |at: Timestamp| task.meta.created_at < at && task.over_at() <= at;
+        task.status.state.is_terminal() && self.started_at.is_some_and(is_earlier)
+    }
+
+    /// The newest task of each slot, if it has the current spec and still counts. `tasks` are the tasks of the service.
     pub fn newest_tasks<'a>(&self, tasks: impl IntoIterator<Item = &'a Task>) -> Vec<&'a Task> {
         let age = |t: &Task| (t.meta.created_at, t.is_live(), t.id);
         let mut newest: BTreeMap<SlotKey, &Task> = BTreeMap::new();
@@ -24,7 +31,10 @@ impl Service {
                 *known = task;
             }
         }
-        newest.into_values().filter(|t| self.is_current(t)).collect()
+        newest
+            .into_values()
+            .filter(|t| self.is_current(t) && !self.is_of_earlier_start(t))
+            .collect()
     }
 
     /// Returns the number of slots that have done their work, and the number of all slots. Absent if the service is no
@@ -57,7 +67,7 @@ mod tests {
     use super::*;
     use crate::object::Meta;
     use crate::spec::ServiceSpec;
-    use crate::{NodeId, ServiceId, TaskId, Timestamp};
+    use crate::{NodeId, ServiceId, TaskId};
 
     #[test]
     fn a_slot_is_done_if_its_newest_task_completed_with_the_current_spec() {

@@ -112,6 +112,8 @@ impl Level {
     pub const READY_ROUTES: Self = Self(6);
     /// Lowest level at which a job records the times of its schedule that have fired. An older manager would lose the record.
     pub const FIRED_TIMES: Self = Self(6);
+    /// Lowest level at which a service is stopped and started. An older manager would lose both.
+    pub const STOPPED: Self = Self(6);
     /// Lowest level at which the certificates and accounts of several authorities are kept. An older manager would lose them.
     pub const SPARE_CERTIFICATES: Self = Self(6);
     /// Lowest level at which a restored cluster begins a new life. An older agent would remove the backups of other lives.

@@ -67,7 +67,7 @@ fn slot_goes(seen: &Seen<'_>, service: &Service, task: &Task) -> bool {
             !node.is_some_and(fits) || run_is_over(seen, service, task)
         }
     };
-    pair || closed
+    pair || closed || service.is_stopped
 }
 
 /// Whether the run of the job has ended or was replaced, or another task has completed the slot.

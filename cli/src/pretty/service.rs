@@ -93,6 +93,12 @@ fn mode(sheet: &mut Sheet, s: &Service) {
             rule.idle_after.map_or(String::new(), format_duration),
         );
     }
+    if s.is_stopped {
+        sheet.line(
+            " Stopped",
+            "`rswarm compose start` or `rswarm up` starts the service",
+        );
+    }
     if s.is_asleep {
         sheet.line(" Asleep", "the next request wakes the service");
     }

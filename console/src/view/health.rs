@@ -44,6 +44,9 @@ impl CountedService {
 
     /// The tone and the word for the service.
     pub(crate) fn health(&self) -> (Tone, &'static str) {
+        if self.service.is_stopped {
+            return (Tone::Idle, "Stopped");
+        }
         if let Some(job) = &self.service.job {
             return match job.runs.last().map(|run| run.state) {
                 Some(RunState::Active) => (Tone::Busy, "Running"),

@@ -28,6 +28,7 @@ mod spelling;
 mod stack;
 mod stack_removal;
 mod stack_rollback;
+mod switch;
 mod validate;
 
 use model::object::Object;
@@ -56,6 +57,7 @@ pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{deploy_stack, deploy_stack_in_its_reading};
 pub use stack_removal::{purge_stacks, remove_stacks};
 pub use stack_rollback::{find_revision, require_stack_history, rollback_stack, stack_record};
+pub use switch::{Switch, switch_services};
 
 pub use crate::decision::{Admitted, Refusal, RefusalKind};
 pub use crate::txn::{StackChange, StackVerdict};

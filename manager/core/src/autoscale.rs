@@ -86,7 +86,7 @@ impl Scaler {
         let scales = |s: &ServiceId| {
             state
                 .service(*s)
-                .is_some_and(|s| s.spec.autoscale.is_some() && !s.is_asleep)
+                .is_some_and(|s| s.spec.autoscale.is_some() && !s.is_asleep && !s.is_stopped)
         };
         self.seen.retain(|id, _| scales(id));
         let mut txn = Txn::default();
@@ -97,7 +97,7 @@ impl Scaler {
                 continue;
             };
             // An operator stopped the service or it sleeps, so it has no load.
-            if *replicas == 0 || service.is_asleep {
+            if *replicas == 0 || service.is_asleep || service.is_stopped {
                 continue;
             }
             let Some((to, why)) = self.decide(state, traffic, service, rule, *replicas, now) else {

@@ -35,6 +35,7 @@ fn service_facts(service: &Service) -> Facts {
             update.map(|u| u.state.as_str().to_owned()).unwrap_or_default(),
         ),
         ("asleep", service.is_asleep.to_string()),
+        ("stopped", service.is_stopped.to_string()),
     ];
     facts.extend(
         update
@@ -284,6 +285,8 @@ mod tests {
             update: None,
             scaled: None,
             is_asleep: false,
+            is_stopped: false,
+            started_at: None,
             route_handovers: Vec::new(),
             earlier_authorities: Vec::new(),
             endpoint: Endpoint::default(),

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Meta, Object, Service, SlotKey, Task, TaskStatus};
+use model::object::{Key, Meta, Object, Service, SlotKey, Task, TaskStatus};
 use model::spec::{ServiceMode, ServiceSpec, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
@@ -53,6 +53,9 @@ pub(crate) fn reconcile(
         return remove_all(scratch, id, now, ids);
     };
     let mut wake = Wake::default();
+    if service.is_stopped {
+        return stop_all(scratch, id, now);
+    }
     let is_shut_out = leave::for_handover(scratch, &service, now, ids);
     let handing_over = leave::enforce(scratch, &service, now, &mut wake);
     if service.spec.mode.is_job() {
@@ -368,6 +371,23 @@ fn finish_unplaced(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
             t.status.message = "shutdown before it was assigned".into();
         });
     }
+}
+
+/// Ends the tasks of a stopped service. They stay in the history, with their logs.
+fn stop_all(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Option<Timestamp> {
+    let touched = scratch.touched();
+    for task in by_slot(scratch, id).into_values().flatten() {
+        if task.desired.is_live() && scratch.has_room(id) {
+            scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
+        }
+    }
+    if scratch.touched() > touched {
+        scratch.require_unchanged(Key::Service(id));
+    }
+    lost::review_service(scratch, id);
+    finish_unplaced(scratch, id, now);
+    reap::history(scratch, id);
+    route_handover::drive(scratch, id, now)
 }
 
 /// Ends the tasks of a removed service, unless routes or other services still need them. Returns the time of the next restart.

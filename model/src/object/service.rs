@@ -48,6 +48,10 @@ pub struct Service {
     /// Whether autoscaling has removed the last task, so that the next request to a route wakes the service. The spec has the
     /// number of replicas with which it wakes.
     pub is_asleep: bool,
+    /// Whether a user has stopped the service. It has no live task until a user starts it.
+    pub is_stopped: bool,
+    /// When a user last started the service after its stop or its end; see [`Service::is_of_earlier_start`].
+    pub started_at: Option<Timestamp>,
     /// The routes that the service is taking from other services or giving another kind, each at most once.
     pub route_handovers: Vec<RouteHandover>,
     /// The replaced authorities that its routes still trust, the oldest first.
@@ -117,6 +121,8 @@ impl Service {
             job: None,
             scaled: None,
             is_asleep: false,
+            is_stopped: false,
+            started_at: None,
             route_handovers: Vec::new(),
             earlier_authorities: Vec::new(),
             endpoint: Endpoint::default(),
@@ -235,6 +241,9 @@ impl Service {
             {
                 slots.insert(task.slot);
             }
+        }
+        if self.is_stopped {
+            return (running, 0);
         }
         match self.spec.mode {
             ServiceMode::Replicated { .. } if self.is_asleep => (running, 0),

@@ -59,4 +59,18 @@ pub struct StackSpec {
     pub external_configs: Vec<String>,
     /// Whether this deploy takes its routes and logins from other services that have them. It is not stored, so no rollback does so.
     pub takes_routes: bool,
+    /// What this deploy of a Compose project starts and leaves alone; absent: it starts the services that have failed for good. It is
+    /// not stored.
+    pub starts: Option<Starts>,
+}
+
+/// What a deploy does with services beside changing their specs. The lists have full names.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Starts {
+    /// Services that start again if they are stopped, have ended, or have a rollout that failures have paused.
+    pub started: Vec<String>,
+    /// Services of the files that the deploy does not contain. It neither changes nor removes them.
+    pub kept: Vec<String>,
+    /// Whether services that would get new tasks are stopped.
+    pub stops_changed: bool,
 }

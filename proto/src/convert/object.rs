@@ -29,8 +29,8 @@ checked_messages! {
 
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
-        is_asleep, oldest_revision, route_handovers, earlier_authorities;
-        origin: made
+        is_asleep, is_stopped, oldest_revision, route_handovers, earlier_authorities;
+        origin: made, started_at: started_at_ms
     }
     write { ports: s.endpoint.ports.to_wire(), vips: s.endpoint.vips.to_wire(), status: None, tally: None }
     read {

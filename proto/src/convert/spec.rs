@@ -70,12 +70,14 @@ checked_messages! {
     };
 
     s: m::StackSpec, w::StackSpec {
-        namespace, reading, services, networks, secrets, configs, external_networks, external_secrets, external_configs, takes_routes,
+        namespace, reading, starts, services, networks, secrets, configs, external_networks, external_secrets, external_configs, takes_routes,
         source, changes_origin
     };
 }
 
 messages! {
+    s: m::Starts, w::Starts { started, kept, stops_changed };
+
     a: m::Autoscale, w::Autoscale {
         min, max, requests;
         idle_after: idle_after_ns, cpu: cpu_percent, memory: memory_percent, scale_down_after: scale_down_after_ns

@@ -87,6 +87,10 @@ pub fn run_job(state: &State, reference: &str, now: Timestamp) -> Result<Admitte
             service.spec.mode.as_str()
         )));
     };
+    if service.is_stopped {
+        let text = format!("job {name} is stopped: start it with `rswarm compose start`");
+        return Err(Refusal::new(RefusalKind::InUse, text));
+    }
     if !job::begin(state, service, &mut status, None, now) {
         let active: Vec<String> = status.active().map(|r| r.iteration.to_string()).collect();
         let why = match job::concurrency(&service.spec) {

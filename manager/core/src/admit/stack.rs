@@ -8,14 +8,15 @@ use model::ids::IdSource;
 use model::object::{Key, Network, Object, ObjectKind, STACK_HISTORY_BYTES, Service};
 use model::spec::{
     Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading, STACK_SOURCE_BYTES,
-    ServiceSpec, StackSpec, check_name,
+    ServiceSpec, StackSpec, Starts, check_name,
 };
 use model::{ConfigId, Level, SecretId, ServiceId, Timestamp};
 
 use super::{
-    Admitted, Refusal, RefusalKind, dependencies, level, network, owner, secrets_and_configs, service,
+    Admitted, Refusal, RefusalKind, dependencies, level, network, owner, secrets_and_configs, service, switch,
 };
-use crate::orchestrate::shortfall::has_failed_for_good;
+use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
+use crate::orchestrate::{is_paused_by_failure, revision};
 use crate::state::{Kind, Scratch, State, is_used_by_handover, references, refers_to, user_of_object};
 use crate::txn::{Action, StackChange, StackVerdict};
 use crate::volumes::admission::{mounts, protection};
@@ -31,7 +32,7 @@ const NAMED_MAX: usize = 10;
 /// `prune`, objects that the stack does not contain any more are removed.
 ///
 /// In Compose's reading, a service gets new tasks without a change if it has failed for good, or if its `force_update` in
-/// `stack` is not 0.
+/// `stack` is not 0. [`StackSpec::starts`] chooses what else starts.
 ///
 /// # Errors
 /// [`Refusal`] with the name of the first object that cannot be created or changed. Then nothing is deployed.
@@ -71,7 +72,11 @@ pub fn deploy_stack(
             let is_forced = std::mem::take(&mut spec.task.force_update) != 0;
             let old =
                 (state.named(Kind::Service, &spec.name)).and_then(|key| Service::of(state.object(key)?));
-            if is_forced || old.is_some_and(|old| has_failed_for_good(state, &old)) {
+            let may_start = stack
+                .starts
+                .as_ref()
+                .is_none_or(|s| s.started.contains(&spec.name));
+            if is_forced || old.is_some_and(|old| may_start && has_failed_for_good(state, &old)) {
                 change.again.insert(spec.name.clone(), is_forced);
             }
         }
@@ -242,7 +247,8 @@ impl<'a> StackUpdate<'a> {
             self.note(key, name, verdict);
         }
         let mut services = stack.services;
-        services.extend(self.other_services(&namespace, &services, prune));
+        let starts = stack.starts.unwrap_or_default();
+        services.extend(self.other_services(&namespace, &services, &starts.kept, prune));
         let given: BTreeSet<String> = services.iter().map(|spec| spec.name.clone()).collect();
         for spec in services {
             let ports = spec.endpoint.ports.clone();
@@ -266,6 +272,7 @@ impl<'a> StackUpdate<'a> {
                 change.verdict = StackVerdict::Updated;
             }
         }
+        self.start_services(&namespace, &starts, now)?;
         if self.state.level() >= Level::PROJECTS {
             self.prune_objects(&namespace, &external, prune);
         }
@@ -275,6 +282,54 @@ impl<'a> StackUpdate<'a> {
         }
         self.scratch.occasion.reading = Some((namespace, stack.reading));
         Ok(())
+    }
+
+    /// Starts or stops the services of the stack as the request says, after they have got their specs.
+    fn start_services(&mut self, namespace: &str, starts: &Starts, now: Timestamp) -> Result<(), Refusal> {
+        let state = self.state;
+        for id in self.services().into_iter().filter(|_| starts.stops_changed) {
+            let is_changed = |is: &Arc<Service>| {
+                state
+                    .service(id)
+                    .is_none_or(|was| !was.spec.task.runs_like(&is.spec.task))
+            };
+            if self.scratch.service(id).is_some_and(is_changed) {
+                switch::stop(&mut self.scratch, id, now)?;
+            }
+        }
+        let names = BTreeSet::from_iter(&starts.started);
+        let is_started = |s: &&Arc<Service>| {
+            names.contains(&s.spec.name) && owner::belongs(&self.scratch, Key::Service(s.id), namespace)
+        };
+        let started = Vec::from_iter(self.scratch.services().filter(is_started).cloned());
+        for found in &started {
+            let (id, name) = (found.id, &found.spec.name);
+            if is_paused_by_failure(found) {
+                self.scratch.edit_service(id, |s| {
+                    s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now))
+                });
+                self.warnings.push(format!(
+                    "the rollout of service {name} has failed earlier, so it is tried again"
+                ));
+            }
+            if state.level() >= Level::STOPPED {
+                switch::start(&mut self.scratch, id, now)?;
+            } else if has_ended(&self.scratch, found) {
+                self.warnings.push(format!(
+                    "service {name} has ended, and does not run again below level {}: run `rswarm service update --force {name}`",
+                    Level::STOPPED.number()
+                ));
+            }
+            let verdict = StackVerdict::of_existing(state.service(id) == self.scratch.service(id));
+            match self.changes.iter_mut().find(|c| c.key == Key::Service(id)) {
+                Some(change) if change.verdict == StackVerdict::Created => {}
+                Some(change) => change.verdict = verdict,
+                None => self.note(Key::Service(id), name.clone(), verdict),
+            }
+        }
+        started
+            .iter()
+            .try_for_each(|s| switch::check_dependencies(state, &self.scratch, s.id))
     }
 
     /// Adds the way out to the refusal of a service if one of its `ports` belongs to a service of the stack that is not `given`.
@@ -382,14 +437,25 @@ impl<'a> StackUpdate<'a> {
         Ok(())
     }
 
-    /// Handles the services that are not `given`. Those of the stack go with `prune`, and otherwise get the new content
+    /// Handles the services that are neither `given` nor `kept`. Those of the stack go with `prune`, and otherwise get the new content
     /// of its secrets and configs: returns their new specs. Services outside the stack keep their versions.
-    fn other_services(&mut self, namespace: &str, given: &[ServiceSpec], prune: bool) -> Vec<ServiceSpec> {
+    fn other_services(
+        &mut self,
+        namespace: &str,
+        given: &[ServiceSpec],
+        kept: &[String],
+        prune: bool,
+    ) -> Vec<ServiceSpec> {
         let state = self.state;
         let replaced: BTreeSet<Key> = (self.changes.iter())
             .filter_map(|c| state.named(c.key.parts()?.0, &c.name).filter(|old| *old != c.key))
             .collect();
-        let given: BTreeSet<&str> = given.iter().map(|s| s.name.as_str()).collect();
+        let given: BTreeSet<&str> = given
+            .iter()
+            .map(|s| &s.name)
+            .chain(kept)
+            .map(String::as_str)
+            .collect();
         let mut specs = Vec::new();
         for service in state.services().filter(|s| !given.contains(s.spec.name.as_str())) {
             let mut used = references(&service.spec.task).filter(|key| replaced.contains(key));

@@ -18,6 +18,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("RollbackService", "service rollback"),
     ("RebalanceService", "service rebalance"),
     ("SteerRollout", "service pause|resume|promote|abort"),
+    ("SwitchServices", "compose start|stop|restart"),
     ("RunJob", "service run"),
     ("ServiceHistory", "service history"),
     ("ServiceWhy", "service why"),

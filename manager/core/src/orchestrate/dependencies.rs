@@ -39,15 +39,27 @@ pub(super) fn task_is_blocked(scratch: &mut Scratch, id: ServiceId, spec: &TaskS
 /// The reason why the task must wait, as a text for the user.
 fn check_start(state: &State, id: ServiceId, spec: &TaskSpec) -> Result<Vec<Key>, String> {
     if state.service(id).is_some_and(|s| s.spec.mode.is_job()) {
-        check_not_changing(state, spec, |s| {
-            s.update.as_ref().is_some_and(|u| u.state.is_active())
-        })?;
+        check_not_changing(state, spec, is_rolling)?;
         return check_all(state, &spec.depends_on);
+    }
+    // A migration that runs again must not lose its database to the rollout of the same deploy.
+    let is_started_again = |s: &Arc<Service>| {
+        let mut ended = state
+            .tasks_of_service(id)
+            .filter(|t| t.status.state.is_terminal());
+        s.started_at.is_some() && ended.all(|t| s.is_of_earlier_start(t))
+    };
+    if state.service(id).is_some_and(is_started_again) {
+        check_not_changing(state, spec, is_rolling)?;
     }
     let has_run = (state.tasks_of_service(id))
         .any(|t| t.running_at.is_some() && t.desired != DesiredState::Remove && t.spec.runs_like(spec));
     let is_awaited = |dependency: &&Dependency| !has_run || is_on_its_way(state, dependency);
     check_all(state, spec.depends_on.iter().filter(is_awaited))
+}
+
+fn is_rolling(service: &Service) -> bool {
+    !service.is_stopped && service.update.as_ref().is_some_and(|u| u.state.is_active())
 }
 
 /// Whether a dependency is still starting, or still working towards its completion, so that it is worth waiting for.
@@ -56,11 +68,15 @@ fn is_on_its_way(state: &State, dependency: &Dependency) -> bool {
         return false;
     };
     let must_complete = dependency.condition == DependencyCondition::Completed;
-    let has_failed =
-        |t: &Arc<Task>| ended_by_itself(t) && t.status.state != TaskState::Complete && service.is_current(t);
+    let has_failed = |t: &Arc<Task>| {
+        ended_by_itself(t)
+            && t.status.state != TaskState::Complete
+            && service.is_current(t)
+            && !service.is_of_earlier_start(t)
+    };
     // A migration that has failed may be repeated for ever.
     let is_failing = must_complete && state.tasks_of_service(service.id).any(has_failed);
-    if is_failing || dependency.condition.never(&service.spec).is_some() {
+    if is_failing || service.is_stopped || dependency.condition.never(&service.spec).is_some() {
         return false;
     }
     let slots = by_slot(state, service.id);
@@ -253,6 +269,13 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
             in_each_slot(state, service, "completed", |t| done.contains(&t.id))
         }
     };
+    let by = by.map_err(|why| {
+        if service.is_stopped {
+            "it is stopped".into()
+        } else {
+            why
+        }
+    });
     by.map(|mut keys| {
         keys.push(Key::Service(service.id));
         keys
@@ -266,7 +289,9 @@ fn started(state: &State, service: &Service) -> Result<Vec<Key>, String> {
         let is_enough = t.is_running() || (is_started_early(t) && t.fills_slot());
         is_enough && t.desired == DesiredState::Running
     };
-    let ran = |t: &&Arc<Task>| runs(t) || (ends && t.status.state == TaskState::Complete);
+    let ran = |t: &&Arc<Task>| {
+        runs(t) || (ends && t.status.state == TaskState::Complete && !service.is_of_earlier_start(t))
+    };
     match state.tasks_of_service(service.id).find(ran) {
         Some(task) => Ok(vec![Key::Task(task.id)]),
         None if service.spec.mode == (ServiceMode::Replicated { replicas: 0 }) => {

@@ -35,6 +35,14 @@ pub fn restart_after(service: &Service, tasks: &[Arc<Task>]) -> Restart {
     let Some(last) = tasks.last() else {
         return Restart::Now;
     };
+    // During a rollout, the slot would run its earlier spec once more.
+    if service.is_of_earlier_start(last) && (service.is_current(last) || !service.is_between_specs()) {
+        return Restart::Now;
+    }
+    let tasks = &tasks[tasks
+        .iter()
+        .rposition(|t| service.is_of_earlier_start(t))
+        .map_or(0, |at| at + 1)..];
     if !ended_by_itself(last) {
         if has_died_with_its_host(last) && !last.was_lost {
             // The cause may be a killed shim, which can happen again at once.

@@ -18,6 +18,9 @@ use crate::state::volumes::{host_name, node_argument};
 /// for a node are left out, because the scheduler explains them.
 pub fn reasons(state: &State, service: &Service) -> Vec<(String, String)> {
     let whole = |why: &str| vec![(service.spec.name.clone(), why.to_owned())];
+    if service.is_stopped {
+        return whole("the service is stopped: `rswarm compose start` or `rswarm up` starts it");
+    }
     match service.spec.mode {
         ServiceMode::Replicated { replicas: 0 } => return whole("the service is scaled to 0 replicas"),
         ServiceMode::Replicated { .. } if service.is_asleep => {
@@ -44,14 +47,26 @@ pub(crate) fn has_failed_for_good(state: &State, service: &Service) -> bool {
         return service.spec.schedule.is_none()
             && job.runs.last().is_some_and(|run| run.state == RunState::Failed);
     }
-    by_slot(state, service.id).into_values().any(|tasks| {
-        let has_failed = |last: &Arc<Task>| {
-            matches!(last.status.state, TaskState::Failed | TaskState::Rejected) && service.is_current(last)
-        };
-        tasks.last().is_some_and(has_failed)
-            && !tasks.iter().any(|t| t.is_live())
-            && matches!(restart_after(service, &tasks), Restart::Never)
-    })
+    last_ones(state, service).any(|t| matches!(t.status.state, TaskState::Failed | TaskState::Rejected))
+}
+
+/// Whether a task of the current spec or the last run of a job has ended, with any result, and nothing follows it.
+pub(crate) fn has_ended(state: &State, service: &Service) -> bool {
+    if let Some(job) = &service.job {
+        return service.spec.schedule.is_none() && job.active().next().is_none();
+    }
+    last_ones(state, service).next().is_some()
+}
+
+/// The tasks of the current spec that get no successor.
+fn last_ones(state: &State, service: &Service) -> impl Iterator<Item = Arc<Task>> {
+    by_slot(state, service.id)
+        .into_values()
+        .filter_map(move |mut tasks| {
+            let is_over =
+                !tasks.iter().any(|t| t.is_live()) && restart_after(service, &tasks) == Restart::Never;
+            tasks.pop().filter(|last| is_over && service.is_current(last))
+        })
 }
 
 /// The reason why a slot has no ready task; `None` if it has one, needs none, or waits for a node.
@@ -72,7 +87,7 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
         }
         let next = match restart_after(service, tasks) {
             Restart::Never if last.is_done() => {
-                "it is done, and runs again when the spec of the service changes"
+                "it is done, and runs again with `rswarm up`, or when the spec of the service changes"
             }
             Restart::Never if is_job => "the run of the job makes no further attempt",
             Restart::Never if last.spec.restart.condition == RestartCondition::None => {

@@ -13,6 +13,7 @@ pub(crate) fn may_sleep(state: &State, service: &Service) -> bool {
     let has_tasks = |id: &ServiceId| state.tasks_of_service(*id).any(|t| t.is_live());
     spec.autoscale.as_ref().is_some_and(|rule| rule.min == 0)
         && matches!(spec.mode, ServiceMode::Replicated { replicas } if replicas > 0)
+        && !service.is_stopped
         && !service.is_between_specs()
         && service.open_handovers().next().is_none()
         && !state.dependents(&spec.name).iter().any(has_tasks)

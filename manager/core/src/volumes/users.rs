@@ -164,10 +164,10 @@ fn name_in(service: &Service, slot: u32, name: &str) -> Option<String> {
     template::volume_name_in(name, service.id, &service.spec, slot)
 }
 
-/// The number of slots that a service has also while it has no task: it sleeps, or waits for its next run.
+/// The number of slots that a service has also while it has no task: it sleeps, is stopped, or waits for its next run.
 fn resting_slots(service: &Service) -> u32 {
     match service.spec.mode {
-        ServiceMode::Replicated { replicas } if service.is_asleep => replicas,
+        ServiceMode::Replicated { replicas } if service.is_asleep || service.is_stopped => replicas,
         ServiceMode::ReplicatedJob { completions, .. } => completions,
         ServiceMode::Replicated { .. } | ServiceMode::Global | ServiceMode::GlobalJob => 0,
     }

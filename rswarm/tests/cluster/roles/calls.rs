@@ -156,6 +156,7 @@ fn writes(aim: &Aim) -> Vec<Row> {
     let empty = m!(c::DeployStackRequest { stack: m!(types::StackSpec { namespace: stack, configs: [config.clone()] }) });
     vec![
         row("ScaleServices", In(Operate), m!(c::ScaleServicesRequest { scales: [m!(c::Scale { reference: idle })] }), ""),
+        row("SwitchServices", In(Operate), m!(c::SwitchServicesRequest { references: [idle.to_string()] }), ""),
         row("RebalanceService", In(Operate), m!(c::RebalanceServiceRequest { reference: idle, dry_run: true }), ""),
         failing("SteerRollout", In(Operate), m!(c::SteerRolloutRequest { reference: idle }), Code::Unknown),
         failing("RunJob", In(Operate), m!(c::RunJobRequest { reference: idle }), Code::Unknown),

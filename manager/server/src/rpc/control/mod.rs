@@ -461,6 +461,23 @@ impl Control for ControlRpc {
         Ok(updated(self.write(id, renew).await?))
     }
 
+    async fn switch_services(
+        &self,
+        request: Request<wire::SwitchServicesRequest>,
+    ) -> RpcResult<wire::UpdateReply> {
+        let id = RequestOrigin::of(&request).naming(Kind::Service, &request.get_ref().references);
+        let switch = match request.get_ref().switch() {
+            wire::Switch::Start => admit::Switch::Start,
+            wire::Switch::Stop => admit::Switch::Stop,
+            wire::Switch::Restart => admit::Switch::Restart,
+        };
+        let names = request.into_inner().references;
+        let written = self.write(id, move |state, now, _| {
+            admit::switch_services(state, &names, switch, now)
+        });
+        Ok(updated(written.await?))
+    }
+
     async fn run_job(&self, request: Request<wire::RunJobRequest>) -> RpcResult<wire::UpdateReply> {
         let id = RequestOrigin::of(&request).naming(Kind::Service, [&request.get_ref().reference]);
         let reference = request.into_inner().reference;

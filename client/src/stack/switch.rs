@@ -1,0 +1,90 @@
+//! Stops, starts and restarts services, which are given by their full names or IDs. Each function returns the manager's warnings.
+
+use std::time::Duration;
+
+use model::object::Service;
+use proto::control::{Switch, SwitchServicesRequest};
+use tonic::{Code, Status};
+
+use crate::calls::{CallError, Client};
+
+/// Time between two looks at tasks that stop.
+const POLL: Duration = Duration::from_millis(100);
+/// Longest wait for tasks beyond their grace period. Their node may be away.
+const STOP_MARGIN: Duration = Duration::from_secs(60);
+
+async fn switch<E: CallError>(
+    client: &Client<E>,
+    services: &[String],
+    switch: Switch,
+) -> Result<Vec<String>, E> {
+    let request = SwitchServicesRequest {
+        references: services.to_vec(),
+        switch: switch.into(),
+    };
+    match client.control().switch_services(request).await {
+        Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
+            "E_LEVEL: this cluster cannot stop or start services: upgrade all hosts, and raise the level with `rswarm swarm update --level newest`",
+        )
+        .into()),
+        reply => Ok(client.reply(reply).await?.warnings),
+    }
+}
+
+/// Stops services, each before those that it depends on. Returns when their tasks have ended.
+///
+/// # Errors
+/// The manager refuses, or a task does not end in time.
+pub async fn stop<E: CallError>(client: &Client<E>, services: &[String]) -> Result<Vec<String>, E> {
+    let (mut left, mut warnings) = (Vec::new(), Vec::new());
+    for name in services {
+        left.push(client.service(name).await?);
+    }
+    while !left.is_empty() {
+        let needed = left.iter().flat_map(|s| &s.spec.task.depends_on);
+        let needed: Vec<String> = needed.map(|d| d.service.clone()).collect();
+        let is_circle = left.iter().all(|s| needed.contains(&s.spec.name));
+        let next = Vec::from_iter(left.extract_if(.., |s| is_circle || !needed.contains(&s.spec.name)));
+        let names = Vec::from_iter(next.iter().map(|s| s.spec.name.clone()));
+        warnings.extend(switch(client, &names, Switch::Stop).await?);
+        for service in &next {
+            wait_until_ended(client, service).await?;
+        }
+    }
+    Ok(warnings)
+}
+
+async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -> Result<(), E> {
+    let limit = STOP_MARGIN.saturating_add(service.spec.task.container.stop_grace.unwrap_or_default());
+    let (began, filter) = (std::time::Instant::now(), [format!("service={}", service.id)]);
+    loop {
+        let tasks = client.tasks(&filter).await?;
+        let Some(task) = tasks.iter().find(|t| !t.status.state.is_terminal()) else {
+            return Ok(());
+        };
+        if began.elapsed() > limit {
+            let (task, name) = (task.name(), &service.spec.name);
+            let text = format!(
+                "{task} has not ended, so the services that it depends on are not stopped: `rswarm service ps {name}` shows its node"
+            );
+            return Err(Status::failed_precondition(text).into());
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+/// Starts services that are stopped or have ended. Does not wait for their tasks.
+///
+/// # Errors
+/// The manager refuses.
+pub async fn start<E: CallError>(client: &Client<E>, services: &[String]) -> Result<Vec<String>, E> {
+    switch(client, services, Switch::Start).await
+}
+
+/// Replaces the tasks of running services by a rollout, and starts the others. Does not wait for their tasks.
+///
+/// # Errors
+/// The manager refuses.
+pub async fn restart<E: CallError>(client: &Client<E>, services: &[String]) -> Result<Vec<String>, E> {
+    switch(client, services, Switch::Restart).await
+}

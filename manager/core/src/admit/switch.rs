@@ -1,0 +1,156 @@
+//! Stops, starts and restarts services. Their specs, replicas and volumes stay.
+
+use model::object::{Key, Service, UpdateState};
+use model::spec::DependencyCondition;
+use model::{Level, ServiceId, Timestamp};
+
+use super::{Admitted, Refusal, RefusalKind, dependencies, level, service};
+use crate::orchestrate::job;
+use crate::orchestrate::shortfall::has_ended;
+use crate::state::{Kind, Scratch, State};
+
+/// What a user does with a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Switch {
+    /// Starts the service if it is stopped or has ended.
+    Start,
+    /// Ends all tasks until the next start.
+    Stop,
+    /// Replaces running tasks by a rollout; else as `Start`.
+    Restart,
+}
+
+/// Stops, starts or restarts services in one transaction.
+///
+/// # Errors
+/// [`Refusal`] if one of the services is missing, or if the level of the cluster is too low. Then no service changes.
+pub fn switch_services(
+    state: &State,
+    references: &[String],
+    switch: Switch,
+    now: Timestamp,
+) -> Result<Admitted, Refusal> {
+    require_level(state)?;
+    let (mut scratch, mut ids, mut warnings) = (Scratch::new(state), Vec::new(), Vec::new());
+    for reference in references {
+        let found = service::named(state, reference, None)?;
+        let id = found.id;
+        match switch {
+            Switch::Stop => stop(&mut scratch, id, now)?,
+            Switch::Restart if !found.is_stopped && state.tasks_of_service(id).any(|t| t.is_live()) => {
+                // A new rollout would spread a spec that has failed, or that waits for a promotion.
+                if found.is_between_specs() && !is_rolling(found) {
+                    let name = &found.spec.name;
+                    let text = format!(
+                        "service {name} is not restarted, because its rollout waits for you: see rswarm service inspect --pretty {name}"
+                    );
+                    return Err(Refusal::new(RefusalKind::InUse, text));
+                }
+                let mut spec = (*found.spec).clone();
+                spec.task.force_update = spec.task.force_update.wrapping_add(1);
+                service::change(&mut scratch, id, spec, now, &mut Vec::new())?;
+            }
+            Switch::Start | Switch::Restart => start(&mut scratch, id, now)?,
+        }
+        ids.push(id);
+    }
+    ids.iter()
+        .try_for_each(|id| check_dependencies(state, &scratch, *id))?;
+    dependencies::restart_dependents(state, &mut scratch, ids.clone(), now, &mut warnings)?;
+    Ok(Admitted {
+        warnings,
+        ..Admitted::new(scratch, ids.into_iter().map(Key::Service).collect())
+    })
+}
+
+fn require_level(state: &State) -> Result<(), Refusal> {
+    level::require(
+        state,
+        Level::STOPPED,
+        "the stop or start of a service",
+        "forget it",
+    )
+}
+
+fn is_rolling(service: &Service) -> bool {
+    service.update.as_ref().is_some_and(|u| u.state.is_active())
+}
+
+/// Stops a service, and ends the active runs of a job.
+pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Result<(), Refusal> {
+    require_level(scratch)?;
+    let mut runs = scratch.service(id).and_then(|s| s.job.clone());
+    if let Some(runs) = &mut runs {
+        let state: &State = scratch;
+        runs.replace(now, |_| true, |run| job::completed(state, id, run));
+    }
+    scratch.edit_service(id, |s| (s.is_stopped, s.is_asleep, s.job) = (true, false, runs));
+    Ok(())
+}
+
+/// Starts a stopped service, or the slots of a service whose programs have ended. Running tasks stay.
+pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Result<(), Refusal> {
+    let Some(found) = scratch
+        .service(id)
+        .filter(|s| s.is_stopped || has_ended(scratch, s))
+        .cloned()
+    else {
+        return Ok(());
+    };
+    let (mut runs, mut update) = (found.job.clone(), found.update.clone());
+    if let Some(runs) = &mut runs {
+        // A schedule does not make up for the time of the stop.
+        runs.next_at = job::next_of(scratch, &found.spec, now).map_err(Refusal::invalid)?;
+        if found.spec.schedule.is_none() {
+            job::begin(scratch, &found, runs, None, now);
+        }
+    }
+    // No task is left to replace, and a rollout would start the earlier spec first.
+    if found.is_stopped && is_rolling(&found) && !scratch.tasks_of_service(id).any(|t| t.is_live()) {
+        update = None;
+    }
+    // The deadline of waiting canaries begins again.
+    if let Some(update) = update
+        .as_mut()
+        .filter(|u| found.is_stopped && u.state == UpdateState::Canary)
+    {
+        update.started_at = now;
+    }
+    scratch.edit_service(id, |s| {
+        (s.is_stopped, s.started_at, s.job, s.update) = (false, Some(now), runs, update)
+    });
+    Ok(())
+}
+
+/// Refuses a request after which new tasks of a service would wait for a stopped service.
+pub(super) fn check_dependencies(before: &State, after: &State, id: ServiceId) -> Result<(), Refusal> {
+    let Some(found) = after
+        .service(id)
+        .filter(|s| !s.is_stopped && before.service(id) != Some(*s))
+    else {
+        return Ok(());
+    };
+    let has_run = after
+        .tasks_of_service(id)
+        .any(|t| t.running_at.is_some() && found.is_current(t));
+    if has_run && !found.spec.mode.is_job() {
+        return Ok(());
+    }
+    for dependency in &found.spec.task.depends_on {
+        let Some(Key::Service(other)) = after.named(Kind::Service, &dependency.service) else {
+            continue;
+        };
+        let is_done = |s: &Service| {
+            let completion = s.completion(after.tasks_of_service(other).map(|t| &**t));
+            dependency.condition != DependencyCondition::Healthy
+                && completion.is_some_and(|(done, all)| done == all)
+        };
+        if after.service(other).is_some_and(|s| s.is_stopped && !is_done(s)) {
+            let (name, other) = (&found.spec.name, &dependency.service);
+            let text =
+                format!("service {name} would wait for {other}, which is stopped: start that service too");
+            return Err(Refusal::new(RefusalKind::InUse, text));
+        }
+    }
+    Ok(())
+}
