@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use model::object::{NodeRole, NodeState, Object};
+use model::object::{NodeRole, NodeSpec, NodeState, Object};
 use proto::control::{Info, JoinTokenRequest};
 use proto::types::Kind;
 use tokio::time::{Instant, sleep};
@@ -68,7 +68,7 @@ async fn add(client: &Client, mut login: Login, cluster: &str, args: &AddArgs) -
         render::progress(&format!("The host has rswarm already: {program}"));
         info = ask(&there()).await;
         if let Some(info) = info.as_ref().filter(|info| info.active || info.locked) {
-            return member(client, info, cluster).await;
+            return member(client, info, cluster, args.role).await;
         }
         examine(&login, program).await?;
     } else {
@@ -83,7 +83,7 @@ async fn add(client: &Client, mut login: Login, cluster: &str, args: &AddArgs) -
         }
     }
     match info {
-        Some(info) if info.active || info.locked => member(client, &info, cluster).await,
+        Some(info) if info.active || info.locked => member(client, &info, cluster, args.role).await,
         Some(_) => join(client, &there(), args).await,
         None => Err(Fail::new(format!(
             "its daemon does not answer after {} s. A login that prints text also causes this. The log of the daemon ends with:\n{}",
@@ -126,8 +126,8 @@ async fn start(login: &Login, program: &str, has_systemd: bool) -> Result<(), Fa
     require_success("the start of the daemon", &output)
 }
 
-/// Reports on a host that is a node already.
-async fn member(client: &Client, info: &Info, cluster: &str) -> Result<(), Fail> {
+/// Reports on a host that is a node already, and promotes it if it should be a manager. The default role demotes no manager.
+async fn member(client: &Client, info: &Info, cluster: &str, role: NodeRole) -> Result<(), Fail> {
     if info.locked {
         return Err(Fail::new(
             "it is a locked manager: run `rswarm swarm unlock` there",
@@ -139,6 +139,18 @@ async fn member(client: &Client, info: &Info, cluster: &str) -> Result<(), Fail>
         ));
     }
     let name = wait_until_ready(client, &info.node_id).await?;
+    if role == NodeRole::Manager && !info.manager {
+        let promote = |spec: &mut NodeSpec| {
+            spec.role = role;
+            Ok::<(), Fail>(())
+        };
+        let (_, warnings) = client::nodes::update_spec(client, &info.node_id, promote).await?;
+        warnings.iter().for_each(|warning| render::warn(warning));
+        render::line(format!(
+            "Node {name} is in the cluster already, and is promoted to a manager."
+        ));
+        return Ok(());
+    }
     render::line(format!(
         "Node {name} is in the cluster already, and is unchanged."
     ));
