@@ -8,6 +8,8 @@ pub use machine::{Disk, Machine};
 
 // From files to a request.
 mod builds;
+mod external_networks;
+mod host_paths;
 mod image_volumes;
 mod images;
 mod node_volumes;

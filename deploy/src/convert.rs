@@ -34,6 +34,9 @@ pub use service::IMAGE_LABEL;
 
 pub(crate) use validate::validate;
 
+use std::collections::BTreeMap;
+
+use model::NodeId;
 use model::spec::{Reading, StackSpec};
 
 use crate::compose::ComposeFile;
@@ -49,6 +52,8 @@ pub struct Converted {
     pub images: Vec<ServiceImage>,
     /// How each service keeps the volumes of its image, in the same order. Empty in Swarm's reading.
     pub image_mounts: Vec<ImageMounts>,
+    /// The services that only absolute paths or devices tie to a node, by name. Each has the project's node if that has one of them.
+    pub path_nodes: BTreeMap<String, Option<NodeId>>,
 }
 
 pub(crate) fn convert(
@@ -97,17 +102,19 @@ pub(crate) fn convert(
         starts: None,
     };
     let mut image_mounts = Vec::new();
+    let mut path_nodes = BTreeMap::new();
     if reading == Reading::Compose {
         let services = file.services.iter().zip(&spec.services);
         image_mounts.extend(services.map(|(service, spec)| ImageMounts::new(namespace, &service.key, spec)));
         aliases::add(&mut spec.services, &mut stack);
         data::replace_empty_secrets(&mut spec, &stack);
-        project_paths::settle(&mut spec, &mut stack);
+        path_nodes = project_paths::settle(&mut spec, &mut stack);
         (spec.services.iter_mut()).for_each(|service| literal::protect(&mut service.task.container));
     }
     Converted {
         stack: spec,
         images,
         image_mounts,
+        path_nodes,
     }
 }

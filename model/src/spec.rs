@@ -9,6 +9,7 @@ mod disconnect;
 mod generic;
 mod health;
 mod hook;
+mod host_paths;
 mod image;
 mod job;
 mod log;

@@ -33,13 +33,6 @@ const KNOWN: &[Known] = &[
         after: &[],
     },
     Known {
-        name: "up accepts a folder on one host with a volume on another",
-        symptoms: &["command-does-not-end"],
-        subjects: &["project"],
-        during: &["project-up new-folder"],
-        after: &[],
-    },
-    Known {
         name: "the same up fails for ever after its rollout has paused",
         symptoms: &["command-fails"],
         subjects: &["project"],
@@ -58,13 +51,6 @@ const KNOWN: &[Known] = &[
         symptoms: &["/file/db/schema"],
         subjects: &["notes_app"],
         during: &["project-up migration"],
-        after: &[],
-    },
-    Known {
-        name: "a service runs on a host that lacks the files of its absolute folder",
-        symptoms: &["/file/photos/cat"],
-        subjects: &["notes_front"],
-        during: &["project-up absolute-folder"],
         after: &[],
     },
 ];

@@ -9,6 +9,7 @@ mod manager_answers;
 mod membership;
 mod registry_login;
 mod serve;
+mod spares;
 
 use std::sync::Arc;
 
@@ -37,6 +38,8 @@ pub(crate) struct Images {
     keychain: Keychain,
     /// Whether the disk with the image store is nearly full.
     disk_is_short: watch::Sender<bool>,
+    /// IDs of the images of which this node should fetch the second copy.
+    spares: watch::Sender<Vec<String>>,
 }
 
 impl Images {
@@ -59,6 +62,7 @@ impl Images {
             runtime,
             keychain,
             disk_is_short: watch::Sender::new(false),
+            spares: watch::Sender::default(),
         }
     }
 
@@ -72,11 +76,12 @@ impl Images {
         *self.disk_is_short.borrow()
     }
 
-    /// Reports the images of this host to the managers, and keeps free space on the disk. Runs as long as the agent.
+    /// Reports the images of this host to the managers, fetches second copies, and keeps free space on the disk. Runs as long as the agent.
     pub(crate) async fn run(&self) {
         tokio::select! {
             () = self.report_inventory() => {}
             () = self.keep_room() => {}
+            () = self.fetch_spares() => {}
         }
     }
 }

@@ -76,7 +76,10 @@ struct Question<'a> {
 
 /// Returns the services that a stack had when it was removed; none if the managers do not remember it. Nodes keep no name for the images of
 /// tasks, so `down` and `up` would otherwise move a database to the newest image of its tag.
-async fn removed_services<E: CallError>(client: &Client<E>, stack: &str) -> Result<Vec<Arc<ServiceSpec>>, E> {
+pub(super) async fn removed_services<E: CallError>(
+    client: &Client<E>,
+    stack: &str,
+) -> Result<Vec<Arc<ServiceSpec>>, E> {
     let removed = client
         .control()
         .stack_history(StackHistoryRequest::default())

@@ -120,6 +120,8 @@ pub async fn prepare<F: Frontend>(
         existing?;
     }
     check_level(&info, &converted.stack, options)?;
+    super::external_networks::check(client, &converted.stack.external_networks).await?;
+    super::host_paths::place(client, frontend, &mut converted, &stored).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;
     if reading == Reading::Compose {
         let services = &mut converted.stack.services;

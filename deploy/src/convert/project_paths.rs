@@ -3,10 +3,11 @@
 //! A relative path or one with `~` is on the machine of the user. Small files that are only read travel to the nodes.
 //! For all others the service runs on the project's node.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use model::spec::{ContainerSpec, Mount, MountKind, ServiceSpec, StackSpec, volume_mount};
+use model::NodeId;
+use model::spec::{ContainerSpec, Mount, MountKind, ServiceSpec, StackSpec};
 
 use super::context::{ProjectNode, StackContext};
 use super::mount::project_device;
@@ -15,8 +16,9 @@ use super::travel::{Luggage, Parcel};
 use crate::ReadError;
 use crate::compose::{ComposeMountKind, ComposeService};
 
-/// Replaces the mounts that travel, and binds the other users of the project's paths to its node.
-pub(super) fn settle(spec: &mut StackSpec, stack: &mut StackContext<'_>) {
+/// Replaces the mounts that travel, and binds the other users of the project's paths to its node. Returns
+/// [`super::Converted::path_nodes`].
+pub(super) fn settle(spec: &mut StackSpec, stack: &mut StackContext<'_>) -> BTreeMap<String, Option<NodeId>> {
     let mounts = spec
         .services
         .iter()
@@ -24,27 +26,17 @@ pub(super) fn settle(spec: &mut StackSpec, stack: &mut StackContext<'_>) {
     let mut paths = ProjectPaths {
         written: mounts
             .filter(|mount| !mount.read_only)
-            .filter_map(node_path)
+            .filter_map(Mount::node_path)
             .collect(),
         luggage: Luggage::default(),
         has_named_socket: false,
+        path_nodes: BTreeMap::new(),
     };
     for (service, spec) in stack.file.services.iter().zip(&mut spec.services) {
         paths.of_service(service, spec, stack);
     }
     paths.luggage.store(spec, stack);
-}
-
-/// The path on the node that a mount shows.
-fn node_path(mount: &Mount) -> Option<String> {
-    match &mount.kind {
-        MountKind::Bind { source, .. } => Some(source.clone()),
-        MountKind::Volume { options, .. } => {
-            let folder = volume_mount(options).ok()?.filter(|mount| mount.is_bind())?;
-            Some(folder.device.trim_end_matches('/').to_owned())
-        }
-        MountKind::Tmpfs(_) => None,
-    }
+    paths.path_nodes
 }
 
 struct ProjectPaths {
@@ -52,6 +44,7 @@ struct ProjectPaths {
     written: BTreeSet<String>,
     luggage: Luggage,
     has_named_socket: bool,
+    path_nodes: BTreeMap<String, Option<NodeId>>,
 }
 
 impl ProjectPaths {
@@ -64,12 +57,13 @@ impl ProjectPaths {
         let is_placed = spec.mode.is_global() || !spec.task.placement.constraints.is_empty();
         let container = &mut spec.task.container;
         // A device such as /dev/ttyUSB0 is one of the user's machine, too.
-        let mut stays = !container.options.devices.is_empty();
+        let has_devices = !container.options.devices.is_empty();
+        let mut stays = false;
         let targets = targets(container);
         // The mounts of the key `tmpfs` come last, and have no entry in `volumes`.
         let mut entries = mounted::of_service(service, stack).into_iter();
         for mut mount in std::mem::take(&mut container.mounts) {
-            let (Some(entry), Some(source)) = (entries.next(), node_path(&mount)) else {
+            let (Some(entry), Some(source)) = (entries.next(), mount.node_path()) else {
                 container.mounts.push(mount);
                 continue;
             };
@@ -104,8 +98,34 @@ impl ProjectPaths {
                 }
             }
         }
-        if let (true, ProjectNode::Local(node)) = (stays && !is_placed, stack.environment.node) {
-            spec.task.placement.constraints.push(format!("node.id=={node}"));
+        if is_placed {
+            return;
+        }
+        let here = match stack.environment.node {
+            ProjectNode::Local(node) => Some(node),
+            ProjectNode::Unknown | ProjectNode::Remote => None,
+        };
+        let (placement, paths) = (&mut spec.task.placement, container.host_paths());
+        if let Some(node) = here.filter(|_| stays || has_devices) {
+            placement.constraints.push(format!("node.id=={node}"));
+        }
+        let is_for_one_node =
+            has_devices || (placement.spread.is_empty() && placement.max_replicas_per_node == 0);
+        if is_for_one_node && !stays && !paths.is_empty() {
+            let is_made = |m: &Mount| {
+                matches!(
+                    m.kind,
+                    MountKind::Bind {
+                        create_source: true,
+                        ..
+                    }
+                )
+            };
+            let is_here = has_devices
+                || container.mounts.iter().any(is_made)
+                || !paths.iter().all(|path| is_missing(path, stack));
+            self.path_nodes
+                .insert(spec.name.clone(), here.filter(|_| is_here));
         }
     }
 

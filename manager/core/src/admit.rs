@@ -16,6 +16,7 @@ mod node;
 pub mod older_client;
 mod owner;
 mod pin;
+mod placement;
 mod rebalance;
 mod rollout;
 mod route;

@@ -83,6 +83,15 @@ fn convert(
     folder: &str,
     node: ProjectNode,
 ) -> Result<(StackSpec, Vec<String>), String> {
+    convert_whole(text, reading, folder, node).map(|(converted, warnings)| (converted.stack, warnings))
+}
+
+fn convert_whole(
+    text: &str,
+    reading: Reading,
+    folder: &str,
+    node: ProjectNode,
+) -> Result<(crate::Converted, Vec<String>), String> {
     let (files, home, vars) = (&Machine::new(folder), "/home/me", &|_: &str| None);
     let sources = &[Source {
         name: "f".into(),
@@ -110,11 +119,9 @@ fn convert(
             node,
         },
     );
-    let stack = converted
-        .map_err(|all| all.iter().map(ToString::to_string).collect::<String>())?
-        .stack;
+    let converted = converted.map_err(|all| all.iter().map(ToString::to_string).collect::<String>())?;
     Ok((
-        stack,
+        converted,
         compose.warnings().iter().map(|w| w.message.clone()).collect(),
     ))
 }
@@ -278,6 +285,23 @@ fn a_path_travels_or_keeps_its_service_on_the_projects_node() {
             Ok(expected),
             "{text}"
         );
+    }
+}
+
+#[test]
+fn an_absolute_path_proposes_the_node_that_has_it() {
+    let (here, unknown) = (Some(Some(NodeId(1))), Some(None));
+    for (a, node, expected) in [
+        ("volumes: ['/p/conf:/d']", HERE, here),
+        ("volumes: ['/p/conf:/d']", ProjectNode::Remote, unknown),
+        ("volumes: ['/missing:/d']", HERE, unknown),
+        ("devices: [/dev/ttyUSB0]", HERE, here),
+        ("volumes: ['/etc/localtime:/d:ro']", HERE, None),
+        ("volumes: ['/p/conf:/d', './data:/e']", HERE, None),
+        ("volumes: ['/p/conf:/d'], deploy: {mode: global}", HERE, None),
+    ] {
+        let (converted, _) = convert_whole(&file(a, "", ""), Reading::Compose, "/p", node).unwrap();
+        assert_eq!(converted.path_nodes.get("st_a").copied(), expected, "{a}");
     }
 }
 

@@ -99,6 +99,7 @@ fn go_back(
     revision::roll_back(&mut scratch, service.id, to, now, message, cause);
     scratch.edit_service(service.id, then);
     dependencies::check_circular(&scratch, service.id)?;
+    super::placement::check(state, &scratch, &[service.id])?;
     let mut warnings = Vec::new();
     dependencies::restart_dependents(state, &mut scratch, [service.id], now, &mut warnings)?;
     Ok(Admitted {

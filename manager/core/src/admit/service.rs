@@ -388,6 +388,7 @@ pub fn update_service(
     if is_same && service.repeated_version != version && state.level() >= Level::REPEATED {
         scratch.edit_service(id, |s| s.repeated_version = version);
     }
+    super::placement::check(state, &scratch, &[id])?;
     dependencies::check(state, &scratch, [id])?;
     mounts::check_agreement(&scratch, [id], &mut warnings)?;
     protection::check(state, &scratch, &[id], &mut warnings)?;

@@ -262,6 +262,7 @@ impl<'a> StackUpdate<'a> {
             self.warnings.extend(taken);
         }
         mounts::check_agreement(&self.scratch, services.iter().copied(), &mut self.warnings)?;
+        super::placement::check(self.state, &self.scratch, &services)?;
         protection::check(self.state, &self.scratch, &services, &mut self.warnings)?;
         dependencies::check(self.state, &self.scratch, services.iter().copied())?;
         super::route::check(self.state, &self.scratch, &services, &mut self.warnings)?;

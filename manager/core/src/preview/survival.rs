@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use model::ids::IdSource;
 use model::object::{NodeState, NodeStatus, Service, Task, Upkeep};
-use model::spec::Reservations;
+use model::spec::{ImageRef, Reservations};
 use model::task_state::DesiredState;
 use model::{NodeId, ServiceId, Timestamp};
 
 use super::simulation::{Simulation, WORK_MAX};
 use super::{HOSTS_MAX, effects, services_of};
-use crate::admit::{self, Admitted, Refusal, RefusalKind};
+use crate::admit::{self, Admitted, Refusal, RefusalKind, StackVerdict};
 use crate::members;
 use crate::orchestrate::dependencies;
 use crate::schedule::{explain, filter, spread};
@@ -62,7 +62,7 @@ pub enum RiskKind {
     Already,
     /// The lost host is the home of a volume.
     Data,
-    /// No other host satisfies the constraints and platforms.
+    /// No other host satisfies the constraints and platforms, or has the image.
     Bound,
     /// The other hosts have no room.
     Room,
@@ -167,6 +167,49 @@ pub(super) fn survive_within(
         losses: losses.len(),
         unchecked: if is_settled { unchecked } else { losses.len() },
     })
+}
+
+impl Survival {
+    /// Adds the services whose image would be gone after one loss. `holders` gives the nodes with an image that no registry has.
+    /// A service that `admitted` changes is left out, because its image gets a second copy only after the deploy.
+    ///
+    /// # Errors
+    /// [`Refusal`] if no node has the label.
+    pub fn with_images(
+        mut self,
+        state: &State,
+        admitted: &Admitted,
+        (namespace, label): (&str, &str),
+        holders: impl Fn(&Service) -> Option<BTreeSet<NodeId>>,
+    ) -> Result<Self, Refusal> {
+        let losses = losses(state, label)?;
+        for service in services_of(state, namespace) {
+            let (name, (tasks, _)) = (&service.spec.name, count(state, service.id));
+            let stays =
+                (admitted.changes.iter()).all(|c| c.name != *name || c.verdict == StackVerdict::Unchanged);
+            if stays
+                && (tasks > 0 || service.spec.schedule.is_some())
+                && let Some(nodes) = holders(service)
+                && let Some(loss) = losses.iter().find(|loss| nodes.is_subset(&loss.nodes))
+                && !self
+                    .risks
+                    .iter()
+                    .any(|r| r.service == *name && r.lost.contains(&loss.name))
+            {
+                let image = ImageRef::shown(&service.spec.task.container.image);
+                self.risks.push(Risk {
+                    service: name.clone(),
+                    kind: RiskKind::Bound,
+                    reason: format!("no other host and no registry has the image {image}"),
+                    lost: vec![loss.name.clone()],
+                    more_lost: 0,
+                    tasks: tasks.max(1),
+                });
+            }
+        }
+        self.risks.sort_by(|a, b| a.service.cmp(&b.service));
+        Ok(self)
+    }
 }
 
 /// All possible losses, ordered by name. A node without the label is lost alone.
@@ -332,13 +375,11 @@ fn risk(
 
 /// Why only the lost hosts suit a service.
 fn bond(service: &Service) -> String {
-    let placement = &service.spec.task.placement;
-    let platforms = placement.platforms.iter().map(|p| format!("{}/{}", p.os, p.arch));
-    let demands: Vec<String> = placement.constraints.iter().cloned().chain(platforms).collect();
+    let demands = explain::demands(&service.spec.task);
     if demands.is_empty() {
         return "the cluster has no other host".into();
     }
-    format!("no other host has {:.200}", demands.join(", "))
+    format!("no other host has {demands}")
 }
 
 fn risks(findings: Findings) -> Vec<Risk> {

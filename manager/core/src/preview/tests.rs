@@ -435,6 +435,18 @@ fn risks(survival: &Survival) -> String {
 }
 
 #[test]
+fn the_only_copy_of_an_image_is_a_risk() {
+    let mut sim = Sim::new(3);
+    deploy(&mut sim, &stack("shop", vec![service("web", 1, 0)]), 10);
+    for (copies, wanted) in [(1, "web Bound 1 n1"), (2, "")] {
+        let found = survival(&sim, "").with_images(&sim.state, &Admitted::default(), ("shop", ""), |_| {
+            Some((1..=copies).map(NodeId).collect())
+        });
+        assert_eq!(risks(&found.unwrap()), wanted);
+    }
+}
+
+#[test]
 fn the_loss_of_a_host_names_each_service_that_would_lack_tasks() {
     let db = || with(service("db", 1, 0), |s| volume(s, "data"));
     let global = || with(service("agent", 1, 0), |s| s.mode = ServiceMode::Global);

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use model::object::{Availability, Node, NodeState, SlotKey, Task};
+use model::object::{Availability, Node, NodeState, SlotKey, Task, Volume};
+use model::spec::TaskSpec;
 use model::task_state::TaskState;
 use model::{Bytes, NanoCpus, ServiceId, TaskId};
 
@@ -110,6 +111,27 @@ pub(crate) fn home_of(state: &State, task: &Task) -> Option<(model::NodeId, Stri
         HomeRule::At(home, name) => Some((home, name)),
         HomeRule::Anywhere | HomeRule::Beside(_) | HomeRule::Nowhere(_) => None,
     }
+}
+
+/// The volumes of a task, with the homes that the scheduler sees.
+pub(crate) fn volumes_of(state: &State, task: &Task) -> Vec<Volume> {
+    let surveys = VolumeNeeds::of(state, task).surveys;
+    surveys.into_iter().map(|survey| survey.volume).collect()
+}
+
+/// The constraints and platforms of a spec in words, with the paths that they may stand for; empty if it has none.
+pub(crate) fn demands(spec: &TaskSpec) -> String {
+    let platforms = spec
+        .placement
+        .platforms
+        .iter()
+        .map(|p| format!("{}/{}", p.os, p.arch));
+    let rules = Vec::from_iter(spec.placement.constraints.iter().cloned().chain(platforms)).join(", ");
+    let paths = spec.container.host_paths().join(", ");
+    if paths.is_empty() || rules.is_empty() {
+        return format!("{rules:.200}");
+    }
+    format!("{paths:.200} ({rules:.200})")
 }
 
 /// The reason why a node has the wrong thing under the name of one of the task's volumes. No move changes that.

@@ -1,12 +1,14 @@
 //! Knows which node has which image. Nodes report their images, and ask from which nodes they can copy other images.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use manager_core::State;
 use manager_core::downloads::{BlobSource, Downloads};
 use manager_core::images::{HeldImage, ImageHolders, Inventory, InventoryError, needed, sources};
-use model::object::NodeState;
+use model::object::{NodeState, Service};
 use model::spec::{IMAGE_MAX, ImageId};
 use model::{NodeId, Timestamp};
 use parking_lot::Mutex;
@@ -20,6 +22,17 @@ use crate::raft::Log;
 /// Time in which all nodes report their images to a new leader. Before the end of this time, an image that no node has
 /// reported may still exist.
 const REPORTS_COMPLETE: Duration = Duration::from_secs(5);
+/// Shortest time between two searches for images that need a second copy. A search visits all services.
+const SPARES_EVERY: Duration = Duration::from_secs(1);
+
+/// The second copies of images that are missing.
+#[derive(Default)]
+struct Spares {
+    wanted: BTreeMap<NodeId, Vec<ImageId>>,
+    next_search: Timestamp,
+    /// The index of the state in which none was missing. A report of a node clears it.
+    complete_at: Option<u64>,
+}
 
 /// The images of all nodes, and the downloads in progress.
 pub(crate) struct ClusterImages {
@@ -29,6 +42,8 @@ pub(crate) struct ClusterImages {
     /// The value of `State::nodes_changed` when removed nodes were last taken out of the inventory.
     pruned: AtomicU64,
     downloads: Mutex<Downloads>,
+    /// It is locked before `inventory`.
+    spares: Mutex<Spares>,
 }
 
 impl ClusterImages {
@@ -39,12 +54,14 @@ impl ClusterImages {
             inventory: Mutex::default(),
             pruned: AtomicU64::new(0),
             downloads: Mutex::default(),
+            spares: Mutex::default(),
         }
     }
 
     /// Removes the image lists that nodes reported to this manager in an earlier term.
     pub(super) fn forget_all(&self) {
         *self.inventory.lock() = Inventory::default();
+        *self.spares.lock() = Spares::default();
     }
 
     /// Stores the complete list of images that a node has.
@@ -65,6 +82,8 @@ impl ClusterImages {
         };
         let images = images.into_iter().map(held).collect::<Result<Vec<_>, Status>>()?;
         let state = self.log.read();
+        let mut spares = self.spares.lock();
+        spares.complete_at = None;
         let mut inventory = self.inventory.lock();
         // Removed nodes are forgotten here, because the inventory grows only here.
         if self.pruned.swap(state.nodes_changed(), Ordering::Relaxed) != state.nodes_changed() {
@@ -74,6 +93,37 @@ impl ClusterImages {
             InventoryError::Node => Status::invalid_argument(error.to_string()),
             InventoryError::Cluster => Status::resource_exhausted(error.to_string()),
         })
+    }
+
+    /// Returns the IDs of the images of which a node should fetch the second copy.
+    pub(crate) fn spares_for(&self, node: NodeId) -> Vec<String> {
+        let (state, now) = (self.log.read(), self.sessions.uptime());
+        let is_early = now < self.sessions.nodes().watch.since() + REPORTS_COMPLETE;
+        // A heartbeat does not wait for the search of another one.
+        let Some(mut spares) = self.spares.try_lock() else {
+            return Vec::new();
+        };
+        if !is_early && spares.complete_at != Some(state.index()) && now >= spares.next_search {
+            let wanted = self.inventory.lock().spares(&state, now);
+            *spares = Spares {
+                complete_at: wanted.is_empty().then_some(state.index()),
+                // In a large cluster, searches take at most a hundredth of the time.
+                next_search: now + SPARES_EVERY.max(self.sessions.uptime().since(now) * 100),
+                wanted,
+            };
+        }
+        spares
+            .wanted
+            .get(&node)
+            .into_iter()
+            .flatten()
+            .map(ToString::to_string)
+            .collect()
+    }
+
+    /// Returns the nodes that have the image of a service, unless a registry has it.
+    pub(crate) fn holders_of_built(&self, state: &State, service: &Service) -> Option<BTreeSet<NodeId>> {
+        Some(self.inventory.lock().built(state, service, usize::MAX)?.nodes)
     }
 
     /// Returns the references of all images that services need.

@@ -92,6 +92,7 @@ impl Dispatcher for DispatcherRpc {
             lease_extension_ns: in_ns(extension),
             measure: dispatcher.task_usage.is_needed(),
             all_hear: dispatcher.data_plane.all_hear(),
+            spare_images: dispatcher.images.spares_for(node),
         }))
     }
 

@@ -10,6 +10,7 @@ use model::task_state::DesiredState;
 use model::{Bytes, Level, NodeId};
 
 use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
+use crate::schedule::filter;
 use crate::state::volumes::{self, host_name};
 use crate::state::{Kind, Scratch, State, has_replication, volume_id};
 use crate::volumes::replication::{Group, VolumeReports, pending_removals, record_of_removal, refuse_during};
@@ -19,7 +20,7 @@ const NAMED_MAX: usize = 10;
 /// Maximum number of removed volumes that wait for nodes. A node reports no more volumes, and each placement looks at all of them.
 const REMOVED_MAX: usize = NODE_VOLUMES_MAX;
 
-/// Tells what a drain means for the services that have volumes on the node.
+/// Tells what a drain means for the services that have volumes, paths or devices on the node.
 pub(crate) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) -> Vec<String> {
     let (host, reports) = (host_name(state, node), VolumeReports::new(state.time()));
     let is_here = |name: &String| state.volume(name).is_some_and(|v| v.home == Some(node));
@@ -43,8 +44,19 @@ pub(crate) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) ->
                 ),
             });
         }
-        // The user has not chosen that this volume stays behind.
         let is_replica = matches!(task.slot, SlotKey::Replica(_));
+        let paths = task.spec.container.host_paths().join(", ");
+        if is_replica
+            && !paths.is_empty()
+            && !state
+                .nodes()
+                .any(|n| n.id != node && filter::suits(n, &task.spec))
+        {
+            return Some(format!(
+                "service {service} can run only on {host}, which has {paths:.200}: when the drain stops it, it waits for `rswarm node update --availability active {host}`"
+            ));
+        }
+        // The user has not chosen that this volume stays behind.
         let (name, _) = volumes::of_task(task).find(|(name, v)| {
             is_replica && v.scope.is_none() && state.nodes_that_mount(name).next().is_none()
         })?;

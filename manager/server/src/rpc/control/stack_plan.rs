@@ -55,6 +55,7 @@ impl ControlRpc {
         let cluster = self.manager.require_cluster()?;
         let (state, now) = (cluster.log.with_calendar(self.read().await?), cluster.log.now());
         let volumes = cluster.dispatcher.volumes.clone();
+        let images = cluster.dispatcher.images.clone();
         let compute = move || -> Result<wire::StackPlan, Refusal> {
             // The turn ends with the work, also if the caller has left before.
             let _turn = turn;
@@ -69,16 +70,19 @@ impl ControlRpc {
                 None => Admitted::default(),
             };
             let mut plan = match request.survive {
-                Some(label) => wire::StackPlan {
-                    survival: Some(survival(preview::survive(
+                Some(label) => {
+                    let subject = (asked.namespace.as_str(), label.as_str());
+                    let found = preview::survive(&state, &admitted, subject, now, ids)?.with_images(
                         &state,
                         &admitted,
-                        (&asked.namespace, &label),
-                        now,
-                        ids,
-                    )?)),
-                    ..wire::StackPlan::default()
-                },
+                        subject,
+                        |service| images.holders_of_built(&state, service),
+                    )?;
+                    wire::StackPlan {
+                        survival: Some(survival(found)),
+                        ..wire::StackPlan::default()
+                    }
+                }
                 None => plan(preview::change(&state, &admitted, &asked, now, ids)),
             };
             plan.tasks.retain(|tasks| {

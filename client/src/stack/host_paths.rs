@@ -1,0 +1,118 @@
+//! Keeps the services of a Compose project on the node that has their absolute paths and devices, wherever `up` runs.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use deploy::Converted;
+use model::NodeId;
+use model::spec::ServiceSpec;
+
+use super::frontend::Frontend;
+use super::images::removed_services;
+use crate::calls::Client;
+
+/// The beginning of the constraint that names the node.
+const PIN: &str = "node.id==";
+
+/// Gives a constraint to each service that only its paths place. `stored` has the specs that the stack has already.
+pub(super) async fn place<F: Frontend>(
+    client: &Client<F::Error>,
+    out: &F,
+    converted: &mut Converted,
+    stored: &[Arc<ServiceSpec>],
+) -> Result<(), F::Error> {
+    if converted.path_nodes.is_empty() {
+        return Ok(());
+    }
+    let mut earlier = stored.to_vec();
+    if earlier.is_empty() {
+        earlier = removed_services(client, &converted.stack.namespace).await?;
+    }
+    let nodes = client.nodes(&[]).await?;
+    let hosts: BTreeMap<NodeId, String> = (nodes.iter())
+        .map(|(node, _)| (node.id, node.description.hostname.clone()))
+        .collect();
+    for spec in &mut converted.stack.services {
+        let Some(&here) = converted.path_nodes.get(&spec.name) else {
+            continue;
+        };
+        let mut node = choose(spec, here, &earlier);
+        let (name, paths) = (&spec.name, spec.task.container.host_paths().join(", "));
+        match node.map(|id| hosts.get(&id)) {
+            Some(None) if here.is_some() => {
+                out.warn(&format!(
+                    "service {name}: its node was removed from the cluster, so it now uses {paths:.200} of this node"
+                ));
+                node = here;
+            }
+            Some(None) => out.warn(&format!(
+                "service {name}: the node with {paths:.200} was removed from the cluster, so it waits: choose another node with deploy.placement.constraints"
+            )),
+            Some(Some(host)) if node != here => out.note(&format!(
+                "Service {name} stays on {host}, which has {paths:.200}. deploy.placement.constraints chooses other nodes"
+            )),
+            None if hosts.len() > 1 => out.warn(&format!(
+                "service {name} may run on any node, and uses {paths:.200} of that node: name the right nodes in deploy.placement.constraints"
+            )),
+            Some(Some(_)) | None => {}
+        }
+        spec.task.placement.constraints = Vec::from_iter(node.map(|id| format!("{PIN}{id}")));
+    }
+    Ok(())
+}
+
+/// The node of a service. `here` is the project's node, if it has one of the paths. Earlier specs come first, because their tasks have
+/// written the files.
+fn choose(spec: &ServiceSpec, here: Option<NodeId>, earlier: &[Arc<ServiceSpec>]) -> Option<NodeId> {
+    let paths = spec.task.container.host_paths();
+    let overlaps = |old: &String| {
+        (paths.iter()).any(|new| Path::new(new).starts_with(old) || Path::new(old).starts_with(new))
+    };
+    let shares = |old: &&Arc<ServiceSpec>| old.task.container.host_paths().iter().any(overlaps);
+    let pin = |old: &Arc<ServiceSpec>| {
+        (old.task.placement.constraints.iter())
+            .find_map(|text| text.strip_prefix(PIN)?.parse::<NodeId>().ok())
+    };
+    let own = earlier.iter().find(|old| old.name == spec.name);
+    if let Some(own) = own.filter(shares) {
+        // A service without a node may have its files anywhere, so it stays as it is.
+        return pin(own);
+    }
+    let of_others = || earlier.iter().filter(shares).find_map(pin);
+    own.and_then(pin).or_else(of_others).or(here)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_stays_on_the_node_on_which_the_stack_has_used_its_path() {
+        let spec = |(name, path, node): (&str, &str, Option<u128>)| {
+            let mut spec = ServiceSpec {
+                name: name.into(),
+                ..ServiceSpec::default()
+            };
+            let mount = deploy::grammar::parse_mount(&format!("type=bind,src={path},dst=/d"));
+            spec.task.container.mounts.push(mount.unwrap());
+            spec.task
+                .placement
+                .constraints
+                .extend(node.map(|id| format!("{PIN}{}", NodeId(id))));
+            Arc::new(spec)
+        };
+        for (earlier, here, wanted) in [
+            (("db", "/other", Some(1)), Some(2), Some(2)),
+            (("db", "/other", Some(1)), None, None),
+            (("db", "/srv", Some(1)), Some(2), Some(1)),
+            (("web", "/srv/a", Some(1)), Some(2), Some(1)),
+            (("web", "/srv/a", Some(1)), None, Some(1)),
+            (("web", "/srv/a", None), Some(2), None),
+            (("web", "/etc/localtime", None), Some(2), Some(2)),
+        ] {
+            let chosen = choose(&spec(("web", "/srv/a", None)), here.map(NodeId), &[spec(earlier)]);
+            assert_eq!(chosen, wanted.map(NodeId), "{earlier:?} {here:?}");
+        }
+    }
+}

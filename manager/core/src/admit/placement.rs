@@ -1,0 +1,139 @@
+//! Refuses a change that separates a service from the data of its volumes, so that no node can run it.
+//!
+//! A service may wait for a node to join, to come back or to get room. No such event ends these conflicts.
+
+use std::sync::Arc;
+
+use model::ServiceId;
+use model::object::{Availability, NodeState, Service, SlotKey, Task};
+use model::spec::ServiceMode;
+
+use super::{Refusal, RefusalKind};
+use crate::schedule::{explain, filter};
+use crate::state::State;
+use crate::state::volumes::{node_argument, on_disk};
+
+/// Maximum number of slots whose own volumes are checked, because other writes wait meanwhile.
+const SLOTS_MAX: u32 = 100;
+
+/// Checks the changed ones of `services`. A conflict that a service has already does not block its other changes.
+pub(super) fn check(before: &State, after: &State, services: &[ServiceId]) -> Result<(), Refusal> {
+    for service in services.iter().filter_map(|id| after.service(*id)) {
+        let old = before.service(service.id);
+        if old.is_none_or(|old| old.spec != service.spec)
+            && let Some(why) = conflict(after, service)
+            && old.is_none_or(|old| conflict(before, old).is_none())
+        {
+            let message = format!("no node could run service {}: {why}", service.spec.name);
+            return Err(Refusal::new(RefusalKind::InUse, message));
+        }
+    }
+    Ok(())
+}
+
+fn conflict(state: &State, service: &Service) -> Option<String> {
+    let spec = &service.spec;
+    let has_own_volumes = on_disk(&spec.task).map(|v| v.is_named_by_slot()).max()?;
+    let slots = match spec.mode {
+        ServiceMode::Replicated { replicas } => replicas.min(if has_own_volumes { SLOTS_MAX } else { 1 }),
+        ServiceMode::ReplicatedJob { .. } | ServiceMode::Global | ServiceMode::GlobalJob => 1,
+    };
+    let mut task = Task {
+        service: service.id,
+        service_name: spec.name.clone(),
+        service_labels: Arc::new(spec.labels.clone()),
+        spec: Arc::new(spec.task.clone()),
+        spec_version: service.spec_version,
+        ..Task::default()
+    };
+    (1..=slots).find_map(|slot| {
+        task.slot = SlotKey::Replica(slot);
+        conflict_of_task(state, &task)
+    })
+}
+
+fn conflict_of_task(state: &State, task: &Task) -> Option<String> {
+    let volumes = explain::volumes_of(state, task);
+    // The change may prepare the move or the recovery of a volume that leaves its home.
+    let mut homes = volumes.iter().filter_map(|volume| {
+        let home = state.node(volume.home?)?;
+        let stays = home.status.state != NodeState::Down
+            && home.spec.availability != Availability::Drain
+            && volume.upkeep.handover.is_none();
+        (volume.may_have_data && stays).then_some((&volume.name, home))
+    });
+    if let Some((name, home)) = homes.clone().find(|(_, home)| !filter::suits(home, &task.spec)) {
+        let target = state.nodes().find(|node| filter::suits(node, &task.spec));
+        return Some(format!(
+            "its volume {name} is on {}, but it needs a node with {}. Change that, or first run `rswarm volume move {name} {}`; if its present constraints forbid the move, remove them or the service before",
+            home.description.hostname,
+            explain::demands(&task.spec),
+            target.map_or_else(|| "NODE".to_owned(), |node| node_argument(state, node.id))
+        ));
+    }
+    let (first, home) = homes.next()?;
+    let (name, other) = homes.find(|(_, other)| other.id != home.id)?;
+    Some(format!(
+        "its volume {first} is on {}, but its volume {name} is on {}. First run `rswarm volume move {name} {}`",
+        home.description.hostname,
+        other.description.hostname,
+        node_argument(state, home.id)
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::NodeId;
+    use model::spec::{Mount, MountKind, StackSpec, UpdateOrder};
+
+    use super::*;
+    use crate::admit::{deploy_stack, update_service};
+    use crate::orchestrate_tests::Sim;
+    use crate::volumes::admission::home::drain_warnings;
+    use crate::volumes::tests::{on, service};
+
+    #[test]
+    fn a_change_may_wait_for_a_node_but_not_leave_its_data() {
+        let mut sim = Sim::new(2);
+        sim.create(on(service("web", 1, &["data"]), "n2"));
+        sim.create(on(service("other", 1, &["more"]), "n1"));
+        let away = || on(service("web", 1, &["data"]), "n1");
+        for (spec, wanted) in [
+            (away(), "volume move data n1"),
+            (service("web", 1, &["data", "more"]), "volume move more n2"),
+            (on(service("web", 0, &["data"]), "n1"), "admitted"),
+            (on(service("web", 1, &["new"]), "n9"), "admitted"),
+        ] {
+            let outcome = update_service(&sim.state, "web", None, spec, sim.now);
+            let said = outcome.map_or_else(|refusal| refusal.to_string(), |_| "admitted".into());
+            assert!(said.contains(wanted), "{said}");
+        }
+        let stack = StackSpec {
+            namespace: "shop".into(),
+            services: vec![on(service("shop_db", 1, &["data"]), "n1")],
+            ..StackSpec::default()
+        };
+        let refusal = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).unwrap_err();
+        assert!(refusal.to_string().contains("no node could run"), "{refusal}");
+        sim.node_seen(2, NodeState::Down);
+        assert!(update_service(&sim.state, "web", None, away(), sim.now).is_ok());
+    }
+
+    #[test]
+    fn a_drain_names_the_path_that_keeps_a_service_on_the_node() {
+        let (mut sim, mut spec) = (Sim::new(2), on(service("web", 1, &[]), "n1"));
+        spec.task.container.mounts.push(Mount {
+            kind: MountKind::Bind {
+                source: "/shop/data".into(),
+                propagation: String::new(),
+                non_recursive: false,
+                create_source: true,
+            },
+            target: "/data".into(),
+            read_only: false,
+        });
+        sim.create(spec);
+        let said = drain_warnings(&sim.state, NodeId(1), UpdateOrder::StartFirst).concat();
+        assert!(said.contains("only on n1, which has /shop/data"), "{said}");
+    }
+}

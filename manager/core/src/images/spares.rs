@@ -1,0 +1,105 @@
+//! Chooses a second node for each image of a service that only one node has, and no registry.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::object::{NodeState, Service};
+use model::spec::{ImageId, ImageRef};
+use model::{NodeId, Timestamp};
+
+use super::{ImageHolders, Inventory, mixed};
+use crate::schedule::filter;
+use crate::state::State;
+
+/// Maximum number of images that a node is asked for at once, because the answer to a heartbeat must stay small.
+const WANTED_MAX: usize = 16;
+/// Time after which the node for a missing copy is drawn again, in milliseconds. A node may fail to fetch, or be too old for it.
+const TURN_MS: u64 = 300_000;
+
+impl Inventory {
+    /// The image of a service with its first `most` holders that are not down; `None` if a registry has it, or no such node.
+    pub fn built(&self, state: &State, service: &Service, most: usize) -> Option<ImageHolders> {
+        let id: ImageId = ImageRef::parse(&service.spec.task.container.image)
+            .digest?
+            .parse()
+            .ok()?;
+        let holders = self
+            .nodes
+            .iter()
+            .filter(|(_, held)| held.images.contains_key(&id));
+        let is_up = |node: &NodeId| {
+            state
+                .node(*node)
+                .is_some_and(|n| n.status.state != NodeState::Down)
+        };
+        let nodes = holders.map(|(node, _)| *node).filter(is_up).take(most).collect();
+        let found = ImageHolders { id, nodes };
+        (!found.nodes.is_empty() && self.digests(&found).is_empty()).then_some(found)
+    }
+
+    /// The images that each node should fetch. A node that can run the service comes first.
+    pub fn spares(&self, state: &State, now: Timestamp) -> BTreeMap<NodeId, Vec<ImageId>> {
+        let keeper = |service: &Service| {
+            let found = self
+                .built(state, service, 2)
+                .filter(|found| found.nodes.len() == 1)?;
+            let holder = state.node(*found.nodes.first()?)?;
+            let others = state.nodes().filter(|node| {
+                node.id != holder.id
+                    && node.status.state == NodeState::Ready
+                    && node.description.platform == holder.description.platform
+                    && !node.description.disk_is_short
+            });
+            // The builds of one service share layers, so they tend to go to the same node.
+            let draw = NodeId(service.id.0 ^ u128::from(now.0 / TURN_MS));
+            let best = others.max_by_key(|node| {
+                (
+                    filter::takes(node),
+                    filter::suits(node, &service.spec.task),
+                    mixed(draw, node.id),
+                )
+            })?;
+            Some((best.id, found.id))
+        };
+        let mut seen = BTreeSet::new();
+        let mut wanted: BTreeMap<NodeId, Vec<ImageId>> = BTreeMap::new();
+        for service in state.services() {
+            if seen.insert(ImageRef::parse(&service.spec.task.container.image).digest)
+                && let Some((node, image)) = keeper(service)
+            {
+                wanted.entry(node).or_default().push(image);
+            }
+        }
+        wanted.values_mut().for_each(|images| images.truncate(WANTED_MAX));
+        wanted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::images::HeldImage;
+    use crate::orchestrate_tests::Sim;
+    use crate::volumes::tests::{on, service};
+
+    #[test]
+    fn a_built_image_gets_a_second_node_and_another_one_after_a_loss() {
+        let (mut sim, mut all, id) = (Sim::new(3), Inventory::default(), ImageId([1; 32]));
+        let mut spec = on(service("web", 0, &[]), "n2");
+        spec.task.container.image = format!("web:1@{id}");
+        sim.create(spec);
+        let mut after_report = |sim: &Sim, node: u128, name: &str| {
+            let (created, names) = (Timestamp(0), vec![name.to_owned()]);
+            all.report(NodeId(node), vec![HeldImage { id, created, names }])
+                .unwrap();
+            Vec::from_iter(all.spares(&sim.state, sim.now))
+        };
+        assert!(
+            after_report(&sim, 1, "web@sha256:00").is_empty(),
+            "a registry has it"
+        );
+        assert_eq!(after_report(&sim, 1, "web:1"), [(NodeId(2), vec![id])]);
+        assert!(after_report(&sim, 2, "web:1").is_empty());
+        sim.node_seen(1, NodeState::Down);
+        assert_eq!(after_report(&sim, 2, "web:1"), [(NodeId(3), vec![id])]);
+    }
+}

@@ -1,0 +1,53 @@
+//! The paths and devices that a container takes from its node.
+
+use std::path::Path;
+
+use super::{ContainerSpec, Mount, MountKind, volume_mount};
+
+/// Paths that serve the same purpose on each host, with all that is below them.
+const OF_EACH_HOST: [&str; 15] = [
+    "/proc",
+    "/sys",
+    "/dev/log",
+    "/dev/null",
+    "/dev/shm",
+    "/dev/urandom",
+    "/etc/localtime",
+    "/etc/timezone",
+    "/etc/machine-id",
+    "/etc/resolv.conf",
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/lib/modules",
+    "/usr/share/zoneinfo",
+    "/run/docker.sock",
+    "/var/run/docker.sock",
+];
+
+impl Mount {
+    /// The path on the node that the mount shows.
+    pub fn node_path(&self) -> Option<String> {
+        match &self.kind {
+            MountKind::Bind { source, .. } => Some(source.clone()),
+            MountKind::Volume { options, .. } => {
+                let folder = volume_mount(options).ok()?.filter(|mount| mount.is_bind())?;
+                Some(folder.device.trim_end_matches('/').to_owned())
+            }
+            MountKind::Tmpfs(_) => None,
+        }
+    }
+}
+
+impl ContainerSpec {
+    /// The paths and devices of the container that another node may lack, or have with other contents.
+    pub fn host_paths(&self) -> Vec<String> {
+        let paths = self.mounts.iter().filter_map(Mount::node_path);
+        paths
+            .filter(|path| {
+                !OF_EACH_HOST
+                    .iter()
+                    .any(|common| Path::new(path).starts_with(common))
+            })
+            .chain(self.options.devices.iter().map(|device| device.host.clone()))
+            .collect()
+    }
+}
