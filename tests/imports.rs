@@ -28,6 +28,7 @@ const CRATES: &[&str] = &[
     "client",
     "engine-api",
     "console",
+    "follow",
     "daemon",
     "cli",
     "devtools",

@@ -97,8 +97,16 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
         false,
     ),
     (
+        "follow",
+        &[
+            "causes", "client", "deploy", "image", "model", "proto", "resolver",
+        ],
+        false,
+    ),
+    (
         "daemon",
         &[
+            "follow",
             "console",
             "engine-api",
             "model",
