@@ -16,6 +16,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "tokens",
         "logins",
         "policies",
+        "follows",
         "audit",
         "usage",
         "volumes",

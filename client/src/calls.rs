@@ -14,6 +14,7 @@ use proto::authz::User;
 use proto::channel::ConnectError;
 use proto::control::audit_client::AuditClient;
 use proto::control::control_client::ControlClient;
+use proto::control::follows_client::FollowsClient;
 use proto::control::logins_client::LoginsClient;
 use proto::control::policies_client::PoliciesClient;
 use proto::control::tokens_client::TokensClient;
@@ -373,6 +374,11 @@ impl<E: CallError> Client<E> {
     /// Returns a client for calls about the policies of stacks.
     pub fn policies(&self) -> PoliciesClient<Transport> {
         PoliciesClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// Returns a client for calls about the stacks and services that follow.
+    pub fn follows(&self) -> FollowsClient<Transport> {
+        FollowsClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
     }
 
     /// Returns a client for calls about the audit log.

@@ -122,6 +122,8 @@ impl Level {
     pub const SOURCES: Self = Self(6);
     /// Lowest level with a floating address. An older manager would lose the setting, and an older agent would not hold the address.
     pub const FLOATING: Self = Self(6);
+    /// Lowest level at which stacks follow repositories, and services their images. An older manager could not read the records.
+    pub const FOLLOW: Self = Self(6);
     /// Lowest level at which a volume has an owner, and remembers that it had a backup. An older manager would lose both.
     pub const VOLUME_OWNERS: Self = Self(6);
     /// Lowest level at which the managers have the files of a removed volume deleted. An older agent would confirm, and keep them.

@@ -3,6 +3,7 @@
 mod access;
 mod certificate;
 mod cluster;
+mod follow;
 mod kind;
 mod node;
 mod route_handover;
@@ -16,6 +17,7 @@ mod volume_owner;
 pub use access::*;
 pub use certificate::*;
 pub use cluster::*;
+pub use follow::*;
 pub use kind::*;
 pub use node::*;
 pub use route_handover::*;

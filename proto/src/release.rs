@@ -20,6 +20,7 @@ const LATER_CALLS: &[(&str, Level)] = &[
     ("/rswarm.control.Control/RollbackStack", Level::PROJECTS),
     ("/rswarm.control.Control/StackHistory", Level::PROJECTS),
     ("/rswarm.control.Control/UpdateAcme", Level::ROUTES),
+    ("/rswarm.control.Follows/", Level::FOLLOW),
     ("/rswarm.control.Logins/", Level::ACCESS),
     ("/rswarm.control.Policies/", Level::ACCESS),
     ("/rswarm.control.Tokens/", Level::ACCESS),
@@ -34,6 +35,10 @@ const LATER_CALLS: &[(&str, Level)] = &[
 const LATER_SUBJECTS: &[(&str, &str)] = &[
     ("/rswarm.control.Control/ListClusterVolumes", "homes of volumes"),
     ("/rswarm.control.Control/ListRoutes", "routes"),
+    (
+        "/rswarm.control.Follows/ListFollows",
+        "stacks and services that follow",
+    ),
     ("/rswarm.control.Policies/ListPolicies", "policies"),
     ("/rswarm.control.Tokens/ListAccess", "tokens and issuers"),
     ("/rswarm.control.Volumes/DescribeVolumes", "homes of volumes"),

@@ -3,6 +3,7 @@
 //! Tokens end by the wall clock, which the caller passes in as `now`.
 
 mod api;
+pub mod follow;
 pub mod logins;
 mod tokens;
 #[cfg(test)]

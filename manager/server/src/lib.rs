@@ -37,6 +37,7 @@ mod user_authority;
 mod audit;
 
 // Small modules that many others need.
+mod age_keys;
 mod ca;
 mod chain_report;
 mod clock;
@@ -57,6 +58,7 @@ pub use raft::{Route, UnlockKey};
 pub use random::RandomIds;
 pub use rpc::certificates::CaRpc;
 pub use rpc::control::ControlRpc;
+pub use rpc::control::follower::{FollowCredentials, Follower};
 pub use rpc::dispatcher::DispatcherRpc;
 pub use rpc::gateway::{Gateway, GatewayService, ListenerKind};
 pub use rpc::writes::{REQUEST, as_administrator};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Confidential, Meta};
+use super::{Confidential, Follow, Meta};
 use crate::access::Grant;
 use crate::policy::Policy;
 use crate::{AccessId, Timestamp};
@@ -33,16 +33,30 @@ pub enum AccessEntry {
     Policy(Policy),
     /// The mark that the identity token of a pipeline was exchanged. It is needed until this time of the wall clock.
     Spent(Timestamp),
+    /// The rights that a user lends to the deploys of new commits or images.
+    Follow(Box<Follow>),
+    /// The secret from which the age identities of stacks are derived. A cluster has at most one such record.
+    AgeSeed(Confidential),
 }
 
 impl AccessEntry {
+    /// The content, if it is that of a following.
+    pub fn follow(&self) -> Option<&Follow> {
+        if let Self::Follow(follow) = self {
+            Some(follow)
+        } else {
+            None
+        }
+    }
+
     /// The name by which users know the record; empty for a binding and a mark.
     pub fn name(&self) -> &str {
         match self {
             Self::Api(api) => &api.host,
             Self::Token(token) => &token.name,
             Self::Provider(provider) => &provider.name,
-            Self::Binding(_) | Self::Spent(_) => "",
+            Self::Binding(_) | Self::Spent(_) | Self::AgeSeed(_) => "",
+            Self::Follow(follow) => &follow.name,
             Self::Policy(policy) => &policy.stack,
         }
     }

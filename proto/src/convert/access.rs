@@ -17,6 +17,10 @@ checked_messages! {
     b: m::Binding, w::Binding { grant, provider, claims };
     r: AuditRecord, w::AuditRecord { actor, action, objects, refusal; at: at_ms };
     a: Actor, w::Actor { name, token, address };
+    f: m::Follow, w::Follow {
+        name, stack, repository, image, owner, host_keys, paused, deployed, failure, poll_error, asked, answered;
+        interval: interval_ns, deployed_at: deployed_at_ms
+    };
 }
 
 messages! {
@@ -25,6 +29,10 @@ messages! {
     p: Policy, w::Policy { stack, is_enforced, allowed };
     a: Allowance, w::Allowance { setting, value };
     o: AuditedObject, w::AuditedObject { kind, name, stack, changes };
+    r: m::FollowedRepository, w::FollowedRepository {
+        url, reference, path, secret, webhook_secret, files, env_files, profiles, variables, prune, build, take_over
+    };
+    f: m::FollowFailure, w::FollowFailure { version, cause, count, is_final };
 }
 
 enums! {
@@ -50,6 +58,8 @@ fn entry_to_wire(entry: &m::AccessEntry) -> w::access::Entry {
         m::AccessEntry::Binding(x) => w::access::Entry::Binding(x.into()),
         m::AccessEntry::Policy(x) => w::access::Entry::Policy(x.into()),
         m::AccessEntry::Spent(until) => w::access::Entry::SpentUntilMs(until.0),
+        m::AccessEntry::Follow(x) => w::access::Entry::Follow((&**x).into()),
+        m::AccessEntry::AgeSeed(x) => w::access::Entry::AgeSeed(x.0.clone()),
     }
 }
 
@@ -61,5 +71,7 @@ fn entry_of(entry: w::access::Entry) -> Result<m::AccessEntry, WireError> {
         w::access::Entry::Binding(x) => m::AccessEntry::Binding(x.try_into()?),
         w::access::Entry::Policy(x) => m::AccessEntry::Policy(x.into()),
         w::access::Entry::SpentUntilMs(until) => m::AccessEntry::Spent(model::Timestamp(until)),
+        w::access::Entry::Follow(x) => m::AccessEntry::Follow(Box::new(x.try_into()?)),
+        w::access::Entry::AgeSeed(x) => m::AccessEntry::AgeSeed(m::Confidential(x)),
     })
 }

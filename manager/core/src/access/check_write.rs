@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::access::{Rights, Role};
-use model::object::{Key, Object, Service, Upkeep, Volume};
+use model::object::{Follow, Key, Object, Service, Upkeep, Volume};
 use model::policy::PolicySetting as S;
 use model::spec::{STACK_LABEL, ServiceMode, ServiceSpec};
 
@@ -140,6 +140,9 @@ pub(super) fn require_for(
                 stacks.into_iter().find(|stack| !has_role(stack)).flatten(),
             )
         }
+        Object::Access(access) if access.entry.follow().is_some() => {
+            require(rights, role, stack_of(state, object))
+        }
         Object::Cluster(_) | Object::Node(_) | Object::Issuers(_) | Object::Access(_) => {
             require(rights, Role::Admin, None)
         }
@@ -152,6 +155,12 @@ fn role_for(change: &Change) -> Role {
         (Some(Object::Service(old)), Some(Object::Service(new))) if is_operation(old, &new.spec) => {
             Role::Operate
         }
+        // A pause and a request for a poll deploy nothing that would not come anyway.
+        (Some(Object::Access(old)), Some(Object::Access(new)))
+            if is_steering(old.entry.follow(), new.entry.follow()) =>
+        {
+            Role::Operate
+        }
         // A rebalance marks tasks, and each change of a stack is a revision.
         (Some(Object::Task(_)), Some(_)) | (_, Some(Object::Stack(_))) => Role::Operate,
         (Some(Object::Volume(old)), Some(Object::Volume(new))) => role_for_volume(old, new),
@@ -162,6 +171,14 @@ fn role_for(change: &Change) -> Role {
         (_, Some(Object::Volume(_) | Object::Task(_))) => Role::Admin,
         _ => Role::Deploy,
     }
+}
+
+/// Whether a following keeps its repository, its rights and its pause.
+fn is_steering(old: Option<&Follow>, new: Option<&Follow>) -> bool {
+    old.zip(new).is_some_and(|(old, new)| {
+        (&old.repository, &old.owner) == (&new.repository, &new.owner)
+            && (old.paused.is_empty() || !new.paused.is_empty())
+    })
 }
 
 /// An order changes no data. A promotion takes a copy of the volume itself, while `adopt` takes any folder of a node.

@@ -41,7 +41,10 @@ pub fn decide_as(
         return outcome;
     }
     let is_known = |object: &Object| match object {
-        Object::Access(access) => matches!(access.entry, model::object::AccessEntry::Policy(_)),
+        Object::Access(access) => {
+            matches!(access.entry, model::object::AccessEntry::Policy(_))
+                || (access.entry.follow()).is_some_and(|follow| sight.sees_stack(follow.stack.as_deref()))
+        }
         Object::Certificate(_) => require_for(state, rights, Role::Read, object).is_ok(),
         Object::Issuers(_) => true,
         Object::Secret(_) => sight.sees(object) || sight.sees_stack(owner_of(object)),

@@ -250,7 +250,20 @@ fn of_access(entry: &AccessEntry) -> Settings {
                 .map(|name| (name.trim_end().into(), String::new())))
             .collect()
         }
-        AccessEntry::Spent(_) => Settings::new(),
+        AccessEntry::Follow(follow) => {
+            let repository = follow.repository.clone().unwrap_or_default();
+            named([
+                ("source", follow.source()),
+                ("interval", model::units::format_duration(follow.interval)),
+                ("owner", follow.owner.name.clone()),
+                ("secret", repository.secret),
+                ("webhook_secret", repository.webhook_secret),
+                ("variables", joined(&Vec::from_iter(repository.variables.keys()))),
+                ("paused", follow.paused.clone()),
+                ("deployed", follow.deployed.clone()),
+            ])
+        }
+        AccessEntry::Spent(_) | AccessEntry::AgeSeed(_) => Settings::new(),
     }
 }
 

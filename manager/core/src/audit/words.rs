@@ -69,6 +69,10 @@ const COMMANDS: &[(&str, &str)] = &[
     ("AddBinding", "grant add"),
     ("RemoveBindings", "grant rm"),
     ("UpdatePolicy", "policy allow|deny|enforce"),
+    ("FollowStack", "stack follow"),
+    ("SteerFollow", "follow poll|pause|resume"),
+    ("ListFollows", "follow ls"),
+    ("AgeRecipient", "follow recipient"),
     ("GetInfo", "info"),
     ("WhoAmI", "auth status"),
     ("ListClusterVolumes", "volume ls"),
@@ -158,6 +162,14 @@ pub(super) fn action(path: &str, objects: &[AuditedObject]) -> String {
 pub(super) fn exact_command(path: &str, versions: &[Option<Object>; 2]) -> Option<&'static str> {
     match (path.rsplit('/').next()?, versions) {
         ("UpdatePolicy", _) => policy_command(versions),
+        ("SteerFollow", [_, None]) => Some("stack unfollow"),
+        ("SteerFollow", [Some(Object::Access(old)), Some(Object::Access(new))]) => Some(
+            match [old.entry.follow()?, new.entry.follow()?].map(|follow| follow.paused.is_empty()) {
+                [_, false] => "follow pause",
+                [false, true] => "follow resume",
+                [true, true] => "follow poll",
+            },
+        ),
         ("RehomeVolume", [_, Some(Object::Volume(new))]) => {
             Some(new.home.map_or("volume reset", |_| "volume adopt"))
         }
@@ -215,7 +227,8 @@ pub(super) fn kind(object: &Object) -> &'static str {
         };
     };
     match &access.entry {
-        AccessEntry::Api(_) => "swarm",
+        AccessEntry::Api(_) | AccessEntry::AgeSeed(_) => "swarm",
+        AccessEntry::Follow(_) => "following",
         AccessEntry::Token(token) if token.kind == model::object::TokenKind::Invitation => "invitation",
         AccessEntry::Token(_) | AccessEntry::Spent(_) => "token",
         AccessEntry::Provider(_) => "issuer",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::AccessId;
-use model::object::{Access, AccessEntry, ApiSettings, Binding, IdProvider, Token};
+use model::object::{Access, AccessEntry, ApiSettings, Binding, Confidential, Follow, IdProvider, Token};
 use model::policy::Policy;
 
 use super::{Kind, State, name_key};
@@ -33,6 +33,8 @@ impl AccessTables {
             AccessEntry::Api(_)
             | AccessEntry::Provider(_)
             | AccessEntry::Binding(_)
+            | AccessEntry::Follow(_)
+            | AccessEntry::AgeSeed(_)
             | AccessEntry::Policy(_) => &mut self.others,
         };
         table.insert(record.id, record);
@@ -53,6 +55,13 @@ fn id_of(sort: &str, name: &str) -> AccessId {
 
 /// The id of the record with the [`ApiSettings`].
 pub const API_ID: AccessId = AccessId(1);
+/// The id of the record with the secret of the age identities.
+pub const AGE_SEED_ID: AccessId = AccessId(2);
+
+/// The id of the record of a service or a stack that follows.
+pub fn follow_id(is_service: bool, name: &str) -> AccessId {
+    id_of(if is_service { "image" } else { "repository" }, name)
+}
 
 /// The id of the record with the policy of a stack.
 pub fn policy_id(stack: &str) -> AccessId {
@@ -127,6 +136,22 @@ impl State {
     /// The policy of a stack; `None`: it has no exception.
     pub fn policy(&self, stack: &str) -> Option<&Policy> {
         entry!(Policy, self.access.others.get(&policy_id(stack))?)
+    }
+    /// The stored record of a service or a stack that follows.
+    pub fn follow(&self, is_service: bool, name: &str) -> Option<&Follow> {
+        self.access
+            .others
+            .get(&follow_id(is_service, name))?
+            .entry
+            .follow()
+    }
+    /// The stored records of all services and stacks that follow.
+    pub fn follows(&self) -> impl Iterator<Item = &Follow> {
+        (self.access.others.values()).filter_map(|record| record.entry.follow())
+    }
+    /// The secret of the age identities.
+    pub fn age_seed(&self) -> Option<&Confidential> {
+        entry!(AgeSeed, self.access.others.get(&AGE_SEED_ID)?)
     }
     /// All policies.
     pub fn policies(&self) -> impl Iterator<Item = &Policy> {

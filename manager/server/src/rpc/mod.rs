@@ -8,6 +8,7 @@ mod audit;
 pub(crate) mod certificates;
 pub(crate) mod control;
 pub(crate) mod dispatcher;
+mod follows;
 mod logins;
 mod policies;
 pub(crate) mod tokens;
@@ -28,6 +29,7 @@ use std::sync::Arc;
 use proto::ca::ca_server::CaServer;
 use proto::control::audit_server::AuditServer;
 use proto::control::control_server::ControlServer;
+use proto::control::follows_server::FollowsServer;
 use proto::control::logins_server::LoginsServer;
 use proto::control::policies_server::PoliciesServer;
 use proto::control::tokens_server::TokensServer;
@@ -60,6 +62,7 @@ impl Manager {
             .add_service(TokensServer::new(tokens::TokensRpc::new(self.clone())))
             .add_service(LoginsServer::new(logins::LoginsRpc::new(self.clone())))
             .add_service(PoliciesServer::new(policies::PoliciesRpc::new(self.clone())))
+            .add_service(FollowsServer::new(follows::FollowsRpc(self.clone())))
             .add_service(AuditServer::new(audit::AuditRpc::new(self.clone())))
             .add_service(UsageServer::new(usage::UsageRpc::new(self.clone())))
             .add_service(VolumesServer::new(volumes::VolumesRpc::new(self.clone())))

@@ -25,6 +25,12 @@ use crate::random::RandomIds;
 pub const REQUEST: &str = "rswarm-request";
 /// Maximum number of objects that the audit record of a refusal or of a call to a host names.
 pub(super) const NAMED_MAX: usize = 16;
+/// The calls that change a spec only by going back to an earlier one.
+const ROLLBACKS: [&str; 3] = [
+    "/rswarm.control.Control/RollbackStack",
+    "/rswarm.control.Control/RollbackService",
+    "/rswarm.control.Control/SteerRollout",
+];
 
 /// The user who sent a request. The gateway adds it to each call of a user; a call without it has no rights.
 #[derive(Debug, Clone, Default)]
@@ -115,9 +121,10 @@ impl RequestOrigin {
         if rights.strongest() < Some(needs) {
             return Err(access::lacks_role(&rights, needs, None));
         }
-        access::decide_as(state, &rights, needs, |state| {
+        let admitted = access::decide_as(state, &rights, needs, |state| {
             route_secrets::checked(state, decide(state)?)
-        })
+        })?;
+        access::follow::add_consequences(state, admitted, &self.actor, ROLLBACKS.contains(&self.path))
     }
 
     /// The objects that the request names, as the audit log shows them.

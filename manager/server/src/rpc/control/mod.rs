@@ -4,6 +4,7 @@ mod acme;
 mod cluster;
 mod dependencies;
 mod filter;
+pub(crate) mod follower;
 mod image_pins;
 pub(crate) mod old_state;
 mod reads;

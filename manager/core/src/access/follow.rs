@@ -1,0 +1,354 @@
+//! Decides about stacks that follow a repository, and services that follow the tag of their image.
+//!
+//! The record of a following lends the rights of a user, so it is a record about access.
+
+mod consequences;
+mod results;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::access::Role;
+use model::object::{
+    Access, AccessEntry, Confidential, FOLLOW_IMAGE_LABEL, Follow, FollowedRepository, Key, Object,
+    ObjectKind, Service, UpdateState,
+};
+use model::policy::PolicySetting;
+use model::spec::check_name;
+use model::{AccessId, Level};
+
+use super::policy::{allows, is_confined};
+use super::visible::Sight;
+use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::orchestrate::shortfall::has_failed_for_good;
+use crate::state::{AGE_SEED_ID, Kind, State, follow_id, stack_of_service};
+use crate::txn::Action;
+
+pub use consequences::add_consequences;
+pub use results::{deploy_once, report, update_image};
+
+/// Maximum number of stacks that follow. The leader polls for all of them.
+const STACKS_MAX: usize = 1_000;
+/// Maximum size of all settings of a record, in bytes. Each result writes the whole record.
+const SETTINGS_MAX: usize = 64 << 10;
+
+/// A command for a following.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FollowOrder {
+    /// Poll now, and try a failed version again.
+    Poll,
+    /// Deploy nothing.
+    Pause,
+    /// End a pause. The rights stay those of the owner, or an administrator would lend theirs to the repository of a team.
+    Resume,
+    /// Forget the record.
+    End,
+}
+
+/// Adds a record to a decision, or its removal.
+fn write(state: &State, admitted: &mut Admitted, id: AccessId, entry: Option<AccessEntry>) {
+    let (key, old) = (Key::Access(id), state.access(id));
+    if old.map(|old| &old.entry) == entry.as_ref() {
+        return;
+    }
+    let meta = old.map(|old| old.meta).unwrap_or_default();
+    admitted.txn.expect.push((key, state.version(key)));
+    admitted.txn.actions.push(match entry {
+        Some(entry) => Action::Put(Object::Access(Arc::new(Access { id, meta, entry }))),
+        None => Action::Delete(key),
+    });
+}
+
+fn put(state: &State, admitted: &mut Admitted, follow: Follow) {
+    let id = follow_id(follow.is_service(), &follow.name);
+    write(state, admitted, id, Some(AccessEntry::Follow(Box::new(follow))));
+}
+
+fn service_named(state: &State, name: &str) -> Option<Arc<Service>> {
+    Service::of(state.object(state.named(Kind::Service, name)?)?)
+}
+
+/// A record as it counts now. The spec of a service decides, because an automatic rollback changes only the spec.
+pub fn current(state: &State, is_service: bool, name: &str) -> Option<Follow> {
+    let mut follow = state.follow(is_service, name)?.clone();
+    if is_service {
+        let service = service_named(state, name)?;
+        follow.interval = model::units::parse_duration(service.spec.labels.get(FOLLOW_IMAGE_LABEL)?).ok()?;
+        follow.image.clone_from(&service.spec.task.container.image);
+    }
+    Some(follow)
+}
+
+/// All records, as for [`current`].
+pub fn all(state: &State) -> Vec<Follow> {
+    (state.follows())
+        .filter_map(|f| current(state, f.is_service(), &f.name))
+        .collect()
+}
+
+/// Finds a record that the user sees.
+///
+/// # Errors
+/// [`Refusal`] if there is none.
+pub fn find(sight: Sight<'_>, is_service: bool, name: &str) -> Result<Follow, Refusal> {
+    level::has(sight.state, Level::FOLLOW, "stacks and services that follow")?;
+    let found = current(sight.state, is_service, name).filter(|f| sight.sees_stack(f.stack.as_deref()));
+    found.ok_or_else(|| {
+        let kind = if is_service { "service" } else { "stack" };
+        let message = format!("following of {kind} {name:.80} not found: `rswarm follow ls` lists all, and a service needs --service");
+        Refusal::new(RefusalKind::NotFound, message)
+    })
+}
+
+/// The services that do not run the deployed version, and will not do so by themselves.
+pub fn failed_services(state: &State, follow: &Follow) -> Vec<String> {
+    let is_part = |service: &Service| match follow.repository {
+        Some(_) => stack_of_service(service) == Some(follow.name.as_str()),
+        None => service.spec.name == follow.name,
+    };
+    let has_failed = |service: &Service| {
+        let update = (service.update.as_ref()).filter(|update| Some(update.started_at) >= follow.deployed_at);
+        update.is_some_and(|u| {
+            !matches!(
+                u.state,
+                UpdateState::Updating | UpdateState::Canary | UpdateState::Completed
+            )
+        }) || has_failed_for_good(state, service)
+    };
+    let failed = state
+        .services()
+        .filter(|s| follow.deployed_at.is_some() && is_part(s) && has_failed(s));
+    failed.map(|service| service.spec.name.clone()).collect()
+}
+
+/// The content of a secret that a user sends to the server of a repository; `None` if `name` is empty.
+///
+/// # Errors
+/// [`Refusal`] if the user could not read it in a task of `stack`, or if the managers do not have its value.
+pub fn secret(sight: Sight<'_>, stack: &str, name: &str) -> Result<Option<Vec<u8>>, Refusal> {
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let state = sight.state;
+    let may_read = |object: &Object| {
+        sight.rights.is_admin()
+            || object.stack() == Some(stack)
+            || allows(state, Some(stack), PolicySetting::Secret, name)
+    };
+    let found = state.named(Kind::Secret, name).and_then(|key| state.object(key));
+    let Some(Object::Secret(secret)) = found.filter(may_read) else {
+        let message = format!(
+            "stack {stack}: secret {name:.80} not found: create it with `rswarm secret create`; with a token, it must belong to the stack"
+        );
+        return Err(Refusal::new(RefusalKind::NotFound, message));
+    };
+    if secret.spec.driver.is_some() || secret.spec.is_template {
+        return Err(Refusal::invalid(format!(
+            "stack {stack}: only tasks get the value of secret {name}, because it has a driver or is a template: use a plain secret"
+        )));
+    }
+    Ok(Some(secret.spec.data.clone()))
+}
+
+/// Whether the repository of a stack may be at an address that only the host reaches. A task in the network of its node gets there too.
+pub fn may_reach_host(sight: Sight<'_>, stack: Option<&str>) -> bool {
+    !is_confined(sight.state, sight.rights, stack)
+        || allows(sight.state, stack, PolicySetting::HostNetwork, "")
+}
+
+fn check_interval(interval: Duration) -> Result<(), &'static str> {
+    let is_valid = (1..=7 * 24 * 3600).contains(&interval.as_secs());
+    is_valid
+        .then_some(())
+        .ok_or("the interval must be between 1s and 168h")
+}
+
+/// No message repeats the URL, which may contain a password.
+fn check_repository(repository: &FollowedRepository, host_keys: &str) -> Result<(), &'static str> {
+    const FORMS: &str =
+        "write the repository as https://HOST/PATH, http://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH";
+    let FollowedRepository {
+        url, reference, path, ..
+    } = repository;
+    let is_word =
+        |text: &str| !text.starts_with('-') && text.chars().all(|c| !c.is_whitespace() && !c.is_control());
+    let (is_ssh, server) = match url.split_once("://") {
+        Some((scheme @ ("https" | "http" | "ssh"), rest)) => {
+            (scheme == "ssh", rest.split('/').next().unwrap_or_default())
+        }
+        Some(_) => return Err(FORMS),
+        None => (
+            true,
+            url.split_once(':')
+                .filter(|(server, _)| server.contains('@'))
+                .ok_or(FORMS)?
+                .0,
+        ),
+    };
+    let (login, host) = server.rsplit_once('@').unwrap_or(("", server));
+    let lists = [&repository.files, &repository.env_files, &repository.profiles];
+    let texts = (lists.into_iter().flatten()).chain(
+        repository
+            .variables
+            .iter()
+            .flat_map(|(name, value)| [name, value]),
+    );
+    let bytes: usize = texts
+        .chain([url, reference, path])
+        .map(|text| text.len() + 1)
+        .sum();
+    let problems = [
+        (
+            host.is_empty() || server.contains('/') || !is_word(url) || !is_word(server) || !is_word(host),
+            FORMS,
+        ),
+        (
+            login.contains(':') || !is_ssh && !login.is_empty() || url.contains('?'),
+            "all users of the stack see the URL, so it takes no login: put USER:TOKEN into a secret, and name it with --secret",
+        ),
+        (
+            is_ssh && repository.secret.is_empty(),
+            "ssh needs a key: put the private key into a secret, and name it with --secret",
+        ),
+        (
+            !is_word(reference),
+            "the text after # must be the name of a branch or a tag",
+        ),
+        (
+            path.starts_with('/') || path.split('/').any(|part| part == ".."),
+            "the path must be a folder inside the repository, without `..` and without `/` at its start",
+        ),
+        (
+            bytes + host_keys.len() > SETTINGS_MAX,
+            "the settings have more than 64 KiB: put variables into a file of the repository",
+        ),
+    ];
+    problems
+        .into_iter()
+        .find(|(is, _)| *is)
+        .map_or(Ok(()), |(_, why)| Err(why))
+}
+
+/// Tells the owner of a record when their rights end.
+fn warn_of_end(state: &State, admitted: &mut Admitted, follow: &Follow) {
+    let token = follow.owner.token.and_then(|id| state.token(id));
+    admitted.warnings.extend(token.map(|token| {
+        format!(
+            "{} follows with the rights of your token, so only until {}",
+            follow.subject(),
+            token.expires_at.rfc3339()
+        )
+    }));
+}
+
+/// Lets a stack follow a repository. `wanted` has settings and no results, so the newest commit is deployed also if the stack has it.
+///
+/// # Errors
+/// [`Refusal`] if a setting is not valid, or the user lacks a right.
+pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Refusal> {
+    let (state, name) = (sight.state, wanted.name.clone());
+    sight.require(Role::Deploy, Some(&name))?;
+    check_name("stack", &name)?;
+    level::require(
+        state,
+        Level::FOLLOW,
+        &format!("stack {name}: following a repository"),
+        "not read its record",
+    )?;
+    let no = |why: &str| Refusal::invalid(format!("stack {name} cannot follow this repository: {why}"));
+    let repository = wanted
+        .repository
+        .as_ref()
+        .ok_or_else(|| no("the request has no URL"))?;
+    check_repository(repository, &wanted.host_keys)
+        .and(check_interval(wanted.interval))
+        .map_err(no)?;
+    secret(sight, &name, &repository.secret)?;
+    secret(sight, &name, &repository.webhook_secret)?;
+    let old = state.follow(false, &name);
+    if old.is_none() && state.follows().filter(|f| !f.is_service()).count() >= STACKS_MAX {
+        return Err(no(&format!(
+            "{STACKS_MAX} stacks follow already: end one with `rswarm stack unfollow`"
+        )));
+    }
+    if let Some(old) = old.filter(|old| old.repository.as_ref().is_some_and(|r| r.url == repository.url))
+        && wanted.host_keys.is_empty()
+    {
+        wanted.host_keys.clone_from(&old.host_keys);
+    }
+    // The index keeps a poll for an ended following from answering for this one.
+    wanted.asked = old.map_or(0, |old| old.asked).max(state.index()) + 1;
+    wanted.stack = Some(name);
+    let mut admitted = Admitted::default();
+    warn_of_end(state, &mut admitted, &wanted);
+    put(state, &mut admitted, wanted);
+    Ok(admitted)
+}
+
+/// Carries out the command of the user `by`.
+///
+/// # Errors
+/// [`Refusal`] if there is no such record, the user lacks the role, or the command does not fit.
+pub fn steer(
+    sight: Sight<'_>,
+    (is_service, name): (bool, &str),
+    order: FollowOrder,
+    by: &str,
+) -> Result<Admitted, Refusal> {
+    let (mut follow, mut admitted) = (find(sight, is_service, name)?, Admitted::default());
+    let role = match order {
+        FollowOrder::Poll | FollowOrder::Pause => Role::Operate,
+        FollowOrder::Resume | FollowOrder::End => Role::Deploy,
+    };
+    sight.require(role, follow.stack.as_deref())?;
+    match order {
+        FollowOrder::Poll if !follow.paused.is_empty() => {
+            return Err(Refusal::not_now(pause_notice(&follow)));
+        }
+        FollowOrder::Poll | FollowOrder::Resume => {
+            follow.paused.clear();
+            follow.asked += 1;
+        }
+        FollowOrder::Pause => follow.paused = format!("by {by:.128}"),
+        FollowOrder::End if is_service => {
+            return Err(Refusal::invalid(format!(
+                "service {name} follows by a setting of its spec: end it with `rswarm service update --follow-image 0s {name}`"
+            )));
+        }
+        FollowOrder::End => {
+            write(sight.state, &mut admitted, follow_id(false, name), None);
+            return Ok(admitted);
+        }
+    }
+    put(sight.state, &mut admitted, follow);
+    Ok(admitted)
+}
+
+fn pause_notice(follow: &Follow) -> String {
+    format!(
+        "the following of {} is paused {}: `{}` continues it",
+        follow.subject(),
+        follow.paused,
+        follow.command("resume")
+    )
+}
+
+/// Stores the secret from which the age identities of all stacks are derived, unless the cluster has one.
+///
+/// # Errors
+/// [`Refusal`] below [`Level::FOLLOW`].
+pub fn keep_age_seed(state: &State, random: &Confidential) -> Result<Admitted, Refusal> {
+    level::require(state, Level::FOLLOW, "the key for encrypted files", "not read it")?;
+    let mut admitted = Admitted::default();
+    if state.age_seed().is_none() {
+        write(
+            state,
+            &mut admitted,
+            AGE_SEED_ID,
+            Some(AccessEntry::AgeSeed(random.clone())),
+        );
+    }
+    Ok(admitted)
+}

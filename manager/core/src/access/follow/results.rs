@@ -1,0 +1,111 @@
+//! Records the results of polls. `seen` is always the record as it was when the poll began.
+
+use model::Timestamp;
+use model::object::{FOLLOW_ATTEMPTS_MAX, Follow, FollowFailure, FollowReport};
+use model::spec::ImageRef;
+
+use super::{SETTINGS_MAX, current, put, service_named};
+use crate::admit::{self, Admitted, Refusal, RefusalKind};
+use crate::state::{Kind, State};
+
+/// Maximum length of a stored cause, in characters. Servers and builds write texts of any length.
+const CAUSE_MAX: usize = 4_000;
+
+/// The present record, if no command and no other deploy has overtaken the poll.
+fn still(state: &State, seen: &Follow) -> Option<Follow> {
+    current(state, seen.is_service(), &seen.name).filter(|now| {
+        now.paused.is_empty()
+            && (&now.repository, &now.image, &now.owner) == (&seen.repository, &seen.image, &seen.owner)
+            && (&now.deployed, now.deployed_at) == (&seen.deployed, seen.deployed_at)
+    })
+}
+
+/// Decides about the deploy of a version, and marks the version as deployed in the same transaction. So no leader repeats it.
+///
+/// # Errors
+/// [`RefusalKind::Conflict`] if the record has changed, is paused or has this version; else the refusal of `deploy`.
+pub fn deploy_once(
+    state: &State,
+    seen: &Follow,
+    version: &str,
+    now: Timestamp,
+    deploy: impl FnOnce() -> Result<Admitted, Refusal>,
+) -> Result<Admitted, Refusal> {
+    let Some(mut follow) = still(state, seen).filter(|follow| follow.deployed != version) else {
+        let message = format!(
+            "{}: {version} is not deployed, because the following has changed meanwhile",
+            seen.subject()
+        );
+        return Err(Refusal::new(RefusalKind::Conflict, message));
+    };
+    let mut admitted = deploy()?;
+    (follow.deployed, follow.deployed_at) = (version.to_owned(), Some(now));
+    (follow.failure, follow.poll_error) = (None, String::new());
+    follow.answered = follow.answered.max(seen.asked);
+    put(state, &mut admitted, follow);
+    Ok(admitted)
+}
+
+/// Gives a service the image that its tag means now, once.
+///
+/// # Errors
+/// As for [`deploy_once`], and if `image` is no digest of the followed tag.
+pub fn update_image(state: &State, seen: &Follow, image: &str, now: Timestamp) -> Result<Admitted, Refusal> {
+    deploy_once(state, seen, image, now, || {
+        let (name, new) = (&seen.name, ImageRef::parse(image));
+        let service = service_named(state, name).ok_or_else(|| Refusal::gone(Kind::Service, name))?;
+        if new.digest.is_none() || new.key() != ImageRef::parse(&seen.image).key() {
+            return Err(Refusal::invalid(format!(
+                "service {name}: {image} is no digest of the tag that it follows"
+            )));
+        }
+        let mut spec = (*service.spec).clone();
+        image.clone_into(&mut spec.task.container.image);
+        admit::update_service(state, &service.id.to_string(), None, spec, now)
+    })
+}
+
+/// Records a poll that has deployed nothing. The transaction is empty if the poll brings no news, or was overtaken.
+pub fn report(state: &State, seen: &Follow, report: &FollowReport) -> Admitted {
+    let mut admitted = Admitted::default();
+    let Some(old) = still(state, seen) else {
+        return admitted;
+    };
+    let mut follow = old.clone();
+    let cut = |text: &str| -> String { text.chars().take(CAUSE_MAX).collect() };
+    follow.answered = old.answered.max(seen.asked);
+    match report {
+        FollowReport::HostKeys(keys) => {
+            follow.answered = old.answered;
+            if old.host_keys.is_empty() && keys.len() <= SETTINGS_MAX {
+                follow.host_keys.clone_from(keys);
+            }
+        }
+        FollowReport::Unchanged(version) => {
+            follow.poll_error.clear();
+            follow.failure.take_if(|failure| failure.version != *version);
+        }
+        // The text may differ at each poll, and must not fill the log.
+        FollowReport::PollFailed(_) if !old.poll_error.is_empty() && follow.answered == old.answered => {}
+        FollowReport::PollFailed(cause) => follow.poll_error = cut(cause),
+        FollowReport::Failed {
+            version,
+            cause,
+            is_passing,
+        } => {
+            let earlier = old.failure.as_ref().filter(|failure| failure.version == *version);
+            let count = earlier.map_or(1, |failure| failure.count.saturating_add(1));
+            follow.poll_error.clear();
+            follow.failure = Some(FollowFailure {
+                version: cut(version),
+                cause: cut(cause),
+                count,
+                is_final: !is_passing || count >= FOLLOW_ATTEMPTS_MAX,
+            });
+        }
+    }
+    if follow != old {
+        put(state, &mut admitted, follow);
+    }
+    admitted
+}

@@ -1,0 +1,1 @@
+//! Followings: each version once, failures, pauses and rights.

@@ -1,0 +1,137 @@
+//! The Follows service: users let stacks follow repositories, and steer all followings.
+
+use std::time::Duration;
+
+use base64::Engine;
+use manager_core::Kind;
+use manager_core::access::Sight;
+use manager_core::access::follow::{self, FollowOrder};
+use model::access::Role;
+use model::object::{Confidential, Follow};
+use proto::control as wire;
+use proto::control::follows_server::Follows;
+use tonic::{Request, Response, Status};
+
+use super::RpcResult;
+use super::status::refused;
+use super::writes::RequestOrigin;
+use crate::age_keys;
+use crate::node::Manager;
+use crate::random::random_bytes;
+
+/// The Follows service of a manager.
+pub(crate) struct FollowsRpc(pub(crate) Manager);
+
+fn listed(sight: Sight<'_>, mut record: Follow) -> wire::ListedFollow {
+    record.owner.address = None;
+    if !sight.rights.has(Role::Deploy, record.stack.as_deref()) {
+        // A cause can quote the files and their variables.
+        let values = record
+            .repository
+            .iter_mut()
+            .flat_map(|r| r.variables.values_mut());
+        for text in values.chain(record.failure.as_mut().map(|failure| &mut failure.cause)) {
+            *text = "(hidden)".into();
+        }
+    }
+    wire::ListedFollow {
+        failed_services: follow::failed_services(sight.state, &record),
+        follow: Some((&record).into()),
+    }
+}
+
+impl Follows for FollowsRpc {
+    async fn follow_stack(&self, request: Request<wire::FollowStackRequest>) -> RpcResult<wire::UpdateReply> {
+        let origin = RequestOrigin::of(&request).naming(Kind::Stack, [&request.get_ref().stack]);
+        let (request, rights) = (request.into_inner(), origin.rights.clone());
+        let wanted = Follow {
+            name: request.stack,
+            repository: request.repository.map(Into::into),
+            interval: Duration::from_nanos(request.interval_ns),
+            host_keys: request.host_keys,
+            owner: origin.actor.clone(),
+            ..Follow::default()
+        };
+        let written = self.0.write(origin, move |state, _, _| {
+            follow::follow_stack(Sight::new(state, &rights), wanted.clone())
+        });
+        let (admitted, version) = written.await?;
+        let warnings = admitted.warnings;
+        Ok(Response::new(wire::UpdateReply { version, warnings }))
+    }
+
+    async fn steer_follow(&self, request: Request<wire::SteerFollowRequest>) -> RpcResult<wire::UpdateReply> {
+        let (origin, request) = (RequestOrigin::of(&request), request.into_inner());
+        let kind = if request.is_service {
+            Kind::Service
+        } else {
+            Kind::Stack
+        };
+        let origin = origin.naming(kind, [&request.name]);
+        let order = match request.verb() {
+            wire::FollowVerb::Poll => FollowOrder::Poll,
+            wire::FollowVerb::Pause => FollowOrder::Pause,
+            wire::FollowVerb::Resume => FollowOrder::Resume,
+            wire::FollowVerb::End => FollowOrder::End,
+        };
+        let (rights, by) = (origin.rights.clone(), origin.actor.name.clone());
+        let written = self.0.write(origin, move |state, _, _| {
+            follow::steer(
+                Sight::new(state, &rights),
+                (request.is_service, request.name.as_str()),
+                order,
+                &by,
+            )
+        });
+        let (admitted, version) = written.await?;
+        let warnings = admitted.warnings;
+        Ok(Response::new(wire::UpdateReply { version, warnings }))
+    }
+
+    async fn list_follows(
+        &self,
+        request: Request<wire::ListFollowsRequest>,
+    ) -> RpcResult<wire::ListFollowsReply> {
+        let (origin, request) = (RequestOrigin::of(&request), request.into_inner());
+        let state = self.0.require_cluster()?.log.read_latest().await?;
+        let rights = origin.rights_in(&state).map_err(|refusal| refused(&refusal))?;
+        let sight = Sight::new(&state, &rights);
+        let mut records = match request.name.as_str() {
+            "" => follow::all(&state),
+            name => vec![follow::find(sight, request.is_service, name).map_err(|refusal| refused(&refusal))?],
+        };
+        records.retain(|record| sight.sees_stack(record.stack.as_deref()));
+        records.sort_by(|a, b| a.name.cmp(&b.name));
+        let follows = records.into_iter().map(|record| listed(sight, record)).collect();
+        Ok(Response::new(wire::ListFollowsReply { follows }))
+    }
+
+    async fn age_recipient(
+        &self,
+        request: Request<wire::AgeRecipientRequest>,
+    ) -> RpcResult<wire::AgeRecipientReply> {
+        let (origin, stack) = (RequestOrigin::of(&request), request.into_inner().stack);
+        let (rights, name) = (origin.rights.clone(), stack.clone());
+        // This write changes nothing. It checks the rights, and sends the call on if this manager is no longer the leader.
+        let checked = self
+            .0
+            .write(origin.naming(Kind::Stack, [&stack]), move |state, _, _| {
+                Sight::new(state, &rights).require(Role::Deploy, Some(&name))?;
+                model::spec::check_name("stack", &name)?;
+                Ok(manager_core::Admitted::default())
+            });
+        checked.await?;
+        let cluster = self.0.require_cluster()?;
+        let seed = Confidential(base64::engine::general_purpose::STANDARD.encode(random_bytes::<32>()));
+        cluster
+            .writer
+            .write(move |state, _, _| follow::keep_age_seed(state, &seed))
+            .await?;
+        let state = cluster.log.read_latest().await?;
+        let identity = age_keys::identity(&state, &stack)
+            .ok_or_else(|| Status::unavailable("the key is not stored yet: try again"))?;
+        Ok(Response::new(wire::AgeRecipientReply {
+            recipient: age_keys::recipient(identity),
+        }))
+    }
+}

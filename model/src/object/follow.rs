@@ -1,0 +1,164 @@
+//! Stacks that follow a git repository, and services that follow the tag of their image.
+//!
+//! A **version** is the full id of a commit, or an image as `NAME:TAG@DIGEST`.
+
+use std::time::Duration;
+
+use crate::Timestamp;
+use crate::audit::Actor;
+use crate::spec::Labels;
+
+/// Label of a service that follows the tag of its image. Its value is the time between two polls. As a label, the setting
+/// survives the updates of every client.
+pub const FOLLOW_IMAGE_LABEL: &str = "rswarm.follow-image";
+/// Number of attempts after which a version with passing failures is given up.
+pub const FOLLOW_ATTEMPTS_MAX: u32 = 5;
+
+/// The standing order to deploy each new version with the rights of one user, and its results.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Follow {
+    /// Name of the stack or of the service. A stack and a service can have the same name.
+    pub name: String,
+    /// The stack whose users see and steer the record; absent: the service belongs to none.
+    pub stack: Option<String>,
+    /// The repository that a stack follows; absent: a service follows its image.
+    pub repository: Option<FollowedRepository>,
+    /// The present image of the service, usually with its digest; empty for a stack.
+    pub image: String,
+    /// Time between two polls.
+    pub interval: Duration,
+    /// The user whose rights each deploy has. A user without a token is an administrator.
+    pub owner: Actor,
+    /// The keys of the ssh server, as lines of `known_hosts`; empty: the first contact pins them.
+    pub host_keys: String,
+    /// Why nothing is deployed; empty: the following is not paused.
+    pub paused: String,
+    /// The version that was deployed last; empty: none.
+    pub deployed: String,
+    /// Time of that deploy.
+    pub deployed_at: Option<Timestamp>,
+    /// The newest version, if it could not be deployed.
+    pub failure: Option<FollowFailure>,
+    /// Why the polls fail; empty: the last one got an answer.
+    pub poll_error: String,
+    /// A number that grows with each command that asks for a poll.
+    pub asked: u64,
+    /// The value of `asked` at the start of the last poll that has a result.
+    pub answered: u64,
+}
+
+/// A Compose project in a git repository, and the options of its `up`.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FollowedRepository {
+    /// `https://…`, `http://…`, `ssh://…` or `USER@HOST:PATH`. It contains no password.
+    pub url: String,
+    /// A branch or a tag; empty: the default branch.
+    pub reference: String,
+    /// The folder of the project, relative and without `..`; empty: the top folder.
+    pub path: String,
+    /// Name of the secret with a private ssh key, or with `TOKEN` or `USER:TOKEN` for HTTP; empty: none.
+    pub secret: String,
+    /// Name of the secret with which webhooks are signed; empty: webhooks are refused.
+    pub webhook_secret: String,
+    /// Compose files, relative to `path`; empty: they are searched for.
+    pub files: Vec<String>,
+    /// Files with variables, relative to `path`, in place of `.env`.
+    pub env_files: Vec<String>,
+    /// Profiles whose services take part.
+    pub profiles: Vec<String>,
+    /// The variables that stand for those of a shell. They are as secret as those of a spec.
+    pub variables: Labels,
+    /// As `up --remove-orphans`.
+    pub prune: bool,
+    /// As `up --build`.
+    pub build: bool,
+    /// Whether the first deploy may replace a stack of another origin or reading.
+    pub take_over: bool,
+}
+
+/// A version that could not be deployed. The stack or service has stayed as it was.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct FollowFailure {
+    /// The version.
+    pub version: String,
+    /// The cause, for users.
+    pub cause: String,
+    /// Number of failed attempts.
+    pub count: u32,
+    /// Whether only a command leads to another attempt.
+    pub is_final: bool,
+}
+
+/// The result of a poll that has deployed nothing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum FollowReport {
+    /// The server has named this version, and [`Follow::wants`] has declined it.
+    Unchanged(String),
+    /// No version is known, for this cause: the server, the reference, the secret or the rights are gone.
+    PollFailed(String),
+    /// A version could not be fetched, read, built or deployed.
+    Failed {
+        /// The version.
+        version: String,
+        /// The cause, for users.
+        cause: String,
+        /// Whether the same version may succeed later, as after an error of the network.
+        is_passing: bool,
+    },
+    /// The first contact has shown these keys of the ssh server. The poll goes on.
+    HostKeys(String),
+}
+
+impl Follow {
+    /// Whether a service follows its image, and no stack its repository.
+    pub fn is_service(&self) -> bool {
+        self.repository.is_none()
+    }
+
+    /// Whether a user waits for a poll, which must not wait for the interval or a back-off.
+    pub fn is_asked(&self) -> bool {
+        self.asked > self.answered
+    }
+
+    /// Whether the version that a poll has found is to be deployed.
+    pub fn wants(&self, version: &str) -> bool {
+        let is_given_up = (self.failure.as_ref()).is_some_and(|f| f.is_final && f.version == version);
+        self.paused.is_empty()
+            && version != self.deployed
+            && version != self.image
+            && (!is_given_up || self.is_asked())
+    }
+
+    /// `stack NAME` or `service NAME`.
+    pub fn subject(&self) -> String {
+        let kind = if self.is_service() { "service" } else { "stack" };
+        format!("{kind} {}", self.name)
+    }
+
+    /// The repository as `URL#REF:PATH`, or the image without its digest.
+    pub fn source(&self) -> String {
+        let Some(FollowedRepository {
+            url, reference, path, ..
+        }) = &self.repository
+        else {
+            return self.image.split('@').next().unwrap_or_default().to_owned();
+        };
+        format!("{url}#{reference}:{path}")
+            .trim_end_matches([':', '#'])
+            .to_owned()
+    }
+
+    /// The command `rswarm follow VERB` for this record.
+    pub fn command(&self, verb: &str) -> String {
+        let flag = if self.is_service() { " --service" } else { "" };
+        format!("rswarm follow {verb}{flag} {}", self.name)
+    }
+}
+
+/// Sets [`FOLLOW_IMAGE_LABEL`] among the labels of a service. An interval of 0 removes it.
+pub fn set_follow_image(labels: &mut Labels, interval: Duration) {
+    labels.remove(FOLLOW_IMAGE_LABEL);
+    if !interval.is_zero() {
+        labels.insert(FOLLOW_IMAGE_LABEL.into(), units::format_duration(interval));
+    }
+}
