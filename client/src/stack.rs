@@ -15,10 +15,12 @@ mod images;
 mod node_volumes;
 mod prepare;
 mod project;
+mod selection;
 pub use images::ImageOptions;
 pub use node_volumes::cluster_volumes;
 pub use prepare::{DeployOptions, check, prepare};
 pub use project::{FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT};
+pub use selection::{ServiceSelection, Start};
 
 // Before and after a deploy.
 pub mod diff;

@@ -6,7 +6,7 @@
 
 // The whole way from files to a stack.
 mod load;
-pub use load::{Compose, FILES_MAX, Project, TraefikInputs, load};
+pub use load::{Compose, FILES_MAX, PROFILES_OF, Project, TraefikInputs, load};
 
 // The user's machine.
 mod files;

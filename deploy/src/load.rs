@@ -6,6 +6,8 @@ mod from_traefik;
 mod include;
 mod profiles;
 
+pub use profiles::PROFILES_OF;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::Reading;

@@ -32,27 +32,6 @@ const KNOWN: &[Known] = &[
         during: &["project-up-elsewhere"],
         after: &[],
     },
-    Known {
-        name: "the same up fails for ever after its rollout has paused",
-        symptoms: &["command-fails"],
-        subjects: &["project"],
-        during: &["disk-full"],
-        after: &["project-up"],
-    },
-    Known {
-        name: "up leaves a server ended",
-        symptoms: &["port-is-dead"],
-        subjects: &["notes_app"],
-        during: &["project-up-again"],
-        after: &[],
-    },
-    Known {
-        name: "up does not run a new migration",
-        symptoms: &["/file/db/schema"],
-        subjects: &["notes_app"],
-        during: &["project-up migration"],
-        after: &[],
-    },
 ];
 
 /// The name of the known fault that a violation in the last of these rounds shows. The rounds have the events as they

@@ -47,6 +47,15 @@ pub fn failure(output: &str, has_passed: bool) -> String {
     }
 }
 
+/// Whether a probe failed because the container lacks its program. The usual `|| exit 1` hides the exit code of the shell.
+pub fn lacks_program(exit_code: i32, output: &str) -> bool {
+    let is_of_shell = |line: &str| {
+        let program = line.split(':').next().and_then(|path| path.rsplit('/').next());
+        matches!(program, Some("sh" | "ash" | "bash" | "dash")) && line.ends_with(" not found")
+    };
+    exit_code == 127 || (exit_code != 0 && !output.is_empty() && output.lines().all(is_of_shell))
+}
+
 /// Tolerance for comparing timestamps, which are rounded to milliseconds.
 const ROUNDING: Duration = Duration::from_millis(1);
 
@@ -162,6 +171,20 @@ impl ProbeCounter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_missing_program_differs_from_a_missing_page() {
+        for (code, output, wanted) in [
+            (127, "", true),
+            (1, "/bin/sh: 1: curl: not found", true),
+            (1, "bash: line 1: curl: command not found", true),
+            (1, "sh: curl: not found\nwget: connection refused", false),
+            (1, "error: not found", false),
+            (1, "", false),
+        ] {
+            assert_eq!(lacks_program(code, output), wanted, "{output}");
+        }
+    }
 
     #[test]
     fn failures_count_in_a_row_and_not_in_the_start_period() {

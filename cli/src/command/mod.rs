@@ -43,6 +43,7 @@ mod token;
 pub(crate) mod top;
 pub(crate) mod unlock;
 mod up;
+mod up_flags;
 pub(crate) mod volume;
 
 use crate::client::{Client, Fail};

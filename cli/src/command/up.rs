@@ -8,6 +8,7 @@ use crate::command::stack::apply::{self, DeployArgs};
 use crate::command::stack::args::VariableArgs;
 use crate::command::stack::removal::{self, PurgeArgs};
 use crate::command::stack::terminal::Terminal;
+use crate::command::up_flags::UpFlags;
 
 /// Options that say which project is meant.
 #[derive(clap::Args)]
@@ -32,22 +33,20 @@ impl ProjectArgs {
 /// Run the Compose project of this folder on the cluster, or update it
 #[derive(clap::Args)]
 #[command(after_help = "\
-This is `rswarm stack deploy --compose`. All files are checked, and all images are built, before a service changes. A host that is in no \
+Services that are stopped or have ended start again. All files are checked, and all images are built, before a service changes. A host that is in no \
 cluster becomes the manager of a new one.
 
 Unlike `docker compose up`:
   - It ends when the services run. `rswarm service logs -f SERVICE` follows their output.
-  - With --detach, it ends before they have started. --timeout limits the wait.
-  - A service with `build` and without `image` is built each time, from the cache.
-  - It takes the whole project, and no names of services.")]
+  - A service with `build` and without `image` is built each time, from the cache.")]
+#[command(mut_arg("detach", |arg| arg.help("Exit when the containers have started, without waiting for their health")))]
 pub(crate) struct UpArgs {
     #[command(flatten)]
     project: ProjectArgs,
     #[command(flatten)]
     deploy: DeployArgs,
-    /// Refused: a deploy takes the whole project
-    #[arg(hide = true)]
-    services: Vec<String>,
+    #[command(flatten)]
+    flags: UpFlags,
 }
 
 /// Remove the Compose project of this folder from the cluster
@@ -69,12 +68,14 @@ pub(crate) struct DownArgs {
 }
 
 pub(crate) async fn up(client: &Client, args: UpArgs) -> Result<u8, Fail> {
-    if !args.services.is_empty() {
-        return Err(Fail::new(
-            "up takes no names of services, because it deploys the project as a whole and leaves unchanged services alone: run `rswarm up`, or replace the tasks of one service with `rswarm service update --force STACK_SERVICE`",
-        ));
-    }
-    apply::deploy(client, args.project.options()?, args.deploy).await
+    let (mut project, mut deploy) = (args.project.options()?, args.deploy);
+    let limit = args.flags.wait_timeout.filter(|seconds| *seconds > 0);
+    deploy.waiting.timeout = deploy
+        .waiting
+        .timeout
+        .or(limit.map(std::time::Duration::from_secs));
+    (project.selection, deploy.change.start) = args.flags.choices()?;
+    apply::deploy(client, project, deploy).await
 }
 
 pub(crate) async fn down(client: &Client, args: DownArgs) -> Result<u8, Fail> {

@@ -106,7 +106,8 @@ impl Followed {
             .tasks
             .get(&task.id)
             .is_some_and(|t| !t.status.state.is_terminal());
-        if was_alive && has_failed(&task) && self.service.is_current(&task) {
+        let is_repeated = task.status.state == TaskState::Complete && !task.is_done();
+        if was_alive && (has_failed(&task) || is_repeated) && self.service.is_current(&task) {
             let ends = self.crashes.entry(task.slot).or_default();
             ends.insert((task.over_at(), task.id));
             if ends.len() > CRASHES_MAX {
@@ -208,6 +209,12 @@ impl Followed {
     pub(super) fn standing(&self) -> Standing {
         let (service, name) = (&self.service, self.name());
         let ended = |code, text| Standing::Ended(Outcome { text, code });
+        if service.is_stopped {
+            return ended(
+                0,
+                format!("Service {name} is stopped: `rswarm compose start` or `rswarm up` starts it"),
+            );
+        }
         if service.spec.mode.is_job() {
             return match job::outcome(service, self.by_hand) {
                 None => Standing::Busy,
@@ -293,6 +300,28 @@ impl Followed {
                 code: FAILED,
             })),
         }
+    }
+
+    /// Whether each wanted slot has had a process with the current spec.
+    pub(super) fn has_started(&self) -> bool {
+        let service = &self.service;
+        let has_process =
+            |t: &Task| t.running_at.is_some() || t.status.container.as_ref().is_some_and(|c| c.pid != 0);
+        let run = service.job.as_ref().map_or(0, |job| job.iteration);
+        let mut started = service.newest_tasks(self.tasks.values());
+        started.retain(|t| t.iteration == run && (t.is_done() || (t.is_live() && has_process(t))));
+        self.rollback.is_none() && !started.is_empty() && started.len() >= self.count().1
+    }
+
+    /// Whether a service that runs once has a task that has not ended.
+    pub(super) fn still_works(&self) -> bool {
+        self.service.job.is_none()
+            && !self.service.is_between_specs()
+            && self.tasks.values().any(Task::is_live)
+    }
+
+    pub(super) fn has_failures(&self) -> bool {
+        self.tasks.values().any(has_failed)
     }
 
     /// Whether all tasks of the service have done their work.

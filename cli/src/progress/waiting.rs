@@ -10,7 +10,7 @@ use model::units::format_duration;
 use model::{NodeId, ServiceId, TaskId};
 
 use super::display::{BARS_MAX, Display, ProgressOutput, Summary};
-use super::exit_code::{FAILED, ROLLED_BACK};
+use super::exit_code::{FAILED, PAUSED, ROLLED_BACK, TIMED_OUT};
 use super::followed::{Followed, Standing, Target};
 use super::job::Outcome;
 use crate::client::Fail;
@@ -22,6 +22,8 @@ pub(crate) enum OnCrashes {
     KeepWaiting,
     /// The command fails, as soon as it waits for no other service.
     GiveUp,
+    /// As `GiveUp`, but a service has its result as soon as its containers have started.
+    GiveUpUnlessStarted,
 }
 
 /// The result of a wait.
@@ -167,20 +169,56 @@ impl<'a> Waiting<'a> {
         }
     }
 
+    /// Whether another service needs the successful end of this one.
+    fn is_awaited(&self, id: ServiceId) -> bool {
+        let name = self.entries.get(&id).map(|e| e.followed.name());
+        let mut all = self
+            .entries
+            .values()
+            .flat_map(|e| &e.followed.service.spec.task.depends_on);
+        all.any(|d| d.condition == DependencyCondition::Completed && Some(d.service.as_str()) == name)
+    }
+
     /// Shows the progress of a service after a change, and notes its result.
     fn review(&mut self, id: ServiceId) {
+        let must_complete = self.on_crashes != OnCrashes::KeepWaiting && self.is_awaited(id);
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };
         // A task that fails later than its monitoring period has converged once. Other services may still wait for its end.
-        if entry.code == Some(0) && self.on_crashes == OnCrashes::GiveUp && entry.followed.is_crashing() {
+        if entry.code == Some(0) && self.on_crashes != OnCrashes::KeepWaiting && entry.followed.is_crashing()
+        {
             entry.code = None;
         }
         let followed = &entry.followed;
-        let standing = followed.standing();
+        let standing = match followed.standing() {
+            Standing::Running | Standing::Ended(Outcome { code: 0, .. })
+                if must_complete && followed.still_works() =>
+            {
+                Standing::Busy
+            }
+            Standing::Busy | Standing::Running
+                if self.on_crashes == OnCrashes::GiveUpUnlessStarted
+                    && !must_complete
+                    && followed.has_started() =>
+            {
+                let text = format!("Service {} has started", followed.name());
+                Standing::Ended(Outcome { text, code: 0 })
+            }
+            other => other,
+        };
         if let Some(code) = entry.code {
             // A service that runs once counts as converged while it runs, and may still fail.
-            if let (0, Standing::Ended(end @ Outcome { code: FAILED, .. })) = (code, standing) {
+            if let (
+                0,
+                Standing::Ended(
+                    end @ Outcome {
+                        code: FAILED | PAUSED | TIMED_OUT,
+                        ..
+                    },
+                ),
+            ) = (code, standing)
+            {
                 self.end(id, &end);
             }
             return;
@@ -305,7 +343,7 @@ impl<'a> Waiting<'a> {
     pub(super) fn result(&self) -> Option<Waited> {
         // A renamed service has no rollout that could fail, and its site may be down.
         let gives_up = |f: &Followed| {
-            self.on_crashes == OnCrashes::GiveUp || (f.takes_routes() && f.service.update.is_none())
+            self.on_crashes != OnCrashes::KeepWaiting || (f.takes_routes() && f.service.update.is_none())
         };
         let crashes = |f: &Followed| gives_up(f) && f.is_crashing();
         if self.entries.len() < self.targets.len() || self.open().any(|f| !f.waits() && !crashes(f)) {
@@ -315,7 +353,12 @@ impl<'a> Waiting<'a> {
             .entries
             .values()
             .filter(|e| e.code.is_some_and(|c| c != 0 && c != ROLLED_BACK));
+        let stopped = self
+            .entries
+            .values()
+            .filter(|e| e.followed.service.is_stopped && !e.followed.is_done());
         let causes = failed
+            .chain(stopped)
             .map(|e| &e.followed)
             .chain(self.open().filter(|f| crashes(f)));
         let mut stuck: BTreeSet<&str> = causes.map(Followed::name).collect();
@@ -334,8 +377,8 @@ impl<'a> Waiting<'a> {
                     )
                 });
                 format!(
-                    "service {} fails again and again{}; it is still restarted{site}",
-                    f.name(),
+                    "service {} {} again and again{}; it is still restarted{site}",
+                    f.name(), if f.has_failures() { "fails" } else { "ends with exit code 0" },
                     f.reason()
                 )
             })

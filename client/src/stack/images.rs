@@ -72,6 +72,8 @@ struct Question<'a> {
     running: Option<&'a str>,
     /// Whether the stack was removed, so that it only ran this image.
     is_removed: bool,
+    /// Whether a newer image that was pulled under this name replaces the running one.
+    takes_pulled: bool,
 }
 
 /// Returns the services that a stack had when it was removed; none if the managers do not remember it. Nodes keep no name for the images of
@@ -119,6 +121,7 @@ pub(super) async fn look_up<F: Frontend>(
     asked: impl Iterator<Item = (usize, &ServiceSpec, &ServiceImage)>,
     stored: &[Arc<ServiceSpec>],
     (options, stack): (&ImageOptions, &StackSpec),
+    takes_pulled: bool,
 ) -> Result<BTreeMap<usize, (PullPolicy, ResolvedImage)>, F::Error> {
     let (is_removed, mut removed) = (stored.is_empty(), Vec::new());
     if is_removed && stack.reading == Reading::Compose {
@@ -150,6 +153,7 @@ pub(super) async fn look_up<F: Frontend>(
                     policy,
                     running,
                     is_removed,
+                    takes_pulled,
                 })
                 .or_default()
                 .push(number);
@@ -254,6 +258,21 @@ async fn find<F: Frontend>(
         if let Some(running) = question.running.filter(|_| !is_own)
             && (!question.is_removed || images::find_in_cluster(client, running).await?.is_found)
         {
+            let is_other =
+                found.is_found && ImageRef::parse(&found.image).digest != ImageRef::parse(running).digest;
+            if is_other && question.takes_pulled {
+                match (build_of(client, name).await, build_of(client, running).await) {
+                    (Some((_, pulled_ms)), Some((_, running_ms))) if pulled_ms > running_ms => {
+                        return Ok(found);
+                    }
+                    (Some(pulled), Some(kept)) if pulled.1 < kept.1 || pulled == kept => {}
+                    _ => {
+                        found.warning = Some(format!(
+                            "the image stays, because the pulled {name} is not known to be newer: --pull always takes that of the registry"
+                        ))
+                    }
+                }
+            }
             (found.image, found.is_found) = (running.to_owned(), true);
         }
         if found.is_found || question.policy == PullPolicy::Never {

@@ -16,6 +16,7 @@ use super::image_volumes::ImageVolumes;
 use super::images::{ImageOptions, look_up};
 use super::node_volumes::check_external;
 use super::project::LoadedProject;
+use super::selection::Start;
 use crate::calls::Client;
 use crate::images;
 
@@ -28,6 +29,8 @@ pub struct DeployOptions {
     pub prune: bool,
     /// Whether all services of a Compose project get new tasks, also those that do not change.
     pub force_recreate: bool,
+    /// What the deploy of a Compose project starts.
+    pub start: Start,
     /// Whether the stack may get another reading than that of its last deploy.
     pub change_reading: bool,
     /// Whether the deploy goes on although it leaves the data of another origin behind, or replaces a project with the same name.
@@ -119,6 +122,17 @@ pub async fn prepare<F: Frontend>(
     } else {
         existing?;
     }
+    let mut only_scaled = Vec::new();
+    if reading == Reading::Compose {
+        let (keys, how) = (
+            project.compose.service_names(),
+            (options.start, options.force_recreate),
+        );
+        only_scaled = project
+            .options()
+            .selection
+            .apply(&mut converted, &keys, &stored, how)?;
+    }
     check_level(&info, &converted.stack, options)?;
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     super::host_paths::place(client, frontend, &mut converted, &stored).await?;
@@ -126,7 +140,6 @@ pub async fn prepare<F: Frontend>(
     if reading == Reading::Compose {
         let services = &mut converted.stack.services;
         check_external(client, frontend, services, &project.compose.external_volumes()).await?;
-        (services.iter_mut()).for_each(|spec| spec.task.force_update = options.force_recreate.into());
     }
     let deploy = Deploy {
         image_mounts: &converted.image_mounts,
@@ -136,7 +149,13 @@ pub async fn prepare<F: Frontend>(
         strict: project.options().strict,
         stack: converted.stack,
     };
-    deploy.with_images(&converted.images, &stored).await.map(Some)
+    let mut request = deploy.with_images(&converted.images, &stored).await?;
+    if let Some(stack) = &mut request.stack {
+        stack
+            .services
+            .extend(only_scaled.iter().map(proto::types::ServiceSpec::from));
+    }
+    Ok(Some(request))
 }
 
 async fn make_cluster<F: Frontend>(client: &Client<F::Error>, out: &F) -> Result<(), F::Error> {
@@ -157,7 +176,16 @@ async fn make_cluster<F: Frontend>(client: &Client<F::Error>, out: &F) -> Result
 /// Refuses what a leader of an older release would drop without a word.
 fn check_level(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Result<(), StackError> {
     let of_routes = stack.services.iter().filter_map(ServiceSpec::level_of_routes);
-    let (what, needed) = if let Some(highest) = of_routes.rev().max_by_key(|(_, level)| *level) {
+    let (what, needed) = if stack
+        .starts
+        .as_ref()
+        .is_some_and(|s| s.stops_changed || !s.kept.is_empty())
+    {
+        (
+            "up with names of services, --no-recreate or --no-start",
+            Level::STOPPED,
+        )
+    } else if let Some(highest) = of_routes.rev().max_by_key(|(_, level)| *level) {
         highest
     } else if stack.reading == Reading::Compose {
         ("a Compose project", Level::PROJECTS)
@@ -260,7 +288,15 @@ impl<F: Frontend> Deploy<'_, F> {
             .collect();
         let asked = (0..keys.len()).filter(|n| !certain.contains(&keys[*n]));
         let asked = asked.map(|n| (n, &services[n], &images[n]));
-        let mut found = look_up(self.client, self.frontend, asked, stored, (options, &self.stack)).await?;
+        let mut found = look_up(
+            self.client,
+            self.frontend,
+            asked,
+            stored,
+            (options, &self.stack),
+            self.options.start.takes_pulled_images(),
+        )
+        .await?;
         let wanted = (0..keys.len()).filter(|n| match when(*n) {
             BuildWhen::Always => true,
             BuildWhen::Missing => found.get(n).is_some_and(|(_, image)| !image.is_found),

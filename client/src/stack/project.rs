@@ -8,6 +8,7 @@ use model::spec::{Mount, Reading, check_name};
 
 use super::frontend::{Messages, StackError};
 use super::machine::Machine;
+use super::selection::ServiceSelection;
 
 /// Names of the compose file of a project. The first one that a folder has counts.
 const FILES: [&str; 4] = [
@@ -42,6 +43,8 @@ pub struct ProjectOptions {
     pub env_files: Vec<String>,
     /// Profiles whose services take part; empty: those of `COMPOSE_PROFILES`.
     pub profiles: Vec<String>,
+    /// The services of a Compose project that a deploy changes.
+    pub selection: ServiceSelection,
     /// Whether variables stay in the files as they are written.
     pub skip_interpolation: bool,
     /// Whether warnings about the files are errors.
@@ -220,6 +223,8 @@ impl<'a> FoundProject<'a> {
                     .map(str::to_owned),
             );
         }
+        let named = self.options.selection.keys.iter();
+        profiles.extend(named.map(|key| format!("{}{key}", deploy::PROFILES_OF)));
         let compose = deploy::load(&deploy::Project {
             reading: self.options.reading,
             sources: &sources,

@@ -30,6 +30,8 @@ struct ShownObject {
     kind: Kind,
     name: String,
     fields: Vec<FieldChange>,
+    /// Whether the service has ended, and runs again with the same spec.
+    runs_again: bool,
 }
 
 impl ShownObject {
@@ -41,10 +43,17 @@ impl ShownObject {
         let named = object.and_then(|object| Some((object.key().parts()?.0, object.name().to_owned())));
         let (kind, name) =
             named.ok_or_else(|| Status::internal("the leader sent a plan with an empty object"))?;
+        let runs_again = match (&before, &after) {
+            (Some(Object::Service(was)), Some(Object::Service(is))) => {
+                was.started_at != is.started_at && !was.is_stopped && was.spec == is.spec
+            }
+            _ => false,
+        };
         Ok(Self {
             effect,
             kind,
             name,
+            runs_again,
             fields: diff::objects(before.as_ref(), after.as_ref()),
         })
     }
@@ -60,6 +69,7 @@ impl ShownObject {
     fn lines(&self) -> Vec<String> {
         let ((sign, verb), kind, name) = (self.words(), self.kind.as_str(), &self.name);
         let head = match (self.effect, self.kind) {
+            _ if self.runs_again => format!("{sign} run service {name} again"),
             (PlannedEffect::Replace, Kind::Service) => format!("{sign} replace the tasks of service {name}"),
             (PlannedEffect::Change, Kind::Service) => {
                 format!("{sign} change service {name} (no task is replaced)")
@@ -89,9 +99,9 @@ impl ShownPlan {
         })
     }
 
-    /// Only a build tells whether its image changes, so it counts as a change.
+    /// Only a build tells whether its image changes, so it counts as a change. A migration runs at each `up`, so it does not.
     pub fn has_changes(&self) -> bool {
-        !self.objects.is_empty() || !self.built.is_empty()
+        self.objects.iter().any(|object| !object.runs_again) || !self.built.is_empty()
     }
 
     /// The whole plan: its details, its summary, and how to apply it.
@@ -147,7 +157,8 @@ impl ShownPlan {
     pub fn summary(&self) -> String {
         let stack = &self.plan.namespace;
         if !self.has_changes() {
-            return format!("Stack {stack}: nothing to do.");
+            let verb = if self.objects.is_empty() { "do" } else { "change" };
+            return format!("Stack {stack}: nothing to {verb}.");
         }
         let count = |effect| {
             self.objects

@@ -11,6 +11,9 @@ use crate::compose::{ComposeDeploy, ComposeMode, ComposeSchedule, ComposeService
 use crate::node::Position;
 use crate::problem::Report;
 
+/// Restarts of a failing service whose end another one awaits. Compose makes none, but a node may be the cause of a failure.
+const AWAITED_RESTARTS: u64 = 2;
+
 /// The mode of a service. Reports settings that do not fit it.
 pub(super) fn mode(deploy: &ComposeDeploy, path: &str, report: &mut Report) -> ServiceMode {
     let replicas = deploy.replicas.map_or(1, |n| n.value);
@@ -72,9 +75,9 @@ pub(super) fn schedule(schedule: &ComposeSchedule) -> Schedule {
     }
 }
 
-/// In Compose's reading, lets the services end that the file shows to be meant to. The specs have the order of the services.
+/// In Compose's reading, lets a service end unless the file asks for restarts. The specs have the order of the services.
 ///
-/// Compose restarts nothing by default, but a cluster must replace the tasks of a lost node. So the others keep `any`.
+/// Compose restarts nothing by default, but a cluster must replace failed tasks. A service with `deploy` keeps the `any` of Swarm.
 pub(super) fn let_end(services: &[ComposeService], specs: &mut [ServiceSpec], report: &mut Report) {
     if report.reading == Reading::Swarm {
         return;
@@ -85,7 +88,6 @@ pub(super) fn let_end(services: &[ComposeService], specs: &mut [ServiceSpec], re
         ends.map(|d| (&d.service, &service.key))
     });
     let awaited: BTreeMap<&String, &String> = awaited.collect();
-    let has_restart = services.iter().any(|service| service.restart.is_some());
     for (service, spec) in services.iter().zip(specs) {
         if spec.task.restart.condition != RestartCondition::Any || spec.mode.is_job() {
             continue;
@@ -97,8 +99,11 @@ pub(super) fn let_end(services: &[ComposeService], specs: &mut [ServiceSpec], re
             let message = format!("is restarted only after a failure, because \"{other}\" waits for its end");
             report.warn(service.at, &format!("services.{}", service.key), message);
         }
-        if waiter.is_some() || (has_restart && !is_written && !service.has_deploy) {
+        if waiter.is_some() || (!is_written && !service.has_deploy) {
             spec.task.restart.condition = RestartCondition::OnFailure;
+        }
+        if waiter.is_some() && !is_written && service.deploy.restart_policy.is_none() {
+            spec.task.restart.max_attempts = AWAITED_RESTARTS;
         }
     }
 }

@@ -7,6 +7,9 @@ use model::spec::Reading;
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
 
+/// In a list of active profiles, this text and the key of a service stand for the profiles of that service.
+pub const PROFILES_OF: &str = "service:";
+
 fn profiles(service: &YamlNode) -> impl Iterator<Item = &str> {
     service.items_of("profiles").iter().filter_map(YamlNode::scalar)
 }
@@ -20,6 +23,14 @@ fn is_active(service: &YamlNode, active: &[String]) -> bool {
 
 /// Keeps the services without profiles and those with an active one. `bases` are the services that others extend.
 pub(super) fn select(tree: &mut YamlNode, active: &[String], bases: &BTreeSet<String>, report: &mut Report) {
+    let named = active
+        .iter()
+        .filter_map(|name| tree.get("services")?.get(name.strip_prefix(PROFILES_OF)?));
+    let given = active
+        .iter()
+        .filter(|name| !name.starts_with(PROFILES_OF))
+        .cloned();
+    let active = &Vec::from_iter(named.flat_map(profiles).map(str::to_owned).chain(given));
     let mut disabled = Vec::new();
     tree.edit(&["services"], &mut |services| {
         let YamlValue::Map(enabled) = &mut services.value else {

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Key, Meta, Object, Service, SlotKey, Task, TaskStatus};
+use model::object::{Meta, Object, Service, SlotKey, Task, TaskStatus};
 use model::spec::{ServiceMode, ServiceSpec, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
@@ -375,14 +375,10 @@ fn finish_unplaced(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
 
 /// Ends the tasks of a stopped service. They stay in the history, with their logs.
 fn stop_all(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Option<Timestamp> {
-    let touched = scratch.touched();
     for task in by_slot(scratch, id).into_values().flatten() {
         if task.desired.is_live() && scratch.has_room(id) {
             scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
         }
-    }
-    if scratch.touched() > touched {
-        scratch.require_unchanged(Key::Service(id));
     }
     lost::review_service(scratch, id);
     finish_unplaced(scratch, id, now);

@@ -66,10 +66,7 @@ fn up(turn: &Turn) -> Outcome {
     let (edit, topic) = match turn.variant {
         "migration" => {
             facts.push(("notes_app", "/file/db/schema", version.clone()));
-            (
-                format!("printf {version} >notes/migrations/schema"),
-                Some("--force"),
-            )
+            (format!("printf {version} >notes/migrations/schema"), None)
         }
         "new-folder" => (mount("store", "./backups:/backups"), Some("backups")),
         "absolute-folder" => {

@@ -156,7 +156,7 @@ services:
 volumes: {old: {external: true}}
 ";
 
-/// Data outlives `up`, `down`, and `down -v` of another project with the same name. A failed service runs again, and one that is done does not.
+/// Data outlives `up`, `down`, and `down -v` of another project with the same name. A service that has ended runs again.
 pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     bed.form(1, 1)?;
     let (own, other) = (bed.hosts.dir().join("own/app"), bed.hosts.dir().join("other/app"));
@@ -169,7 +169,7 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     let runs = || Ok::<_, Failed>(fs::read_to_string(own.join("scripts/log"))?.lines().count());
 
     contains(&run("up", 1)?, "is declared as external, but no node has it")?;
-    contains(&run("up db", 1)?, "no names of services")?;
+    contains(&run("up web", 1)?, "no service web")?;
     bed.ok(
         1,
         "run --rm --network none -v old:/old web:v1 busybox touch /old/rows",
@@ -184,10 +184,11 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     run("up --strict", 0)?;
     bed.ok(1, "exec app_db.1 cat /db/rows")?;
     run("up --dry-run --no-build", 0)?;
-    contains(&run("up", 0)?, "Nothing has changed")?;
-    equal("runs after a second up", runs()?, 1)?;
+    contains(&run("up db", 0)?, "Nothing has changed")?;
+    run("up -d", 0)?;
+    until("the second run", PATIENCE, || Ok(is(runs()?, 2)))?;
     run("up --force-recreate", 0)?;
-    equal("runs after a forced up", runs()?, 2)?;
+    equal("runs after a forced up", runs()?, 3)?;
     contains(&run("stack diff --at 1h app", 5)?, "+ created service app_db")?;
 
     contains(&run("down -v --profile other", 1)?, "takes no --profile")?;
@@ -292,10 +293,10 @@ pub(crate) fn notes_outlive_changes(bed: &Bed) -> Outcome {
     ask(bed, 2, "POST", "it's \"größer\"")?;
     (1..=3).try_for_each(|host| shows(bed, host, &format!("Our notes\n{list}")))?;
 
-    let before = (tasks("notes_db")?, tasks("notes_migrate")?, tasks("notes_web")?);
-    contains(&run("up", 0)?, "Nothing has changed")?;
+    let before = (tasks("notes_db")?, tasks("notes_web")?);
+    contains(&run("up", 0)?, "Updating service notes_migrate")?;
     run("up --dry-run --no-build", 0)?;
-    equal("tasks of web after a second up", &tasks("notes_web")?, &before.2)?;
+    equal("tasks of web after a second up", &tasks("notes_web")?, &before.1)?;
 
     fs::write(notes.join("title.txt"), "Your notes\n")?;
     contains(&run("up --dry-run", 5)?, "notes_title")?;
@@ -303,11 +304,7 @@ pub(crate) fn notes_outlive_changes(bed: &Bed) -> Outcome {
     (1..=3).try_for_each(|host| shows(bed, host, &format!("Your notes\n{list}")))?;
     run("stack rollback --timeout 3m notes", 0)?;
     (1..=3).try_for_each(|host| shows(bed, host, &format!("Our notes\n{list}")))?;
-    equal(
-        "tasks of the others",
-        (tasks("notes_db")?, tasks("notes_migrate")?),
-        (before.0, before.1),
-    )?;
+    equal("tasks of the database", tasks("notes_db")?, before.0)?;
 
     run("down", 0)?;
     run("up --timeout 3m", 0)?;

@@ -20,6 +20,8 @@ pub(crate) struct ProbeVerdict {
     pub(crate) health: Health,
     /// Whether this probe succeeded.
     pub(crate) is_success: bool,
+    /// Whether the container lacks the program of the probe.
+    pub(crate) lacks_program: bool,
     /// The output of the probe, or why it failed.
     pub(crate) output: String,
     /// Start of the probe, in milliseconds since 1970.
@@ -31,6 +33,7 @@ impl Default for ProbeVerdict {
         Self {
             health: Health::Starting,
             is_success: false,
+            lacks_program: false,
             output: String::new(),
             started_ms: 0,
         }

@@ -113,8 +113,14 @@ async fn run(
         tokio::time::sleep(counter.pause(boottime())).await;
         let (limit, started_ms, began) = (counter.timeout(), now().0, boottime());
         let check = counter.check();
+        let mut lacks_program = false;
         let asked = match &check.net {
-            None => execute(&context, &target.container, &check.test, limit).await,
+            None => execute(&context, &target.container, &check.test, limit)
+                .await
+                .map(|(code, said)| {
+                    lacks_program = agent_core::health::lacks_program(code, &said);
+                    if code == 0 { Ok(said) } else { Err(said) }
+                }),
             // Dropping a slow probe also ends its connection.
             Some(probe) => tokio::time::timeout(limit, ask(&context, &target, probe))
                 .await
@@ -138,6 +144,7 @@ async fn run(
         let result = ProbeVerdict {
             health: counter.health,
             is_success,
+            lacks_program,
             output,
             started_ms,
         };
@@ -197,13 +204,13 @@ async fn get(
     }
 }
 
-/// Runs the program of a probe. `None` if it takes longer than `limit`: all its processes are killed then.
+/// Returns the exit code and the output of a probe. `None` if it takes longer than `limit`: all its processes are killed then.
 async fn execute(
     context: &TaskContext,
     container: &str,
     test: &[String],
     limit: Duration,
-) -> Option<Result<String, String>> {
+) -> Option<(i32, String)> {
     let words = test.get(1..).unwrap_or_default();
     let argv = match test.first().map(String::as_str) {
         Some("CMD-SHELL") => vec!["/bin/sh".to_owned(), "-c".into(), words.join(" ")],
@@ -215,7 +222,7 @@ async fn execute(
     };
     let session = match context.runtime.exec_probe(container, &config) {
         Ok(session) => session,
-        Err(error) => return Some(Err(chain(error))),
+        Err(error) => return Some((1, chain(error))),
     };
     let helper = session.pid();
     let mut ended = std::pin::pin!(outcome(session));
@@ -223,7 +230,7 @@ async fn execute(
         context.runtime.kill_probe(container, helper?).await;
         return None;
     };
-    Some(if code == 0 { Ok(said) } else { Err(said) })
+    Some((code, said))
 }
 
 /// Waits for the end of a process. Returns its exit code and the beginning of its output. The rest of the output is

@@ -14,11 +14,11 @@ use crate::render;
 #[derive(clap::Args)]
 pub(crate) struct DeployArgs {
     #[command(flatten)]
-    change: ChangeArgs,
+    pub(crate) change: ChangeArgs,
     #[command(flatten)]
     preview: PreviewArgs,
     #[command(flatten)]
-    waiting: Wait,
+    pub(crate) waiting: Wait,
     /// Wait until all services have converged, also with --detach
     #[arg(long)]
     wait: bool,
@@ -77,6 +77,7 @@ pub(crate) async fn deploy(
     let name = request.stack.as_ref().map_or("", |stack| &stack.namespace);
     let mut before = Before::read(client, name).await?;
     before.reading = reading;
+    before.starts = request.stack.as_ref().and_then(|stack| stack.starts.clone());
     let reply = client.control().deploy_stack(request).await?.into_inner();
     outcome::follow(client, &before, &reply, &args.waiting).await
 }

@@ -133,6 +133,8 @@ fn no_name() -> Fail {
 /// Options that decide what a deploy changes.
 #[derive(clap::Args)]
 pub(crate) struct ChangeArgs {
+    #[arg(skip = stack::Start::Failed)]
+    pub(crate) start: stack::Start,
     /// Build the image of each service that has `build`, also if it has `image` and that image exists
     #[arg(long)]
     build: bool,
@@ -206,6 +208,7 @@ impl ChangeArgs {
                 share_logins: self.with_registry_auth,
             },
             prune: self.prune,
+            start: self.start,
             force_recreate: self.force_recreate,
             change_reading: self.change_reading,
             change_origin: self.change_origin,

@@ -7,7 +7,7 @@ use model::object::Object;
 use model::spec::Reading;
 use model::{TaskId, Timestamp};
 use proto::control::{Change, DeployStackReply, StackChange};
-use proto::types::Kind;
+use proto::types::{Kind, Starts};
 
 use crate::client::{Client, Fail};
 use crate::command::service;
@@ -25,6 +25,8 @@ pub(crate) struct Before {
     services: BTreeMap<String, (String, Option<Timestamp>)>,
     /// The reading of the change. Scripts for Swarm's stacks get Docker's output, and wait without a limit.
     pub(crate) reading: Reading,
+    /// What `up` starts and leaves alone; absent for other commands.
+    pub(crate) starts: Option<Starts>,
 }
 
 impl Before {
@@ -35,6 +37,7 @@ impl Before {
             name: name.to_owned(),
             services: services.collect(),
             reading: Reading::Swarm,
+            starts: None,
         })
     }
 }
@@ -76,7 +79,14 @@ pub(crate) async fn follow(
             by_hand: false,
         })
         .collect();
-    let on_crashes = if is_project {
+    let until_started = wait.detach && before.starts.is_some();
+    let wait = &Wait {
+        detach: wait.detach && !until_started,
+        ..wait.clone()
+    };
+    let on_crashes = if until_started {
+        OnCrashes::GiveUpUnlessStarted
+    } else if is_project {
         OnCrashes::GiveUp
     } else {
         OnCrashes::KeepWaiting
@@ -91,7 +101,11 @@ pub(crate) async fn follow(
     if is_project && !wait.quiet {
         let addresses = stack::addresses(client, &before.name).await?;
         let width = addresses.iter().map(|a| a.service.len()).max().unwrap_or(0);
-        let state = if wait.detach {
+        let state = if before.starts.as_ref().is_some_and(|s| s.stops_changed) {
+            "is created"
+        } else if until_started {
+            "has started"
+        } else if wait.detach {
             "starts in the background"
         } else {
             "is up"
@@ -111,6 +125,8 @@ pub(crate) async fn follow(
 /// Names the services that the files left out, and says so if nothing has changed.
 fn tell_the_unchanged(before: &Before, changes: &[StackChange]) {
     let orphans = (before.services.iter()).filter(|(id, _)| changes.iter().all(|change| change.id != **id));
+    let orphans =
+        orphans.filter(|(_, (name, _))| before.starts.as_ref().is_none_or(|s| !s.kept.contains(name)));
     let orphans: Vec<&str> = orphans.map(|(_, (name, _))| name.as_str()).collect();
     if !orphans.is_empty() {
         render::progress(&format!(

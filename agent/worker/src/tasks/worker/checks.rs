@@ -81,7 +81,16 @@ impl Worker {
             CheckVerdict::Health(verdict) => {
                 let context = &self.context;
                 context.health.add(self.id, &verdict, &context.events, &self.task);
-                let ProbeVerdict { health, output, .. } = verdict;
+                let ProbeVerdict {
+                    mut health,
+                    output,
+                    lacks_program,
+                    ..
+                } = verdict;
+                // Such a check says nothing about the service, and Compose runs the container.
+                if health == Health::Unhealthy && lacks_program && self.task.spec.available_at_start {
+                    health = Health::Healthy;
+                }
                 if let Seen::Running(seen) = &mut self.local.seen {
                     let has_passed = std::mem::replace(seen, health) == Health::Healthy;
                     if health == Health::Unhealthy {

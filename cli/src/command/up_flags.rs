@@ -1,0 +1,105 @@
+//! The options that `up` has from Compose, beside those of `stack deploy`.
+
+use client::stack::{ServiceSelection, Start};
+
+use crate::client::Fail;
+
+/// Options that choose the services of `up`, and what happens to them.
+#[derive(clap::Args)]
+pub(crate) struct UpFlags {
+    /// Deploy only these services and their dependencies, by their keys in the files [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Leave the dependencies of the named services alone
+    #[arg(long)]
+    no_deps: bool,
+    /// Replace the tasks of the dependencies of the named services, also if they are unchanged
+    #[arg(long, conflicts_with = "no_recreate")]
+    always_recreate_deps: bool,
+    /// Keep the specs of existing services, and only start them
+    #[arg(long, conflicts_with = "force_recreate")]
+    no_recreate: bool,
+    /// Leave new and changed services stopped
+    #[arg(long)]
+    no_start: bool,
+    /// Set the number of replicas of a service, in place of that in the files (repeatable)
+    #[arg(long, value_name = "SERVICE=NUMBER", value_parser = parse_scale)]
+    scale: Vec<(String, u32)>,
+    /// Stop waiting after this number of seconds, as --timeout does; 0: no limit
+    #[arg(long, value_name = "SECONDS", conflicts_with = "timeout")]
+    pub(crate) wait_timeout: Option<u64>,
+    /// Has no effect: the command shows no logs, no menu and no questions
+    #[arg(long, short = 'y', hide = true, action = clap::ArgAction::Count)]
+    #[arg(aliases = ["no-color", "no-log-prefix", "timestamps", "quiet-pull", "quiet-build"])]
+    yes: u8,
+    /// Has no effect: the command shows no menu
+    #[arg(long, hide = true)]
+    menu: bool,
+    /// Has no effect: the command shows no logs
+    #[arg(long, hide = true, value_name = "SERVICE")]
+    no_attach: Vec<String>,
+    /// Refused: the command shows no logs
+    #[arg(long, hide = true, value_name = "SERVICE")]
+    attach: Vec<String>,
+    /// Refused: the command shows no logs
+    #[arg(long, hide = true)]
+    attach_dependencies: bool,
+    /// Refused: the command ends when the services run
+    #[arg(long, hide = true, alias = "abort-on-container-failure")]
+    abort_on_container_exit: bool,
+    /// Refused: the command ends when the services run
+    #[arg(long, hide = true, value_name = "SERVICE")]
+    exit_code_from: Option<String>,
+    /// Refused: the command ends when the services run
+    #[arg(long, short, hide = true)]
+    watch: bool,
+    /// Refused: a deploy deletes no data
+    #[arg(long, short = 'V', hide = true)]
+    renew_anon_volumes: bool,
+    /// Refused: the files give the time for a stop
+    #[arg(long, short = 't', hide = true, value_name = "SECONDS")]
+    stop_timeout: Option<u64>,
+}
+
+fn parse_scale(text: &str) -> Result<(String, u32), String> {
+    let parsed = text
+        .split_once('=')
+        .and_then(|(key, number)| Some((key.to_owned(), number.parse().ok()?)));
+    parsed.ok_or_else(|| "write SERVICE=NUMBER, such as web=3".to_owned())
+}
+
+impl UpFlags {
+    /// Returns the chosen services and what the deploy starts. Refuses the options that cannot have their effect.
+    pub(crate) fn choices(self) -> Result<(ServiceSelection, Start), Fail> {
+        let refused = [
+            (
+                self.abort_on_container_exit || self.exit_code_from.is_some(),
+                "up ends when the services run, so it has no --exit-code-from and no --abort-on-container-exit or -failure: `rswarm compose run --rm SERVICE` ends with the exit code of a service",
+            ),
+            (
+                self.attach_dependencies || !self.attach.is_empty(),
+                "up shows no logs, so it attaches to no service: run `rswarm compose logs -f` after it",
+            ),
+            (self.watch, "up does not watch files: run it again after an edit"),
+            (
+                self.renew_anon_volumes,
+                "up deletes no data, so it has no --renew-anon-volumes: run `rswarm down` first",
+            ),
+            (
+                self.stop_timeout.is_some(),
+                "up has no -t: write stop_grace_period in the file, or limit the wait with --wait-timeout",
+            ),
+        ];
+        if let Some((_, text)) = refused.into_iter().find(|(is_given, _)| *is_given) {
+            return Err(Fail::new(text));
+        }
+        let selection = ServiceSelection {
+            keys: self.services,
+            no_deps: self.no_deps,
+            no_recreate: self.no_recreate,
+            recreates_deps: self.always_recreate_deps,
+            scale: self.scale,
+        };
+        Ok((selection, if self.no_start { Start::Nothing } else { Start::All }))
+    }
+}

@@ -1,0 +1,189 @@
+//! Chooses the services of a Compose project that a deploy changes and starts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use deploy::Converted;
+use model::spec::{ServiceMode, ServiceSpec, Starts};
+
+use super::frontend::StackError;
+
+/// What the deploy of a Compose project starts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Start {
+    /// New and changed services, unless they are stopped. So unchanged files plan nothing.
+    #[default]
+    Changed,
+    /// Also services that have failed for good, as `stack deploy` does.
+    Failed,
+    /// Also services that are stopped or have ended, and failed rollouts, as `up` does.
+    All,
+    /// Nothing: new and changed services are stopped, as with `up --no-start`.
+    Nothing,
+}
+
+impl Start {
+    /// Whether a pulled image replaces the older one that a service runs.
+    pub(super) fn takes_pulled_images(self) -> bool {
+        matches!(self, Self::All | Self::Nothing)
+    }
+}
+
+/// The services that a command means, by their keys in the files.
+#[derive(Debug, Clone, Default)]
+pub struct ServiceSelection {
+    /// These services, whatever their profiles; empty: all of the active profiles.
+    pub keys: Vec<String>,
+    /// Whether their dependencies are left alone.
+    pub no_deps: bool,
+    /// Whether existing services keep their specs.
+    pub no_recreate: bool,
+    /// Whether the dependencies get new tasks, also if they do not change.
+    pub recreates_deps: bool,
+    /// Numbers of replicas, in place of those in the files.
+    pub scale: Vec<(String, u32)>,
+}
+
+impl ServiceSelection {
+    /// Reduces a stack to the chosen services. `keys` has the order of its services. Returns those `stored` specs that are only scaled.
+    pub(super) fn apply(
+        &self,
+        converted: &mut Converted,
+        keys: &[String],
+        stored: &[Arc<ServiceSpec>],
+        (start, is_forced): (Start, bool),
+    ) -> Result<Vec<ServiceSpec>, StackError> {
+        let services = &mut converted.stack.services;
+        let number = |key: &String| {
+            keys.iter().position(|known| known == key).ok_or_else(|| {
+                StackError::Refused(format!(
+                    "the files have no service {key}: choose from {}",
+                    keys.join(", ")
+                ))
+            })
+        };
+        let named = self.keys.iter().map(number).collect::<Result<BTreeSet<_>, _>>()?;
+        let mut scaled = BTreeSet::new();
+        for (key, wanted) in &self.scale {
+            let at = number(key)?;
+            let (ServiceMode::Replicated { replicas }
+            | ServiceMode::ReplicatedJob {
+                completions: replicas,
+                ..
+            }) = &mut services[at].mode
+            else {
+                return Err(StackError::Refused(format!(
+                    "service {key} is global, so --scale cannot change it"
+                )));
+            };
+            *replicas = *wanted;
+            scaled.insert(at);
+            if *wanted == 0 {
+                let name = services[at].name.clone();
+                services
+                    .iter_mut()
+                    .for_each(|s| s.task.depends_on.retain(|d| d.service != name));
+            }
+        }
+        let chosen = self.with_dependencies(services, &named);
+        let (mut starts, mut only_scaled, mut is_sent) = (Starts::default(), Vec::new(), Vec::new());
+        for (at, spec) in services.iter_mut().enumerate() {
+            let is_named = named.is_empty() || named.contains(&at);
+            spec.task.force_update = u64::from(if is_named { is_forced } else { self.recreates_deps });
+            let old = stored
+                .iter()
+                .find(|old| self.no_recreate && old.name == spec.name);
+            let is_chosen = chosen.contains(&at);
+            if let Some(old) = old.filter(|_| is_chosen && scaled.contains(&at)) {
+                let mut old = (**old).clone();
+                (old.mode, old.task.force_update) = (spec.mode.clone(), 0);
+                only_scaled.push(old);
+            }
+            is_sent.push(is_chosen && old.is_none());
+            starts.kept.extend((!is_sent[at]).then(|| spec.name.clone()));
+            starts
+                .started
+                .extend((is_chosen && start == Start::All).then(|| spec.name.clone()));
+        }
+        starts.stops_changed = start == Start::Nothing;
+        keep(services, &is_sent);
+        keep(&mut converted.images, &is_sent);
+        keep(&mut converted.image_mounts, &is_sent);
+        converted.stack.starts = (start != Start::Failed).then_some(starts);
+        Ok(only_scaled)
+    }
+
+    fn with_dependencies(&self, services: &[ServiceSpec], named: &BTreeSet<usize>) -> BTreeSet<usize> {
+        if named.is_empty() {
+            return (0..services.len()).collect();
+        }
+        let numbers: BTreeMap<&String, usize> = services.iter().map(|s| &s.name).zip(0..).collect();
+        let (mut chosen, mut open) = (BTreeSet::new(), Vec::from_iter(named.iter().copied()));
+        while let Some(at) = open.pop() {
+            if chosen.insert(at) && !self.no_deps {
+                open.extend(
+                    services[at]
+                        .task
+                        .depends_on
+                        .iter()
+                        .filter_map(|d| numbers.get(&d.service).copied()),
+                );
+            }
+        }
+        chosen
+    }
+}
+
+fn keep<T>(list: &mut Vec<T>, is_kept: &[bool]) {
+    let mut is_kept = is_kept.iter();
+    list.retain(|_| is_kept.next() == Some(&true));
+}
+
+#[cfg(test)]
+mod tests {
+    use model::spec::{Dependency, StackSpec};
+
+    use super::*;
+
+    #[test]
+    fn a_deploy_has_the_named_services_with_their_dependencies() {
+        let keys = ["a", "b", "c"].map(String::from);
+        let mut services = keys.clone().map(|name| ServiceSpec {
+            name,
+            ..ServiceSpec::default()
+        });
+        services[0].task.depends_on.push(Dependency {
+            service: "b".into(),
+            ..Dependency::default()
+        });
+        let stored = [Arc::new(services[1].clone())];
+        // The result has the services that are sent, kept and started.
+        for row @ (named, no_deps, no_recreate, wanted) in [
+            ("", false, false, Some("abc//abc")),
+            ("a", false, false, Some("ab/c/ab")),
+            ("a", true, false, Some("a/bc/a")),
+            ("a", false, true, Some("a/bc/ab")),
+            ("x", false, false, None),
+        ] {
+            let selection = ServiceSelection {
+                keys: named.chars().map(String::from).collect(),
+                no_deps,
+                no_recreate,
+                ..ServiceSelection::default()
+            };
+            let mut converted = Converted {
+                stack: StackSpec {
+                    services: services.to_vec(),
+                    ..StackSpec::default()
+                },
+                images: Vec::new(),
+                image_mounts: Vec::new(),
+            };
+            let applied = selection.apply(&mut converted, &keys, &stored, (Start::All, false));
+            let sent = String::from_iter(converted.stack.services.into_iter().map(|s| s.name));
+            let starts = applied.ok().and(converted.stack.starts);
+            let got = starts.map(|s| [sent, s.kept.concat(), s.started.concat()].join("/"));
+            assert_eq!(got.as_deref(), wanted, "{row:?}");
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Services that are stopped, have ended or have failed, and what starts them again.
+
+use model::spec::{Dependency, Reading, RestartCondition, ServiceMode, ServiceSpec, StackSpec, Starts};
+
+use super::*;
+use crate::admit::deploy_stack;
+use crate::orchestrate_tests::{Sim, spec};
+
+fn sim() -> Sim {
+    let mut sim = Sim::new(2);
+    sim.write_at(Level::OURS);
+    sim
+}
+
+fn deploy(sim: &mut Sim, services: &[ServiceSpec], starts: Starts) {
+    let stack = StackSpec {
+        namespace: "st".into(),
+        reading: Reading::Compose,
+        services: services.to_vec(),
+        starts: Some(starts),
+        ..StackSpec::default()
+    };
+    let made = deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids);
+    sim.admit(made);
+    sim.run(30);
+}
+
+fn up(sim: &mut Sim, services: &[ServiceSpec]) {
+    let started = services.iter().map(|s| s.name.clone()).collect();
+    deploy(
+        sim,
+        services,
+        Starts {
+            started,
+            ..Starts::default()
+        },
+    );
+}
+
+fn switch(sim: &mut Sim, switch: Switch) {
+    let made = switch_services(&sim.state, &["web".to_owned()], switch, sim.now);
+    sim.admit(made);
+    sim.run(30);
+}
+
+fn with_migration(image: &str) -> [ServiceSpec; 2] {
+    let (mut migrate, mut web) = (spec("exit", 1), spec(image, 1));
+    (migrate.name, migrate.task.restart.condition) = ("migrate".into(), RestartCondition::OnFailure);
+    web.task.depends_on.push(Dependency {
+        service: "migrate".into(),
+        condition: DependencyCondition::Completed,
+        ..Dependency::default()
+    });
+    [migrate, web]
+}
+
+#[test]
+fn up_runs_a_migration_again_and_only_a_changed_dependent_follows_it() {
+    let mut sim = sim();
+    let counts = |sim: &Sim| (sim.tasks("migrate").len(), sim.tasks("web").len());
+    up(&mut sim, &with_migration("v1"));
+    deploy(&mut sim, &with_migration("v1"), Starts::default());
+    assert_eq!(counts(&sim), (1, 1));
+    up(&mut sim, &with_migration("v1"));
+    assert_eq!(counts(&sim), (2, 1));
+    up(&mut sim, &with_migration("v2"));
+    assert_eq!(counts(&sim), (3, 2));
+    let made_at = sim.running()[0].meta.created_at;
+    assert!(sim.tasks("migrate").iter().all(|t| t.over_at() <= made_at));
+    let kept = vec!["migrate".to_owned()];
+    deploy(
+        &mut sim,
+        &with_migration("v3")[1..],
+        Starts {
+            kept,
+            ..Starts::default()
+        },
+    );
+    assert_eq!(counts(&sim), (3, 3));
+}
+
+#[test]
+fn a_stopped_service_of_any_mode_starts_with_its_newest_spec() {
+    for mode in [
+        ServiceMode::Replicated { replicas: 2 },
+        ServiceMode::Global,
+        ServiceMode::GlobalJob,
+    ] {
+        let web = |image: &str| {
+            let mut web = spec(image, 1);
+            (web.mode, web.task.restart.condition) = (mode.clone(), RestartCondition::None);
+            [web]
+        };
+        let mut sim = sim();
+        up(&mut sim, &web("v1"));
+        switch(&mut sim, Switch::Stop);
+        deploy(&mut sim, &web("v2"), Starts::default());
+        assert!(sim.running().is_empty(), "{mode:?}");
+        switch(&mut sim, Switch::Start);
+        assert_eq!(
+            (sim.images(), sim.tasks("web").len()),
+            (vec!["v2"; 2], 4),
+            "{mode:?}"
+        );
+        switch(&mut sim, Switch::Restart);
+        assert_eq!((sim.running().len(), sim.tasks("web").len()), (2, 6), "{mode:?}");
+    }
+}
+
+#[test]
+fn the_same_up_tries_a_failed_rollout_again() {
+    let mut sim = sim();
+    up(&mut sim, &[spec("v1", 1)]);
+    up(&mut sim, &[spec("missing", 1)]);
+    let tried = sim.tasks("web").len();
+    up(&mut sim, &[spec("missing", 1)]);
+    assert!(sim.tasks("web").len() > tried);
+    assert_eq!(
+        (sim.rollout(), sim.images()),
+        (Some(UpdateState::Paused), vec!["v1"])
+    );
+}
