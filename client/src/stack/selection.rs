@@ -178,6 +178,7 @@ mod tests {
                 },
                 images: Vec::new(),
                 image_mounts: Vec::new(),
+                path_nodes: BTreeMap::new(),
             };
             let applied = selection.apply(&mut converted, &keys, &stored, (Start::All, false));
             let sent = String::from_iter(converted.stack.services.into_iter().map(|s| s.name));
