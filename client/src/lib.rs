@@ -26,6 +26,7 @@ pub mod volumes;
 pub mod words;
 
 // Work that takes several calls.
+pub mod build_context;
 pub mod build_requests;
 pub mod images;
 pub mod logs;

@@ -1,6 +1,5 @@
 //! `build`: sends a build context and its Dockerfile to the daemon, and shows the progress of the build.
 
-mod context;
 mod display;
 mod limits;
 mod output;
@@ -8,34 +7,25 @@ mod secrets;
 mod source;
 mod ssh;
 
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
+use client::build_context::{self, ContextInput};
 use client::build_requests;
 use client::images::registry;
-use image::IgnoreRules;
 use model::spec::ImageRef;
-use proto::host::{
-    BuildHostName, BuildOptions, Chunk, ContextFile, ImageEvent, PruneBuildsRequest, RegistryAuth,
-};
+use proto::host::{BuildHostName, BuildOptions, ImageEvent, PruneBuildsRequest, RegistryAuth};
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::{Client, Fail};
 use crate::command::network::pairs;
 use crate::command::registry::{TransferOutput, login_for, push_image};
 use crate::progress::INTERRUPTED;
 use crate::render;
-use context::{ChunkWriter, ContextEntry, Source};
 use display::{Display, Progress};
 use limits::StepLimits;
 use output::{Output, Target};
 use ssh::SshAgents;
-
-/// Capacity of the queue of messages to the daemon.
-const QUEUE: usize = 4;
 
 /// Build an image from a Dockerfile
 #[derive(clap::Args)]
@@ -292,7 +282,7 @@ pub(crate) async fn for_service(
     let (_downloaded, source) = match build.dockerfile_text {
         Some(_) => (
             None,
-            Source::Folder(context.to_owned(), source::ignore_rules(context, file)?),
+            ContextInput::Folder(context.to_owned(), source::ignore_rules(context, file)?),
         ),
         None => source::find(context, file, &mut options).await?,
     };
@@ -335,7 +325,7 @@ async fn image_of_folder(
     display: &mut Display,
 ) -> Result<String, Fail> {
     let options = build_requests::image_of_files(name);
-    let source = Source::Folder(folder.to_owned(), source::ignore_rules(folder, None)?);
+    let source = ContextInput::Folder(folder.to_owned(), source::ignore_rules(folder, None)?);
     send(client, source, options, &SshAgents::default(), display).await
 }
 
@@ -383,116 +373,31 @@ fn hosts(list: &[String]) -> Result<Vec<BuildHostName>, Fail> {
     list.iter().map(read).collect()
 }
 
-/// Asks the daemon which files of a folder it does not have from an earlier build.
-///
-/// Returns these files, and the name under which the daemon keeps the others. Without a list, all files must be sent.
-async fn changed_files(
-    client: &Client,
-    folder: &Path,
-    rules: &IgnoreRules,
-) -> Result<(String, Option<Vec<ContextEntry>>), Fail> {
-    let files = context::list(folder, rules);
-    let files = files.map_err(|e| Fail::new(format!("read the build context: {e}")))?;
-    let name = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
-    let name = name.display().to_string();
-    let lists = build_requests::file_lists(&name, files.iter().map(wire).collect());
-    let compared = client.host().compare_context(tokio_stream::iter(lists)).await;
-    let reply = match compared {
-        Ok(reply) => reply.into_inner(),
-        // An older daemon cannot compare files and needs all of them.
-        Err(status) if status.code() == tonic::Code::Unimplemented => return Ok((String::new(), None)),
-        Err(status) => return Err(status.into()),
-    };
-    let files = files.into_iter().enumerate();
-    let wanted = files.filter(|(number, _)| build_requests::is_wanted(&reply, *number));
-    let wanted = wanted.map(|(_, file)| file).collect();
-    Ok((reply.context, Some(wanted)))
-}
-
-fn wire(file: &ContextEntry) -> ContextFile {
-    ContextFile {
-        path: file.path.as_os_str().as_bytes().to_vec(),
-        is_folder: file.is_folder,
-        stamp: file.stamp,
-    }
-}
-
 /// Sends the build context and shows the progress of the build. Returns the id of the image.
 async fn send(
     client: &Client,
-    source: Source,
-    mut options: BuildOptions,
+    source: ContextInput,
+    options: BuildOptions,
     agents: &SshAgents,
     display: &mut Display,
 ) -> Result<String, Fail> {
-    let mut wanted = None;
-    if let Source::Folder(folder, rules) = &source {
-        (options.context, wanted) = changed_files(client, folder, rules).await?;
-    }
-    let (sender, receiver) = mpsc::channel(QUEUE);
-    let first = Chunk {
-        build: Some(options),
-        ..Chunk::default()
-    };
-    let packing = tokio::task::spawn_blocking(move || {
-        let mut out = ChunkWriter::new(sender, first);
-        // After an error, `out` must stay open until the call is cancelled. The daemon would take the end of the stream
-        // for the end of the build context.
-        let result = source.write(wanted.as_deref(), &mut out);
-        (result, out)
-    });
-    tokio::pin!(packing);
-    let mut host = client.host();
-    let events = async {
-        let mut events = host
-            .build_image(ReceiverStream::new(receiver))
-            .await?
-            .into_inner();
-        let mut id = String::new();
-        // The SSH connections end with the build.
-        let mut ssh_connections = JoinSet::new();
-        while let Some(event) = events.message().await? {
-            if let Some(ssh) = event.ssh {
-                while ssh_connections.try_join_next().is_some() {}
-                let (host, socket) = (host.clone(), agents.socket(&ssh.agent));
-                ssh_connections.spawn(async move {
-                    if let Err(error) = ssh::forward(host, socket, ssh.connection).await {
-                        render::warn(&format!(
-                            "no connection to the SSH agent {}: {}",
-                            ssh.agent, error.message
-                        ));
-                    }
-                });
-                continue;
-            }
-            id = image_id(&event).unwrap_or(id);
+    // The SSH connections end with the build.
+    let (host, mut ssh_connections) = (client.host(), JoinSet::new());
+    let on_event = |mut event: ImageEvent| {
+        let Some(ssh) = event.ssh.take() else {
             display.show(&event);
-        }
-        Ok::<_, Fail>(id)
-    };
-    tokio::pin!(events);
-    let id = tokio::select! {
-        id = &mut events => id?,
-        packed = &mut packing => {
-            let (result, out) = packed.map_err(|e| Fail::new(e.to_string()))?;
-            // If the daemon refused the build, the writer fails as well, but the response has the reason.
-            if let Err(error) = result
-                && !out.is_refused()
-            {
-                return Err(Fail::new(format!("pack the build context: {error}")));
+            return;
+        };
+        while ssh_connections.try_join_next().is_some() {}
+        let (host, socket) = (host.clone(), agents.socket(&ssh.agent));
+        ssh_connections.spawn(async move {
+            if let Err(error) = ssh::forward(host, socket, ssh.connection).await {
+                render::warn(&format!(
+                    "no connection to the SSH agent {}: {}",
+                    ssh.agent, error.message
+                ));
             }
-            drop(out);
-            events.await?
-        }
+        });
     };
-    if id.is_empty() {
-        return Err(Fail::new(
-            "the daemon ended the build without an image: look at its log",
-        ));
-    }
-    Ok(id)
-}
-
-fn image_id(event: &ImageEvent) -> Option<String> {
-    Some(event.image_id.clone()).filter(|id| !id.is_empty())
+    build_context::build(client, source, options, on_event).await
 }

@@ -3,14 +3,15 @@
 use std::io::{IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
+use client::build_context::{self, ContextInput};
 use client::build_requests;
+use client::stack::Disk;
 use image::{IgnoreRules, Repository};
 use proto::host::BuildOptions;
 
-use super::context::Source;
 use crate::client::Fail;
 
-/// Maximum size of a Dockerfile or `.dockerignore` in bytes.
+/// Maximum size of a Dockerfile in bytes.
 const DOCKERFILE_MAX: u64 = deploy::DOCKERFILE_MAX as u64;
 
 fn read_text(source: impl Read, name: &str) -> Result<String, Fail> {
@@ -29,7 +30,7 @@ pub(super) async fn find(
     context: &Path,
     file: Option<&Path>,
     options: &mut BuildOptions,
-) -> Result<(Option<tempfile::TempDir>, Source), Fail> {
+) -> Result<(Option<tempfile::TempDir>, ContextInput), Fail> {
     match context.to_str().and_then(Repository::read_context) {
         _ if context.as_os_str() == "-" => Ok((None, standard_input(file, options)?)),
         Some(found) if !context.exists() => {
@@ -45,7 +46,7 @@ async fn repository(
     repository: Repository,
     file: Option<&Path>,
     options: &mut BuildOptions,
-) -> Result<(tempfile::TempDir, Source), Fail> {
+) -> Result<(tempfile::TempDir, ContextInput), Fail> {
     let temporary = tempfile::tempdir()?;
     let address = repository.to_string();
     let folder_of_files = temporary.path().to_owned();
@@ -64,14 +65,14 @@ async fn repository(
             Some(path.ok_or_else(|| Fail::new(format!("the repository {address} has no file {name}")))?);
     }
     let source = match folder(&files.folder, dockerfile.as_deref(), options)? {
-        Source::Folder(folder, rules) => Source::Downloaded(folder, rules),
+        ContextInput::Folder(folder, rules) => ContextInput::Downloaded(folder, rules),
         other => other,
     };
     Ok((temporary, source))
 }
 
 /// Returns a folder as the build context, with the rules of its `.dockerignore`, and sets the Dockerfile in the options.
-fn folder(folder: &Path, file: Option<&Path>, options: &mut BuildOptions) -> Result<Source, Fail> {
+fn folder(folder: &Path, file: Option<&Path>, options: &mut BuildOptions) -> Result<ContextInput, Fail> {
     let shown = folder.display().to_string();
     if shown.contains("://") || shown.starts_with("git@") {
         return Err(Fail::new(build_requests::unknown_context(&shown)));
@@ -95,7 +96,7 @@ fn folder(folder: &Path, file: Option<&Path>, options: &mut BuildOptions) -> Res
     options.dockerfile = name;
     options.dockerfile_text = Some(text);
     let rules = ignore_rules(folder, path.as_deref())?;
-    Ok(Source::Folder(folder.to_owned(), rules))
+    Ok(ContextInput::Folder(folder.to_owned(), rules))
 }
 
 /// Finds the Dockerfile. As in Docker, `--file` is relative to the working directory. If there is no such file, it is
@@ -131,30 +132,19 @@ fn relative(folder: &Path, file: &Path) -> String {
     inside.unwrap_or_else(|_| file.to_owned()).display().to_string()
 }
 
-/// Reads the ignore rules from `DOCKERFILE.dockerignore`, or else from `.dockerignore` in the build context.
+/// Reads the ignore rules of a build context on this machine.
 pub(super) fn ignore_rules(folder: &Path, dockerfile: Option<&Path>) -> Result<IgnoreRules, Fail> {
-    let own = dockerfile.map(|path| {
-        let mut name = path.as_os_str().to_owned();
-        name.push(".dockerignore");
-        PathBuf::from(name)
-    });
-    for path in own.into_iter().chain([folder.join(".dockerignore")]) {
-        match std::fs::File::open(&path) {
-            Ok(file) => {
-                let name = path.display().to_string();
-                let rules = IgnoreRules::parse(&read_text(file, &name)?);
-                return rules.map_err(|e| Fail::new(format!("{name}: {e}")));
-            }
-            Err(e) if e.kind() == std::io::ErrorKind::NotFound => {}
-            Err(e) => return Err(Fail::new(format!("read {}: {e}", path.display()))),
-        }
-    }
-    Ok(IgnoreRules::default())
+    let dockerfile = dockerfile.map(Path::to_string_lossy);
+    Ok(build_context::ignore_rules(
+        &Disk,
+        &folder.to_string_lossy(),
+        dockerfile.as_deref(),
+    )?)
 }
 
 /// Reads the beginning of standard input to find out whether it is a tar archive of the build context, which can be
 /// compressed, or only a Dockerfile.
-fn standard_input(file: Option<&Path>, options: &mut BuildOptions) -> Result<Source, Fail> {
+fn standard_input(file: Option<&Path>, options: &mut BuildOptions) -> Result<ContextInput, Fail> {
     let input = std::io::stdin();
     if input.is_terminal() {
         return Err(Fail::new(
@@ -175,7 +165,7 @@ fn standard_input(file: Option<&Path>, options: &mut BuildOptions) -> Result<Sou
     let content = std::io::Cursor::new(begin).chain(input);
     if tar {
         options.dockerfile = file.unwrap_or(Path::new("Dockerfile")).display().to_string();
-        return Ok(Source::Stream(Box::new(content)));
+        return Ok(ContextInput::Stream(Box::new(content)));
     }
     if file.is_some() {
         return Err(Fail::new(
@@ -184,5 +174,5 @@ fn standard_input(file: Option<&Path>, options: &mut BuildOptions) -> Result<Sou
     }
     options.dockerfile = "Dockerfile".into();
     options.dockerfile_text = Some(read_text(content, "the Dockerfile from standard input")?);
-    Ok(Source::Nothing)
+    Ok(ContextInput::Nothing)
 }

@@ -3,14 +3,23 @@
 use std::fs::{self, File};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, Read, Write};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use deploy::{Files, ReadError};
 use image::{IgnoreRules, RuleMatches};
-use proto::host::Chunk;
+use proto::host::{BuildOptions, Chunk, ContextFile, ImageEvent};
 use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 
+use crate::build_requests;
+use crate::calls::{CallError, Client};
+use crate::stack::StackError;
+
+/// Capacity of the queue of messages to the daemon.
+const QUEUE: usize = 4;
 /// Maximum size of the data in one message, in bytes.
 const CHUNK: usize = 512 << 10;
 
@@ -19,7 +28,8 @@ const CHUNK: usize = 512 << 10;
 const STABLE_AGE: Duration = Duration::from_secs(2);
 
 /// The source of the build context.
-pub(super) enum Source {
+pub enum ContextInput {
+    /// A folder. The daemon keeps its files for the next build.
     Folder(PathBuf, IgnoreRules),
     /// A downloaded folder. The daemon has none of these files from earlier builds.
     Downloaded(PathBuf, IgnoreRules),
@@ -29,9 +39,9 @@ pub(super) enum Source {
     Nothing,
 }
 
-impl Source {
+impl ContextInput {
     /// Writes the files as a tar archive. From a folder, only the `wanted` files are written if there is such a list.
-    pub(super) fn write(self, wanted: Option<&[ContextEntry]>, out: &mut ChunkWriter) -> io::Result<()> {
+    fn write(self, wanted: Option<&[ContextEntry]>, out: &mut ChunkWriter) -> io::Result<()> {
         match self {
             Self::Folder(folder, rules) => {
                 let mut tar = tar::Builder::new(&mut *out);
@@ -57,16 +67,140 @@ impl Source {
     }
 }
 
+/// Reads the ignore rules from `DOCKERFILE.dockerignore`, or else from `.dockerignore` in the build context.
+///
+/// # Errors
+/// The file cannot be read, or has a mistake.
+pub fn ignore_rules(
+    files: &dyn Files,
+    folder: &str,
+    dockerfile: Option<&str>,
+) -> Result<IgnoreRules, StackError> {
+    let own = dockerfile.map(|path| format!("{path}.dockerignore"));
+    for path in own
+        .into_iter()
+        .chain([format!("{}/.dockerignore", folder.trim_end_matches('/'))])
+    {
+        let text = match files.read(&path, deploy::DOCKERFILE_MAX) {
+            Err(ReadError::Missing) => continue,
+            read => read.map_err(|e| e.to_string()).and_then(deploy::text::decode),
+        };
+        let text = text.map_err(|e| StackError::Refused(format!("read {path}: {e}")))?;
+        return IgnoreRules::parse(&text).map_err(|e| StackError::Refused(format!("{path}: {e}")));
+    }
+    Ok(IgnoreRules::default())
+}
+
+/// Asks the daemon which files of a folder it does not have from an earlier build.
+///
+/// Returns these files, and the name under which the daemon keeps the others. Without a list, all files must be sent.
+async fn changed_files<E: CallError + From<StackError>>(
+    client: &Client<E>,
+    folder: &Path,
+    rules: &IgnoreRules,
+) -> Result<(String, Option<Vec<ContextEntry>>), E> {
+    let files = list(folder, rules);
+    let files = files.map_err(|e| StackError::Refused(format!("read the build context: {e}")))?;
+    let name = folder.canonicalize().unwrap_or_else(|_| folder.to_owned());
+    let name = name.display().to_string();
+    let lists = build_requests::file_lists(&name, files.iter().map(wire).collect());
+    let compared = client.host().compare_context(tokio_stream::iter(lists)).await;
+    let reply = match compared {
+        Ok(reply) => reply.into_inner(),
+        // An older daemon cannot compare files and needs all of them.
+        Err(status) if status.code() == tonic::Code::Unimplemented => return Ok((String::new(), None)),
+        Err(status) => return Err(status.into()),
+    };
+    let files = files.into_iter().enumerate();
+    let wanted = files.filter(|(number, _)| build_requests::is_wanted(&reply, *number));
+    let wanted = wanted.map(|(_, file)| file).collect();
+    Ok((reply.context, Some(wanted)))
+}
+
+fn wire(file: &ContextEntry) -> ContextFile {
+    ContextFile {
+        path: file.path.as_os_str().as_bytes().to_vec(),
+        is_folder: file.is_folder,
+        stamp: file.stamp,
+    }
+}
+
+/// Sends the build context and passes on the events of the build. Returns the id of the image.
+///
+/// # Errors
+/// The files cannot be read, or the build fails.
+pub async fn build<E: CallError + From<StackError>>(
+    client: &Client<E>,
+    source: ContextInput,
+    mut options: BuildOptions,
+    mut on_event: impl FnMut(ImageEvent),
+) -> Result<String, E> {
+    let mut wanted = None;
+    if let ContextInput::Folder(folder, rules) = &source {
+        (options.context, wanted) = changed_files(client, folder, rules).await?;
+    }
+    let (sender, receiver) = mpsc::channel(QUEUE);
+    let first = Chunk {
+        build: Some(options),
+        ..Chunk::default()
+    };
+    let packing = tokio::task::spawn_blocking(move || {
+        let mut out = ChunkWriter::new(sender, first);
+        // After an error, `out` must stay open until the call is cancelled. The daemon would take the end of the stream
+        // for the end of the build context.
+        let result = source.write(wanted.as_deref(), &mut out);
+        (result, out)
+    });
+    tokio::pin!(packing);
+    let mut host = client.host();
+    let events = async {
+        let mut events = host
+            .build_image(ReceiverStream::new(receiver))
+            .await?
+            .into_inner();
+        let mut id = String::new();
+        while let Some(event) = events.message().await? {
+            if !event.image_id.is_empty() {
+                id.clone_from(&event.image_id);
+            }
+            on_event(event);
+        }
+        Ok::<_, E>(id)
+    };
+    tokio::pin!(events);
+    let id = tokio::select! {
+        id = &mut events => id?,
+        packed = &mut packing => {
+            let (result, out) = packed.map_err(|e| StackError::Refused(e.to_string()))?;
+            // If the daemon refused the build, the writer fails as well, but the response has the reason.
+            if let Err(error) = result
+                && !out.is_refused()
+            {
+                return Err(StackError::Refused(format!("pack the build context: {error}")).into());
+            }
+            drop(out);
+            events.await?
+        }
+    };
+    if id.is_empty() {
+        return Err(StackError::Refused(
+            "the daemon ended the build without an image: look at its log".into(),
+        )
+        .into());
+    }
+    Ok(id)
+}
+
 /// A file of the build context.
-pub(super) struct ContextEntry {
-    pub(super) path: PathBuf,
-    pub(super) is_folder: bool,
+struct ContextEntry {
+    path: PathBuf,
+    is_folder: bool,
     /// Hash that changes whenever the file changes. 0 for a file that changed within the last 2 s, which is always sent.
-    pub(super) stamp: u64,
+    stamp: u64,
 }
 
 /// Lists the files of a folder without reading them.
-pub(super) fn list(folder: &Path, rules: &IgnoreRules) -> io::Result<Vec<ContextEntry>> {
+fn list(folder: &Path, rules: &IgnoreRules) -> io::Result<Vec<ContextEntry>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let stable_before = i64::try_from(now.saturating_sub(STABLE_AGE).as_secs()).unwrap_or(0);
     let mut files = Vec::new();
@@ -87,7 +221,10 @@ pub(super) fn list(folder: &Path, rules: &IgnoreRules) -> io::Result<Vec<Context
 }
 
 /// Calls `each` for every file that the rules do not exclude, with its path and its name in the build context.
-fn walk(
+///
+/// # Errors
+/// The first error of `each` or of a folder, with its path.
+pub fn walk(
     folder: &Path,
     rules: &IgnoreRules,
     mut each: impl FnMut(&Path, &Path) -> io::Result<()>,
@@ -145,7 +282,7 @@ fn append_file<W: Write>(from: &Path, name: &Path, tar: &mut tar::Builder<W>) ->
 }
 
 /// Sends written data as messages. The first message has the options of the build.
-pub(super) struct ChunkWriter {
+struct ChunkWriter {
     sender: mpsc::Sender<Chunk>,
     open: Chunk,
     /// Whether the first message was not sent yet. It is sent even without data.
@@ -153,7 +290,7 @@ pub(super) struct ChunkWriter {
 }
 
 impl ChunkWriter {
-    pub(super) fn new(sender: mpsc::Sender<Chunk>, first: Chunk) -> Self {
+    fn new(sender: mpsc::Sender<Chunk>, first: Chunk) -> Self {
         Self {
             sender,
             open: first,
@@ -162,7 +299,7 @@ impl ChunkWriter {
     }
 
     /// Whether the daemon has stopped reading.
-    pub(super) fn is_refused(&self) -> bool {
+    fn is_refused(&self) -> bool {
         self.sender.is_closed()
     }
 }
