@@ -25,8 +25,9 @@ const EXCUSED: &[(&str, &[&str])] = &[
     ("It is another name of a command in this list or in a step.", &["container", "build", "builder build", "service exec"]),
     ("It changes only files of the person who types it.", &["login", "logout", "context", "auth"]),
     ("It needs no daemon, or makes hosts of its own.", &["oci", "demo"]),
-    ("It needs a server that the hosts lack: ssh, a registry, an authority or a provider of logins.", &[
+    ("It needs a server that the hosts lack: ssh, git, a registry, an authority or a provider of logins.", &[
         "swarm add", "swarm upgrade", "pull", "push", "image pull", "image push", "route renew", "issuer", "grant",
+        "stack follow", "stack unfollow", "follow",
     ]),
     ("It changes one container or the images of one host. The simulation of single containers and the tests of one host cover that.", &[
         "create", "rename", "update", "attach", "cp", "commit", "network connect", "network disconnect",

@@ -68,6 +68,8 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Stack(stack::Command),
     #[command(subcommand)]
+    Follow(stack::follow::Command),
+    #[command(subcommand)]
     Route(route::Command),
     #[command(subcommand)]
     Migrate(migrate::Command),
@@ -200,6 +202,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Events(a) => events::run(client, a).await,
         Command::Issuer(c) => issuer::run_issuer(client, c).await,
         Command::Grant(c) => issuer::run_grant(client, c).await,
+        Command::Follow(c) => stack::follow::run(client, c).await,
         Command::Policy(c) => policy::run(client, c).await,
         Command::Auth(c) => auth::run(client, c).await,
         Command::Token(c) => c.run(client).await,

@@ -259,6 +259,9 @@ pub(crate) struct SpecArgs {
     /// Priority of the tasks, from 0 to 100: where no node has room, tasks with a lower priority are stopped [default: 0]
     #[arg(long, value_name = "NUMBER")]
     priority: Option<u32>,
+    /// Ask the registry at this interval, and update the service when the tag of its image has a new digest; 0s: never [default: 0s]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    follow_image: Option<Duration>,
     /// Logging driver of the containers: json-file or local (the node keeps the logs, see `rswarm service logs`), none, or journald,
     /// syslog, gelf or fluentd (the node keeps the logs, and also sends them) [default: json-file]
     #[arg(long, value_name = "DRIVER")]
@@ -426,6 +429,9 @@ impl SpecArgs {
         set(&self.strategy, &mut s.task.placement.strategy);
         set(&self.rebalance, &mut s.rebalance);
         set(&self.priority, &mut s.task.priority);
+        if let Some(interval) = self.follow_image {
+            model::object::set_follow_image(&mut s.labels, interval);
+        }
         set(&self.log_driver, &mut s.task.log.name);
         s.task.log.options.extend(pairs(&self.log_opt));
         if self.log_driver.is_some() || !self.log_opt.is_empty() {

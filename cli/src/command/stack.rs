@@ -3,6 +3,7 @@
 pub(super) mod apply;
 pub(super) mod args;
 mod config;
+pub(super) mod follow;
 mod history;
 mod outcome;
 pub(crate) mod preview;
@@ -57,6 +58,12 @@ pub(crate) enum Command {
     },
     History(history::HistoryArgs),
     Rollback(history::RollbackArgs),
+    Follow(Box<follow::FollowArgs>),
+    /// Stop following the repository of a stack; the stack keeps running
+    Unfollow {
+        /// Stack that follows
+        stack: String,
+    },
     /// Name the services of a stack that would not survive the loss of a host
     #[command(
         after_help = "The command changes nothing. With files, it checks the stack as their deploy would leave it. Exit code 0: all services survive; 5: some do not."
@@ -137,6 +144,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 None => Ok(preview::CHANGES),
             };
         }
+        Command::Follow(args) => return follow::follow(client, *args).await,
+        Command::Unfollow { stack } => follow::unfollow(client, stack).await?,
         Command::Ls(args) => ls(client, &args).await?,
         Command::Ps { mut list, stack } => {
             list.filter.push(label(&stack));

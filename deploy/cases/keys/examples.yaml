@@ -391,6 +391,7 @@ services:
       autoscale: {min: 1, max: 3, cpu: 60%, memory: 80, scale_down_after: 5m}
       resources: {limits: {memory: 1g}}
       priority: 10
+      follow_image: 5m
   b:
     image: x
     deploy:
@@ -438,6 +439,7 @@ services:
         reservations:
           generic_resources: [{discrete_resource_spec: gpu}, {discrete_resource_spec: {kind: [gpu], value: 0}}]
           devices: [{driver: [a], count: some, device_ids: "0", capabilities: gpu, options: a}]
+      follow_image: soon
 --- # right: networks
 services:
   a:

@@ -30,6 +30,7 @@ pub(crate) struct ComposeDeploy {
     pub keeps_at: Option<Position>,
     pub autoscale: Option<ComposeAutoscale>,
     pub priority: Option<u32>,
+    pub follow_image: Option<Duration>,
 }
 
 impl ComposeDeploy {
@@ -64,6 +65,7 @@ impl ComposeDeploy {
             keeps_at: (node.get("on_disconnect").filter(|_| stop_after.is_none())).map(|rule| rule.at),
             autoscale: node.get("autoscale").map(ComposeAutoscale::read),
             priority: parsed(node, "priority"),
+            follow_image: duration(node, "follow_image"),
         }
     }
 }

@@ -17,6 +17,9 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
     let image = build::image_name(service, stack);
     let mut labels = stack.labels(&deploy.labels);
     labels.insert(IMAGE_LABEL.to_owned(), image.clone());
+    if let Some(interval) = deploy.follow_image {
+        model::object::set_follow_image(&mut labels, interval);
+    }
     let mode = job::mode(deploy, &path, stack.report);
     let depends_on = dependencies::dependencies(service, stack);
     let mut container = container::container(service, image, stack);

@@ -102,6 +102,7 @@ pub(super) const DEPLOY: Shape = Shape::Object(&[
         ]),
     ),
     used("priority", Shape::Int(0, PRIORITY)),
+    used("follow_image", Shape::Duration),
 ]);
 
 pub(crate) const SCHEDULE: Shape = Shape::Object(&[

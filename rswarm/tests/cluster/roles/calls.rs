@@ -153,6 +153,7 @@ fn writes(aim: &Aim) -> Vec<Row> {
     let labels = [(model::spec::STACK_LABEL.to_owned(), aim.stack.clone())];
     let config = m!(types::ConfigSpec { name: format!("{stack}_more"), labels: labels, data: "text" });
     let service = spec(c::spec::Spec::Service(aim.idle.clone().unwrap_or_default()));
+    let repository = m!(types::FollowedRepository { url: "http://localhost:1/project" });
     let empty = m!(c::DeployStackRequest { stack: m!(types::StackSpec { namespace: stack, configs: [config.clone()] }) });
     vec![
         row("ScaleServices", In(Operate), m!(c::ScaleServicesRequest { scales: [m!(c::Scale { reference: idle })] }), ""),
@@ -169,6 +170,12 @@ fn writes(aim: &Aim) -> Vec<Row> {
         row("GetStackSource", In(Deploy), m!(c::GetStackSourceRequest { namespace: stack }), ""),
         row("PlanStack", In(Deploy), m!(c::PlanStackRequest { subject: c::plan_stack_request::Subject::Deploy(empty.clone()) }), "_more"),
         row("DeployStack", In(Deploy), empty, "_more"),
+        row("AgeRecipient", In(Deploy), m!(c::AgeRecipientRequest { stack: stack }), "age1"),
+        row("FollowStack", In(Deploy), m!(c::FollowStackRequest { stack: stack, repository: repository, interval_ns: 1u64 << 40 }), ""),
+        row("SteerFollow", In(Operate), m!(c::SteerFollowRequest { name: stack, verb: c::FollowVerb::Pause }), ""),
+        row("ListFollows", In(Read), m!(c::ListFollowsRequest { name: stack }), "/project"),
+        row("ListFollows", Any(Read), (), "shop"),
+        row("SteerFollow", In(Deploy), m!(c::SteerFollowRequest { name: stack, verb: c::FollowVerb::End }), ""),
         row("RollbackStack", In(Deploy), m!(c::RollbackStackRequest { namespace: stack }), ""),
         row("RemoveStacks", In(Deploy), m!(c::RemoveStacksRequest { namespaces: [stack.into()] }), "_web"),
     ]

@@ -1,1 +1,186 @@
 //! Followings: each version once, failures, pauses and rights.
+
+use model::access::Rights;
+use model::audit::Actor;
+use model::object::{FOLLOW_ATTEMPTS_MAX, FollowReport, set_follow_image};
+use model::spec::{ImageId, SecretSpec, StackSpec};
+
+use super::*;
+use crate::access::decide_as;
+use crate::admit;
+use crate::orchestrate_tests::{Sim, spec};
+
+fn rights(grant: &str) -> Rights {
+    Rights(vec![grant.parse().unwrap()])
+}
+
+fn begin(sim: &Sim, grant: &str, url: &str, secret: &str) -> Result<Admitted, Refusal> {
+    let wanted = Follow {
+        name: "shop".into(),
+        repository: Some(FollowedRepository {
+            url: url.into(),
+            secret: secret.into(),
+            ..FollowedRepository::default()
+        }),
+        interval: Duration::from_secs(60),
+        ..Follow::default()
+    };
+    let rights = rights(grant);
+    decide_as(&sim.state, &rights, Role::Deploy, |state| {
+        follow_stack(Sight::new(state, &rights), wanted.clone())
+    })
+}
+
+fn following() -> Sim {
+    let mut sim = Sim::new(2);
+    let begun = begin(&sim, "deploy:shop", "https://git.test/shop", "");
+    sim.admit(begun);
+    sim
+}
+
+fn shop(sim: &Sim) -> Follow {
+    current(&sim.state, false, "shop").unwrap()
+}
+
+/// Writes a decision as the call of a user does. Returns whether it was admitted.
+fn written(sim: &mut Sim, decision: Result<Admitted, Refusal>, is_rollback: bool) -> bool {
+    let whole = decision.and_then(|a| add_consequences(&sim.state, a, &Actor::default(), is_rollback));
+    let Ok(admitted) = whole else { return false };
+    sim.commit(admitted.txn);
+    sim.run(15);
+    true
+}
+
+fn deploys(sim: &mut Sim, seen: &Follow, commit: &str) -> bool {
+    let mut service = spec(commit, 1);
+    service.name = "shop_web".into();
+    let stack = StackSpec {
+        namespace: "shop".into(),
+        services: vec![service],
+        ..StackSpec::default()
+    };
+    let decision = deploy_once(&sim.state, seen, commit, sim.now, || {
+        admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids)
+    });
+    written(sim, decision, false)
+}
+
+fn orders(sim: &mut Sim, grant: &str, order: FollowOrder) -> bool {
+    let rights = rights(grant);
+    let decision = decide_as(&sim.state, &rights, Role::Operate, |state| {
+        steer(Sight::new(state, &rights), (false, "shop"), order, "ann")
+    });
+    written(sim, decision, false)
+}
+
+/// Returns whether the report has changed the record.
+fn reports(sim: &mut Sim, result: &FollowReport) -> bool {
+    let txn = report(&sim.state, &shop(sim), result).txn;
+    let is_news = !txn.is_empty();
+    sim.commit(txn);
+    is_news
+}
+
+#[test]
+fn each_commit_is_deployed_once_until_a_rollback_pauses_and_a_removal_ends() {
+    let mut sim = following();
+    let first = shop(&sim);
+    assert!(deploys(&mut sim, &first, "a"));
+    assert!(!deploys(&mut sim, &first, "c"), "an overtaken poll");
+    let second = shop(&sim);
+    assert!(!second.is_asked() && !deploys(&mut sim, &second, "a"));
+    assert!(deploys(&mut sim, &second, "b"));
+
+    let third = shop(&sim);
+    let back = admit::rollback_stack(&sim.state, "shop", None, sim.now, &mut sim.ids);
+    assert!(written(&mut sim, back, true));
+    assert!(
+        !deploys(&mut sim, &third, "c"),
+        "a build that began before the rollback"
+    );
+    assert!(orders(&mut sim, "admin", FollowOrder::Resume));
+    assert!(!shop(&sim).wants("b") && shop(&sim).wants("c"));
+
+    let removal = admit::remove_stacks(&sim.state, &["shop".into()]);
+    assert!(written(&mut sim, removal, false));
+    assert!(all(&sim.state).is_empty() && !deploys(&mut sim, &third, "c"));
+}
+
+#[test]
+fn failures_are_bounded_and_polls_without_news_write_nothing() {
+    let mut sim = following();
+    let failed = FollowReport::Failed {
+        version: "a".into(),
+        cause: "timeout".into(),
+        is_passing: true,
+    };
+    for _ in 0..FOLLOW_ATTEMPTS_MAX {
+        assert!(shop(&sim).wants("a") && reports(&mut sim, &failed));
+    }
+    for (result, is_news) in [
+        (FollowReport::Unchanged("a".into()), false),
+        (FollowReport::PollFailed("one".into()), true),
+        (FollowReport::PollFailed("two".into()), false),
+        (FollowReport::Unchanged("a".into()), true),
+        (FollowReport::HostKeys("first".into()), true),
+        (FollowReport::HostKeys("other".into()), false),
+    ] {
+        assert_eq!(reports(&mut sim, &result), is_news, "{result:?}");
+        assert!(!shop(&sim).wants("a") && shop(&sim).wants("b"));
+    }
+    assert!(orders(&mut sim, "operate:shop", FollowOrder::Poll) && shop(&sim).wants("a"));
+}
+
+#[test]
+fn a_following_needs_a_server_the_role_and_the_right_to_its_secret() {
+    let mut sim = following();
+    let key = SecretSpec {
+        name: "key".into(),
+        data: "k".into(),
+        ..SecretSpec::default()
+    };
+    let created = admit::create_file(&sim.state, key, sim.now, &mut sim.ids);
+    sim.admit(created);
+    for (grant, url, secret, wanted) in [
+        ("admin", "git@git.test:shop.git", "key", "admitted"),
+        ("admin", "ssh://git@git.test:22/shop", "", "needs a key"),
+        ("admin", "/srv/shop", "", "write the repository"),
+        ("admin", "file:///srv/shop", "", "write the repository"),
+        ("admin", "https://token@git.test/shop", "", "takes no login"),
+        ("deploy:shop", "https://git.test/shop", "key", "not found"),
+        ("deploy:blog", "https://git.test/shop", "", "E_ROLE"),
+    ] {
+        let said = begin(&sim, grant, url, secret).map_or_else(|r| r.to_string(), |_| "admitted".into());
+        assert!(said.contains(wanted), "{grant} {url}: {said}");
+    }
+    for (grant, order, wanted) in [
+        ("deploy:blog", FollowOrder::Pause, false),
+        ("read:shop", FollowOrder::Pause, false),
+        ("operate:shop", FollowOrder::Pause, true),
+        ("operate:shop", FollowOrder::Resume, false),
+        ("operate:shop", FollowOrder::End, false),
+        ("deploy:shop", FollowOrder::End, true),
+    ] {
+        assert_eq!(orders(&mut sim, grant, order), wanted, "{grant} {order:?}");
+    }
+    sim.write_at(Level::ACCESS);
+    let refusal = begin(&sim, "admin", "https://git.test/shop", "").unwrap_err();
+    assert!(refusal.to_string().starts_with("E_LEVEL"));
+}
+
+#[test]
+fn a_service_follows_only_its_tag_and_pauses_at_a_rollback() {
+    let (mut sim, mut service) = (Sim::new(2), spec("a:1", 1));
+    set_follow_image(&mut service.labels, Duration::from_secs(60));
+    let created = admit::create_service(&sim.state, service, sim.now, &mut sim.ids);
+    assert!(written(&mut sim, created, false));
+    let seen = all(&sim.state).remove(0);
+    for (tag, wanted) in [("a:2", false), ("a:1", true), ("a:1", false)] {
+        let update = update_image(&sim.state, &seen, &format!("{tag}@{}", ImageId([1; 32])), sim.now);
+        assert_eq!(written(&mut sim, update, false), wanted, "{tag}");
+    }
+    let back = admit::rollback_service(&sim.state, "web", None, None, sim.now);
+    assert!(written(&mut sim, back, true) && !all(&sim.state)[0].paused.is_empty());
+    let removal = admit::remove_services(&sim.state, &["web".into()]);
+    assert!(written(&mut sim, removal, false) && sim.state.follows().next().is_none());
+}

@@ -254,6 +254,7 @@ fn complete(state: &State, seen: &Follow, request: &mut DeployStackRequest) -> R
     // The secret with the key of the repository may be all that the stack has so far.
     let is_new = (state.stack_objects(&seen.name)).all(|object| matches!(object, Object::Secret(_)));
     let takes_over = repository.take_over && seen.deployed.is_empty();
+    stack.changes_origin = takes_over;
     request.change_reading = is_new || takes_over;
     Ok(())
 }

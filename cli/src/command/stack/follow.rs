@@ -1,0 +1,419 @@
+//! `stack follow`, `stack unfollow` and `follow`: stacks that follow a repository, and services that follow their image.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use client::stack::label;
+use client::time;
+use model::object::{Follow, FollowedRepository};
+use model::spec::Reading;
+use model::units::{format_duration, parse_duration};
+use proto::control::{
+    AgeRecipientRequest, Change, DeployStackReply, FollowStackRequest, FollowVerb, ListFollowsRequest,
+    StackChange, SteerFollowRequest,
+};
+use proto::types::Kind;
+use serde_json::{Value, json};
+
+use super::outcome::{self, Before};
+use crate::caller::Caller;
+use crate::client::{Client, Fail};
+use crate::command::network::pairs;
+use crate::command::service_flags::Wait;
+use crate::progress::TIMED_OUT;
+use crate::render::{self, ListArgs};
+
+/// Time between two questions for the result of a poll.
+const ASK_EVERY: Duration = Duration::from_millis(200);
+/// Time for which the managers may be without a leader while a command waits.
+const ELECTION_MAX: Duration = Duration::from_secs(60);
+
+/// Deploy a Compose project from a git repository, now and after each new commit
+#[derive(clap::Args)]
+#[command(
+    after_help = "The cluster does what `rswarm up` does, with your rights. The command waits for the first deploy. Run again, it replaces all options and deploys the newest commit anew. `rswarm follow` shows and steers the following."
+)]
+pub(crate) struct FollowArgs {
+    /// Repository, with a branch or tag and the folder of the project, such as git@example.com:team/shop.git#main:deploy
+    #[arg(value_name = "URL#REF:PATH")]
+    repository: String,
+    /// Name of the stack
+    stack: String,
+    /// Time between two polls
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "1m")]
+    interval: Duration,
+    /// Log in with this secret: a private ssh key, or TOKEN or USER:TOKEN for HTTP
+    #[arg(long, value_name = "NAME")]
+    secret: Option<String>,
+    /// Trust the keys of the ssh server in this file of this machine [default: those of the first contact]
+    #[arg(long, value_name = "FILE")]
+    known_hosts: Option<PathBuf>,
+    /// Accept webhooks that are signed with this secret
+    #[arg(long, value_name = "NAME")]
+    webhook_secret: Option<String>,
+    /// Compose file in the folder of the project (repeatable) [default: compose.yaml and its override file]
+    #[arg(long, short, value_name = "FILE")]
+    file: Vec<String>,
+    /// Read variables from this file in the folder of the project, in place of .env (repeatable)
+    #[arg(long, value_name = "FILE")]
+    env_file: Vec<String>,
+    /// Set a variable for the files; a name alone takes the value of this shell (repeatable)
+    #[arg(long, short, value_name = "NAME=VALUE")]
+    env: Vec<String>,
+    /// Include the services of this profile (repeatable)
+    #[arg(long, value_name = "NAME")]
+    profile: Vec<String>,
+    /// Remove services of the stack that are no longer in its files
+    #[arg(long, visible_alias = "remove-orphans")]
+    prune: bool,
+    /// Build the image of each service that has `build`, also if it has `image` and that image exists
+    #[arg(long)]
+    build: bool,
+    /// Let the first deploy replace a stack of another origin or reading; data in its project folder does not come along
+    #[arg(long)]
+    change_origin: bool,
+    #[command(flatten)]
+    wait: Wait,
+}
+
+/// The stack or service that follows.
+#[derive(clap::Args, Default)]
+pub(crate) struct FollowName {
+    /// Take NAME for a service that follows its image
+    #[arg(long)]
+    service: bool,
+    /// Name of the stack
+    name: String,
+}
+
+/// Manage stacks that follow a repository, and services that follow their image
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    /// List the stacks and services that follow
+    #[command(alias = "list")]
+    Ls {
+        /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
+        #[arg(long, value_name = "FORMAT")]
+        format: Option<String>,
+        /// Do not truncate output
+        #[arg(long)]
+        no_trunc: bool,
+    },
+    /// Show the options and the last result of a following
+    Inspect {
+        /// Format output: json, yaml, or a Go template
+        #[arg(long, short, value_name = "FORMAT")]
+        format: Option<String>,
+        #[command(flatten)]
+        of: FollowName,
+    },
+    /// Look for a new commit or image now, or try a failed one again
+    Poll {
+        #[command(flatten)]
+        of: FollowName,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Stop deploying new commits or images
+    Pause(FollowName),
+    /// Continue after a pause or a rollback; the version that was rolled back is not deployed again
+    Resume {
+        #[command(flatten)]
+        of: FollowName,
+        #[command(flatten)]
+        wait: Wait,
+    },
+    /// Print the age recipient for which SOPS encrypts the files of a stack
+    Recipient {
+        /// Name of the stack, which need not exist yet
+        stack: String,
+    },
+}
+
+pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
+    match command {
+        Command::Ls { format, no_trunc } => {
+            let all = read(client, &FollowName::default()).await?;
+            let rows = Vec::from_iter(all.iter().map(|found| row(found, no_trunc || format.is_some())));
+            let columns = [
+                ("NAME", "Name"),
+                ("KIND", "Kind"),
+                ("FOLLOWS", "Source"),
+                ("VERSION", "Version"),
+                ("DEPLOYED", "Deployed"),
+                ("STATE", "State"),
+                ("CAUSE", "Cause"),
+            ];
+            render::list(
+                &rows,
+                &columns,
+                &ListArgs {
+                    format,
+                    no_trunc,
+                    ..ListArgs::default()
+                },
+            )?;
+        }
+        Command::Inspect { format, of } => {
+            render::formatted(&[row(&one(client, &of).await?, true)], format.as_deref())?
+        }
+        Command::Poll { of, wait } => return poll(client, &of, FollowVerb::Poll, wait).await,
+        Command::Resume { of, wait } => return poll(client, &of, FollowVerb::Resume, wait).await,
+        Command::Pause(of) => {
+            steer(client, &of, FollowVerb::Pause).await?;
+            render::line(of.name);
+        }
+        Command::Recipient { stack } => {
+            let reply = client
+                .follows()
+                .age_recipient(AgeRecipientRequest { stack })
+                .await?;
+            render::line(reply.into_inner().recipient);
+        }
+    }
+    Ok(0)
+}
+
+pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail> {
+    let (url, rest) = args.repository.split_once('#').unwrap_or((&args.repository, ""));
+    let (reference, path) = rest.split_once(':').unwrap_or((rest, ""));
+    let repository = FollowedRepository {
+        url: url.into(),
+        reference: reference.into(),
+        path: Vec::from_iter(path.split('/').filter(|part| !["", "."].contains(part))).join("/"),
+        secret: args.secret.unwrap_or_default(),
+        webhook_secret: args.webhook_secret.unwrap_or_default(),
+        files: args.file,
+        env_files: args.env_file,
+        profiles: args.profile,
+        variables: pairs(&Caller::this().env(&[], &args.env)?),
+        prune: args.prune,
+        build: args.build,
+        take_over: args.change_origin,
+    };
+    let mut host_keys = String::new();
+    if let Some(file) = &args.known_hosts {
+        host_keys =
+            std::fs::read_to_string(file).map_err(|error| format!("read {}: {error}", file.display()))?;
+        if host_keys.trim().is_empty() {
+            return Err(Fail::new(format!(
+                "{} is empty: fill it with `ssh-keyscan HOST`",
+                file.display()
+            )));
+        }
+    }
+    let request = FollowStackRequest {
+        stack: args.stack.clone(),
+        repository: Some((&repository).into()),
+        interval_ns: u64::try_from(args.interval.as_nanos()).unwrap_or(u64::MAX),
+        host_keys,
+    };
+    let of = FollowName {
+        service: false,
+        name: args.stack,
+    };
+    let ask = async {
+        let reply = client.follows().follow_stack(request).await?.into_inner();
+        reply.warnings.iter().for_each(|text| render::warn(text));
+        Ok::<(), Fail>(())
+    };
+    ask_and_wait(client, &of, "", ask, args.wait).await
+}
+
+pub(super) async fn unfollow(client: &Client, name: String) -> Result<(), Fail> {
+    let of = FollowName { service: false, name };
+    steer(client, &of, FollowVerb::End).await?;
+    render::line(of.name);
+    Ok(())
+}
+
+async fn steer(client: &Client, of: &FollowName, verb: FollowVerb) -> Result<(), Fail> {
+    let request = SteerFollowRequest {
+        name: of.name.clone(),
+        is_service: of.service,
+        verb: verb.into(),
+    };
+    client.follows().steer_follow(request).await?;
+    Ok(())
+}
+
+async fn poll(client: &Client, of: &FollowName, verb: FollowVerb, wait: Wait) -> Result<u8, Fail> {
+    let (known, _) = one(client, of).await?;
+    ask_and_wait(client, of, &known.deployed, steer(client, of, verb), wait).await
+}
+
+/// A record, and its services that have failed.
+type Listed = (Follow, Vec<String>);
+
+async fn read(client: &Client, of: &FollowName) -> Result<Vec<Listed>, Fail> {
+    let request = ListFollowsRequest {
+        name: of.name.clone(),
+        is_service: of.service,
+    };
+    let reply = client.follows().list_follows(request).await?.into_inner();
+    let mut all = Vec::new();
+    for listed in reply.follows {
+        all.push((
+            Follow::try_from(listed.follow.unwrap_or_default())?,
+            listed.failed_services,
+        ));
+    }
+    Ok(all)
+}
+
+async fn one(client: &Client, of: &FollowName) -> Result<Listed, Fail> {
+    let found = read(client, of).await?.pop().filter(|_| !of.name.is_empty());
+    found.ok_or_else(|| Fail::new("the name is empty: `rswarm follow ls` lists the names"))
+}
+
+/// Waits until the poll that a command has asked for has a result, also across a change of the leader.
+async fn answer(client: &Client, of: &FollowName) -> Result<Follow, Fail> {
+    let (mut asked, mut heard) = (None, Instant::now());
+    loop {
+        match one(client, of).await {
+            Ok((record, _)) => {
+                if record.answered >= *asked.get_or_insert(record.asked) || !record.paused.is_empty() {
+                    return Ok(record);
+                }
+                heard = Instant::now();
+            }
+            Err(error) if error.code == Some(tonic::Code::Unavailable) && heard.elapsed() < ELECTION_MAX => {}
+            Err(error) => return Err(error),
+        }
+        tokio::time::sleep(ASK_EVERY).await;
+    }
+}
+
+/// Asks for a poll, and shows its result as `up` does. `known` is the version that was deployed before.
+async fn ask_and_wait(
+    client: &Client,
+    of: &FollowName,
+    known: &str,
+    ask: impl Future<Output = Result<(), Fail>>,
+    mut wait: Wait,
+) -> Result<u8, Fail> {
+    if wait.detach {
+        ask.await?;
+        render::line(&of.name);
+        return Ok(0);
+    }
+    let (began, filter) = (Instant::now(), [label(&of.name)]);
+    let (mut before, old) = (
+        Before::read(client, &of.name).await?,
+        client.services(&filter).await?,
+    );
+    before.reading = Reading::Compose;
+    ask.await?;
+    if !wait.quiet {
+        render::progress("Waiting for the cluster to fetch and deploy the newest version");
+    }
+    let Ok(record) = tokio::time::timeout(wait.timeout.unwrap_or(Duration::MAX), answer(client, of)).await
+    else {
+        render::progress("The time is over, and the cluster goes on: `rswarm follow ls` shows the result");
+        return Ok(TIMED_OUT);
+    };
+    let record = record?;
+    let (state, cause) = state_of(&record, &[]);
+    if !cause.is_empty() {
+        return Err(Fail::new(format!(
+            "{}: {state}: {cause}\nNothing was deployed, and the following stays: `{}` tries again",
+            record.subject(),
+            record.command(if record.paused.is_empty() {
+                "poll"
+            } else {
+                "resume"
+            })
+        )));
+    }
+    if record.deployed == known {
+        render::line(format!("{} has nothing new", record.source()));
+        return Ok(0);
+    }
+    render::line(format!(
+        "Deployed {} of {}",
+        short(&record.deployed),
+        record.source()
+    ));
+    if of.service {
+        return Ok(0);
+    }
+    let (new, mut reply) = (client.services(&filter).await?, DeployStackReply::default());
+    let removed = old.iter().filter(|was| new.iter().all(|is| is.0.id != was.0.id));
+    let kept = new
+        .iter()
+        .map(|is| match old.iter().find(|was| was.0.id == is.0.id) {
+            None => (is, Change::Created),
+            Some(was) if was.0.spec == is.0.spec => (is, Change::Unchanged),
+            Some(_) => (is, Change::Updated),
+        });
+    for ((service, ..), change) in removed.map(|was| (was, Change::Removed)).chain(kept) {
+        reply.changes.push(StackChange {
+            kind: Kind::Service.into(),
+            name: service.spec.name.clone(),
+            id: service.id.to_string(),
+            change: change.into(),
+        });
+    }
+    wait.timeout = wait.timeout.map(|limit| limit.saturating_sub(began.elapsed()));
+    outcome::follow(client, &before, &reply, &wait).await
+}
+
+/// The first digits of a commit or of the digest of an image.
+fn short(version: &str) -> String {
+    version
+        .rsplit(':')
+        .next()
+        .unwrap_or_default()
+        .chars()
+        .take(12)
+        .collect()
+}
+
+/// The state in a word or two, and its cause if the user must act or wait.
+fn state_of(record: &Follow, failed_services: &[String]) -> (&'static str, String) {
+    if !record.paused.is_empty() {
+        ("paused", record.paused.clone())
+    } else if !record.poll_error.is_empty() {
+        ("cannot poll", record.poll_error.clone())
+    } else if let Some(failure) = &record.failure {
+        let word = if record.is_service() { "image" } else { "commit" };
+        let state = if failure.is_final { "failed" } else { "retrying" };
+        (
+            state,
+            format!("{word} {}: {}", short(&failure.version), failure.cause),
+        )
+    } else if let Some(first) = failed_services.first() {
+        (
+            "rollout failed",
+            format!("{}: see `rswarm service ps {first}`", failed_services.join(", ")),
+        )
+    } else {
+        (
+            if record.is_asked() { "polling" } else { "following" },
+            String::new(),
+        )
+    }
+}
+
+fn row((record, failed_services): &Listed, is_whole: bool) -> Value {
+    let (state, cause) = state_of(record, failed_services);
+    let options = record.repository.as_ref().map(|r| {
+        json!({
+            "Secret": r.secret, "WebhookSecret": r.webhook_secret, "HostKeys": record.host_keys, "Files": r.files, "EnvFiles": r.env_files,
+            "Profiles": r.profiles, "Variables": r.variables, "Prune": r.prune, "Build": r.build,
+        })
+    });
+    json!({
+        "Name": record.name,
+        "Kind": if record.is_service() { "service" } else { "stack" },
+        "Source": record.source(),
+        "Interval": format_duration(record.interval),
+        "RightsOf": record.owner.name,
+        "Version": if is_whole { record.deployed.clone() } else { short(&record.deployed) },
+        "Deployed": record.deployed_at.map(|at| time::ago(at.0)),
+        "State": state,
+        "Cause": if is_whole { cause.as_str() } else { cause.lines().next().unwrap_or_default() },
+        "FailedAttempts": record.failure.as_ref().map_or(0, |failure| failure.count),
+        "Options": options,
+    })
+}
