@@ -98,8 +98,7 @@ pub(crate) fn convert(
         external_networks,
         external_secrets,
         external_configs,
-        takes_routes: false,
-        starts: None,
+        ..StackSpec::default()
     };
     let mut image_mounts = Vec::new();
     let mut path_nodes = BTreeMap::new();

@@ -31,6 +31,9 @@ pub trait Files {
     /// # Errors
     /// The cause, without the path.
     fn entry(&self, path: &str) -> Result<FolderEntry, ReadError>;
+
+    /// Learns that a file describes the stack, as compose, env and label files do.
+    fn note_source(&self, _path: &str, _text: &str) {}
 }
 
 /// One name in a folder.
@@ -81,8 +84,10 @@ pub enum ReadError {
 
 /// Reads and decodes a text file. Its name is its path.
 pub(crate) fn read_source(files: &dyn Files, path: &str) -> Result<Source, ReadError> {
+    let text = decode(files.read(path, FILE_MAX)?).map_err(ReadError::Other)?;
+    files.note_source(path, &text);
     Ok(Source {
         name: path.to_owned(),
-        text: decode(files.read(path, FILE_MAX)?).map_err(ReadError::Other)?,
+        text,
     })
 }

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::Reading;
 
-use crate::compose::ComposeFile;
+use crate::compose::{ComposeFile, DataSource};
 use crate::convert::{Converted, StackEnvironment, convert, validate};
 use crate::files::{Files, ReadError, Source, read_source};
 use crate::interpolate::{Vars, interpolate};
@@ -306,6 +306,20 @@ impl Compose {
         external
             .map(|object| object.name.as_ref().unwrap_or(&object.key).clone())
             .collect()
+    }
+
+    /// The names of the variables, and the absolute paths of the files, that secrets are made of.
+    pub fn secret_inputs(&self, folder: &str, home: &str) -> (BTreeSet<String>, BTreeSet<String>) {
+        let (mut variables, mut files) = (BTreeSet::new(), BTreeSet::new());
+        let secrets = ComposeFile::read(&self.tree).secrets;
+        for source in secrets.iter().flat_map(|secret| &secret.sources) {
+            match source {
+                DataSource::Environment(name) => variables.insert(name.clone()),
+                DataSource::File(path) => files.insert(absolute(path, folder, home)),
+                DataSource::Content(_) => continue,
+            };
+        }
+        (variables, files)
     }
 
     /// The volumes that these files give to the stack `namespace`.

@@ -13,7 +13,7 @@ const EXCUSED: &[(&str, &[&str])] = &[
         "doctor", "info", "version", "completion", "inspect", "events", "audit", "search", "migrate", "console",
         "ps", "wait", "logs", "diff", "export", "port", "stats", "top", "images", "history", "save",
         "service ls", "service ps", "service inspect", "service history", "service diff", "service why", "service runs", "service logs",
-        "stack config", "stack diff", "stack history", "stack plan", "stack ls", "stack ps", "stack services",
+        "stack config", "stack diff", "stack history", "stack source", "stack plan", "stack ls", "stack ps", "stack services",
         "route ls", "route logs", "route check", "route ca", "node ls", "node inspect", "node ps", "network ls", "network inspect",
         "volume ls", "volume inspect", "volume history", "secret ls", "secret inspect", "secret history",
         "config ls", "config inspect", "config history", "image ls", "image inspect", "image history", "image save",

@@ -18,20 +18,6 @@ struct Known {
 
 const KNOWN: &[Known] = &[
     // Projects.
-    Known {
-        name: "down removes a stack that has the name of the folder",
-        symptoms: &["port-is-dead", "turned-away", "wrong-exit-code"],
-        subjects: &["site_web", "web.test", "floating-address"],
-        during: &["project-namesake"],
-        after: &[],
-    },
-    Known {
-        name: "up on another manager leaves the data behind",
-        symptoms: &["command-does-not-end", "rollout-does-not-end", "rows-are-gone"],
-        subjects: &["project", "notes_app", "notes_db"],
-        during: &["project-up-elsewhere"],
-        after: &[],
-    },
 ];
 
 /// The name of the known fault that a violation in the last of these rounds shows. The rounds have the events as they

@@ -8,6 +8,7 @@ mod history;
 mod outcome;
 pub(crate) mod preview;
 pub(super) mod removal;
+mod source;
 pub(super) mod terminal;
 
 use std::collections::BTreeMap;
@@ -57,6 +58,7 @@ pub(crate) enum Command {
         at: Option<String>,
     },
     History(history::HistoryArgs),
+    Source(source::SourceArgs),
     Rollback(history::RollbackArgs),
     Follow(Box<follow::FollowArgs>),
     /// Stop following the repository of a stack; the stack keeps running
@@ -114,6 +116,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Deploy { files, deploy } => return apply::deploy(client, files.project()?, *deploy).await,
         Command::Config(args) => config::run(&args)?,
         Command::History(args) => history::history(client, &args).await?,
+        Command::Source(args) => source::run(client, &args).await?,
         Command::Rollback(args) => return history::rollback(client, &args).await,
         Command::Diff {
             files,

@@ -62,6 +62,9 @@ pub(crate) struct DownArgs {
     volumes: bool,
     #[command(flatten)]
     purge: PurgeArgs,
+    /// Remove the stack although it seems to be another project, and its volumes although it was deployed from another folder
+    #[arg(long)]
+    change_origin: bool,
     /// Has no effect: all services of the stack are removed
     #[arg(long, hide = true)]
     remove_orphans: bool,
@@ -97,8 +100,12 @@ pub(crate) async fn down(client: &Client, args: DownArgs) -> Result<u8, Fail> {
         (found.load()).or_else(|_| FoundProject::find(&machine, &options, &Terminal::default())?.load())
     });
     let mut volumes = StackVolumes::default();
+    let mut removed = None;
     let name = match (loaded, given) {
-        (Ok(project), _) => {
+        (Ok(mut project), _) => {
+            if !args.change_origin {
+                removed = Some(project.for_removal(client, args.volumes).await?);
+            }
             volumes.external.extend(project.compose.external_volumes());
             volumes.of_files = Some(project.compose.own_volumes(&project.name));
             project.name
@@ -116,6 +123,13 @@ pub(crate) async fn down(client: &Client, args: DownArgs) -> Result<u8, Fail> {
             )));
         }
     };
-    removal::down(client, &name, args.volumes.then_some(volumes), &args.purge).await?;
+    removal::down(
+        client,
+        &name,
+        removed,
+        args.volumes.then_some(volumes),
+        &args.purge,
+    )
+    .await?;
     Ok(0)
 }

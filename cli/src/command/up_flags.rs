@@ -22,6 +22,9 @@ pub(crate) struct UpFlags {
     /// Leave new and changed services stopped
     #[arg(long)]
     no_start: bool,
+    /// Give the named services, or all, new anonymous volumes, also for the volumes of their images; the old ones stay
+    #[arg(long, short = 'V', conflicts_with = "no_recreate")]
+    renew_anon_volumes: bool,
     /// Set the number of replicas of a service, in place of that in the files (repeatable)
     #[arg(long, value_name = "SERVICE=NUMBER", value_parser = parse_scale)]
     scale: Vec<(String, u32)>,
@@ -53,9 +56,6 @@ pub(crate) struct UpFlags {
     /// Refused: the command ends when the services run
     #[arg(long, short, hide = true)]
     watch: bool,
-    /// Refused: a deploy deletes no data
-    #[arg(long, short = 'V', hide = true)]
-    renew_anon_volumes: bool,
     /// Refused: the files give the time for a stop
     #[arg(long, short = 't', hide = true, value_name = "SECONDS")]
     stop_timeout: Option<u64>,
@@ -82,10 +82,6 @@ impl UpFlags {
             ),
             (self.watch, "up does not watch files: run it again after an edit"),
             (
-                self.renew_anon_volumes,
-                "up deletes no data, so it has no --renew-anon-volumes: run `rswarm down` first",
-            ),
-            (
                 self.stop_timeout.is_some(),
                 "up has no -t: write stop_grace_period in the file, or limit the wait with --wait-timeout",
             ),
@@ -98,6 +94,7 @@ impl UpFlags {
             no_deps: self.no_deps,
             no_recreate: self.no_recreate,
             recreates_deps: self.always_recreate_deps,
+            renews_volumes: self.renew_anon_volumes,
             scale: self.scale,
         };
         Ok((selection, if self.no_start { Start::Nothing } else { Start::All }))

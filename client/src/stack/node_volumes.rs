@@ -89,20 +89,29 @@ pub(super) async fn check_external<F: Frontend>(
             Err(refusal) => refusals.push(refusal),
         }
     }
+    if !refusals.is_empty() {
+        return Err(StackError::Refused(refusals.join("\n")).into());
+    }
+    wait_until_known(client, awaited).await
+}
+
+/// Waits until the nodes have reported these volumes to the managers.
+pub(super) async fn wait_until_known<E: CallError + From<StackError>>(
+    client: &Client<E>,
+    mut names: BTreeSet<&str>,
+) -> Result<(), E> {
     let deadline = Instant::now() + REPORT_LIMIT;
-    while refusals.is_empty() && !awaited.is_empty() {
-        sleep(POLL_INTERVAL).await;
-        forget_known(client, &mut awaited).await?;
+    while let Some(name) = names.first().copied() {
         if Instant::now() > deadline {
-            refusals.extend(awaited.iter().map(|name| {
-                format!("the managers have not learned where the external volume {name} is: run this command again when `rswarm volume ls --cluster` shows it")
-            }));
+            let text = format!(
+                "the managers have not learned where the volume {name} is: run this command again when `rswarm volume ls --cluster` shows it"
+            );
+            return Err(StackError::Refused(text).into());
         }
+        sleep(POLL_INTERVAL).await;
+        forget_known(client, &mut names).await?;
     }
-    if refusals.is_empty() {
-        return Ok(());
-    }
-    Err(StackError::Refused(refusals.join("\n")).into())
+    Ok(())
 }
 
 async fn forget_known<E: CallError>(client: &Client<E>, names: &mut BTreeSet<&str>) -> Result<(), E> {

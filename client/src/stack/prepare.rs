@@ -6,6 +6,7 @@ use std::sync::Arc;
 use deploy::{BuildWhen, Converted, ImageMounts, Problem, ProjectNode, PullPolicy};
 use model::Level;
 use model::spec::{ImageRef, Mount, Reading, ServiceSpec, StackSpec};
+use prost::Message;
 use proto::control::plan_stack_request::Subject;
 use proto::control::{DeployStackRequest, Info, InitClusterRequest, PlanStackRequest, ResolveImage};
 use proto::host::PullImageRequest;
@@ -19,6 +20,9 @@ use super::project::LoadedProject;
 use super::selection::Start;
 use crate::calls::Client;
 use crate::images;
+
+/// Size of a request above which its source has no files, in bytes. The rest of a message is room for the request of a plan.
+const REQUEST_BYTES: usize = proto::channel::MESSAGE_MAX - 4096;
 
 /// What the command says about a deploy.
 #[derive(Debug, Clone, Copy, Default)]
@@ -134,6 +138,10 @@ pub async fn prepare<F: Frontend>(
             .apply(&mut converted, &keys, &stored, how)?;
     }
     check_level(&info, &converted.stack, options)?;
+    converted.stack.source = Some(Arc::new(project.source(node(&info.node_id), &info.hostname)));
+    if reading == Reading::Compose && stored.is_empty() {
+        super::takeover::check(client, frontend, &converted.stack).await?;
+    }
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     super::host_paths::place(client, frontend, &mut converted, &stored).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;
@@ -176,7 +184,9 @@ async fn make_cluster<F: Frontend>(client: &Client<F::Error>, out: &F) -> Result
 /// Refuses what a leader of an older release would drop without a word.
 fn check_level(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Result<(), StackError> {
     let of_routes = stack.services.iter().filter_map(ServiceSpec::level_of_routes);
-    let (what, needed) = if stack
+    let (what, needed) = if !stack.renews_volumes.is_empty() {
+        ("--renew-anon-volumes", Level::SOURCES)
+    } else if stack
         .starts
         .as_ref()
         .is_some_and(|s| s.stops_changed || !s.kept.is_empty())
@@ -409,7 +419,7 @@ impl<F: Frontend> Deploy<'_, F> {
     }
 
     fn request(&self, built: &BTreeSet<usize>) -> DeployStackRequest {
-        DeployStackRequest {
+        let mut request = DeployStackRequest {
             stack: Some(proto::types::StackSpec {
                 takes_routes: self.options.take_routes,
                 changes_origin: self.options.change_origin,
@@ -424,7 +434,13 @@ impl<F: Frontend> Deploy<'_, F> {
                 .map(|n| self.stack.services[*n].name.clone())
                 .collect(),
             ..DeployStackRequest::default()
+        };
+        if request.encoded_len() > REQUEST_BYTES
+            && let Some(stack) = &mut request.stack
+        {
+            stack.source = (self.stack.source.as_ref()).map(|source| (&source.without_texts()).into());
         }
+        request
     }
 }
 

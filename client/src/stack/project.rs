@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use deploy::{Compose, Converted, Problem, ProjectNode, Source, StackEnvironment};
-use model::spec::{Mount, Reading, check_name};
+use deploy::{Compose, Converted, Files, Problem, ProjectNode, Source, StackEnvironment};
+use model::spec::{Mount, Reading, StackOrigin, StackSource, check_name};
+use proto::control::RemovedProject;
 
 use super::frontend::{Messages, StackError};
 use super::machine::Machine;
+use super::recorder::SourceRecorder;
 use super::selection::ServiceSelection;
+use crate::calls::{CallError, Client};
 
 /// Names of the compose file of a project. The first one that a folder has counts.
 const FILES: [&str; 4] = [
@@ -61,6 +64,9 @@ pub struct FoundProject<'a> {
     /// The variables of the env files, and the name of the project.
     variables: BTreeMap<String, String>,
     warnings: Vec<Problem>,
+    /// The env files that were read; later ones win.
+    env_files: Vec<String>,
+    recorder: SourceRecorder<'a>,
 }
 
 impl<'a> FoundProject<'a> {
@@ -80,6 +86,8 @@ impl<'a> FoundProject<'a> {
             folder: String::new(),
             variables: BTreeMap::new(),
             warnings: Vec::new(),
+            env_files: options.env_files.clone(),
+            recorder: SourceRecorder::new(machine),
         };
         for name in &options.env_files {
             let variables = found.read_env_file(name, out)?;
@@ -91,6 +99,7 @@ impl<'a> FoundProject<'a> {
             // The `.env` of the working folder may name the files.
             if wants_default && machine.has_file(".env") {
                 found.variables = found.read_env_file(".env", out)?;
+                found.env_files.push(".env".into());
             }
             found.files = found.search(out)?;
         }
@@ -107,6 +116,7 @@ impl<'a> FoundProject<'a> {
                     let mut variables = found.read_env_file(&dot_env, out)?;
                     variables.append(&mut found.variables);
                     found.variables = variables;
+                    found.env_files.insert(0, dot_env);
                 }
             }
         }
@@ -115,7 +125,9 @@ impl<'a> FoundProject<'a> {
 
     fn variable(&self, name: &str) -> Option<String> {
         if name != NAME_VARIABLE {
-            return self.machine.vars.get(name).or(self.variables.get(name)).cloned();
+            let value = self.machine.vars.get(name).or(self.variables.get(name))?;
+            self.recorder.note_variable(name, value);
+            return Some(value.clone());
         }
         let given = (self.options.name.as_ref()).filter(|_| self.options.reading == Reading::Compose);
         let mut names = [given, self.machine.vars.get(name), self.variables.get(name)].into_iter();
@@ -124,19 +136,26 @@ impl<'a> FoundProject<'a> {
             .cloned()
     }
 
+    /// The absolute path of a file that the user has named.
+    fn path(&self, name: &str) -> String {
+        match name {
+            STANDARD_INPUT => name.to_owned(),
+            _ => self.machine.path(name),
+        }
+    }
+
     fn source(&self, name: &str) -> Result<Source, Problem> {
+        let path = self.path(name);
         let (name, bytes) = match name {
             STANDARD_INPUT => ("<stdin>", Ok(self.options.standard_input.clone())),
-            _ => (
-                name,
-                self.machine
-                    .files
-                    .read(&self.machine.path(name), deploy::FILE_MAX),
-            ),
+            _ => (name, self.machine.files.read(&path, deploy::FILE_MAX)),
         };
         let name = name.to_owned();
         match bytes.map_err(|e| e.to_string()).and_then(deploy::text::decode) {
-            Ok(text) => Ok(Source { name, text }),
+            Ok(text) => {
+                self.recorder.note_source(&path, &text);
+                Ok(Source { name, text })
+            }
             Err(why) => Err(Problem {
                 file: format!("read {name}"),
                 line: 0,
@@ -233,7 +252,7 @@ impl<'a> FoundProject<'a> {
             vars: &|name| self.variable(name),
             interpolate: !self.options.skip_interpolation,
             profiles: &profiles,
-            files: &*self.machine.files,
+            files: &self.recorder,
         });
         let compose = compose.map_err(StackError::Problems)?;
         let name = (self.given_name().or_else(|| compose.name().map(str::to_owned)))
@@ -299,11 +318,64 @@ impl LoadedProject<'_> {
             folder: &found.folder,
             home: &found.machine.home,
             vars: &|name| found.variable(name),
-            files: &*found.machine.files,
+            files: &found.recorder,
             stored,
             node,
         };
         self.compose.convert(&self.name, &environment)
+    }
+
+    /// What the project has read so far. `node` is what the daemon is to this machine.
+    pub(super) fn source(&self, node: ProjectNode, hostname: &str) -> StackSource {
+        let found = &self.found;
+        let paths = |names: &[String]| Vec::from_iter(names.iter().map(|name| found.path(name)));
+        let chosen = StackSource {
+            folder: found.folder.clone(),
+            compose_files: paths(&found.files),
+            env_files: paths(&found.env_files),
+            profiles: found.options.profiles.clone(),
+            ..StackSource::default()
+        };
+        let secrets = self.compose.secret_inputs(&found.folder, &found.machine.home);
+        let mut source = found.recorder.complete(chosen, &secrets);
+        if let (StackOrigin::Outside { .. }, ProjectNode::Local(id)) = (&source.origin, node) {
+            source.origin = StackOrigin::Node {
+                id,
+                host: hostname.to_owned(),
+            };
+        }
+        source
+    }
+
+    /// Describes the project for a `down`, so that the managers remove no other stack with its name.
+    ///
+    /// # Errors
+    /// The daemon does not answer.
+    pub async fn for_removal<E: CallError>(
+        &mut self,
+        client: &Client<E>,
+        removes_volumes: bool,
+    ) -> Result<RemovedProject, E> {
+        let info = client.info().await?;
+        let images = match self.convert(ProjectNode::Unknown, &[]) {
+            Ok(converted) => (converted.stack.services.into_iter())
+                .map(|spec| (spec.name, spec.task.container.image))
+                .collect(),
+            // A missing secret must not keep a stack alive.
+            Err(_) => (self.compose.service_names().into_iter())
+                .map(|key| (format!("{}_{key}", self.name), String::new()))
+                .collect(),
+        };
+        let node = info.node_id.parse().ok().filter(|_| !client.is_remote());
+        let source = self.source(
+            node.map_or(ProjectNode::Remote, ProjectNode::Local),
+            &info.hostname,
+        );
+        Ok(RemovedProject {
+            source: Some((&source).into()),
+            images,
+            removes_volumes,
+        })
     }
 
     /// Shows the warnings about the files, with `more`; with `strict`, they join the `problems`.

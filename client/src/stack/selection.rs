@@ -40,6 +40,8 @@ pub struct ServiceSelection {
     pub no_recreate: bool,
     /// Whether the dependencies get new tasks, also if they do not change.
     pub recreates_deps: bool,
+    /// Whether the services, but not their dependencies, get new anonymous volumes.
+    pub renews_volumes: bool,
     /// Numbers of replicas, in place of those in the files.
     pub scale: Vec<(String, u32)>,
 }
@@ -90,6 +92,8 @@ impl ServiceSelection {
         for (at, spec) in services.iter_mut().enumerate() {
             let is_named = named.is_empty() || named.contains(&at);
             spec.task.force_update = u64::from(if is_named { is_forced } else { self.recreates_deps });
+            (converted.stack.renews_volumes)
+                .extend((is_named && self.renews_volumes).then(|| spec.name.clone()));
             let old = stored
                 .iter()
                 .find(|old| self.no_recreate && old.name == spec.name);

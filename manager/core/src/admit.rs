@@ -1,6 +1,7 @@
 //! Decides about user requests: turns a request and the state into one transaction, or into a refusal that tells the
 //! user what to do.
 
+mod anonymous_volumes;
 mod attachment;
 mod balancer;
 mod cluster;
@@ -27,6 +28,7 @@ mod service;
 mod sleep;
 mod spelling;
 mod stack;
+mod stack_origin;
 mod stack_removal;
 mod stack_rollback;
 mod switch;
@@ -56,8 +58,11 @@ pub use secrets_and_configs::{create_file, relabel_file};
 pub use service::{create_service, remove_services, scale_services, update_service};
 pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{deploy_stack, deploy_stack_in_its_reading};
+pub use stack_origin::{RemovedProject, check_down};
 pub use stack_removal::{purge_stacks, remove_stacks};
-pub use stack_rollback::{find_revision, require_stack_history, rollback_stack, stack_record};
+pub use stack_rollback::{
+    find_revision, require_stack_history, require_stack_sources, rollback_stack, stack_record,
+};
 pub use switch::{Switch, switch_services};
 
 pub use crate::decision::{Admitted, Refusal, RefusalKind};

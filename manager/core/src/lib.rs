@@ -97,6 +97,8 @@ mod route_change_tests;
 #[cfg(test)]
 mod route_tests;
 #[cfg(test)]
+mod stack_source_tests;
+#[cfg(test)]
 mod stack_tests;
 
 pub use admit::{Admitted, Refusal, RefusalKind};

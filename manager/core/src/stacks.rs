@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use model::object::{
-    Key, Kind, Object, REMOVED_STACK_AGE, REMOVED_STACKS_MAX, STACK_HISTORY_AGE, SourceRole, Stack,
-    StackRevision,
+    Key, Kind, Object, ObjectKind, REMOVED_STACK_AGE, REMOVED_STACKS_MAX, STACK_HISTORY_AGE, Service,
+    SourceRole, Stack, StackRevision,
 };
 use model::policy::{NO_STACK, Policy};
+use model::spec::ServiceSpec;
 
 use crate::state::stack_history::{differs, with_counters_of};
 use crate::state::{Scratch, State, policy_id, references, stack_of_service, user_of_object};
@@ -24,6 +25,18 @@ pub fn objects_at(state: &State, stack: &Stack, number: u64) -> StackObjects {
         undo(&mut objects, revision);
     }
     objects
+}
+
+/// The services of a stack; of a removed stack, those that it had last.
+pub(crate) fn last_services(state: &State, name: &str) -> Vec<Arc<ServiceSpec>> {
+    let removed = state.stack(name).filter(|stack| stack.removed_at().is_some());
+    let objects: Vec<Object> = match removed.and_then(|stack| Some((stack, stack.previous()?))) {
+        Some((stack, last)) => objects_at(state, stack, last.number).into_values().collect(),
+        None => state.stack_objects(name).collect(),
+    };
+    (objects.into_iter().filter_map(Service::of))
+        .map(|service| service.spec.clone())
+        .collect()
 }
 
 /// Whether other commands have changed the services of a stack between the deploy of its source and the revision `number`.

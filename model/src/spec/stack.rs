@@ -43,6 +43,8 @@ pub struct StackSpec {
     pub source: Option<Arc<StackSource>>,
     /// Whether this deploy goes on although it leaves the data of another origin behind, or replaces a project with the same name.
     pub changes_origin: bool,
+    /// Names of the services that get new anonymous volumes in this deploy.
+    pub renews_volumes: Vec<String>,
     /// Services of the stack.
     pub services: Vec<ServiceSpec>,
     /// Networks of the stack. Missing ones are created.

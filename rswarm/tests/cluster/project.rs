@@ -192,8 +192,10 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     contains(&run("stack diff --at 1h app", 5)?, "+ created service app_db")?;
 
     contains(&run("down -v --profile other", 1)?, "takes no --profile")?;
+    contains(&run("stack source app", 0)?, "WORD=new")?;
+    contains(&typed(bed, 1, &other, "down -v", 1)?, "another project")?;
     contains(
-        &typed(bed, 1, &other, "down -v", 0)?,
+        &typed(bed, 1, &other, "down -v --change-origin", 0)?,
         "these files do not declare it",
     )?;
     run("up", 0)?;

@@ -119,6 +119,8 @@ pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), F
             ("CAUSE", "Cause"),
             ("READING", "Reading"),
             ("CHANGES", "Changes"),
+            ("ORIGIN", "Origin"),
+            ("COMMIT", "Commit"),
         ],
     };
     let how = ListArgs {
@@ -139,6 +141,8 @@ fn row(revision: &StackRevisionSummary, is_whole: bool) -> Value {
         "Created": time::ago(made.at_ms),
         "By": if made.by.is_empty() { "(cluster)" } else { &made.by },
         "Cause": made.cause,
+        "Origin": revision.origin,
+        "Commit": render::short(&revision.commit, is_whole),
         "Reading": Reading::from(revision.reading()).as_str(),
         "Changes": if is_whole { changes } else { render::shorten(&changes, CHANGES_MAX) },
         "KeptUntil": revision.kept_until_ms.map(|ms| Timestamp(ms).rfc3339()),

@@ -1,7 +1,7 @@
 //! Removes stacks, for `stack rm` and `down`.
 
 use client::stack::{self, StackVolumes};
-use proto::control::RemoveStacksRequest;
+use proto::control::{RemoveStacksRequest, RemovedProject};
 
 use super::outcome::print_change;
 use super::terminal::Terminal;
@@ -18,15 +18,21 @@ pub(crate) struct PurgeArgs {
 
 /// Removes the objects of stacks. Their tasks stop in the background.
 pub(super) async fn remove(client: &Client, stacks: &[String], args: &PurgeArgs) -> Result<(), Fail> {
-    remove_objects(client, stacks, args).await?;
+    remove_objects(client, stacks, None, args).await?;
     Ok(())
 }
 
 /// Removes the objects of stacks. Prints and returns the warnings, such as those about kept secrets and backups that end.
-async fn remove_objects(client: &Client, stacks: &[String], args: &PurgeArgs) -> Result<Vec<String>, Fail> {
+async fn remove_objects(
+    client: &Client,
+    stacks: &[String],
+    project: Option<RemovedProject>,
+    args: &PurgeArgs,
+) -> Result<Vec<String>, Fail> {
     let request = RemoveStacksRequest {
         namespaces: stacks.to_vec(),
         purge: args.purge,
+        project,
     };
     let reply = client.control().remove_stacks(request).await?.into_inner();
     reply.changes.iter().for_each(print_change);
@@ -40,12 +46,13 @@ async fn remove_objects(client: &Client, stacks: &[String], args: &PurgeArgs) ->
 pub(crate) async fn down(
     client: &Client,
     name: &str,
+    project: Option<RemovedProject>,
     volumes: Option<StackVolumes>,
     args: &PurgeArgs,
 ) -> Result<(), Fail> {
     let services = stack::services_on_manager(client, name).await?;
     let declared = stack::declared_volumes(name, services.iter().map(|service| &*service.spec));
-    let notes = match remove_objects(client, &[name.to_owned()], args).await {
+    let notes = match remove_objects(client, &[name.to_owned()], project, args).await {
         Err(error) if error.code == Some(tonic::Code::NotFound) => {
             render::progress(&format!("Stack {name} is not deployed"));
             Vec::new()
@@ -59,6 +66,11 @@ pub(crate) async fn down(
     let Some(volumes) = volumes else {
         if !declared.is_empty() {
             render::progress("The volumes keep their data: `rswarm down -v` removes them");
+        }
+        if declared.iter().any(|name| name.ends_with("-{{.Task.Slot}}")) {
+            render::progress(
+                "Unlike in Compose, the next `up` uses anonymous volumes again: `rswarm up -V SERVICE` makes new ones",
+            );
         }
         return Ok(());
     };

@@ -106,3 +106,45 @@ fn a_project_is_found_as_compose_finds_it() {
         assert!(got.starts_with(wanted), "{words} with {files:?}: {got}");
     }
 }
+
+#[test]
+fn the_source_has_what_was_read_and_no_content_of_a_secret() {
+    let file = "{include: [more.yml], secrets: {a: {environment: KEY}, b: {file: key}},
+  services: {db: {image: 'db:$TAG', env_file: db.env, secrets: [a, b]}}}";
+    let large = format!("V=1\n#{}", "x".repeat(model::spec::STACK_SOURCE_BYTES));
+    for (dot_env, wanted) in [
+        ("V=1", ".env compose.yaml db.env more.yml TAG"),
+        ("V=1\nexport KEY=s3cret", "compose.yaml db.env more.yml TAG V"),
+        (large.as_str(), ""),
+    ] {
+        let folder = tempfile::tempdir().unwrap();
+        for (name, text) in [
+            ("compose.yaml", file),
+            ("more.yml", WEB),
+            (".env", dot_env),
+            ("db.env", "A=1"),
+            ("key", "s3cret"),
+        ] {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        let mut machine = Machine::of_process().unwrap();
+        machine.folder = folder.path().display().to_string();
+        machine.vars = [("TAG", "2"), ("KEY", "s3cret"), ("UNUSED", "s3cret")]
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .into();
+        let options = ProjectOptions {
+            reading: Reading::Compose,
+            name: Some("shop".into()),
+            ..ProjectOptions::default()
+        };
+        let mut project = FoundProject::find(&machine, &options, &Heard::default())
+            .unwrap()
+            .load()
+            .unwrap();
+        project.convert(ProjectNode::Unknown, &[]).unwrap();
+        let source = project.source(ProjectNode::Unknown, "");
+        let names = Vec::from_iter(source.files.keys().chain(source.variables.keys()).cloned());
+        assert_eq!(names.join(" "), wanted);
+        assert!(source.folder == machine.folder && !format!("{source:?}").contains("s3cret"));
+    }
+}

@@ -55,7 +55,19 @@ pub fn deploy_stack(
         level::require(state, Level::PROJECTS, &what, "forget it")?;
     }
     externals(state, &stack)?;
+    super::stack_origin::check_deploy(state, &stack)?;
     let mut change = StackUpdate::new(state, "deploy");
+    if stack.reading == Reading::Compose {
+        change
+            .warnings
+            .extend(super::anonymous_volumes::choose(state, &mut stack));
+    }
+    // New files describe the stack only if all their services are deployed.
+    let known = state.stack(&stack.namespace).and_then(|record| record.source());
+    change.scratch.occasion.bypasses_source = stack.starts.as_ref().is_some_and(|s| !s.kept.is_empty())
+        && known
+            .zip(stack.source.as_ref())
+            .is_none_or(|(old, new)| !old.has_texts_of(new));
     // The tasks of a removed stack hold their addresses until they end, so only their own network can have its subnets.
     let last = state.stack(&stack.namespace).and_then(|s| s.history.last());
     for object in last.into_iter().flat_map(|revision| &revision.before) {

@@ -22,6 +22,14 @@ pub fn require_stack_history(state: &State) -> Result<(), Refusal> {
     level::require(state, Level::PROJECTS, "the history of stacks", "lose it")
 }
 
+/// Checks that the cluster keeps the sources of stacks.
+///
+/// # Errors
+/// [`Refusal`] with the command that raises the level.
+pub fn require_stack_sources(state: &State) -> Result<(), Refusal> {
+    level::require(state, Level::SOURCES, "the source of a stack", "lose it")
+}
+
 /// The record of a stack.
 ///
 /// # Errors

@@ -106,15 +106,24 @@ impl ControlRpc {
     }
 }
 
-pub(super) fn removal_decision(request: wire::RemoveStacksRequest, rights: Rights) -> Decision {
+pub(super) fn removal_decision(mut request: wire::RemoveStacksRequest, rights: Rights) -> Decision {
     let remove = if request.purge {
         admit::purge_stacks
     } else {
         admit::remove_stacks
     };
+    let project = request.project.take().map(|project| admit::RemovedProject {
+        source: project.source.unwrap_or_default().into(),
+        images: project.images,
+        removes_volumes: project.removes_volumes,
+    });
     Box::new(move |state, _, _| {
         let sight = Sight::new(state, &rights);
         (request.namespaces.iter()).try_for_each(|name| sight.require(Role::Deploy, Some(name)))?;
+        if let Some(project) = &project {
+            (request.namespaces.iter())
+                .try_for_each(|name| admit::check_down(state, name, project, request.purge))?;
+        }
         remove(state, &request.namespaces)
     })
 }
@@ -218,6 +227,7 @@ pub(super) fn source(
     request: &wire::GetStackSourceRequest,
 ) -> Result<wire::GetStackSourceReply, Status> {
     (sight.require(Role::Deploy, Some(&request.namespace))).map_err(refused)?;
+    admit::require_stack_sources(sight.state).map_err(refused)?;
     let stack = record(sight, &request.namespace)?;
     let point = request.point.map(StackPoint::try_from).transpose()?;
     let last = stack.history.last().map(|r| StackPoint::Revision(r.number));

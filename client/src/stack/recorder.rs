@@ -1,0 +1,136 @@
+//! Records the files and variables that a project reads, and makes its source of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::UNIX_EPOCH;
+
+use deploy::{Files, FolderEntry, ReadError};
+use model::spec::{STACK_SOURCE_BYTES, StackOrigin, StackSource};
+
+use super::machine::Machine;
+
+/// The files of a machine, with a record of their use.
+pub(super) struct SourceRecorder<'a> {
+    machine: &'a Machine,
+    /// The texts by their absolute paths.
+    texts: Mutex<BTreeMap<String, String>>,
+    variables: Mutex<BTreeMap<String, String>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Files for SourceRecorder<'_> {
+    fn read(&self, path: &str, max: usize) -> Result<Vec<u8>, ReadError> {
+        self.machine.files.read(path, max)
+    }
+
+    fn list(&self, path: &str) -> Result<Vec<FolderEntry>, ReadError> {
+        self.machine.files.list(path)
+    }
+
+    fn entry(&self, path: &str) -> Result<FolderEntry, ReadError> {
+        self.machine.files.entry(path)
+    }
+
+    fn note_source(&self, path: &str, text: &str) {
+        lock(&self.texts).insert(path.to_owned(), text.to_owned());
+    }
+}
+
+impl<'a> SourceRecorder<'a> {
+    pub(super) fn new(machine: &'a Machine) -> Self {
+        Self {
+            machine,
+            texts: Mutex::default(),
+            variables: Mutex::default(),
+        }
+    }
+
+    pub(super) fn note_variable(&self, name: &str, value: &str) {
+        lock(&self.variables).insert(name.to_owned(), value.to_owned());
+    }
+
+    /// Adds the record to a source that has its folder and the absolute paths of its options. It leaves out the variables and files that
+    /// secrets are made of, and the env files that set such a variable.
+    pub(super) fn complete(
+        &self,
+        mut source: StackSource,
+        (secret_variables, secret_files): &(BTreeSet<String>, BTreeSet<String>),
+    ) -> StackSource {
+        let folder = without_parents(&source.folder).display().to_string();
+        source.folder.clone_from(&folder);
+        let short = |path: &str| inside(&folder, path);
+        for path in source.compose_files.iter_mut().chain(&mut source.env_files) {
+            *path = short(path);
+        }
+        let secret_files = BTreeSet::from_iter(secret_files.iter().map(|path| short(path)));
+        for (path, text) in lock(&self.texts).iter() {
+            let path = short(path);
+            let is_yaml =
+                source.compose_files.contains(&path) || path.ends_with(".yml") || path.ends_with(".yaml");
+            let sets_secret = || {
+                text.lines()
+                    .filter_map(assigned)
+                    .any(|name| secret_variables.contains(name))
+            };
+            if secret_files.contains(&path) || (!is_yaml && sets_secret()) {
+                source.omitted.push(path);
+            } else {
+                source.files.insert(path, text.clone());
+            }
+        }
+        let lacks_env_file = source.env_files.iter().any(|path| source.omitted.contains(path));
+        source.env_files.retain(|path| source.files.contains_key(path));
+        for (name, value) in lock(&self.variables).iter() {
+            if secret_variables.contains(name) {
+                source.omitted.push(name.clone());
+            } else if lacks_env_file || self.machine.vars.contains_key(name) {
+                source.variables.insert(name.clone(), value.clone());
+            }
+        }
+        source.origin = self.machine.origin.clone();
+        source.home = self.machine.home.clone();
+        if matches!(source.origin, StackOrigin::Outside { .. }) {
+            source.folder_id = folder_id(&folder).unwrap_or_default();
+        }
+        if source.bytes() > STACK_SOURCE_BYTES {
+            source.without_texts()
+        } else {
+            source
+        }
+    }
+}
+
+/// A path as seen from `folder`, if it is inside it.
+fn inside(folder: &str, path: &str) -> String {
+    let path = without_parents(path);
+    path.strip_prefix(folder).unwrap_or(&path).display().to_string()
+}
+
+/// A path without `..`, as the paths of mounts are.
+fn without_parents(path: &str) -> PathBuf {
+    let mut plain = PathBuf::new();
+    for part in Path::new(path).components() {
+        match part {
+            Component::ParentDir => _ = plain.pop(),
+            _ => plain.push(part),
+        }
+    }
+    plain
+}
+
+/// The variable that a line of an env file sets.
+fn assigned(line: &str) -> Option<&str> {
+    line.split_once(['=', ':'])?.0.split_whitespace().next_back()
+}
+
+/// The inode of a folder with the time of its creation, because a new folder may get the inode of a removed one.
+fn folder_id(folder: &str) -> Option<String> {
+    let meta = std::fs::metadata(folder).ok()?;
+    let created = meta.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    (!created.is_zero()).then(|| format!("{}-{}", meta.ino(), created.as_nanos()))
+}

@@ -1,0 +1,78 @@
+//! Gives the services of a Compose project new anonymous volumes on request, and keeps them with these afterwards.
+//!
+//! Clients name such a volume `STEM-SLOT`, where the stem ends with a hash. A renewed one is `STEM-rNUMBER-SLOT`. The old volume stays,
+//! so a rollback finds its data.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::spec::{Mount, MountKind, ServiceSpec, StackSpec};
+
+use crate::stacks::last_services;
+use crate::state::State;
+
+/// Number of hexadecimal digits at the end of a stem.
+const HASH_DIGITS: usize = 12;
+
+/// The stem, the number of the renewal (0: none) and the slot in the name of an anonymous volume.
+fn parts(name: &str) -> Option<(&str, u64, &str)> {
+    let (rest, slot) = name.rsplit_once('-')?;
+    let renewed = (rest.rsplit_once("-r")).and_then(|(stem, number)| Some((stem, number.parse().ok()?)));
+    let (stem, number) = renewed.unwrap_or((rest, 0));
+    let (_, hash) = stem.rsplit_once('-')?;
+    (hash.len() == HASH_DIGITS && hash.bytes().all(|b| b.is_ascii_hexdigit())).then_some((stem, number, slot))
+}
+
+/// The anonymous volumes that a service has for each of its slots.
+fn of_service(spec: &ServiceSpec) -> impl Iterator<Item = (&str, u64)> {
+    let volumes = spec.task.container.mounts.iter().filter_map(Mount::disk_volume);
+    let anonymous = volumes.filter_map(|volume| parts(volume.name));
+    anonymous
+        .filter(|(.., slot)| *slot == "{{.Task.Slot}}")
+        .map(|(stem, number, _)| (stem, number))
+}
+
+/// Writes the present or a new number into the names of the anonymous volumes. Returns a warning if old volumes stay.
+pub(super) fn choose(state: &State, stack: &mut StackSpec) -> Option<String> {
+    let all = stack.services.iter().flat_map(of_service);
+    let mut numbers: BTreeMap<String, u64> = all.map(|(stem, _)| (stem.to_owned(), 0)).collect();
+    if numbers.is_empty() {
+        return None;
+    }
+    let last = last_services(state, &stack.namespace);
+    let mounted: BTreeMap<&str, u64> = last.iter().flat_map(|spec| of_service(spec)).collect();
+    // The volumes outlive the history of their stack. The highest number comes last, and so stays in the map.
+    let stored = state.volumes().filter_map(|volume| parts(&volume.name));
+    let stored = BTreeMap::from_iter(BTreeSet::from_iter(
+        stored.map(|(stem, number, _)| (stem, number)),
+    ));
+    let asked = stack
+        .services
+        .iter()
+        .filter(|spec| stack.renews_volumes.contains(&spec.name));
+    let asked: BTreeMap<&str, u64> = asked.flat_map(of_service).collect();
+    let revision = (state.stack(&stack.namespace))
+        .and_then(|record| record.history.last())
+        .map_or(0, |r| r.number);
+    let mut is_renewed = false;
+    for (stem, number) in &mut numbers {
+        let (present, highest) = (mounted.get(stem.as_str()), stored.get(stem.as_str()));
+        *number = match present.max(highest) {
+            Some(used) if asked.contains_key(stem.as_str()) => {
+                is_renewed = true;
+                revision.max(*used).saturating_add(1)
+            }
+            Some(_) | None => present.or(highest).copied().unwrap_or(0),
+        };
+    }
+    for mount in (stack.services.iter_mut()).flat_map(|spec| &mut spec.task.container.mounts) {
+        if let MountKind::Volume { name, .. } = &mut mount.kind
+            && let Some((stem, _, slot)) = parts(name)
+            && let Some(number) = numbers.get(stem).filter(|number| **number > 0)
+        {
+            *name = format!("{stem}-r{number}-{slot}");
+        }
+    }
+    is_renewed.then(|| {
+        "the earlier anonymous volumes stay, for a rollback: `rswarm volume ls --cluster` lists them, and `rswarm volume rm --cluster` removes them".into()
+    })
+}

@@ -1,0 +1,299 @@
+//! Keeps `up` and `down` in one folder from harming the stack of another: they leave no data behind, and touch no namesake.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use model::spec::{
+    ImageRef, Mount, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrigin, StackSource, StackSpec,
+};
+
+use super::{Refusal, RefusalKind};
+use crate::stacks::last_services;
+use crate::state::State;
+
+/// The project in whose folder a `down` runs.
+#[derive(Debug, Clone, Default)]
+pub struct RemovedProject {
+    /// The place of its files.
+    pub source: StackSource,
+    /// The image of each service, by the name of the service. An empty image is unknown.
+    pub images: BTreeMap<String, String>,
+    /// Whether the command goes on to remove volumes.
+    pub removes_volumes: bool,
+}
+
+/// A stack of the cluster, beside the source of a command that names it.
+struct OriginCheck<'a> {
+    state: &'a State,
+    name: &'a str,
+    /// The services of the stack, also if it is removed.
+    services: Vec<Arc<ServiceSpec>>,
+    /// Absent: the stack has no source, so only its services tell where it came from.
+    known: Option<&'a StackSource>,
+    here: &'a StackSource,
+}
+
+/// Refuses the deploy of a Compose project that would replace a namesake, or start a service without its files.
+pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
+    let is_checked = stack.reading == Reading::Compose && !stack.changes_origin;
+    let Some(here) = stack.source.as_deref().filter(|_| is_checked) else {
+        return Ok(());
+    };
+    let check = OriginCheck::new(state, &stack.namespace, here);
+    check.renamed_folder("deployed")?;
+    let images = (stack.services.iter()).map(|s| (s.name.clone(), s.task.container.image.clone()));
+    let unsent = stack.starts.iter().flat_map(|starts| &starts.kept);
+    let images = images.chain(unsent.map(|name| (name.clone(), String::new())));
+    let shares_volume = || {
+        let kept = check.volumes();
+        stack
+            .services
+            .iter()
+            .flat_map(volume_names)
+            .any(|name| kept.contains(name))
+    };
+    // The user of the console has chosen the stack, and reads the plan first.
+    if here.origin != StackOrigin::Console
+        && check.is_namesake(&images.collect())
+        && (state.has_stack(check.name) || shares_volume())
+    {
+        return Err(check.refusal(
+            "deployed",
+            "these files have other services or images, so they seem to be another project with the same name. Give it another name with -p NAME, or add --change-origin to let it take the stack and its volumes",
+        ));
+    }
+    let by_name: BTreeMap<&str, &ServiceSpec> = stack.services.iter().map(|s| (s.name.as_str(), s)).collect();
+    let mut added = by_name.clone();
+    for old in &check.services {
+        added.remove(old.name.as_str());
+    }
+    for old in &check.services {
+        let left = match by_name.get(old.name.as_str()) {
+            Some(new) => check.data_left_behind(old, new),
+            // The service may have got another name.
+            None => (added.values())
+                .filter(|new| repository(&new.task.container.image) == repository(&old.task.container.image))
+                .find_map(|new| check.data_left_behind(old, new)),
+        };
+        if let Some(why) = left {
+            return Err(check.refusal("deployed", &why));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a `down` in the folder of `project` may remove the stack `name`.
+///
+/// # Errors
+/// [`Refusal`] if the stack is another project, or if the command would delete the volumes of a stack that came from elsewhere.
+pub fn check_down(state: &State, name: &str, project: &RemovedProject, purge: bool) -> Result<(), Refusal> {
+    let check = OriginCheck::new(state, name, &project.source);
+    check.renamed_folder("removed")?;
+    let deletes_data = project.removes_volumes && !check.volumes().is_empty();
+    let is_of_swarm = state
+        .stack(name)
+        .is_none_or(|stack| stack.reading() == Reading::Swarm);
+    // A stack file may lie beside the files of a project.
+    let is_namesake =
+        check.is_namesake(&project.images) || (is_of_swarm && check.has_none_of(&project.images));
+    let is_elsewhere = match check.known {
+        Some(_) => check.is_foreign(),
+        None => is_of_swarm || (check.services.iter()).any(|spec| check.is_bound_elsewhere(spec)),
+    };
+    let why = if is_namesake && (state.has_stack(name) || deletes_data || purge) {
+        "these files have other services or images, so they seem to be another project with the same name. Add --change-origin if you mean that stack"
+    } else if is_elsewhere && deletes_data {
+        "-v would delete its data, and it was not deployed from this folder. Run the command where it was deployed, leave out -v, or add --change-origin"
+    } else {
+        return Ok(());
+    };
+    Err(check.refusal("removed", why))
+}
+
+impl<'a> OriginCheck<'a> {
+    fn new(state: &'a State, name: &'a str, here: &'a StackSource) -> Self {
+        Self {
+            state,
+            name,
+            services: last_services(state, name),
+            known: state
+                .stack(name)
+                .and_then(|stack| stack.source())
+                .map(|source| &**source),
+            here,
+        }
+    }
+
+    fn refusal(&self, verb: &str, why: &str) -> Refusal {
+        let from = self.known.map(|source| format!(" (from {})", source.place()));
+        let text = format!(
+            "stack {}{} was not {verb}: {why}",
+            self.name,
+            from.unwrap_or_default()
+        );
+        Refusal::new(RefusalKind::InUse, text)
+    }
+
+    fn is_foreign(&self) -> bool {
+        self.known.is_some_and(|known| !known.has_place_of(self.here))
+    }
+
+    fn is_here(&self, node: &str) -> bool {
+        matches!(&self.here.origin, StackOrigin::Node { id, .. } if id.to_string() == node)
+    }
+
+    /// Whether a service is bound to the folders of another project.
+    fn is_bound_elsewhere(&self, spec: &ServiceSpec) -> bool {
+        let paths = spec.task.container.host_paths();
+        let has_own = paths
+            .iter()
+            .any(|path| Path::new(path).starts_with(&self.here.folder));
+        bound_node(spec).is_some_and(|node| !self.is_here(node) || (!paths.is_empty() && !has_own))
+    }
+
+    fn has_none_of(&self, images: &BTreeMap<String, String>) -> bool {
+        !self.services.is_empty() && self.services.iter().all(|s| !images.contains_key(&s.name))
+    }
+
+    /// Whether files with these services are another project. Many projects have a `db` with the same image, so most services of the
+    /// smaller side must agree.
+    fn is_namesake(&self, images: &BTreeMap<String, String>) -> bool {
+        let Some(known) = self.known else {
+            return self.has_none_of(images);
+        };
+        let agreeing = self.services.iter().filter(|s| {
+            (images.get(&s.name)).is_some_and(|image| {
+                image.is_empty() || repository(image) == repository(&s.task.container.image)
+            })
+        });
+        let has_same_files = !known.files.is_empty() && known.files == self.here.files;
+        self.is_foreign()
+            && !has_same_files
+            && !self.services.is_empty()
+            && agreeing.count() * 2 <= self.services.len().min(images.len())
+    }
+
+    /// The volumes of the stack that may have data.
+    fn volumes(&self) -> BTreeSet<&str> {
+        let is_running = self.state.has_stack(self.name);
+        let mut names = BTreeSet::new();
+        for spec in &self.services {
+            for mount in &spec.task.container.mounts {
+                let Some(name) = own_volume(mount) else { continue };
+                // The managers have no record of these volumes.
+                let is_unknown = spec.mode.is_global() || mount.disk_volume().is_none();
+                let mut all = self.state.volumes().filter(|volume| !volume.is_removed());
+                let is_meant = |other: &str| {
+                    (name.split_once("{{")).map_or(name == other, |(start, _)| other.starts_with(start))
+                };
+                if is_running || is_unknown || all.any(|volume| is_meant(&volume.name)) {
+                    names.insert(name);
+                }
+            }
+        }
+        names
+    }
+
+    /// A project has the name of its folder. After a renaming, it would run a second time: with empty volumes, or on the same files.
+    fn renamed_folder(&self, verb: &str) -> Result<(), Refusal> {
+        if self.state.stack(self.name).is_some() || !self.services.is_empty() {
+            return Ok(());
+        }
+        for stack in self.state.stacks() {
+            if let Some(source) = stack.source()
+                && matches!(
+                    source.origin,
+                    StackOrigin::Node { .. } | StackOrigin::Outside { .. }
+                )
+                && stack.reading() == Reading::Compose
+                && source.has_place_of(self.here)
+                && Path::new(&source.folder).file_name() != Path::new(&self.here.folder).file_name()
+                && (stack.removed_at().is_none()
+                    || !OriginCheck::new(self.state, &stack.name, self.here)
+                        .volumes()
+                        .is_empty())
+            {
+                let (name, place) = (&stack.name, source.place());
+                let why = format!(
+                    "this folder was {place}, and its project is the stack {name}, which has its data. Write `name: {name}` into the compose file, or add --change-origin if you mean a second stack"
+                );
+                return Err(self.refusal(verb, &why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Says which folder of `old` the service `new` would lack. The stack's last origin alone does not decide this, because a deploy of
+    /// other services may have changed it.
+    fn data_left_behind(&self, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+        let (was_on, is_on) = (bound_node(old), bound_node(new));
+        let leaves_node = was_on.is_some()
+            && was_on != is_on
+            && (self.is_foreign() || is_on.is_some_and(|node| self.is_here(node)));
+        let own_paths = old.task.container.host_paths();
+        let mut written = old.task.container.mounts.iter().filter(|mount| !mount.read_only);
+        written.find_map(|mount| {
+            let was = mount.node_path().filter(|path| own_paths.contains(path))?;
+            let successor = (new.task.container.mounts.iter()).find(|other| other.target == mount.target)?;
+            let is = successor.node_path();
+            let leaves_path = (is.as_ref()).map_or(self.is_foreign(), |is| self.is_other_folder(Path::new(&was), Path::new(is)));
+            (leaves_node || leaves_path).then(|| {
+                format!(
+                    "service {} has its data in {was}{}, and would start with {}{} instead. Run the command in the folder that has the data; or stop the service, copy the data, and add --change-origin",
+                    old.name,
+                    self.on_host(was_on),
+                    is.as_deref().unwrap_or("a volume"),
+                    self.on_host(is_on)
+                )
+            })
+        })
+    }
+
+    /// Whether a mount has another path because the project is in another folder, and not because its own files were edited.
+    fn is_other_folder(&self, was: &Path, is: &Path) -> bool {
+        if was == is || self.is_foreign() {
+            return was != is;
+        }
+        let folder = Path::new(&self.here.folder);
+        match self.known.map(|known| Path::new(&known.folder)) {
+            // A moved folder takes along only the data inside it.
+            Some(before) if before != folder => !was.starts_with(before),
+            Some(_) | None => {
+                let shared = folder
+                    .ancestors()
+                    .take(2)
+                    .find_map(|base| Some((base, is.strip_prefix(base).ok()?)));
+                shared.is_some_and(|(base, inside)| !was.starts_with(base) && was.ends_with(inside))
+            }
+        }
+    }
+
+    fn on_host(&self, node: Option<&str>) -> String {
+        let Some(id) = node else { return String::new() };
+        let known = id.parse().ok().and_then(|id| self.state.node(id));
+        format!(" on {}", known.map_or(id, |node| &node.description.hostname))
+    }
+}
+
+/// The id of the only node on which a service may run.
+fn bound_node(spec: &ServiceSpec) -> Option<&str> {
+    (spec.task.placement.constraints.iter()).find_map(|text| text.strip_prefix("node.id=="))
+}
+
+/// The last part of an image's name, which stays with another tag or registry.
+fn repository(image: &str) -> &str {
+    ImageRef::parse(image).name.rsplit('/').next().unwrap_or_default()
+}
+
+/// The name of a volume that the stack has made.
+fn own_volume(mount: &Mount) -> Option<&str> {
+    match &mount.kind {
+        MountKind::Volume { name, labels, .. } if labels.contains_key(STACK_LABEL) => Some(name),
+        MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs(_) => None,
+    }
+}
+
+fn volume_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    spec.task.container.mounts.iter().filter_map(own_volume)
+}
