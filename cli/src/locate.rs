@@ -89,6 +89,42 @@ pub(crate) async fn locate(client: &Client, reference: &str, node: Option<&str>)
     }
 }
 
+/// As [`locate`]. If no container has the name, finds the running task of a project to which Compose would give it.
+pub(crate) async fn locate_in_projects(
+    client: &Client,
+    reference: &str,
+    node: Option<&str>,
+) -> Result<Located, Fail> {
+    let missing = match locate(client, reference, node).await {
+        Err(error) if node.is_none() && error.code == Some(Code::NotFound) => error,
+        found => return found,
+    };
+    // A worker knows no tasks of the cluster.
+    let mut tasks = client.tasks(&[]).await.unwrap_or_default();
+    tasks.retain(|task| has_process(task) && has_compose_name(task, reference));
+    match tasks.as_slice() {
+        [] => Err(missing),
+        [task] => locate(client, &task.id.to_string(), None).await,
+        [first, second, ..] => Err(Fail::new(format!(
+            "{reference} is ambiguous: name one task, such as {} or {}",
+            first.name(),
+            second.name()
+        ))),
+    }
+}
+
+/// Whether the program of a task runs. Its health check need not have passed.
+pub(crate) fn has_process(task: &Task) -> bool {
+    matches!(task.status.state, TaskState::Starting | TaskState::Running) && task.desired.is_live()
+}
+
+/// Whether a name is `PROJECT-SERVICE-1` or one of the names of a task in its networks, which include its `container_name`.
+fn has_compose_name(task: &Task, name: &str) -> bool {
+    let dashed = |text: &str| text.replace(['_', '.'], "-");
+    let mut aliases = task.spec.networks.iter().flat_map(|joined| &joined.aliases);
+    aliases.any(|alias| alias == name) || dashed(&task.name()) == dashed(name)
+}
+
 /// Asks all nodes for a container. Returns its node and its id; absent if no node has it, or if this node is not a manager.
 async fn search_nodes(client: &Client, reference: &str) -> Result<Option<(Arc<Node>, String)>, Fail> {
     let nodes = match client.nodes(&[]).await {
@@ -257,6 +293,30 @@ mod tests {
     use model::object::{Meta, NodeDescription, NodeIdentity, NodeSpec, NodeStatus};
 
     use super::*;
+
+    #[test]
+    fn a_task_has_the_names_that_compose_gives_to_its_container() {
+        let mut task = Task {
+            service_name: "photos_db".into(),
+            slot: model::object::SlotKey::Replica(1),
+            ..Task::default()
+        };
+        Arc::make_mut(&mut task.spec)
+            .networks
+            .push(model::spec::NetworkAttachment {
+                network: model::NetworkId::NIL,
+                name: "photos_default".into(),
+                encrypted: false,
+                aliases: vec!["photos_postgres".into()],
+                address: None,
+                address6: None,
+            });
+        let names = ["photos_postgres", "photos-db-1", "photos-db-2", "photos"];
+        assert_eq!(
+            names.map(|name| has_compose_name(&task, name)),
+            [true, true, false, false]
+        );
+    }
 
     #[test]
     fn one_node_must_have_the_container() {

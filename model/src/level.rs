@@ -132,6 +132,8 @@ impl Level {
     pub const UNWRITTEN: Self = Self(6);
     /// Lowest level at which a volume goes back if its services do not start after a move. An older manager would lose the record.
     pub const WAY_BACK: Self = Self(6);
+    /// Lowest level with the jobs of `compose run`. An older leader would keep them in the history, and a rollback would run them again.
+    pub const ONE_OFFS: Self = Self(6);
     /// Lowest level at which standbys and backups are verified on request, or by a setting. An older agent would take a snapshot instead.
     pub const VERIFY: Self = Self(6);
     /// The highest level that this build knows.

@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::{Client, Fail};
-use crate::locate::{Located, locate};
+use crate::locate::{Located, locate_in_projects};
 use crate::render;
 
 /// Maximum size of the data in one message, in bytes.
@@ -101,11 +101,11 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
             "copying between containers is not supported: copy to a file of this host first, or through a pipe with -",
         )),
         (Side::Container(container, path), destination) => {
-            let located = locate(client, container, args.node.as_deref()).await?;
+            let located = locate_in_projects(client, container, args.node.as_deref()).await?;
             copy_from_container(located, path, &destination, &args).await
         }
         (source, Side::Container(container, path)) => {
-            let located = locate(client, container, args.node.as_deref()).await?;
+            let located = locate_in_projects(client, container, args.node.as_deref()).await?;
             copy_to_container(located, path, &source, &args).await
         }
         (Side::Local(_) | Side::Stream, Side::Local(_) | Side::Stream) => Err(Fail::new(

@@ -84,7 +84,7 @@ struct ExecOptions {
 }
 
 pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<u8, Fail> {
-    let located = locate(client, &args.container, args.node.as_deref()).await?;
+    let located = locate::locate_in_projects(client, &args.container, args.node.as_deref()).await?;
     run(located, args.how, args.command, args.detach).await
 }
 

@@ -5,7 +5,7 @@ use client::time;
 use proto::host::{LogEntry, LogsRequest};
 
 use crate::client::{Client, Fail};
-use crate::locate::{self, locate};
+use crate::locate::{self, locate_in_projects};
 use crate::output::{Line, Output};
 use crate::prefix::LinePrefixes;
 use crate::render;
@@ -104,7 +104,7 @@ impl Which {
 pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<u8, Fail> {
     let mut request = args.which.request();
     request.until_ns = args.until.unwrap_or(0);
-    let mut located = locate(client, &args.container, args.node.as_deref()).await?;
+    let mut located = locate_in_projects(client, &args.container, args.node.as_deref()).await?;
     request.containers = vec![located.container.clone()];
     let details = if args.which.details {
         let found = proto::host::ContainerRequest {

@@ -172,6 +172,46 @@ impl Sim {
 }
 
 #[test]
+fn a_one_off_job_gets_the_new_files_alone_and_no_rollback_repeats_it() {
+    let with_job = |site: &str, name: &str| {
+        let mut job = with_site(service(name));
+        job.labels
+            .insert(model::spec::ONE_OFF_LABEL.into(), "shop_web".into());
+        job.mode = ServiceMode::ReplicatedJob {
+            completions: 1,
+            max_concurrent: 1,
+        };
+        job.task.restart.condition = model::spec::RestartCondition::None;
+        (job.update, job.rollback) = Default::default();
+        StackSpec {
+            services: vec![job],
+            ..shop(site, "first")
+        }
+    };
+    let mut sim = running();
+    let revisions = |sim: &Sim| sim.state.stack("shop").unwrap().history.len();
+    let (known, web) = (revisions(&sim), sim.files_of("shop_web"));
+    sim.deploys(with_job("one", "shop_dump"), false);
+    assert_eq!(revisions(&sim), known);
+    sim.deploys(with_job("two", "shop_migrate"), false);
+    assert_eq!(sim.files_of("shop_migrate").1, "two");
+    assert_eq!(sim.files_of("shop_web"), web);
+    assert_eq!(told(&sim.deploys(shop("two", "first"), true)), "~web");
+    sim.removes_shop();
+    sim.run(15);
+    sim.goes_back(None);
+    assert_eq!(sim.state.services().count(), 2);
+}
+
+#[test]
+fn a_network_becomes_attachable_while_its_services_run() {
+    let (mut sim, mut stack) = (running(), shop("one", "first"));
+    stack.networks[0].attachable = true;
+    assert_eq!(told(&sim.deploys(stack, false)), "~net");
+    assert_eq!(sim.goes_back(None), "~net");
+}
+
+#[test]
 fn other_content_replaces_the_tasks_of_its_users_only() {
     let mut with_driver = shop("one", "");
     with_driver.secrets[0].driver = Some(SecretDriver {

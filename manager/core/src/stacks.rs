@@ -20,7 +20,8 @@ pub type StackObjects = BTreeMap<Key, Object>;
 
 /// The objects of a stack as they were after the revision `number`. Services have only their specs.
 pub fn objects_at(state: &State, stack: &Stack, number: u64) -> StackObjects {
-    let mut objects = state.stack_objects(&stack.name).map(|o| (o.key(), o)).collect();
+    let described = state.stack_objects(&stack.name).filter(|o| !o.is_one_off());
+    let mut objects = described.map(|o| (o.key(), o)).collect();
     for revision in stack.history.iter().rev().take_while(|r| r.number > number) {
         undo(&mut objects, revision);
     }

@@ -181,4 +181,9 @@ impl Object {
         let Heading { owner, labels, .. } = self.heading()?;
         owner.or(labels.get(STACK_LABEL)).map(String::as_str)
     }
+
+    /// Whether the object is a job that runs one command beside a service.
+    pub fn is_one_off(&self) -> bool {
+        matches!(self, Self::Service(service) if service.spec.one_off_of().is_some())
+    }
 }

@@ -7,6 +7,9 @@ use super::{
     OnDisconnect, Placement, Rebalance, Resources, RestartPolicy, Schedule, UpdateConfig, UpdateOrder,
 };
 
+/// Label of a job that runs one command beside a service of its stack. The value is the name of that service.
+pub const ONE_OFF_LABEL: &str = "rswarm.one-off";
+
 /// A service as the user wants it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ServiceSpec {
@@ -47,6 +50,14 @@ impl ServiceSpec {
     pub fn is_exclusive(&self, task: &TaskSpec) -> bool {
         matches!(task.on_disconnect, OnDisconnect::StopAfter(_))
             && self.update.order == UpdateOrder::StopFirst
+    }
+
+    /// The service beside which this job runs one command. Such a job belongs to its stack, but not to the stack's files or history.
+    pub fn one_off_of(&self) -> Option<&str> {
+        let runs_once = self.mode.is_job() && self.schedule.is_none();
+        runs_once
+            .then(|| self.labels.get(ONE_OFF_LABEL))?
+            .map(String::as_str)
     }
 
     /// Writes the unused rollout settings of a job as the builds of `level` do, because earlier releases refuse any other form.

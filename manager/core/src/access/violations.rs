@@ -193,7 +193,7 @@ impl<'a> Inspection<'a> {
             logins,
             allow_from: _,
         } = spec;
-        self.labels(labels, &["rswarm.http."]);
+        self.labels(labels, &["rswarm.http.", model::spec::ONE_OFF_LABEL]);
         self.task(task);
         self.ports(ports);
         spec.effective_routes().iter().for_each(|route| self.route(route));
@@ -504,7 +504,7 @@ impl<'a> Inspection<'a> {
         // A hook has the rights of its container.
         for Hook { command: _, user: _, dir: _, env: _ } in pre_start.iter().chain(post_start).chain(pre_stop) {}
         self.image(image);
-        self.labels(labels, &[]);
+        self.labels(labels, &[model::spec::ATTACHED_LABEL]);
         self.options(options);
         self.need_if(*oom_score_adj < 0, S::Precedence, "oom-score-adj");
         mounts.iter().for_each(|mount| self.mount(mount));

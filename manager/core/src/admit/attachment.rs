@@ -69,7 +69,7 @@ pub fn attach_container(
         return Err(Refusal::new(
             RefusalKind::InUse,
             format!(
-                "Could not attach to network {name}: network {name} not manually attachable: create it with --attachable"
+                "Could not attach to network {name}: network {name} not manually attachable: create it with --attachable, or give it `attachable: true` in the file of its stack and deploy that"
             ),
         ));
     }

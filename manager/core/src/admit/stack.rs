@@ -10,6 +10,7 @@ use model::spec::{
     Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading, STACK_SOURCE_BYTES,
     ServiceSpec, StackSpec, Starts, check_name,
 };
+use model::task_state::TaskState;
 use model::{ConfigId, Level, SecretId, ServiceId, Timestamp};
 
 use super::{
@@ -400,17 +401,18 @@ impl<'a> StackUpdate<'a> {
             return Err(Refusal::new(
                 RefusalKind::InUse,
                 format!(
-                    "network {name} exists with other settings: {differing}. Only its labels can change, and subnets can be added (rswarm network update --subnet-add): remove it and its services first, or give the new network another name"
+                    "network {name} exists with other settings: {differing}. Only its labels and attachable can change, and subnets can be added (rswarm network update --subnet-add): remove it and its services first, or give the new network another name"
                 ),
             ));
         }
-        // Only the labels may differ.
         let verdict = match self.state.network(old.id) {
-            Some(_) => StackVerdict::of_existing(spec.labels == old.spec.labels),
+            Some(_) => StackVerdict::of_existing(
+                spec.labels == old.spec.labels && spec.attachable == old.spec.attachable,
+            ),
             None => StackVerdict::Created,
         };
         let mut new = Arc::unwrap_or_clone(old);
-        new.spec.labels = spec.labels;
+        (new.spec.labels, new.spec.attachable) = (spec.labels, spec.attachable);
         self.scratch.put(Object::Network(Arc::new(new)));
         self.note(key, name, verdict);
         Ok(())
@@ -463,6 +465,8 @@ impl<'a> StackUpdate<'a> {
         let replaced: BTreeSet<Key> = (self.changes.iter())
             .filter_map(|c| state.named(c.key.parts()?.0, &c.name).filter(|old| *old != c.key))
             .collect();
+        // The new files may need the migration that a one-off job runs, so the other services get them only with their own deploy.
+        let is_one_off = given.iter().any(|spec| spec.one_off_of().is_some());
         let given: BTreeSet<&str> = given
             .iter()
             .map(|s| &s.name)
@@ -480,9 +484,14 @@ impl<'a> StackUpdate<'a> {
                         described(file.key(), file.name())
                     )
                 }));
+            } else if service.spec.one_off_of().is_some() {
+                let mut tasks = state.tasks_of_service(service.id);
+                if prune && tasks.all(|task| task.status.state > TaskState::Running) {
+                    self.remove(&Object::Service(service.clone()));
+                }
             } else if prune {
                 self.remove(&Object::Service(service.clone()));
-            } else if used.next().is_some() {
+            } else if !is_one_off && used.next().is_some() {
                 specs.push(with_files_by_name(&service.spec, |key| replaced.contains(&key)));
             }
         }
@@ -551,7 +560,7 @@ pub(super) fn with_files_by_name(spec: &ServiceSpec, is_chosen: impl Fn(Key) -> 
     spec
 }
 
-/// The settings in which a network differs from a spec, apart from the labels.
+/// The settings in which a network differs from a spec, apart from those that can change.
 fn other_settings(network: &Network, spec: &NetworkSpec) -> Vec<String> {
     // The network may have got more subnets since it was created.
     let has_subnets = [Family::V4, Family::V6].into_iter().all(|family| {
@@ -565,7 +574,6 @@ fn other_settings(network: &Network, spec: &NetworkSpec) -> Vec<String> {
     let switches = [
         ("internal", old.internal, spec.internal),
         ("enable_ipv6", old.ipv6, spec.ipv6),
-        ("attachable", old.attachable, spec.attachable),
         ("ingress", old.ingress, spec.ingress),
     ];
     let switched = switches.into_iter().filter(|(_, was, is)| was != is);

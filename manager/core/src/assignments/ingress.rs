@@ -135,7 +135,14 @@ impl Routing {
             .filter(|id| canaries.contains(id));
         let ids = |names: &Vec<String>| {
             let allowed = names.iter().filter_map(|name| service_named(state, name));
-            allowed.map(|service| service.id).collect()
+            let one_offs = state.services().filter(|job| {
+                let beside = job.spec.one_off_of().and_then(|name| service_named(state, name));
+                beside.is_some_and(|beside| {
+                    stack_of_service(beside) == stack_of_service(job)
+                        && (beside.id == service.id || names.contains(&beside.spec.name))
+                })
+            });
+            allowed.chain(one_offs).map(|service| service.id).collect()
         };
         let mut handovers: Vec<_> = service.open_handovers().cloned().collect();
         let earlier = handovers.iter_mut().map(|handover| &mut handover.route);

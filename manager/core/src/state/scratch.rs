@@ -197,6 +197,7 @@ impl Scratch {
         for (key, Touched { was, is, .. }) in &self.touched {
             if let Some(name) = is.as_ref().or(was.as_ref()).and_then(Object::stack)
                 && was != is
+                && !was.iter().chain(is).all(Object::is_one_off)
             {
                 stacks.entry(name.to_owned()).or_default().push(Change {
                     key: *key,
