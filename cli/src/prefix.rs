@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use model::object::{SlotKey, Task};
-use model::{NodeId, TaskId};
+use model::{NodeId, ServiceId, TaskId};
 use proto::host::LogEntry;
 
 use crate::output::{Line, Output};
@@ -23,6 +23,8 @@ pub(crate) struct LinePrefixes {
     pub(crate) nodes: BTreeMap<NodeId, String>,
     /// The text before each log line (task and node), by the id of the task. Clear this after a change of the other fields.
     pub(crate) cache: BTreeMap<String, String>,
+    /// The keys of services in their project. With them, the output is that of Compose: `web-1  | `, and all on standard output.
+    pub(crate) keys: BTreeMap<ServiceId, String>,
     pub(crate) raw: bool,
     pub(crate) details: bool,
     pub(crate) no_trunc: bool,
@@ -39,7 +41,7 @@ impl LinePrefixes {
         }
         out.put(&Line {
             time_ns: entry.time_ns,
-            stderr: entry.stderr,
+            stderr: entry.stderr && self.keys.is_empty(),
             prefix: self.cache.get(&entry.task).map_or("", String::as_str),
             text: &entry.line,
             end_line: !self.raw,
@@ -73,6 +75,14 @@ impl LinePrefixes {
         };
         if self.raw {
             return details;
+        }
+        if let Some((known, key)) = known.zip(service.and_then(|id| self.keys.get(&id))) {
+            let name = match known.slot {
+                SlotKey::Replica(slot) => format!("{key}-{slot}"),
+                SlotKey::Node(node) => format!("{key}-{}", self.nodes.get(&node).map_or("", String::as_str)),
+            };
+            let width = self.keys.values().map(String::len).max().unwrap_or(0) + "-1".len();
+            return format!("{name:width$}  | ");
         }
         let mut name = match (known, self.no_resolve) {
             (None, _) => String::new(),

@@ -27,11 +27,13 @@ mod validate;
 mod variables;
 
 pub use build::{Build, BuildContext, BuildWhen, DOCKERFILE_MAX, PullPolicy, ServiceBuild, ServiceImage};
-pub use context::{ProjectNode, StackEnvironment};
+pub use context::{ProjectNode, StackEnvironment, service_name};
 pub use dependencies::parse_dependency;
+pub use literal::quote as quote_templates;
 pub use project_volumes::{ImageMounts, ProjectVolumes};
 pub use service::IMAGE_LABEL;
 
+pub(crate) use context::object_name;
 pub(crate) use validate::validate;
 
 use std::collections::BTreeMap;

@@ -47,6 +47,7 @@ mod print;
 pub use convert::{Build, BuildContext, BuildWhen, DOCKERFILE_MAX, PullPolicy, ServiceBuild, ServiceImage};
 pub use convert::{Converted, IMAGE_LABEL, ProjectNode, StackEnvironment, parse_dependency};
 pub use convert::{ImageMounts, ProjectVolumes};
+pub use convert::{quote_templates, service_name};
 pub use print::to_yaml;
 
 // The other direction: specs of a Swarm as stack files.

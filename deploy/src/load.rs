@@ -342,6 +342,23 @@ impl Compose {
         crate::print::tree_to_yaml(&self.tree, self.filled)
     }
 
+    /// The content of [`Compose::to_yaml`].
+    pub fn to_json(&self) -> serde_json::Value {
+        serde_json::to_value(crate::print::Printed(&self.tree, self.filled)).expect("all keys are text")
+    }
+
+    /// The keys of the volumes, each with its name in the cluster.
+    pub fn volume_names(&self, namespace: &str) -> Vec<(String, String)> {
+        let volumes = ComposeFile::read(&self.tree).volumes;
+        let names = volumes.iter().map(|volume| {
+            (
+                volume.object.key.clone(),
+                crate::convert::object_name(namespace, &volume.object),
+            )
+        });
+        names.collect()
+    }
+
     /// Converts the files to a stack with this name. New warnings are added to [`Compose::warnings`].
     ///
     /// # Errors

@@ -47,7 +47,8 @@ pub(crate) fn tree_to_yaml(tree: &YamlNode, dollars: bool) -> String {
     to_yaml(&Printed(tree, dollars))
 }
 
-struct Printed<'a>(&'a YamlNode, bool);
+/// A tree with sorted keys, and whether each `$` is doubled.
+pub(crate) struct Printed<'a>(pub(crate) &'a YamlNode, pub(crate) bool);
 
 impl Serialize for Printed<'_> {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {

@@ -23,6 +23,7 @@ const EXCUSED: &[(&str, &[&str])] = &[
         "daemon", "swarm init", "swarm join", "swarm update", "image build", "policy allow", "token create",
     ]),
     ("It is another name of a command in this list or in a step.", &["container", "build", "builder build", "service exec"]),
+    ("It translates the keys of a project, and makes the calls of other commands.", &["compose"]),
     ("It changes only files of the person who types it.", &["login", "logout", "context", "auth"]),
     ("It needs no daemon, or makes hosts of its own.", &["oci", "demo"]),
     ("It needs a server that the hosts lack: ssh, git, a registry, an authority or a provider of logins.", &[

@@ -1,15 +1,15 @@
 //! `container`: everything about single containers. Most of its commands also exist without this word.
 
-mod attached;
-mod change;
+pub(super) mod attached;
+pub(super) mod change;
 mod create;
 mod files;
 mod flags;
 mod image;
 mod inspect;
-mod job;
+pub(super) mod job;
 mod list;
-mod ports;
+pub(super) mod ports;
 mod run;
 mod scope;
 mod start;
@@ -18,9 +18,9 @@ mod update;
 mod wait;
 
 pub(crate) use self::files::{ExportArgs, export};
-pub(crate) use self::flags::ResourceFlags;
+pub(crate) use self::flags::{ResourceFlags, volume};
 pub(crate) use self::inspect::inspect_one;
-pub(crate) use self::list::{PsArgs, ps};
+pub(crate) use self::list::{PsArgs, ps, row};
 use crate::client::{Client, Fail};
 use crate::command::{cp, exec, logs, prune, stats, top};
 

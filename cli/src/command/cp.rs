@@ -18,7 +18,7 @@ const MESSAGE_BYTES: usize = 128 << 10;
 const QUEUE: usize = 4;
 
 /// Copy files or folders between a container on any node and this host
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 #[command(
     override_usage = "rswarm cp [OPTIONS] CONTAINER:SRC DST|-\n       rswarm cp [OPTIONS] SRC|- CONTAINER:DST",
     after_help = "\
@@ -52,6 +52,33 @@ pub(crate) struct Args {
 }
 
 impl Args {
+    /// The name before the colon, and whether it is that of the destination. Absent unless exactly one side has a name.
+    pub(super) fn container(&self) -> Option<(&str, bool)> {
+        match (parse_side(&self.source), parse_side(&self.destination)) {
+            (Side::Container(name, _), Side::Local(_) | Side::Stream) => Some((name, false)),
+            (Side::Local(_) | Side::Stream, Side::Container(name, _)) => Some((name, true)),
+            _ => None,
+        }
+    }
+
+    /// Whether the source is standard input, which can be read only once.
+    pub(super) fn reads_input(&self) -> bool {
+        parse_side(&self.source) == Side::Stream
+    }
+
+    /// Returns the same copy for another container.
+    pub(super) fn with_container(&self, container: &str) -> Self {
+        let side = |text: &str| match parse_side(text) {
+            Side::Container(_, path) => format!("{container}:{path}"),
+            Side::Local(_) | Side::Stream => text.to_owned(),
+        };
+        Self {
+            source: side(&self.source),
+            destination: side(&self.destination),
+            ..self.clone()
+        }
+    }
+
     /// Copies all files of a container to a folder of this host.
     pub(crate) fn all_files(container: &str, folder: &str) -> Self {
         Self {

@@ -44,13 +44,13 @@ pub(crate) struct ServiceExecArgs {
 }
 
 #[derive(clap::Args)]
-struct ExecOptions {
+pub(super) struct ExecOptions {
     /// Connect standard input to the command
     #[arg(long, short)]
-    interactive: bool,
+    pub(super) interactive: bool,
     /// Allocate a pseudo-TTY
     #[arg(long, short)]
-    tty: bool,
+    pub(super) tty: bool,
     /// Set an environment variable; without =VALUE, it is copied from your environment (repeatable)
     #[arg(long, short, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
@@ -104,7 +104,12 @@ pub(crate) async fn service_exec(client: &Client, args: ServiceExecArgs) -> Resu
     run(located, args.how, args.command, false).await
 }
 
-async fn run(located: Located, how: ExecOptions, command: Vec<String>, detach: bool) -> Result<u8, Fail> {
+pub(super) async fn run(
+    located: Located,
+    how: ExecOptions,
+    command: Vec<String>,
+    detach: bool,
+) -> Result<u8, Fail> {
     let Located {
         mut host,
         container,

@@ -2,6 +2,7 @@
 
 use client::logs::{Follower, LogItem, SOON, SORTED, Subject};
 use client::time;
+use futures::{TryStreamExt, stream};
 use proto::host::{LogEntry, LogsRequest};
 
 use crate::client::{Client, Fail};
@@ -70,7 +71,7 @@ pub(super) fn time(text: &str) -> Result<u64, client::spec::SpecError> {
 }
 
 #[derive(clap::Args)]
-struct Which {
+pub(super) struct Which {
     /// Follow log output
     #[arg(long, short)]
     follow: bool,
@@ -197,9 +198,7 @@ async fn subject(client: &Client, reference: &str) -> Result<Subject, Fail> {
 /// Runs `service logs`, which merges the logs of all tasks by time.
 pub(crate) async fn service_logs(client: &Client, args: ServiceLogsArgs) -> Result<u8, Fail> {
     let subject = subject(client, &args.service).await?;
-    let patience = if args.which.follow { SOON } else { SORTED };
-    let mut follower = Follower::open(client, subject, args.which.request(), patience).await?;
-    let mut prefixes = LinePrefixes {
+    let prefixes = LinePrefixes {
         raw: args.raw,
         details: args.which.details,
         no_trunc: args.no_trunc,
@@ -207,10 +206,36 @@ pub(crate) async fn service_logs(client: &Client, args: ServiceLogsArgs) -> Resu
         no_resolve: args.no_resolve,
         ..LinePrefixes::default()
     };
-    let mut out = Output::new(args.which.timestamps);
+    of_services(client, &[subject], &args.which, None, prefixes).await
+}
+
+/// Shows the logs of several services or tasks. The lines of each one are sorted by time.
+pub(super) async fn of_services(
+    client: &Client,
+    subjects: &[Subject],
+    which: &Which,
+    until: Option<u64>,
+    mut prefixes: LinePrefixes,
+) -> Result<u8, Fail> {
+    let mut followers = Vec::new();
+    for subject in subjects {
+        let request = LogsRequest {
+            until_ns: until.unwrap_or(0),
+            ..which.request()
+        };
+        let patience = if which.follow { SOON } else { SORTED };
+        let follower = Follower::open(client, *subject, request, patience).await?;
+        let items = stream::try_unfold(follower, |mut follower: Follower<Fail>| async move {
+            let item = follower.next().await?;
+            Ok::<_, Fail>(item.map(|item| (item, follower)))
+        });
+        followers.push(Box::pin(items));
+    }
+    let mut items = stream::select_all(followers);
+    let mut out = Output::new(which.timestamps);
     let mut lines = WholeLines::default();
     let mut warned = false;
-    while let Some(item) = follower.next().await? {
+    while let Some(item) = items.try_next().await? {
         match item {
             LogItem::Line(_, entry) => {
                 if lines
@@ -239,5 +264,7 @@ pub(crate) async fn service_logs(client: &Client, args: ServiceLogsArgs) -> Resu
     let _ = lines.rest().all(|line| prefixes.print(&line, &mut out));
     out.flush();
     // A warning is an error only for a single task, because its log is then missing completely.
-    Ok(u8::from(warned && subject.task.is_some()))
+    Ok(u8::from(
+        warned && subjects.iter().any(|subject| subject.task.is_some()),
+    ))
 }

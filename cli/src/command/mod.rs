@@ -4,6 +4,7 @@ pub(crate) mod audit;
 mod auth;
 pub(crate) mod build;
 pub(crate) mod check_flags;
+mod compose;
 mod console;
 pub(crate) mod container;
 mod container_options;
@@ -53,6 +54,7 @@ use crate::client::{Client, Fail};
 pub(crate) enum Command {
     Up(Box<up::UpArgs>),
     Down(up::DownArgs),
+    Compose(Box<compose::ComposeArgs>),
     Console(console::Args),
     /// Manage the cluster
     #[command(subcommand)]
@@ -163,8 +165,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         .then(|| client.accepting_old(crate::render::warn));
     let client = lenient.as_ref().unwrap_or(client);
     match command {
-        Command::Up(a) => up::up(client, *a).await,
-        Command::Down(a) => up::down(client, a).await,
+        Command::Up(a) => up::up(client, a.project.options()?, a.options).await,
+        Command::Down(a) => up::down(client, a.project.options()?, a.options).await,
+        Command::Compose(a) => Box::pin(compose::run(client, *a)).await,
         Command::Console(a) => console::run(client, a).await,
         Command::Swarm(c) => swarm::run(client, c).await,
         Command::Info(a) => swarm::info(client, a).await,

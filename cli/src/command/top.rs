@@ -5,7 +5,7 @@ use client::time;
 use proto::host::ContainerRequest;
 
 use crate::client::{Client, Fail};
-use crate::locate::locate;
+use crate::locate::{Located, locate};
 use crate::render;
 
 /// Display the running processes of a container
@@ -29,12 +29,17 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
-    let mut located = locate(client, &args.container, args.node.as_deref()).await?;
+    let located = locate(client, &args.container, args.node.as_deref()).await?;
+    show(located, &args.options).await
+}
+
+/// Prints the processes of a container, with the columns that these options of ps choose.
+pub(super) async fn show(mut located: Located, options: &[String]) -> Result<u8, Fail> {
     let request = ContainerRequest {
         container: located.container.clone(),
     };
     let reply = located.host.top(request).await?.into_inner();
-    let table = process_table(&reply, &args.options, time::now().0)?;
+    let table = process_table(&reply, options, time::now().0)?;
     let mut rows = vec![table.titles.iter().map(|title| (*title).to_owned()).collect()];
     rows.extend(table.rows);
     render::table(rows, false);

@@ -12,7 +12,7 @@ use crate::command::up_flags::UpFlags;
 
 /// Options that say which project is meant.
 #[derive(clap::Args)]
-struct ProjectArgs {
+pub(super) struct ProjectArgs {
     /// Compose file, or `-` for standard input (repeatable): later files override earlier ones [default: those in COMPOSE_FILE, else
     /// compose.yaml or docker-compose.yml in this folder or one above it, with its override file]
     #[arg(long, short, value_name = "FILE")]
@@ -25,7 +25,7 @@ struct ProjectArgs {
 }
 
 impl ProjectArgs {
-    fn options(&self) -> Result<ProjectOptions, Fail> {
+    pub(super) fn options(&self) -> Result<ProjectOptions, Fail> {
         (self.variables).project(Reading::Compose, &self.file, self.project_name.as_deref())
     }
 }
@@ -39,14 +39,21 @@ cluster becomes the manager of a new one.
 Unlike `docker compose up`:
   - It ends when the services run. `rswarm service logs -f SERVICE` follows their output.
   - A service with `build` and without `image` is built each time, from the cache.")]
-#[command(mut_arg("detach", |arg| arg.help("Exit when the containers have started, without waiting for their health")))]
 pub(crate) struct UpArgs {
     #[command(flatten)]
-    project: ProjectArgs,
+    pub(super) project: ProjectArgs,
+    #[command(flatten)]
+    pub(super) options: UpOptions,
+}
+
+/// The options that `up` and `compose up` share.
+#[derive(clap::Args)]
+#[command(mut_arg("detach", |arg| arg.help("Exit when the containers have started, without waiting for their health")))]
+pub(super) struct UpOptions {
     #[command(flatten)]
     deploy: DeployArgs,
     #[command(flatten)]
-    flags: UpFlags,
+    pub(super) flags: UpFlags,
 }
 
 /// Remove the Compose project of this folder from the cluster
@@ -56,10 +63,17 @@ pub(crate) struct UpArgs {
 )]
 pub(crate) struct DownArgs {
     #[command(flatten)]
-    project: ProjectArgs,
+    pub(super) project: ProjectArgs,
+    #[command(flatten)]
+    pub(super) options: DownOptions,
+}
+
+/// The options that `down` and `compose down` share.
+#[derive(clap::Args)]
+pub(super) struct DownOptions {
     /// Also remove the volumes of the files (without files: all that the stack has made), with their data, on all nodes. External volumes and folders of the project stay
     #[arg(long, short)]
-    volumes: bool,
+    pub(super) volumes: bool,
     #[command(flatten)]
     purge: PurgeArgs,
     /// Remove the stack although it seems to be another project, and its volumes although it was deployed from another folder
@@ -70,8 +84,8 @@ pub(crate) struct DownArgs {
     remove_orphans: bool,
 }
 
-pub(crate) async fn up(client: &Client, args: UpArgs) -> Result<u8, Fail> {
-    let (mut project, mut deploy) = (args.project.options()?, args.deploy);
+pub(super) async fn up(client: &Client, mut project: ProjectOptions, args: UpOptions) -> Result<u8, Fail> {
+    let mut deploy = args.deploy;
     let limit = args.flags.wait_timeout.filter(|seconds| *seconds > 0);
     deploy.waiting.timeout = deploy
         .waiting
@@ -81,8 +95,8 @@ pub(crate) async fn up(client: &Client, args: UpArgs) -> Result<u8, Fail> {
     apply::deploy(client, project, deploy).await
 }
 
-pub(crate) async fn down(client: &Client, args: DownArgs) -> Result<u8, Fail> {
-    let (machine, options) = (Machine::of_process()?, args.project.options()?);
+pub(super) async fn down(client: &Client, options: ProjectOptions, args: DownOptions) -> Result<u8, Fail> {
+    let machine = Machine::of_process()?;
     if !options.profiles.is_empty() {
         return Err(Fail::new(
             "down removes the whole stack, so it takes no --profile, and nothing was removed: to remove the services of a profile, run `rswarm up --remove-orphans` without that profile",

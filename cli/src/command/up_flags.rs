@@ -21,7 +21,7 @@ pub(crate) struct UpFlags {
     no_recreate: bool,
     /// Leave new and changed services stopped
     #[arg(long)]
-    no_start: bool,
+    pub(crate) no_start: bool,
     /// Give the named services, or all, new anonymous volumes, also for the volumes of their images; the old ones stay
     #[arg(long, short = 'V', conflicts_with = "no_recreate")]
     renew_anon_volumes: bool,

@@ -47,6 +47,11 @@ pub trait Frontend: Messages {
         options: BuildOptions,
     ) -> impl Future<Output = Result<ImageId, Self::Error>>;
 
+    /// Returns the image that the user's last pull has noted for a service, if the service would still get the `present` one of that time.
+    fn pulled(&self, _client: &Client<Self::Error>, _service: &str, _present: &str) -> Option<String> {
+        None
+    }
+
     /// Shows the progress of a pull until its end.
     fn follow_pull(
         &self,

@@ -341,7 +341,9 @@ impl<F: Frontend> Deploy<'_, F> {
                     self.frontend.warn(&format!("service {name}: {why}"));
                 }
             }
-            service.task.container.image = found.image;
+            let takes_pulled = self.options.start.takes_pulled_images() && policy == PullPolicy::Missing;
+            let pulled = self.frontend.pulled(self.client, name, &found.image);
+            service.task.container.image = pulled.filter(|_| takes_pulled).unwrap_or(found.image);
         }
         if missing.is_empty() {
             return Ok(jobs);

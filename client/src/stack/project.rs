@@ -212,6 +212,11 @@ impl<'a> FoundProject<'a> {
         )))
     }
 
+    /// The compose files, as paths from the working folder.
+    pub fn files(&self) -> &[String] {
+        &self.files
+    }
+
     /// The name that the command or a variable gives to the stack; absent: the files decide.
     pub fn given_name(&self) -> Option<String> {
         self.options.name.clone().or_else(|| self.variable(NAME_VARIABLE))
@@ -403,6 +408,13 @@ impl LoadedProject<'_> {
             return Ok(());
         }
         Err(StackError::Problems(problems))
+    }
+
+    /// The content of [`Self::into_yaml`].
+    pub fn into_json(mut self) -> serde_json::Value {
+        self.compose
+            .absolute(&self.found.folder, &self.found.machine.home);
+        self.compose.to_json()
     }
 
     /// The merged files as one, which is valid in any folder.

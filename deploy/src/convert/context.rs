@@ -55,11 +55,7 @@ impl StackContext<'_> {
     /// The name of an object in the cluster: its given name, or its key. Objects of the stack have their key with the
     /// prefix of the stack.
     pub(super) fn name(&self, object: &ComposeObject) -> String {
-        match &object.name {
-            Some(name) => name.clone(),
-            None if object.external => object.key.clone(),
-            None => self.prefixed(&object.key),
-        }
+        object_name(self.namespace, object)
     }
 
     /// The name in the cluster of the secret with this key.
@@ -69,18 +65,13 @@ impl StackContext<'_> {
         Ok(self.name(&declared.object))
     }
 
-    fn prefixed(&self, key: &str) -> String {
-        format!("{}_{key}", self.namespace)
-    }
-
     /// The key of a service with the prefix of the stack. Compose has no limit for names, so its reading shortens long ones.
     /// Other services still reach the service by its key.
     pub(super) fn scoped(&self, key: &str) -> String {
-        let name = self.prefixed(key);
-        if name.len() > NAME_MAX && self.report.reading == Reading::Compose {
-            return self.derived_name(key);
+        match self.report.reading {
+            Reading::Compose => service_name(self.namespace, key),
+            Reading::Swarm => format!("{}_{key}", self.namespace),
         }
-        name
     }
 
     /// A valid name for an object that the file does not name. The same text always gives the same name.
@@ -110,6 +101,24 @@ impl StackContext<'_> {
     pub(super) fn path(&self, path: &str) -> String {
         absolute(path, self.environment.folder, self.environment.home)
     }
+}
+
+/// As [`StackContext::name`], for the stack `namespace`.
+pub(crate) fn object_name(namespace: &str, object: &ComposeObject) -> String {
+    match &object.name {
+        Some(name) => name.clone(),
+        None if object.external => object.key.clone(),
+        None => format!("{namespace}_{}", object.key),
+    }
+}
+
+/// The name that a service of the Compose project `namespace` has in the cluster.
+pub fn service_name(namespace: &str, key: &str) -> String {
+    let name = format!("{namespace}_{key}");
+    if name.len() > NAME_MAX {
+        return derived_name(namespace, key);
+    }
+    name
 }
 
 /// As [`StackContext::derived_name`], for the stack `namespace`.

@@ -25,7 +25,8 @@ pub(super) fn protect(container: &mut ContainerSpec) {
     }
 }
 
-pub(super) fn quote(text: &mut String) {
+/// Changes a text so that a task gets it as it is now, and not filled in as a template.
+pub fn quote(text: &mut String) {
     if text.contains("{{") {
         *text = text.replace("{{", "{{\"{{\"}}");
     }

@@ -185,6 +185,10 @@ fn a_one_off_job_gets_the_new_files_alone_and_no_rollback_repeats_it() {
         (job.update, job.rollback) = Default::default();
         StackSpec {
             services: vec![job],
+            starts: Some(model::spec::Starts {
+                kept: vec!["shop_web".into()],
+                ..model::spec::Starts::default()
+            }),
             ..shop(site, "first")
         }
     };

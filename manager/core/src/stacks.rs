@@ -33,7 +33,7 @@ pub(crate) fn last_services(state: &State, name: &str) -> Vec<Arc<ServiceSpec>> 
     let removed = state.stack(name).filter(|stack| stack.removed_at().is_some());
     let objects: Vec<Object> = match removed.and_then(|stack| Some((stack, stack.previous()?))) {
         Some((stack, last)) => objects_at(state, stack, last.number).into_values().collect(),
-        None => state.stack_objects(name).collect(),
+        None => state.stack_objects(name).filter(|o| !o.is_one_off()).collect(),
     };
     (objects.into_iter().filter_map(Service::of))
         .map(|service| service.spec.clone())

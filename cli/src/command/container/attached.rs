@@ -34,13 +34,13 @@ pub(super) struct StreamFlags {
 }
 
 /// What a client does with the streams of a container.
-pub(super) struct Attachment {
-    pub(super) tty: bool,
+pub(crate) struct Attachment {
+    pub(crate) tty: bool,
     /// Whether this terminal is the input of the container.
-    pub(super) stdin: bool,
-    pub(super) view: View,
+    pub(crate) stdin: bool,
+    pub(crate) view: View,
     /// Whether the container receives the signals of this command.
-    pub(super) pass_signals: bool,
+    pub(crate) pass_signals: bool,
 }
 
 /// Starts a container.

@@ -115,7 +115,7 @@ pub(crate) struct RenameArgs {
 }
 
 /// Changes a container, and prints warnings of the host.
-pub(super) async fn change(host: &mut RemoteHost, container: &str, change: Change) -> Result<(), Fail> {
+pub(crate) async fn change(host: &mut RemoteHost, container: &str, change: Change) -> Result<(), Fail> {
     let request = ChangeContainerRequest {
         container: container.to_owned(),
         change: Some(change),

@@ -13,6 +13,7 @@ use proto::host::{ContainerConfig, RestartPolicy};
 
 pub(crate) use self::limits::ResourceFlags;
 pub(super) use self::limits::total_swap;
+pub(crate) use self::mounts::volume;
 pub(super) use self::network::is_default;
 use crate::caller::Caller;
 use crate::client::Fail;

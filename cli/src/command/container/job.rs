@@ -4,6 +4,8 @@
 
 mod spec;
 
+use std::time::{Duration, Instant};
+
 use model::NodeId;
 use model::object::{Object, Task};
 use model::spec::NetworkAttachment;
@@ -19,16 +21,16 @@ use crate::command::logs;
 use crate::command::service::create;
 use crate::locate::locate;
 use crate::process_streams::End;
-use crate::progress::INTERRUPTED;
+use crate::progress::{INTERRUPTED, sleep_until};
 use crate::render;
 use crate::terminal_text::to_stderr;
 
 /// How the client follows the job.
-pub(super) struct Follow {
-    pub(super) detach: bool,
+pub(crate) struct Follow {
+    pub(crate) detach: bool,
     /// Whether the job is removed after its end.
-    pub(super) remove: bool,
-    pub(super) attachment: Attachment,
+    pub(crate) remove: bool,
+    pub(crate) attachment: Attachment,
 }
 
 /// Creates the job and shows the output of its container until the end. Returns the exit code.
@@ -43,10 +45,25 @@ pub(super) async fn run(
         check_attachable(client, joined).await?;
     }
     let id = create(client, &spec, false).await?;
-    let name = &spec.name;
+    follow(
+        client,
+        (&id, &spec.name),
+        wait_for_start(client, &id, Duration::ZERO),
+        how,
+    )
+    .await
+}
+
+/// Shows the output of a new job, given by its ID and name, from its `start` until its end. Returns the exit code.
+pub(crate) async fn follow(
+    client: &Client,
+    (id, name): (&str, &str),
+    start: impl Future<Output = Result<Task, Fail>>,
+    how: Follow,
+) -> Result<u8, Fail> {
     let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
     let started = tokio::select! {
-        started = wait_for_start(client, &id) => started,
+        started = start => started,
         _ = tokio::signal::ctrl_c() => Err(Fail::new("interrupted")),
         _ = terminate.recv() => Err(Fail::new("ended by a signal")),
     };
@@ -54,7 +71,7 @@ pub(super) async fn run(
         Ok(started) => started,
         Err(error) => {
             // The container never ran, so its service is of no use. Report the first error, not one of the removal.
-            let _ = remove(client, &id).await;
+            let _ = remove(client, id).await;
             return Err(error);
         }
     };
@@ -67,11 +84,11 @@ pub(super) async fn run(
     };
     if how.detach {
         leave();
-        render::line(&id);
+        render::line(id);
         return Ok(0);
     }
     let ended = tokio::select! {
-        ended =show_output(client, &id, &started, how.attachment) => Some(ended),
+        ended = show_output(client, id, &started, how.attachment) => Some(ended),
         _ = tokio::signal::ctrl_c() => None,
         _ = terminate.recv() => None,
     };
@@ -80,7 +97,7 @@ pub(super) async fn run(
         return Ok(0);
     }
     if how.remove
-        && let Err(error) = remove(client, &id).await
+        && let Err(error) = remove(client, id).await
     {
         // Only print this error, because the exit code must be that of the container.
         to_stderr(&format!(
@@ -135,8 +152,8 @@ async fn remove(client: &Client, id: &str) -> Result<(), Fail> {
 ///
 /// # Errors
 /// [`Fail`] if the container cannot start, for example because its node lacks resources or a free port.
-async fn wait_for_start(client: &Client, id: &str) -> Result<Task, Fail> {
-    let task = wait_for_state(client, id, TaskState::Running).await?;
+pub(crate) async fn wait_for_start(client: &Client, id: &str, patience: Duration) -> Result<Task, Fail> {
+    let task = wait_for_state(client, id, TaskState::Running, patience).await?;
     if task.status.container.is_some() {
         return Ok(task);
     }
@@ -173,7 +190,7 @@ async fn show_output(client: &Client, id: &str, started: &Task, how: Attachment)
             }
         }
     }
-    let ended = wait_for_state(client, id, TaskState::Complete).await?;
+    let ended = wait_for_state(client, id, TaskState::Complete, Duration::ZERO).await?;
     let code = ended.status.container.as_ref().and_then(|c| c.exit_code);
     match (ended.status.state, code.map(u8::try_from)) {
         (TaskState::Complete | TaskState::Failed, Some(Ok(code))) => Ok(Some(code)),
@@ -199,16 +216,27 @@ async fn attach(client: &Client, started: &Task, how: Attachment) -> Result<End,
 /// Waits until the task of the job has reached a state.
 ///
 /// # Errors
-/// [`Fail`] if the node cannot take the task. `run` does not wait for free resources, because the user expects the
+/// [`Fail`] if no node can take the task within `patience`, which is short because the user expects the
 /// container to start now.
-async fn wait_for_state(client: &Client, id: &str, state: TaskState) -> Result<Task, Fail> {
+async fn wait_for_state(
+    client: &Client,
+    id: &str,
+    state: TaskState,
+    patience: Duration,
+) -> Result<Task, Fail> {
     let request = WatchRequest {
         kinds: vec![Kind::Service.into(), Kind::Task.into()],
         service: id.to_owned(),
         ..WatchRequest::default()
     };
     let mut events = client.control().watch(request).await?.into_inner();
-    while let Some(event) = events.message().await? {
+    let (mut deadline, mut why) = (None, String::new());
+    loop {
+        let event = tokio::select! {
+            event = events.message() => event?,
+            () = sleep_until(deadline) => return Err(Fail::new(why)),
+        };
+        let Some(event) = event else { break };
         for object in event.changed {
             let Object::Task(task) = Object::try_from(object)? else {
                 continue;
@@ -216,9 +244,9 @@ async fn wait_for_state(client: &Client, id: &str, state: TaskState) -> Result<T
             if task.status.state >= state {
                 return Ok((*task).clone());
             }
-            if task.status.state == TaskState::Pending && !task.status.error.is_empty() {
-                return Err(Fail::new(task.status.error.clone()));
-            }
+            why.clone_from(&task.status.error);
+            let has_no_node = task.status.state == TaskState::Pending && !why.is_empty();
+            deadline = has_no_node.then_some(deadline.unwrap_or(Instant::now() + patience));
         }
         for key in event.removed {
             if proto::types::Key::from(model::object::Key::try_from(key)?).id == id {

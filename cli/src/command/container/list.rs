@@ -123,7 +123,7 @@ async fn sizes(host: &mut RemoteHost, containers: &[Container]) -> Result<BTreeM
 }
 
 /// Returns the fields of a container with Docker's names.
-fn row(c: &Container, now: Timestamp, no_trunc: bool) -> Value {
+pub(crate) fn row(c: &Container, now: Timestamp, no_trunc: bool) -> Value {
     let names = |all: Vec<&str>| all.join(",");
     let mounts = c
         .mounts

@@ -55,7 +55,7 @@ fn address(port: &PortSpec) -> String {
 }
 
 /// Returns the lines of `port`: all published ports, or only the addresses for one port of the container.
-fn lines(ports: &[PortSpec], only: Option<&str>) -> Vec<String> {
+pub(crate) fn lines(ports: &[PortSpec], only: Option<&str>) -> Vec<String> {
     let mut published: Vec<&PortSpec> = ports.iter().filter(|port| port.published > 0).collect();
     published.sort_by_key(|port| (port.target, port.protocol, port.published));
     let line = |port: &PortSpec| {

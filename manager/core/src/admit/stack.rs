@@ -259,6 +259,9 @@ impl<'a> StackUpdate<'a> {
             let (key, verdict) = secrets_and_configs::deploy(&mut self.scratch, spec, now, ids)?;
             self.note(key, name, verdict);
         }
+        // The files of a one-off job are not those that the stack runs, so they are only its first source.
+        let keeps_source =
+            stack.services.iter().any(|spec| spec.one_off_of().is_some()) && self.state.has_stack(&namespace);
         let mut services = stack.services;
         let starts = stack.starts.unwrap_or_default();
         services.extend(self.other_services(&namespace, &services, &starts.kept, prune));
@@ -290,7 +293,7 @@ impl<'a> StackUpdate<'a> {
         if self.state.level() >= Level::PROJECTS {
             self.prune_objects(&namespace, &external, prune);
         }
-        if self.state.level() >= Level::SOURCES {
+        if self.state.level() >= Level::SOURCES && !keeps_source {
             self.scratch.occasion.source = stack.source.filter(|source| source.bytes() <= STACK_SOURCE_BYTES);
             self.scratch.occasion.changes_origin = stack.changes_origin;
         }
@@ -465,8 +468,6 @@ impl<'a> StackUpdate<'a> {
         let replaced: BTreeSet<Key> = (self.changes.iter())
             .filter_map(|c| state.named(c.key.parts()?.0, &c.name).filter(|old| *old != c.key))
             .collect();
-        // The new files may need the migration that a one-off job runs, so the other services get them only with their own deploy.
-        let is_one_off = given.iter().any(|spec| spec.one_off_of().is_some());
         let given: BTreeSet<&str> = given
             .iter()
             .map(|s| &s.name)
@@ -491,7 +492,7 @@ impl<'a> StackUpdate<'a> {
                 }
             } else if prune {
                 self.remove(&Object::Service(service.clone()));
-            } else if !is_one_off && used.next().is_some() {
+            } else if used.next().is_some() {
                 specs.push(with_files_by_name(&service.spec, |key| replaced.contains(&key)));
             }
         }

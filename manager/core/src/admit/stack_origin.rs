@@ -63,7 +63,11 @@ pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refus
             "these files have other services or images, so they seem to be another project with the same name. Give it another name with -p NAME, or add --change-origin to let it take the stack and its volumes",
         ));
     }
-    let by_name: BTreeMap<&str, &ServiceSpec> = stack.services.iter().map(|s| (s.name.as_str(), s)).collect();
+    let by_name: BTreeMap<&str, &ServiceSpec> = stack
+        .services
+        .iter()
+        .map(|s| (s.one_off_of().unwrap_or(&s.name), s))
+        .collect();
     let mut added = by_name.clone();
     for old in &check.services {
         added.remove(old.name.as_str());

@@ -130,7 +130,7 @@ fn image_mount(text: &str) -> Result<Option<ImageMount>, Fail> {
 
 /// Parses `[NAME-OR-PATH:]TARGET[:OPTIONS]`. As in Docker, a path of the node may be relative, and the path of an anonymous volume may lack
 /// its first slash.
-fn volume(text: &str, driver: &str, caller: &Caller<'_>) -> Result<Mount, Fail> {
+pub(crate) fn volume(text: &str, driver: &str, caller: &Caller<'_>) -> Result<Mount, Fail> {
     let parse = |text: &str| client::spec::bind(text, driver).map_err(|e| Fail::new(e.to_string()));
     match text.split_once(':') {
         Some((relative, rest)) if relative.starts_with('.') => {

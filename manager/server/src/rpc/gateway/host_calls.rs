@@ -256,7 +256,12 @@ impl HostCall<'_> {
 
     fn enter(&self, start: &mut w::ExecStart) -> Result<(), Status> {
         self.name_task(&mut start.container)?;
-        if start.privileged || start.attach {
+        let state = self.sight.state;
+        let task = start.container.parse().ok().and_then(|id| state.task(id));
+        let service = task.and_then(|task| state.service(task.service));
+        // The streams of `compose run` give no more than an exec in its container does.
+        let is_one_off = service.is_some_and(|service| service.spec.one_off_of().is_some());
+        if start.privileged || (start.attach && !is_one_off) {
             return Err(refused(&Refusal::forbidden(
                 "E_ROLE: attach and exec --privileged need the role admin: use exec without --privileged",
             )));

@@ -1,0 +1,280 @@
+//! `compose`: the commands of Docker Compose, translated to those for stacks, services and containers.
+
+mod containers;
+mod deployed;
+mod files;
+mod lifecycle;
+mod list;
+mod one_off;
+mod run;
+
+use std::path::Path;
+
+use client::stack::{FoundProject, Machine, ProjectOptions};
+
+use self::deployed::{Deployed, NoMessages};
+use self::lifecycle::ComposeStopArgs;
+use crate::client::{Client, Fail};
+use crate::command::up::{self, DownOptions, ProjectArgs, UpOptions};
+use crate::render::{self, ListArgs};
+
+/// Manage the Compose project of this folder on the cluster, with the commands of Docker Compose
+#[derive(clap::Args)]
+pub(crate) struct ComposeArgs {
+    #[command(flatten)]
+    project: ProjectArgs,
+    /// Look for the project in this folder [default: the working folder]
+    #[arg(long, value_name = "PATH")]
+    project_directory: Option<String>,
+    /// Has no effect: the output follows the terminal
+    #[arg(long, hide = true, aliases = ["ansi", "parallel"], allow_negative_numbers = true)]
+    progress: Vec<String>,
+    /// Has no effect: the keys of deploy always count
+    #[arg(long, hide = true, aliases = ["no-ansi", "all-resources"], action = clap::ArgAction::Count)]
+    compatibility: u8,
+    #[command(subcommand)]
+    command: ComposeCommand,
+}
+
+#[derive(clap::Subcommand)]
+enum ComposeCommand {
+    /// Create and start the services, as `rswarm up` does
+    Up(Box<UpOptions>),
+    /// Create the services, and leave them stopped
+    Create(Box<UpOptions>),
+    /// Remove the project, as `rswarm down` does; with keys of services, stop these
+    Down {
+        #[command(flatten)]
+        options: DownOptions,
+        /// Has no effect: `rswarm image prune` removes images
+        #[arg(long, hide = true, value_parser = ["local", "all"])]
+        rmi: Option<String>,
+        #[command(flatten)]
+        stop: ComposeStopArgs,
+    },
+    /// List the containers of the project on all nodes
+    Ps(list::ComposePsArgs),
+    /// Show the output of the services
+    Logs(containers::ComposeLogsArgs),
+    /// Execute a command in a running container of a service
+    Exec(containers::ComposeExecArgs),
+    /// Run one command in a new container of a service, as the files describe it now
+    Run(Box<run::ComposeRunArgs>),
+    /// Start stopped services and their dependencies
+    Start(lifecycle::ComposeStartArgs),
+    /// Stop services, and keep their specs and volumes
+    Stop(ComposeStopArgs),
+    /// Replace the containers of services, without the changes of the files
+    Restart(ComposeStopArgs),
+    /// Send a signal to the containers of services
+    Kill {
+        /// Signal to send [default: stop the services, as `compose stop` does]
+        #[arg(long, short)]
+        signal: Option<String>,
+        /// Keys of services [default: all]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// Remove the ended jobs of `compose run`; a stopped service gets new containers at its start anyway
+    Rm {
+        /// Stop the services and their jobs first
+        #[arg(long, short)]
+        stop: bool,
+        /// Has no effect: the command asks no question
+        #[arg(long, short, hide = true)]
+        force: bool,
+        /// Has no effect: the command deletes no data
+        #[arg(long, short, hide = true)]
+        volumes: bool,
+        /// Keys of services [default: all]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// Pull the images of the services, for the next `up` or `run`
+    Pull(files::ComposePullArgs),
+    /// Build the images of the services
+    Build(files::ComposeBuildArgs),
+    /// Copy files or folders between the containers of a service and this host
+    #[command(
+        override_usage = "rswarm compose cp [OPTIONS] SERVICE:SRC DST|-\n       rswarm compose cp [OPTIONS] SRC|- SERVICE:DST",
+        after_help = "The service must run. Paths have the same meaning as with `rswarm cp`."
+    )]
+    Cp(containers::ComposeCpArgs),
+    /// Print the address at which a port of a service is published
+    Port(containers::ComposePortArgs),
+    /// Show the processes of the services
+    Top {
+        /// Keys of services [default: all]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// List the images of the containers
+    #[command(mut_arg("filter", |filter| filter.hide(true)))]
+    Images {
+        #[command(flatten)]
+        list: ListArgs,
+        /// Keys of services [default: all]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// Check the files, and print them as one
+    Config(files::ComposeConfigArgs),
+    /// List the projects and other stacks that run
+    Ls {
+        /// Also show those without a running container
+        #[arg(long, short)]
+        all: bool,
+        #[command(flatten)]
+        list: ListArgs,
+    },
+    /// Show the version of this program
+    Version {
+        /// Format the output
+        #[arg(long, short, default_value = "pretty", value_parser = ["pretty", "json"])]
+        format: String,
+        /// Print only the number
+        #[arg(long)]
+        short: bool,
+    },
+}
+
+/// Returns the compose files of the project in a folder.
+fn files_in(folder: &str, options: &ProjectOptions) -> Result<Vec<String>, Fail> {
+    let refuse = |why: &str| Fail::new(format!("--project-directory {folder}: {why}"));
+    let path = std::fs::canonicalize(folder).map_err(|e| refuse(&e.to_string()))?;
+    if let Some(first) = options.files.first() {
+        let beside = std::fs::canonicalize(Path::new(first).with_file_name("."));
+        return match beside {
+            Ok(beside) if beside == path => Ok(options.files.clone()),
+            _ => Err(refuse(
+                "the first compose file must be in this folder: put a link to it there",
+            )),
+        };
+    }
+    let mut machine = Machine::of_process()?;
+    machine.folder = path.display().to_string();
+    let search = ProjectOptions {
+        env_files: Vec::new(),
+        ..options.clone()
+    };
+    let found = FoundProject::find(&machine, &search, &NoMessages)?;
+    Ok(found
+        .files()
+        .iter()
+        .map(|file| path.join(file).display().to_string())
+        .collect())
+}
+
+pub(crate) async fn run(client: &Client, args: ComposeArgs) -> Result<u8, Fail> {
+    use ComposeCommand as C;
+    let mut project = args.project.options()?;
+    if let Some(folder) = &args.project_directory {
+        project.files = files_in(folder, &project)?;
+    }
+    let named = project.clone();
+    let deployed = Deployed::read(client, &named);
+    match args.command {
+        C::Up(options) => up::up(client, project, *options).await,
+        C::Create(mut options) => {
+            options.flags.no_start = true;
+            up::up(client, project, *options).await
+        }
+        C::Down { options, rmi, stop } => {
+            if rmi.is_some() {
+                render::warn("--rmi has no effect: `rswarm image prune` removes unused images");
+            }
+            match stop.into_keys().as_slice() {
+                [] => up::down(client, project, options).await,
+                _ if options.volumes => Err(Fail::new(
+                    "down -v is only for a whole project, and nothing was removed: `rswarm volume rm` removes one volume",
+                )),
+                keys => lifecycle::remove(client, &deployed.await?, keys, true).await,
+            }
+        }
+        C::Ps(args) => list::ps(client, &deployed.await?, args).await,
+        C::Logs(args) => containers::logs(client, &deployed.await?, args).await,
+        C::Exec(args) => containers::exec(client, &deployed.await?, args).await,
+        C::Run(args) => run::run(client, project, *args).await,
+        C::Start(args) => lifecycle::start(client, &deployed.await?, args).await,
+        C::Stop(args) => lifecycle::stop(client, &deployed.await?, &args.into_keys()).await,
+        C::Restart(args) => lifecycle::restart(client, &deployed.await?, &args.into_keys()).await,
+        C::Kill { signal, services } => match signal {
+            Some(signal) => containers::signal(client, &deployed.await?, &services, &signal).await,
+            None => lifecycle::stop(client, &deployed.await?, &services).await,
+        },
+        C::Rm {
+            stop,
+            volumes,
+            services,
+            ..
+        } => {
+            if volumes {
+                render::warn("--volumes has no effect: `rswarm compose down -v` removes volumes");
+            }
+            lifecycle::remove(client, &deployed.await?, &services, stop).await
+        }
+        C::Pull(args) => files::pull(client, project, args).await,
+        C::Build(args) => files::build(client, project, args).await,
+        C::Cp(args) => containers::cp(client, &deployed.await?, args).await,
+        C::Port(args) => containers::port(client, &deployed.await?, args).await,
+        C::Top { services } => containers::top(client, &deployed.await?, &services).await,
+        C::Images { list, services } => list::images(client, &deployed.await?, &services, &list).await,
+        C::Config(args) => files::config(project, args),
+        C::Ls { all, list } => list::ls(client, all, &list).await,
+        C::Version { format, short } => {
+            let version = env!("CARGO_PKG_VERSION");
+            render::line(match (short, format.as_str()) {
+                (true, _) => version.to_owned(),
+                (false, "json") => serde_json::json!({"version": version}).to_string(),
+                (false, _) => format!("rswarm compose version {version}"),
+            });
+            Ok(0)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{ArgMatches, Args};
+
+    use super::*;
+
+    fn parsed(line: &str) -> ArgMatches {
+        let command = ComposeArgs::augment_args(clap::Command::new("compose").no_binary_name(true));
+        let mut matches = command.try_get_matches_from(line.split(' ')).expect(line);
+        matches.remove_subcommand().expect(line).1
+    }
+
+    #[test]
+    fn the_lines_of_published_recipes_are_understood() {
+        for line in [
+            "--ansi never --env-file .env.custom -f a.yml -f b.yml up -d --wait postgres",
+            "down -t 60 --rmi local --remove-orphans",
+            "build --build-arg http_proxy= --force-rm web",
+            "pull -q --ignore-pull-failures",
+            "-p immich logs -f --tail 10 database",
+            "ps -a --format json --status exited",
+            "cp server:/tmp/dump.zip .",
+            "rm -fsv web",
+            "create",
+        ] {
+            parsed(line);
+        }
+    }
+
+    #[test]
+    fn options_after_the_service_belong_to_its_command() {
+        for (options, words) in [
+            ("exec -T", "db pg_dump -U postgres -d app"),
+            ("exec -it -u git -w /tmp", "server gitea dump --help"),
+            ("run --rm -e SKIP=true", "web rails db:migrate -v"),
+            ("run --no-deps", "web -T --version"),
+            ("run", "web"),
+        ] {
+            let matches = parsed(&format!("{options} {words}"));
+            let found = Vec::from_iter(matches.get_many::<String>("words").unwrap().cloned());
+            assert_eq!(found.join(" "), words);
+            assert_eq!(matches.get_one::<bool>("interactive"), Some(&true));
+        }
+    }
+}

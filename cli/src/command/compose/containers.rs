@@ -1,0 +1,183 @@
+//! `compose exec`, `cp`, `logs`, `port`, `top` and `kill`, which reach the containers of services on any node.
+
+use std::io::IsTerminal;
+
+use client::logs::Subject;
+use model::object::Task;
+use proto::host::change_container_request::Change;
+
+use super::deployed::Deployed;
+use super::list::published;
+use crate::client::{Client, Fail};
+use crate::command::container::{change::change, ports};
+use crate::command::{cp, exec, logs, top};
+use crate::locate::{Located, locate};
+use crate::prefix::LinePrefixes;
+use crate::render;
+
+/// Whether a command gets a terminal without asking. A terminal would change the bytes of a dump that is redirected.
+pub(super) fn is_at_terminal() -> bool {
+    std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
+}
+
+/// Makes a flag true unless it is given as `--flag=false`.
+pub(super) fn on_by_default(flag: clap::Arg) -> clap::Arg {
+    flag.action(clap::ArgAction::Set)
+        .value_name("BOOL")
+        .num_args(0..=1)
+        .require_equals(true)
+        .default_value("true")
+        .default_missing_value("true")
+}
+
+async fn container_of(client: &Client, task: &Task) -> Result<Located, Fail> {
+    locate(client, &task.id.to_string(), None).await
+}
+
+#[derive(clap::Args)]
+#[command(mut_arg("interactive", on_by_default), mut_arg("tty", on_by_default))]
+pub(super) struct ComposeExecArgs {
+    #[command(flatten)]
+    how: exec::ExecOptions,
+    /// Allocate no pseudo-TTY [default: one if input and output are a terminal]
+    #[arg(long, short = 'T', alias = "no-TTY")]
+    no_tty: bool,
+    /// Run the command in the background
+    #[arg(long, short)]
+    detach: bool,
+    /// Use this replica [default: the first that runs]
+    #[arg(long, value_name = "NUMBER")]
+    index: Option<u32>,
+    /// Key of the service, and the command with its arguments
+    #[arg(required = true, num_args = 2.., trailing_var_arg = true, value_names = ["SERVICE", "COMMAND"])]
+    words: Vec<String>,
+}
+
+pub(super) async fn exec(client: &Client, project: &Deployed, mut args: ComposeExecArgs) -> Result<u8, Fail> {
+    let key = args.words.remove(0);
+    let tasks = project.some_running(client, &key, args.index).await?;
+    args.how.tty &= !args.no_tty && !args.detach && is_at_terminal();
+    let located = container_of(client, &tasks[0]).await?;
+    exec::run(located, args.how, args.words, args.detach).await
+}
+
+#[derive(clap::Args)]
+#[command(mut_arg("node", |node| node.hide(true)))]
+pub(super) struct ComposeCpArgs {
+    #[command(flatten)]
+    copy: cp::Args,
+    /// Use this replica [default: copy to all that run, and from the first]
+    #[arg(long, value_name = "NUMBER")]
+    index: Option<u32>,
+}
+
+pub(super) async fn cp(client: &Client, project: &Deployed, args: ComposeCpArgs) -> Result<u8, Fail> {
+    let (key, is_destination) = (args.copy.container()).ok_or_else(|| {
+        Fail::new("write exactly one side of the copy as SERVICE:PATH, such as web:/etc/hosts")
+    })?;
+    let mut tasks = project.some_running(client, key, args.index).await?;
+    if !is_destination {
+        tasks.truncate(1);
+    } else if tasks.len() > 1 && args.copy.reads_input() {
+        return Err(Fail::new(format!(
+            "standard input can be copied to only one replica of {key}: choose it with --index"
+        )));
+    }
+    for task in tasks {
+        cp::run(client, args.copy.with_container(&task.id.to_string())).await?;
+    }
+    Ok(0)
+}
+
+#[derive(clap::Args)]
+#[command(mut_arg("details", |details| details.hide(true)))]
+pub(super) struct ComposeLogsArgs {
+    #[command(flatten)]
+    which: logs::Which,
+    /// Show logs before a time, written as for --since
+    #[arg(long, value_name = "TIME", value_parser = logs::time, allow_hyphen_values = true)]
+    until: Option<u64>,
+    /// Show only this replica [default: all]
+    #[arg(long, value_name = "NUMBER")]
+    index: Option<u32>,
+    /// Show lines without the name of their container
+    #[arg(long)]
+    no_log_prefix: bool,
+    /// Has no effect: the output has no colours
+    #[arg(long, hide = true)]
+    no_color: bool,
+    /// Keys of services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsArgs) -> Result<u8, Fail> {
+    let mut prefixes = LinePrefixes {
+        raw: args.no_log_prefix,
+        ..LinePrefixes::default()
+    };
+    let mut subjects = Vec::new();
+    for member in project.choose(&args.services, false)? {
+        let (service, mut task) = (member.service.id, None);
+        if let Some(index) = args.index {
+            let found = member.tasks(client, args.index).await?.pop();
+            let missing = || Fail::new(format!("service \"{}\" has no container #{index}", member.key));
+            task = Some(found.ok_or_else(missing)?.id);
+        }
+        prefixes.keys.insert(service, member.key.clone());
+        subjects.push(Subject { service, task });
+    }
+    logs::of_services(client, &subjects, &args.which, args.until, prefixes).await
+}
+
+#[derive(clap::Args)]
+pub(super) struct ComposePortArgs {
+    /// Use this replica [default: the first that runs]
+    #[arg(long, value_name = "NUMBER")]
+    index: Option<u32>,
+    /// Protocol of the port: tcp or udp
+    #[arg(long, default_value = "tcp")]
+    protocol: String,
+    /// Key of the service
+    service: String,
+    /// Port inside the container
+    private_port: u16,
+}
+
+pub(super) async fn port(client: &Client, project: &Deployed, args: ComposePortArgs) -> Result<u8, Fail> {
+    let tasks = project.some_running(client, &args.service, args.index).await?;
+    let service = client.service(&tasks[0].service.to_string()).await?;
+    let all = Vec::from_iter(published(&service, &tasks[0]).map(proto::types::PortSpec::from));
+    let wanted = format!("{}/{}", args.private_port, args.protocol.to_lowercase());
+    let missing = || {
+        Fail::new(format!(
+            "service \"{}\" does not publish port {wanted}",
+            args.service
+        ))
+    };
+    render::line(ports::lines(&all, Some(&wanted)).first().ok_or_else(missing)?);
+    Ok(0)
+}
+
+pub(super) async fn top(client: &Client, project: &Deployed, keys: &[String]) -> Result<u8, Fail> {
+    for task in project.running(client, keys, None).await? {
+        render::line(task.name());
+        top::show(container_of(client, &task).await?, &[]).await?;
+        render::line("");
+    }
+    Ok(0)
+}
+
+/// Sends a signal to the running containers.
+pub(super) async fn signal(
+    client: &Client,
+    project: &Deployed,
+    keys: &[String],
+    signal: &str,
+) -> Result<u8, Fail> {
+    for task in project.running(client, keys, None).await? {
+        let mut located = container_of(client, &task).await?;
+        change(&mut located.host, &located.container, Change::Kill(signal.into())).await?;
+    }
+    Ok(0)
+}

@@ -1,0 +1,137 @@
+//! The services that a project has in the cluster, by their keys, and their tasks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use client::stack::{self, FoundProject, Machine, Messages, ProjectOptions};
+use model::object::{Service, SlotKey, Task};
+
+use crate::client::{Client, Fail};
+use crate::locate::has_process;
+
+/// Drops the notes about the files, so that a nightly backup prints nothing.
+pub(super) struct NoMessages;
+
+impl Messages for NoMessages {
+    fn note(&self, _: &str) {}
+    fn warn(&self, _: &str) {}
+}
+
+/// A service of a project, or a job of `compose run`.
+pub(super) struct Member {
+    /// The key of the service in the files.
+    pub(super) key: String,
+    pub(super) service: Arc<Service>,
+}
+
+impl Member {
+    pub(super) fn is_one_off(&self) -> bool {
+        self.service.spec.one_off_of().is_some()
+    }
+
+    /// Returns one task of each slot, or of the slot `index`: the running one, or else the newest.
+    pub(super) async fn tasks(&self, client: &Client, index: Option<u32>) -> Result<Vec<Arc<Task>>, Fail> {
+        let mut tasks = client.tasks(&[format!("service={}", self.service.id)]).await?;
+        tasks.sort_by_key(|task| (has_process(task), task.meta.created_at, task.id));
+        let slots: BTreeMap<_, _> = tasks.into_iter().map(|task| (task.slot, task)).collect();
+        let chosen = slots.into_values().zip(1..).filter(|(task, place)| {
+            let number = if let SlotKey::Replica(slot) = task.slot {
+                slot
+            } else {
+                *place
+            };
+            index.is_none_or(|index| index == number)
+        });
+        Ok(chosen.map(|(task, _)| task).collect())
+    }
+}
+
+/// A project as the cluster has it.
+pub(super) struct Deployed {
+    pub(super) name: String,
+    /// The keys of the files, in all profiles; none without files.
+    pub(super) keys: Vec<String>,
+    members: Vec<Member>,
+}
+
+impl Deployed {
+    /// Reads the services. If the command or a variable names the project, it needs no files.
+    pub(super) async fn read(client: &Client, options: &ProjectOptions) -> Result<Self, Fail> {
+        let machine = Machine::of_process()?;
+        let all = ProjectOptions {
+            profiles: vec!["*".into()],
+            ..options.clone()
+        };
+        let found = FoundProject::find(&machine, &all, &NoMessages);
+        let given = (found.as_ref().ok().and_then(FoundProject::given_name)).or(options.name.clone());
+        let loaded = (found.and_then(FoundProject::load))
+            .or_else(|_| FoundProject::find(&machine, options, &NoMessages)?.load());
+        let (name, keys) = match (loaded, given) {
+            (Ok(project), _) => (project.name, project.compose.service_names()),
+            (Err(_), Some(name)) => (name, Vec::new()),
+            (Err(error), None) => return Err(error.into()),
+        };
+        let by_name = BTreeMap::from_iter(
+            keys.iter()
+                .map(|key| (deploy::service_name(&name, key), key.as_str())),
+        );
+        let (mut members, prefix) = (Vec::new(), format!("{name}_"));
+        for service in stack::services_on_manager(client, &name).await? {
+            let own = service.spec.one_off_of().unwrap_or(&service.spec.name);
+            let key = by_name.get(own).copied().or(own.strip_prefix(&prefix));
+            let key = key.unwrap_or(own).to_owned();
+            members.push(Member { key, service });
+        }
+        members.sort_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
+        Ok(Self { name, keys, members })
+    }
+
+    /// Returns the services with these keys, or all without keys. With `one_offs`, also their jobs of `compose run`.
+    pub(super) fn choose(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
+        let is_known = |key: &String| self.keys.contains(key) || self.members.iter().any(|m| m.key == *key);
+        if let Some(key) = keys.iter().find(|key| !is_known(key)) {
+            return Err(Fail::new(format!(
+                "no such service: {key}: `rswarm compose config --services` lists those of project {}",
+                self.name
+            )));
+        }
+        let members = self.members.iter().filter(|m| one_offs || !m.is_one_off());
+        Ok(members
+            .filter(|m| keys.is_empty() || keys.contains(&m.key))
+            .collect())
+    }
+
+    /// Returns the running tasks of the services that [`Self::choose`] returns.
+    pub(super) async fn running(
+        &self,
+        client: &Client,
+        keys: &[String],
+        index: Option<u32>,
+    ) -> Result<Vec<Arc<Task>>, Fail> {
+        let mut tasks = Vec::new();
+        for member in self.choose(keys, false)? {
+            tasks.extend(member.tasks(client, index).await?);
+        }
+        tasks.retain(|task| has_process(task));
+        Ok(tasks)
+    }
+
+    /// Returns the running tasks of one service, and at least one.
+    pub(super) async fn some_running(
+        &self,
+        client: &Client,
+        key: &str,
+        index: Option<u32>,
+    ) -> Result<Vec<Arc<Task>>, Fail> {
+        let tasks = self.running(client, &[key.to_owned()], index).await?;
+        if tasks.is_empty() {
+            let which = index
+                .map(|index| format!(" container #{index}"))
+                .unwrap_or_default();
+            return Err(Fail::new(format!(
+                "service \"{key}\" is not running{which}: start it with `rswarm compose up -d {key}`, or reach its volumes with `rswarm compose run --rm {key} COMMAND`"
+            )));
+        }
+        Ok(tasks)
+    }
+}

@@ -1,0 +1,149 @@
+//! `compose start`, `stop`, `restart` and `rm`.
+
+use std::time::Duration;
+
+use client::stack;
+use proto::types::Kind;
+
+use super::deployed::{Deployed, Member};
+use crate::client::{Client, Fail};
+use crate::progress::{self, OnCrashes, ProgressOutput, Target, last_rollout};
+use crate::render;
+
+/// The services that a command stops.
+#[derive(clap::Args)]
+pub(super) struct ComposeStopArgs {
+    /// Has no effect: stop_grace_period in the file gives the time for a stop
+    #[arg(long, short, value_name = "SECONDS")]
+    timeout: Option<u64>,
+    /// Keys of services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+impl ComposeStopArgs {
+    /// Returns the keys, and warns about a timeout.
+    pub(super) fn into_keys(self) -> Vec<String> {
+        if self.timeout.is_some() {
+            render::warn("--timeout has no effect: each service has the stop_grace_period of its file");
+        }
+        self.services
+    }
+}
+
+#[derive(clap::Args)]
+pub(super) struct ComposeStartArgs {
+    /// Wait until the services are healthy [default: until their containers have started]
+    #[arg(long)]
+    wait: bool,
+    /// Stop waiting after this number of seconds [default: no limit]
+    #[arg(long, value_name = "SECONDS")]
+    wait_timeout: Option<u64>,
+    /// Keys of services [default: all]
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+}
+
+fn names(members: &[&Member]) -> Vec<String> {
+    members
+        .iter()
+        .map(|member| member.service.spec.name.clone())
+        .collect()
+}
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|text| render::warn(text));
+}
+
+pub(super) async fn stop(client: &Client, project: &Deployed, keys: &[String]) -> Result<u8, Fail> {
+    warn(&stack::stop(client, &names(&project.choose(keys, false)?)).await?);
+    Ok(0)
+}
+
+/// Returns the services with these keys, which must be deployed.
+fn existing<'a>(project: &'a Deployed, keys: &[String]) -> Result<Vec<&'a Member>, Fail> {
+    let members = project.choose(keys, false)?;
+    let missing = match keys
+        .iter()
+        .find(|key| members.iter().all(|member| member.key != **key))
+    {
+        Some(key) => format!("service {key}"),
+        None if members.is_empty() => format!("project {}", project.name),
+        None => return Ok(members),
+    };
+    Err(Fail::new(format!(
+        "{missing} is not deployed: `rswarm compose up -d` creates and starts it"
+    )))
+}
+
+pub(super) async fn start(client: &Client, project: &Deployed, args: ComposeStartArgs) -> Result<u8, Fail> {
+    let mut members = existing(project, &args.services)?;
+    let mut stopped = project.choose(&[], false)?;
+    stopped.retain(|other| other.service.is_stopped && members.iter().all(|m| m.key != other.key));
+    while let Some(needed) = stopped.iter().position(|other| {
+        let mut needs = members.iter().flat_map(|m| &m.service.spec.task.depends_on);
+        needs.any(|dependency| dependency.service == other.service.spec.name)
+    }) {
+        members.push(stopped.remove(needed));
+    }
+    warn(&stack::start(client, &names(&members)).await?);
+    let limit = args
+        .wait_timeout
+        .filter(|seconds| *seconds > 0)
+        .map(Duration::from_secs);
+    let on_crashes = if args.wait {
+        OnCrashes::GiveUp
+    } else {
+        OnCrashes::GiveUpUnlessStarted
+    };
+    wait(client, &members, limit, on_crashes).await
+}
+
+pub(super) async fn restart(client: &Client, project: &Deployed, keys: &[String]) -> Result<u8, Fail> {
+    let members = existing(project, keys)?;
+    warn(&stack::restart(client, &names(&members)).await?);
+    wait(client, &members, None, OnCrashes::GiveUpUnlessStarted).await
+}
+
+async fn wait(
+    client: &Client,
+    members: &[&Member],
+    limit: Option<Duration>,
+    on_crashes: OnCrashes,
+) -> Result<u8, Fail> {
+    let targets = Vec::from_iter(members.iter().map(|member| Target {
+        service: &member.service.spec.name,
+        label: &member.key,
+        known: last_rollout(&member.service),
+        by_hand: false,
+    }));
+    let waited = progress::wait_for_all(client, &targets, limit, &ProgressOutput::Quiet, on_crashes).await?;
+    Ok(waited.code)
+}
+
+/// Removes the jobs of `compose run` that have ended. With `stops`, stops the services, and removes all of their jobs.
+pub(super) async fn remove(
+    client: &Client,
+    project: &Deployed,
+    keys: &[String],
+    stops: bool,
+) -> Result<u8, Fail> {
+    for job in project
+        .choose(keys, true)?
+        .into_iter()
+        .filter(|member| member.is_one_off())
+    {
+        let task = job.tasks(client, None).await?.pop();
+        if stops || task.is_some_and(|task| task.status.state.is_terminal()) {
+            client
+                .remove(Kind::Service, job.service.id.to_string(), false)
+                .await?;
+            render::progress(&format!("Removing job {}", job.service.spec.name));
+        }
+    }
+    if stops {
+        stop(client, project, keys).await
+    } else {
+        Ok(0)
+    }
+}

@@ -1,0 +1,218 @@
+//! `compose ps`, `images` and `ls`, with the fields of Compose.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use client::time;
+use futures::{StreamExt, stream};
+use model::object::{Service, Task};
+use model::spec::{ImageRef, PortSpec, PublishMode, STACK_LABEL};
+use model::task_state::TaskState;
+use proto::host::{Container, ContainerRequest};
+use serde_json::{Value, json};
+
+use super::deployed::{Deployed, Member};
+use crate::client::{Client, Fail};
+use crate::command::container;
+use crate::locate::has_process;
+use crate::render::{self, ListArgs};
+
+/// Maximum number of containers that are asked for at the same time.
+const ASKED_AT_ONCE: usize = 32;
+/// Time limit for the answer of a node. After it, the list shows what the managers know.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The published ports that lead to a task.
+pub(super) fn published<'a>(service: &'a Service, task: &'a Task) -> impl Iterator<Item = &'a PortSpec> {
+    let of_all_nodes = service
+        .endpoint
+        .ports
+        .iter()
+        .filter(|port| port.mode != PublishMode::Host);
+    of_all_nodes
+        .chain(&task.host_ports)
+        .filter(move |_| has_process(task))
+}
+
+/// The container of a task, as far as the managers know it.
+fn known_container(task: &Task) -> Container {
+    let (spec, status) = (&task.spec.container, &task.status);
+    let state = match status.state {
+        TaskState::Starting | TaskState::Running => "running",
+        state if state > TaskState::Running => "exited",
+        _ => "created",
+    };
+    Container {
+        id: task.id.container_id(),
+        image: spec.image.clone(),
+        command: spec.command.iter().chain(&spec.args).cloned().collect(),
+        state: state.into(),
+        exit_code: status.container.as_ref().and_then(|c| c.exit_code),
+        created_at_ms: task.meta.created_at.0,
+        started_at_ms: task.running_at.unwrap_or(status.at).0,
+        finished_at_ms: task.ended_at.unwrap_or(status.at).0,
+        ..Container::default()
+    }
+}
+
+async fn ask_node(client: &Client, task: &Task) -> Option<Container> {
+    let mut host = client.host_of(Some(task.node?));
+    let container = task.id.to_string();
+    let answer = tokio::time::timeout(
+        ANSWER_TIMEOUT,
+        host.find_container(ContainerRequest { container }),
+    );
+    Some(answer.await.ok()?.ok()?.into_inner())
+}
+
+async fn row(client: &Client, member: &Member, task: &Task, whole: bool) -> Value {
+    let mut found = ask_node(client, task)
+        .await
+        .unwrap_or_else(|| known_container(task));
+    let ports = || published(&member.service, task);
+    found.name = task.name();
+    found.ports = ports().map(proto::types::PortSpec::from).collect();
+    let publishers = ports().map(|port| {
+        let address = if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip };
+        json!({"URL": address, "TargetPort": port.target, "PublishedPort": port.published, "Protocol": port.protocol.as_str()})
+    });
+    let mut row = container::row(&found, time::now(), whole);
+    row["Publishers"] = publishers.collect();
+    row["Name"] = found.name.into();
+    row["Service"] = member.key.as_str().into();
+    row["Project"] = json!(member.service.spec.labels.get(STACK_LABEL));
+    row["ExitCode"] = found.exit_code.unwrap_or(0).into();
+    row["ImageID"] = found.image_id.into();
+    row
+}
+
+async fn rows(client: &Client, members: &[&Member], whole: bool) -> Result<Vec<Value>, Fail> {
+    let mut all = Vec::new();
+    for member in members {
+        for task in member.tasks(client, None).await? {
+            all.push(async move { row(client, member, &task, whole).await });
+        }
+    }
+    Ok(stream::iter(all).buffered(ASKED_AT_ONCE).collect().await)
+}
+
+/// The values of the only filter that a command has.
+fn filter_values<'a>(list: &'a ListArgs, key: &str) -> Result<Vec<&'a str>, Fail> {
+    let values = list.filter.iter().map(|text| match text.split_once('=') {
+        Some((given, value)) if given == key => Ok(value),
+        _ => Err(Fail::new(format!("unknown filter {text}: write {key}=VALUE"))),
+    });
+    values.collect()
+}
+
+/// Prints each value of a field once.
+fn print_field(rows: &[Value], field: &str) {
+    let values = BTreeSet::from_iter(rows.iter().filter_map(|row| row[field].as_str()));
+    values
+        .into_iter()
+        .filter(|value| !value.is_empty())
+        .for_each(render::line);
+}
+
+/// Prints a list whose JSON is one array.
+fn print_array(rows: &[Value], columns: &[(&str, &str)], list: &ListArgs) -> Result<u8, Fail> {
+    match list.format.as_deref() {
+        _ if list.quiet => print_field(rows, "ID"),
+        Some("json") => render::line(Value::from(rows).to_string()),
+        _ => render::list(rows, columns, list)?,
+    }
+    Ok(0)
+}
+
+#[derive(clap::Args)]
+pub(super) struct ComposePsArgs {
+    /// Also show containers that do not run, and those of `compose run`
+    #[arg(long, short)]
+    all: bool,
+    /// Show only containers in this state (repeatable), as --filter status=STATE does
+    #[arg(long, value_name = "STATE", value_parser = ["paused", "restarting", "removing", "running", "dead", "created", "exited"])]
+    status: Vec<String>,
+    /// Print only the keys of the services
+    #[arg(long)]
+    services: bool,
+    /// Show services that the files do not have [default: true]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "BOOL")]
+    orphans: Option<bool>,
+    #[command(flatten)]
+    list: ListArgs,
+    /// Keys of services [default: all]
+    #[arg(value_name = "SERVICE")]
+    keys: Vec<String>,
+}
+
+pub(super) async fn ps(client: &Client, project: &Deployed, args: ComposePsArgs) -> Result<u8, Fail> {
+    let mut states = filter_values(&args.list, "status")?;
+    states.extend(args.status.iter().map(String::as_str));
+    if states.is_empty() && !args.all {
+        states = vec!["running", "paused", "restarting"];
+    }
+    let mut members = project.choose(&args.keys, args.all)?;
+    members.retain(|member| args.orphans != Some(false) || project.keys.contains(&member.key));
+    let mut rows = rows(client, &members, args.list.no_trunc || args.list.quiet).await?;
+    rows.retain(|row| states.is_empty() || states.iter().any(|state| row["State"] == *state));
+    let columns = [
+        ("NAME", "Name"),
+        ("IMAGE", "Image"),
+        ("COMMAND", "Command"),
+        ("SERVICE", "Service"),
+        ("CREATED", "RunningFor"),
+        ("STATUS", "Status"),
+        ("PORTS", "Ports"),
+    ];
+    if args.services {
+        print_field(&rows, "Service");
+    } else {
+        render::list(&rows, &columns, &args.list)?;
+    }
+    Ok(0)
+}
+
+pub(super) async fn images(
+    client: &Client,
+    project: &Deployed,
+    keys: &[String],
+    list: &ListArgs,
+) -> Result<u8, Fail> {
+    let containers = rows(client, &project.choose(keys, false)?, true).await?;
+    let whole = list.quiet || list.format.is_some();
+    let images = containers.iter().map(|row| {
+        let image = ImageRef::parse(row["Image"].as_str().unwrap_or_default());
+        let id = row["ImageID"].as_str().unwrap_or_default().trim_start_matches("sha256:");
+        json!({"ID": render::short(id, whole), "ContainerName": row["Name"], "Repository": image.name, "Tag": image.tag.unwrap_or("latest")})
+    });
+    let columns = [
+        ("CONTAINER", "ContainerName"),
+        ("REPOSITORY", "Repository"),
+        ("TAG", "Tag"),
+        ("IMAGE ID", "ID"),
+    ];
+    print_array(&Vec::from_iter(images), &columns, list)
+}
+
+pub(super) async fn ls(client: &Client, all: bool, list: &ListArgs) -> Result<u8, Fail> {
+    let parts = filter_values(list, "name")?;
+    let mut stacks: BTreeMap<String, BTreeMap<&str, u64>> = BTreeMap::new();
+    for (service, status, _) in client.services(&[]).await? {
+        if let Some(name) = service.spec.labels.get(STACK_LABEL)
+            && (parts.is_empty() || parts.iter().any(|part| name.contains(part)))
+            && (all || status.running > 0)
+        {
+            let state = if status.running > 0 { "running" } else { "exited" };
+            *stacks.entry(name.clone()).or_default().entry(state).or_default() += status.running.max(1);
+        }
+    }
+    let rows = stacks.iter().map(|(name, states)| {
+        let states = Vec::from_iter(states.iter().map(|(state, count)| format!("{state}({count})")));
+        json!({"ID": name, "Name": name, "Status": states.join(", ")})
+    });
+    print_array(
+        &Vec::from_iter(rows),
+        &[("NAME", "Name"), ("STATUS", "Status")],
+        list,
+    )
+}

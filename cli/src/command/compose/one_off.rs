@@ -1,0 +1,276 @@
+//! Turns the spec of a service into the job of `compose run`.
+
+use model::object::{Service, Task};
+use model::spec::{
+    ATTACHED_LABEL, ContainerSpec, Healthcheck, LogDriver, MountKind, ONE_OFF_LABEL, RestartCondition,
+    ServiceMode, ServiceSpec,
+};
+use model::{ServiceId, template};
+
+use crate::caller::Caller;
+use crate::client::Fail;
+use crate::command::container::job::Follow;
+use crate::command::container::volume;
+
+/// The options in which the job differs from its service.
+#[derive(clap::Args, Default)]
+pub(super) struct OneOffFlags {
+    /// Replace the entrypoint, and drop the command of the service; an empty text removes it
+    #[arg(long, value_name = "COMMAND")]
+    entrypoint: Option<String>,
+    /// Set an environment variable; without =VALUE, it is copied from your environment (repeatable)
+    #[arg(long, short, value_name = "NAME[=VALUE]")]
+    env: Vec<String>,
+    /// Read environment variables from a file (repeatable)
+    #[arg(long, value_name = "FILE")]
+    env_from_file: Vec<String>,
+    /// Set a label of the container (repeatable)
+    #[arg(long, short, value_name = "KEY=VALUE")]
+    label: Vec<String>,
+    /// Run the command as this user [default: that of the service]
+    #[arg(long, short, value_name = "USER[:GROUP]")]
+    user: Option<String>,
+    /// Run the command in this folder [default: that of the service]
+    #[arg(long, short, value_name = "PATH")]
+    workdir: Option<String>,
+    /// Mount a volume, or a path of this node, on which the command then runs (repeatable)
+    #[arg(long, short, value_name = "VOLUME|PATH:TARGET[:OPTIONS]")]
+    volume: Vec<String>,
+    /// Add a Linux capability (repeatable)
+    #[arg(long, value_name = "NAME")]
+    cap_add: Vec<String>,
+    /// Drop a Linux capability (repeatable)
+    #[arg(long, value_name = "NAME")]
+    cap_drop: Vec<String>,
+    /// Publish a port (repeatable)
+    #[arg(long, short, value_name = "[PUBLISHED:]TARGET")]
+    publish: Vec<String>,
+    /// Publish the ports of the service, which must not be deployed
+    #[arg(long, short = 'P', conflicts_with = "publish")]
+    service_ports: bool,
+    /// Give the container the names that the service has in its networks
+    #[arg(long)]
+    use_aliases: bool,
+}
+
+/// What the cluster and the files say about the place of a job.
+#[derive(Default)]
+pub(super) struct Surroundings<'a> {
+    /// The service as it is deployed.
+    pub(super) service: Option<&'a Service>,
+    /// Its first running task.
+    pub(super) task: Option<&'a Task>,
+    /// The ID of the node on which the user types; absent on another machine.
+    pub(super) node: Option<&'a str>,
+    /// The keys of the volumes of the files, each with its name.
+    pub(super) volumes: Vec<(String, String)>,
+}
+
+/// Returns a job that has the container, the volumes and the networks of a service, and gets none of its clients.
+pub(super) fn job(
+    service: &ServiceSpec,
+    name: String,
+    around: &Surroundings<'_>,
+    how: &Follow,
+) -> ServiceSpec {
+    let mut task = service.task.clone();
+    task.restart.condition = RestartCondition::None;
+    task.placement.affinity.clear();
+    // A command that ends before this client is attached has its output only in the log of its node.
+    task.log = LogDriver::default();
+    for joined in &mut task.networks {
+        (joined.address, joined.address6) = (None, None);
+    }
+    task.depends_on
+        .iter_mut()
+        .for_each(|dependency| dependency.restart = false);
+    let container = &mut task.container;
+    container.healthcheck = Some(Healthcheck {
+        test: vec!["NONE".into()],
+        ..Healthcheck::default()
+    });
+    container.readiness = None;
+    (container.tty, container.open_stdin) = (how.attachment.tty, how.attachment.stdin);
+    container
+        .labels
+        .extend((!how.detach).then(|| (ATTACHED_LABEL.to_owned(), "true".to_owned())));
+    let id = around.service.map_or(ServiceId::NIL, |known| known.id);
+    for mount in &mut container.mounts {
+        // With the name of the job, the template would name an empty volume.
+        if let MountKind::Volume { name, .. } = &mut mount.kind
+            && name.contains(".Service")
+            && let Some(own) = template::volume_name_in(name, id, service, 1)
+        {
+            *name = own;
+        }
+    }
+    // Paths, and volumes without a home, have other files on each node.
+    let beside =
+        (around.task).filter(|t| !container.mounts.is_empty() && t.spec.placement == service.task.placement);
+    let node = beside.and_then(|t| t.node);
+    task.placement
+        .constraints
+        .extend(node.map(|node| format!("node.id=={node}")));
+    ServiceSpec {
+        name,
+        labels: [(ONE_OFF_LABEL.to_owned(), service.name.clone())].into(),
+        mode: ServiceMode::ReplicatedJob {
+            completions: 1,
+            max_concurrent: 1,
+        },
+        task,
+        endpoint: service.endpoint.clone(),
+        allow_from: service.allow_from.clone(),
+        ..ServiceSpec::default()
+    }
+}
+
+impl OneOffFlags {
+    /// Gives a job its command and these options.
+    pub(super) fn apply(
+        &self,
+        job: &mut ServiceSpec,
+        command: &[String],
+        around: &Surroundings<'_>,
+    ) -> Result<(), Fail> {
+        self.set_process(&mut job.task.container, command)?;
+        job.endpoint.ports.retain(|_| self.service_ports);
+        for text in &self.publish {
+            job.endpoint.ports.extend(deploy::grammar::parse_ports(text)?);
+        }
+        for joined in &mut job.task.networks {
+            joined.aliases.retain(|_| self.use_aliases);
+        }
+        for text in &self.volume {
+            let mut mount = volume(text, "", &Caller::this())?;
+            match (&mut mount.kind, around.node) {
+                (MountKind::Bind { .. }, Some(node)) => {
+                    job.task.placement.constraints.push(format!("node.id=={node}"))
+                }
+                (MountKind::Bind { .. }, None) => {
+                    return Err(Fail::new(format!(
+                        "--volume {text}: this machine is no node, so no container can mount its paths: pass the data through standard input or output"
+                    )));
+                }
+                (MountKind::Volume { name, .. }, _) => {
+                    if let Some((_, full)) = around.volumes.iter().find(|(key, _)| *key == *name) {
+                        name.clone_from(full);
+                    }
+                }
+                (MountKind::Tmpfs(_), _) => {}
+            }
+            job.task
+                .container
+                .mounts
+                .retain(|known| known.target != mount.target);
+            job.task.container.mounts.push(mount);
+        }
+        Ok(())
+    }
+
+    fn set_process(&self, container: &mut ContainerSpec, command: &[String]) -> Result<(), Fail> {
+        if let Some(text) = &self.entrypoint {
+            container.command = shlex::split(text)
+                .ok_or_else(|| Fail::new(format!("--entrypoint {text}: a quote is not closed")))?;
+            container.no_entrypoint = container.command.is_empty();
+        }
+        if self.entrypoint.is_some() || !command.is_empty() {
+            container.args = command.to_vec();
+        }
+        let caller = Caller::this();
+        for mut entry in caller.env(&self.env_from_file, &self.env)? {
+            deploy::quote_templates(&mut entry);
+            container
+                .env
+                .retain(|known| known.split('=').next() != entry.split('=').next());
+            container.env.push(entry);
+        }
+        container.labels.extend(caller.labels(&[], &self.label)?);
+        for (own, given) in [
+            (&mut container.user, &self.user),
+            (&mut container.dir, &self.workdir),
+        ] {
+            if let Some(given) = given {
+                own.clone_from(given);
+            }
+        }
+        container.cap_add.retain(|name| !self.cap_drop.contains(name));
+        container.cap_drop.retain(|name| !self.cap_add.contains(name));
+        container.cap_add.extend_from_slice(&self.cap_add);
+        container.cap_drop.extend_from_slice(&self.cap_drop);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::command::container::attached::Attachment;
+    use crate::process_streams::View;
+
+    fn made(flags: &OneOffFlags, around: &Surroundings<'_>) -> Result<ServiceSpec, String> {
+        let mut web = ServiceSpec {
+            name: "shop_web".into(),
+            ..ServiceSpec::default()
+        };
+        web.endpoint.ports = deploy::grammar::parse_ports("8080:80")?;
+        web.task.container.args = vec!["serve".into()];
+        web.task.container.env = vec!["A=1".into(), "B=1".into()];
+        web.task.container.mounts =
+            vec![deploy::grammar::parse_mount("source={{.Service.Name}}-data,target=/data").unwrap()];
+        let how = Follow {
+            detach: false,
+            remove: true,
+            attachment: Attachment {
+                tty: false,
+                stdin: true,
+                view: View::of_all(None),
+                pass_signals: false,
+            },
+        };
+        let mut spec = job(&web, "shop_web-run-1".into(), around, &how);
+        flags
+            .apply(&mut spec, &["migrate".into()], around)
+            .map_err(|e| e.message)?;
+        Ok(spec)
+    }
+
+    #[test]
+    fn the_job_has_the_data_of_its_service_and_none_of_its_ports() {
+        let flags = OneOffFlags {
+            env: vec!["A=2".into()],
+            volume: vec!["dumps:/dumps".into()],
+            ..OneOffFlags::default()
+        };
+        let around = Surroundings {
+            volumes: vec![("dumps".into(), "shop_dumps".into())],
+            ..Surroundings::default()
+        };
+        let spec = made(&flags, &around).unwrap();
+        let container = &spec.task.container;
+        assert_eq!(spec.one_off_of(), Some("shop_web"));
+        assert!(spec.endpoint.ports.is_empty() && container.open_stdin);
+        assert_eq!(container.args, ["migrate"]);
+        assert_eq!(container.env, ["B=1", "A=2"]);
+        let volumes = container
+            .mounts
+            .iter()
+            .map(|mount| mount.disk_volume().unwrap().name);
+        assert_eq!(Vec::from_iter(volumes), ["shop_web-data", "shop_dumps"]);
+    }
+
+    #[test]
+    fn a_path_of_the_command_line_is_one_of_this_node() {
+        let flags = OneOffFlags {
+            volume: vec!["/backup:/backup".into()],
+            ..OneOffFlags::default()
+        };
+        let mut around = Surroundings::default();
+        assert!(made(&flags, &around).unwrap_err().contains("is no node"));
+        around.node = Some("n1");
+        assert_eq!(
+            made(&flags, &around).unwrap().task.placement.constraints,
+            ["node.id==n1"]
+        );
+    }
+}

@@ -1,0 +1,193 @@
+//! `compose run`: deploys the dependencies of a service, and a job in place of the service itself.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::detach_keys::DetachKeys;
+use client::stack::{self, FoundProject, Machine, ProjectOptions, Start};
+use model::Level;
+use model::object::Service;
+use model::spec::{NAME_MAX, ServiceSpec};
+use proto::control::{Change, StackChange};
+use proto::types::Kind;
+
+use super::containers::{is_at_terminal, on_by_default};
+use super::deployed::NoMessages;
+use super::one_off::{self, OneOffFlags, Surroundings};
+use crate::client::{Client, Fail};
+use crate::command::container::attached::Attachment;
+use crate::command::container::job::{self, Follow};
+use crate::command::stack::args::{ChangeArgs, DeployMode};
+use crate::locate::running_tasks;
+use crate::process_streams::View;
+use crate::progress::{self, OnCrashes, ProgressOutput, Target, last_rollout};
+use crate::render;
+
+/// Longest wait for a node that can take the job. The managers may first have to learn where its volumes are.
+const PLACEMENT_LIMIT: Duration = Duration::from_secs(60);
+
+#[derive(clap::Args)]
+#[command(mut_arg("interactive", on_by_default), mut_arg("tty", on_by_default))]
+#[command(mut_arg("force_recreate", |flag| flag.hide(true)))]
+pub(super) struct ComposeRunArgs {
+    /// Remove the job when its command has ended
+    #[arg(long)]
+    rm: bool,
+    /// Run the command in the background, and print the ID of its job
+    #[arg(long, short)]
+    detach: bool,
+    /// Do not start the dependencies of the service, and do not wait for them
+    #[arg(long)]
+    no_deps: bool,
+    /// Name the job PROJECT_NAME [default: PROJECT_SERVICE-run-NUMBER]
+    #[arg(long)]
+    name: Option<String>,
+    /// Connect standard input to the command
+    #[arg(long, short)]
+    interactive: bool,
+    /// Allocate a pseudo-TTY
+    #[arg(long, short, hide = true)]
+    tty: bool,
+    /// Allocate no pseudo-TTY [default: one if input and output are a terminal]
+    #[arg(long, short = 'T', alias = "no-TTY")]
+    no_tty: bool,
+    /// Show no progress of builds and pulls
+    #[arg(long, short, aliases = ["quiet-build", "quiet-pull"], action = clap::ArgAction::Count)]
+    quiet: u8,
+    #[command(flatten)]
+    flags: OneOffFlags,
+    #[command(flatten)]
+    change: ChangeArgs,
+    /// Key of the service, and the command with its arguments [default: the command of the service]
+    #[arg(required = true, trailing_var_arg = true, value_name = "SERVICE [COMMAND]")]
+    words: Vec<String>,
+}
+
+impl ComposeRunArgs {
+    fn follow(&self) -> Follow {
+        Follow {
+            detach: self.detach,
+            remove: self.rm,
+            attachment: Attachment {
+                tty: self.tty && !self.no_tty && !self.detach && is_at_terminal(),
+                stdin: self.interactive && !self.detach,
+                view: View::of_all(DetachKeys::parse(DetachKeys::DEFAULT).ok()),
+                pass_signals: false,
+            },
+        }
+    }
+
+    fn job_name(&self, stack: &str, service: &str) -> String {
+        let end = format!("-run-{:010x}", client::time::now_ns() & 0xff_ffff_ffff);
+        let room = NAME_MAX - end.len();
+        (self.name.as_ref()).map_or(format!("{service:.room$}{end}"), |name| {
+            deploy::service_name(stack, name)
+        })
+    }
+}
+
+pub(super) async fn run(
+    client: &Client,
+    mut options: ProjectOptions,
+    mut args: ComposeRunArgs,
+) -> Result<u8, Fail> {
+    let (info, needed) = (client.info().await?, Level::ONE_OFFS.number());
+    if info.manager && (1..needed).contains(&info.level) {
+        return Err(Fail::new(format!(
+            "E_LEVEL: compose run needs a cluster of level {needed}: upgrade all hosts, and raise the level with `rswarm swarm update --level newest`"
+        )));
+    }
+    let key = args.words.remove(0);
+    (options.selection.keys, options.selection.no_deps) = (vec![key.clone()], args.no_deps);
+    args.change.start = Start::All;
+    let mode = DeployMode {
+        quiet: args.quiet > 0,
+        ..DeployMode::default()
+    };
+    let request = args.change.request(client, options.clone(), &mode).await?;
+    let mut request = request.expect("only a dry run goes on without a cluster");
+    let wanted = request.stack.as_mut().expect("a deploy has a stack");
+    let service = deploy::service_name(&wanted.namespace, &key);
+    let name = args.job_name(&wanted.namespace, &service);
+    let known = stack::services_on_manager(client, &wanted.namespace).await?;
+    let starts = wanted.starts.get_or_insert_default();
+    if known.iter().any(|s| s.spec.name == name)
+        || starts.kept.contains(&name)
+        || starts.started.contains(&name)
+    {
+        return Err(Fail::new(format!(
+            "the project has a service or job {name} already: choose another --name"
+        )));
+    }
+    starts.started.retain(|other| *other != service);
+    starts.kept.push(service.clone());
+
+    let sent = wanted.services.iter_mut().find(|spec| spec.name == service);
+    let sent = sent.expect("a deploy contains the service that it names");
+    let tasks = running_tasks(client, &service).await?.unwrap_or_default();
+    // The deploy may just have made the cluster.
+    let node = client.info().await?.node_id;
+    let around = Surroundings {
+        service: known.iter().find(|s| s.spec.name == service).map(|s| &**s),
+        task: tasks.first().map(|task| &**task),
+        node: (!client.is_remote()).then_some(node.as_str()),
+        volumes: volume_names(&options)?,
+    };
+    let how = args.follow();
+    let mut spec = one_off::job(&ServiceSpec::try_from(sent.clone())?, name.clone(), &around, &how);
+    spec.task.depends_on.retain(|_| !args.no_deps);
+    args.flags.apply(&mut spec, &args.words, &around)?;
+    *sent = (&spec).into();
+
+    let reply = client.control().deploy_stack(request).await?.into_inner();
+    reply.warnings.iter().for_each(|text| render::warn(text));
+    let services =
+        (reply.changes.iter()).filter(|c| c.kind() == Kind::Service && c.change() != Change::Removed);
+    let (own, others): (Vec<_>, Vec<_>) = services.partition(|change| change.name == name);
+    let id = own
+        .first()
+        .ok_or_else(|| Fail::new(format!("the manager did not create the job {name}")))?
+        .id
+        .as_str();
+    let start = async {
+        tokio::select! {
+            started = job::wait_for_start(client, id, PLACEMENT_LIMIT) => started,
+            Err(error) = watch_dependencies(client, &others, &known) => Err(error),
+        }
+    };
+    job::follow(client, (id, &name), start, how).await
+}
+
+/// Fails if a dependency fails, because the job would wait for it without end.
+async fn watch_dependencies(
+    client: &Client,
+    changes: &[&StackChange],
+    before: &[Arc<Service>],
+) -> Result<(), Fail> {
+    let targets = Vec::from_iter(changes.iter().map(|change| {
+        Target {
+            service: &change.id,
+            label: &change.name,
+            known: before
+                .iter()
+                .find(|s| s.spec.name == change.name)
+                .and_then(|s| last_rollout(s)),
+            by_hand: false,
+        }
+    }));
+    let waited =
+        progress::wait_for_all(client, &targets, None, &ProgressOutput::Quiet, OnCrashes::GiveUp).await?;
+    match waited.code {
+        0 => Ok(()),
+        _ => Err(Fail::new(
+            "the dependencies of the command did not start: `rswarm compose logs` shows their output",
+        )),
+    }
+}
+
+/// The keys of the volumes of the files, each with its name in the cluster.
+fn volume_names(options: &ProjectOptions) -> Result<Vec<(String, String)>, Fail> {
+    let machine = Machine::of_process()?;
+    let project = FoundProject::find(&machine, options, &NoMessages)?.load()?;
+    Ok(project.compose.volume_names(&project.name))
+}
