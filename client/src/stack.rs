@@ -8,6 +8,7 @@ pub use machine::{Disk, Machine};
 
 // From files to a request.
 mod builds;
+mod edit;
 mod external_networks;
 mod host_paths;
 mod image_commands;
@@ -19,6 +20,7 @@ mod project;
 mod recorder;
 mod selection;
 mod takeover;
+pub use edit::OpenedStack;
 pub use image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
 pub use images::ImageOptions;
 pub use node_volumes::cluster_volumes;

@@ -1,5 +1,6 @@
-// Helps with the form for a stack file: uploads, line numbers, and the places of problems.
+// Helps with the form for a stack file: drafts, uploads, line numbers, and the places of problems.
 
+import { keep, kept } from "./draft.js";
 import { byId } from "./styled.js";
 
 const form = byId("deploy-form", HTMLFormElement);
@@ -7,6 +8,8 @@ const file = byId("deploy-file", HTMLTextAreaElement);
 const numbers = byId("deploy-numbers", HTMLElement);
 const upload = byId("deploy-upload", HTMLInputElement);
 const state = byId("deploy-state", HTMLElement);
+const discard = byId("deploy-discard", HTMLButtonElement);
+const page = form.getAttribute("action") ?? "";
 const sizeMax = Number(form.dataset.sizeMax);
 const tooLarge = `The console takes ${sizeMax / 1024} KiB at most: deploy larger files with the command line.`;
 
@@ -16,10 +19,32 @@ function numberLines() {
   numbers.scrollTop = file.scrollTop;
 }
 
+function isTooLarge() {
+  return new Blob([...new FormData(form).values()]).size > sizeMax;
+}
+
+function save(isApplied = false) {
+  const fields = Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value)]));
+  if (isTooLarge()) state.textContent = tooLarge;
+  else if (keep({ page, fields, isApplied })) discard.hidden = false;
+  else state.textContent = "This browser keeps no draft: the text is lost if your login ends.";
+}
+
+/** @param {Record<string, string>} fields */
+function restore(fields) {
+  for (const field of form.querySelectorAll("[name]")) {
+    if (field instanceof HTMLInputElement && field.type === "checkbox") field.checked = field.name in fields;
+    else if (field instanceof HTMLInputElement || field instanceof HTMLTextAreaElement) field.value = fields[field.name] ?? field.value;
+  }
+  state.textContent = "This is your draft. It is not deployed.";
+  save();
+}
+
 /** A plan holds only for the texts that it was made from. */
 function changed() {
   numberLines();
   state.textContent = "";
+  save();
   const apply = document.getElementById("deploy-apply");
   if (!(apply instanceof HTMLButtonElement)) return;
   apply.disabled = true;
@@ -39,9 +64,14 @@ upload.addEventListener("change", async () => {
 });
 form.addEventListener("input", (event) => event.target === upload || changed());
 form.addEventListener("submit", (event) => {
-  if (new Blob([...new FormData(form).values()]).size <= sizeMax) return;
+  if (!isTooLarge()) return;
   event.preventDefault();
   state.textContent = tooLarge;
+});
+document.getElementById("deploy-apply")?.addEventListener("click", () => save(true));
+discard.addEventListener("click", () => {
+  keep(null);
+  location.assign(page);
 });
 file.addEventListener("scroll", () => (numbers.scrollTop = file.scrollTop));
 
@@ -55,5 +85,11 @@ for (const place of document.querySelectorAll("button[data-line]")) {
     field.setSelectionRange(start + column - 1, start + (lines[line - 1]?.length ?? 0));
     field.scrollTop = (line - 4) * parseFloat(getComputedStyle(field).lineHeight);
   });
+}
+if ("sent" in form.dataset) {
+  if (!("unchanged" in form.dataset)) save();
+  else if (kept?.page === page) keep(null);
+} else if (kept?.page === page) {
+  restore(kept.fields);
 }
 numberLines();

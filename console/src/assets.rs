@@ -14,6 +14,7 @@ const FILES: &[(&str, &str)] = &[
     ("console.css", include_str!("../assets/console.css")),
     ("console.js", include_str!("../assets/console.js")),
     ("deploy.js", include_str!("../assets/deploy.js")),
+    ("draft.js", include_str!("../assets/draft.js")),
     ("logs.js", include_str!("../assets/logs.js")),
     ("styled.js", include_str!("../assets/styled.js")),
     ("terminal.js", include_str!("../assets/terminal.js")),

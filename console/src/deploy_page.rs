@@ -1,8 +1,8 @@
 //! The page that deploys a stack file: first it shows the plan, and then it applies exactly that plan.
 
 mod form;
-mod present;
 mod steps;
+mod texts;
 
 use axum::Router;
 use axum::body::{Body, HttpBody};
@@ -10,6 +10,7 @@ use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::get;
+use client::stack::OpenedStack;
 use maud::{Markup, html};
 use model::access::Role;
 use serde::Deserialize;
@@ -19,7 +20,8 @@ use crate::error::PageError;
 use crate::view::layout::{self, Section};
 use crate::view::parts::{self, Tone};
 use crate::visit::Visit;
-use steps::{DraftOutcome, StackDraft};
+use steps::{DraftOutcome, FILE, FOLDER, StackDraft};
+use texts::FormTexts;
 
 /// Maximum size of the form's request, in bytes. The encoding turns a line end into six bytes.
 const BODY_MAX: usize = 4 * form::TEXTS_MAX;
@@ -28,7 +30,7 @@ static READERS: Semaphore = Semaphore::const_new(4);
 
 #[derive(Deserialize)]
 struct DeployQuery {
-    /// The stack whose present definition fills the form.
+    /// The stack whose source fills the form.
     stack: Option<String>,
 }
 
@@ -54,19 +56,52 @@ fn needs_role(visit: &Visit) -> Result<(), PageError> {
 async fn open(visit: Visit, Query(query): Query<DeployQuery>) -> Result<Html<String>, PageError> {
     needs_role(&visit)?;
     let Some(name) = query.stack else {
-        return Ok(page(&visit, form::editor(&StackDraft::default())));
+        return Ok(page(&visit, form::editor(&StackDraft::default(), false)));
     };
-    let draft = present::draft(&visit.daemon, name).await?;
-    let note = match draft.file.as_str() {
-        "" => "The cluster keeps no file for this stack. Paste or upload yours.",
-        _ => {
-            "This file was made from the running services. It lacks most settings that only rswarm has, such as autoscale: the plan shows what would be lost. If you have the original file, use that."
+    let stack = OpenedStack::read(&visit.daemon, &name, (FOLDER, FILE)).await?;
+    let (source, texts) = (&stack.source, FormTexts::of(&stack.source));
+    let draft = StackDraft {
+        name,
+        path: source.compose_files.first().cloned(),
+        opened: Some(texts.fingerprint()),
+        texts,
+        ..StackDraft::default()
+    };
+    let note = html! {
+        "Only the settings that you change are deployed. "
+        @if stack.is_export {
+            "The cluster keeps no files of this stack, so this one was written from its services. Settings that it lacks stay as they are. "
+            a href="/deploy" { "Deploy a whole file instead." }
+        } @else {
+            "These files are from " (source.place()) ". The next deploy of other files replaces your edit. "
+            @if stack.is_changed { "Commands have changed the services since, and those changes stay. " }
+            @if !source.omitted.is_empty() { "Left out, because they hold secrets: " (parts::cut(&source.omitted.join(", "))) "." }
         }
     };
+    let following = following(&visit, &draft.name).await;
     Ok(page(
         &visit,
-        html! { (parts::notice(Tone::Warn, note)) (form::editor(&draft)) },
+        html! { (following) p.muted { (note) } (form::editor(&draft, false)) },
     ))
+}
+
+/// The warning for a stack that follows a repository.
+async fn following(visit: &Visit, name: &str) -> Markup {
+    let Some((follow, _)) = crate::pages::followed(&visit.daemon, name).await else {
+        return html! {};
+    };
+    let when = if follow.paused.is_empty() {
+        ""
+    } else {
+        " once the following is resumed"
+    };
+    parts::notice(
+        Tone::Warn,
+        format!(
+            "This stack follows {}. The next commit replaces your edit{when}.",
+            follow.source()
+        ),
+    )
 }
 
 async fn read_form(body: Body) -> Result<StackDraft, PageError> {
@@ -106,16 +141,22 @@ async fn submit(visit: Visit, body: Body) -> Result<Response, PageError> {
         DraftOutcome::Deployed => {
             return Ok(Redirect::to(&parts::path("stacks", &draft.name)).into_response());
         }
-        DraftOutcome::Planned { plan, index } if draft.index.is_some() => {
-            (StatusCode::CONFLICT, form::plan(&draft, plan, *index))
-        }
-        DraftOutcome::Planned { plan, index } => (StatusCode::OK, form::plan(&draft, plan, *index)),
-        DraftOutcome::Failed(error) => (StatusCode::UNPROCESSABLE_ENTITY, form::failure(error)),
+        DraftOutcome::Unchanged => (
+            StatusCode::OK,
+            parts::card(&format!("Stack {}: nothing to do.", draft.name), html! {}),
+        ),
+        DraftOutcome::Planned { plan, index, saves } => (
+            draft.index.map_or(StatusCode::OK, |_| StatusCode::CONFLICT),
+            form::plan(&draft, plan, *index, *saves),
+        ),
+        DraftOutcome::Failed(error) => (StatusCode::UNPROCESSABLE_ENTITY, form::failure(&draft, error)),
     };
+    let following = following(&visit, &draft.name).await;
     let content = html! {
+        (following)
         @for warning in &warnings { (parts::notice(Tone::Warn, parts::sentence(warning))) }
         (answer)
-        (form::editor(&draft))
+        (form::editor(&draft, true))
     };
     Ok((status, page(&visit, content)).into_response())
 }

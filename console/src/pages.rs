@@ -13,7 +13,7 @@ use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::routing::get;
 
-pub(crate) use reads::{stack_of_task, task};
+pub(crate) use reads::{followed, stack_of_task, task};
 
 use crate::view::paging::PageQuery;
 

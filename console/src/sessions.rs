@@ -161,7 +161,9 @@ async fn admit(Extension(caller): Extension<Caller>, mut request: Request, next:
                 StatusCode::UNAUTHORIZED,
                 "Your session has ended, so nothing was changed.",
             );
-            failed_login(&caller, "/", &error).await
+            // Only the editor is a page at the path of its form. The tab has kept its draft.
+            let is_editor = to.split('?').next() == Some("/deploy");
+            failed_login(&caller, if is_editor { &to } else { "/" }, &error).await
         }
         (false, _) => {
             PageError::new(StatusCode::UNAUTHORIZED, "Your session has ended: log in again.").into_response()

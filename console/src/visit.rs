@@ -31,6 +31,8 @@ pub(crate) struct Visit {
     pub(crate) key: [u8; 32],
     /// Name of the visitor, as the audit log has it; empty: the daemon did not tell it.
     pub(crate) name: String,
+    /// Stays the same over the logins of one user, and so tells whose draft a tab has; empty: unknown.
+    pub(crate) draft_owner: String,
     /// They decide only which links and buttons a page offers. The daemon decides about each call.
     pub(crate) rights: Rights,
     /// Present if the request asks for the changes of the page; see [`LIVE_HEADER`].
@@ -48,9 +50,17 @@ impl<S: Sync> FromRequestParts<S> for Visit {
         let (daemon, LoginKey(key)) = (request.extensions.get::<Daemon>().cloned())
             .zip(request.extensions.get().copied())
             .ok_or_else(|| PageError::new(StatusCode::UNAUTHORIZED, "Log in to see this page."))?;
+        let mut draft_owner = String::new();
         let (name, rights) = match daemon.tokens().who_am_i(WhoAmIRequest {}).await {
             Ok(identity) => {
                 let identity = identity.into_inner();
+                // The successor of a created token has another name.
+                let is_person = identity.kind() != proto::types::TokenKind::Created;
+                draft_owner = format!(
+                    "{}/{}",
+                    if is_person { identity.name.as_str() } else { "" },
+                    identity.grants.join(",")
+                );
                 let grants = identity.grants.iter().filter_map(|grant| grant.parse().ok());
                 (identity.name, Rights(grants.collect()))
             }
@@ -67,6 +77,7 @@ impl<S: Sync> FromRequestParts<S> for Visit {
             daemon,
             key,
             name,
+            draft_owner,
             rights,
             has_session: request.extensions.get::<HasSession>().is_some(),
             receipt: (shown_parts.is_none())
@@ -85,6 +96,7 @@ impl Visit {
             daemon: Daemon::new("absent".into()),
             key: [0; 32],
             name: "ada".into(),
+            draft_owner: String::new(),
             rights: Rights(grants.iter().map(|grant| grant.parse().unwrap()).collect()),
             shown_parts: None,
             has_session: false,

@@ -8,20 +8,20 @@ use deploy::Converted;
 use model::NodeId;
 use model::spec::ServiceSpec;
 
-use super::frontend::Frontend;
+use super::frontend::Messages;
 use super::images::removed_services;
-use crate::calls::Client;
+use crate::calls::{CallError, Client};
 
 /// The beginning of the constraint that names the node.
 const PIN: &str = "node.id==";
 
 /// Gives a constraint to each service that only its paths place. `stored` has the specs that the stack has already.
-pub(super) async fn place<F: Frontend>(
-    client: &Client<F::Error>,
-    out: &F,
+pub(super) async fn place<E: CallError>(
+    client: &Client<E>,
+    out: &impl Messages,
     converted: &mut Converted,
     stored: &[Arc<ServiceSpec>],
-) -> Result<(), F::Error> {
+) -> Result<(), E> {
     if converted.path_nodes.is_empty() {
         return Ok(());
     }

@@ -182,7 +182,7 @@ async fn make_cluster<F: Frontend>(client: &Client<F::Error>, out: &F) -> Result
 }
 
 /// Refuses what a leader of an older release would drop without a word.
-fn check_level(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Result<(), StackError> {
+pub(super) fn check_level(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Result<(), StackError> {
     let of_routes = stack.services.iter().filter_map(ServiceSpec::level_of_routes);
     let (what, needed) = if !stack.renews_volumes.is_empty() {
         ("--renew-anon-volumes", Level::SOURCES)
@@ -217,17 +217,17 @@ fn check_level(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Resul
 }
 
 /// A stack while its services get their images.
-struct Deploy<'a, F: Frontend> {
-    client: &'a Client<F::Error>,
-    frontend: &'a F,
-    options: &'a DeployOptions,
-    strict: bool,
-    image_mounts: &'a [ImageMounts],
-    stack: StackSpec,
+pub(super) struct Deploy<'a, F: Frontend> {
+    pub(super) client: &'a Client<F::Error>,
+    pub(super) frontend: &'a F,
+    pub(super) options: &'a DeployOptions,
+    pub(super) strict: bool,
+    pub(super) image_mounts: &'a [ImageMounts],
+    pub(super) stack: StackSpec,
 }
 
 impl<F: Frontend> Deploy<'_, F> {
-    async fn with_images(
+    pub(super) async fn with_images(
         mut self,
         images: &[deploy::ServiceImage],
         stored: &[Arc<ServiceSpec>],

@@ -4,38 +4,67 @@ use client::stack::ShownPlan;
 use deploy::Problem;
 use maud::{Markup, html};
 
-use super::steps::{DraftError, FILE, StackDraft, VARIABLES};
+use super::steps::{DraftError, FILE, StackDraft};
+use super::texts::VARIABLES;
 use crate::view::parts::{self, Tone};
 
 /// Maximum size of the file and its variables together, in bytes. A browser edits larger texts slowly.
 pub(super) const TEXTS_MAX: usize = 512 << 10;
 const EXAMPLE: &str = "services:\n  web:\n    image: nginx:${VERSION}\n    deploy:\n      replicas: 2";
 
-pub(super) fn editor(draft: &StackDraft) -> Markup {
+/// The path of a draft's page. A login returns to it.
+fn action(draft: &StackDraft) -> String {
+    let stack = if draft.opened.is_some() {
+        draft.name.as_str()
+    } else {
+        ""
+    };
+    crate::form::with_query("/deploy", &[("stack", stack)])
+}
+
+fn opened_fields(draft: &StackDraft) -> Markup {
+    html! {
+        @if let Some(opened) = &draft.opened { input type="hidden" name="opened" value=(opened); }
+        @if let Some(path) = &draft.path { input type="hidden" name="path" value=(path); }
+    }
+}
+
+/// `is_sent` tells that the texts came from the browser. Otherwise the script puts the draft of the tab in their place.
+pub(super) fn editor(draft: &StackDraft, is_sent: bool) -> Markup {
     // The parser of HTML drops a line end at the start of a `textarea`.
     let text = |text: &str| format!("\n{text}");
     html! {
         (parts::style_sheet("tools.css"))
-        form #deploy-form .card method="post" action="/deploy" data-size-max=(TEXTS_MAX) {
+        form #deploy-form .card method="post" action=(action(draft)) data-size-max=(TEXTS_MAX) data-sent[is_sent] data-unchanged[draft.is_unchanged()] {
+            (opened_fields(draft))
             .deploy-row {
-                label { "Name of the stack" input type="text" name="name" value=(draft.name) required autocapitalize="off" spellcheck="false"; }
+                label { "Name of the stack" input type="text" name="name" value=(draft.name) readonly[draft.opened.is_some()] required autocapitalize="off" spellcheck="false"; }
                 label { "Upload a file" input #deploy-upload type="file" accept=".yml,.yaml,.json"; }
             }
-            label for="deploy-file" { "Stack file " span.muted { (FILE) } }
+            label for="deploy-file" { "Stack file " span.muted { (draft.path.as_deref().unwrap_or(FILE)) } }
             .deploy-editor {
                 #deploy-numbers aria-hidden="true" {}
                 textarea #deploy-file name="file" rows="18" wrap="off" required autocapitalize="off" spellcheck="false" placeholder=(EXAMPLE) {
-                    (text(&draft.file))
+                    (text(&draft.texts.file))
+                }
+            }
+            @for (number, (path, content)) in draft.texts.others.iter().enumerate() {
+                label for={ "deploy-file-" (number) } { "File " span.muted { (path) } }
+                textarea.deploy-other id={ "deploy-file-" (number) } name={ "file:" (path) } rows=(content.lines().count().clamp(3, 18)) wrap="off" autocomplete="off" autocapitalize="off" spellcheck="false" {
+                    (text(content))
                 }
             }
             label for="deploy-variables" { "Variables " span.muted { (VARIABLES) ", one NAME=value on each line" } }
             textarea #deploy-variables name="variables" rows="3" wrap="off" autocomplete="off" autocapitalize="off" spellcheck="false" placeholder="VERSION=1.27" {
-                (text(&draft.variables))
+                (text(&draft.texts.variables))
             }
-            label.deploy-choice { input type="checkbox" name="prune" checked[draft.prune]; "Remove services that the file does not have" }
-            label.deploy-choice { input type="checkbox" name="compose" checked[draft.compose]; "Read the file as a Compose project" }
+            @if draft.opened.is_none() {
+                label.deploy-choice { input type="checkbox" name="prune" checked[draft.prune]; "Remove services that the file does not have" }
+                label.deploy-choice { input type="checkbox" name="compose" checked[draft.compose]; "Read the file as a Compose project" }
+            }
             .tool-bar {
                 button #deploy-plan .primary { "Show the changes" }
+                button #deploy-discard type="button" hidden { "Discard the draft" }
                 span #deploy-state role="status" {}
             }
         }
@@ -44,7 +73,7 @@ pub(super) fn editor(draft: &StackDraft) -> Markup {
 }
 
 /// The plan of a draft, with the button that applies it.
-pub(super) fn plan(draft: &StackDraft, plan: &ShownPlan, index: u64) -> Markup {
+pub(super) fn plan(draft: &StackDraft, plan: &ShownPlan, index: u64, saves: bool) -> Markup {
     let class = |line: &str| match line.trim_start().chars().next() {
         Some('+') => "plan-add",
         Some('-') => "plan-remove",
@@ -60,16 +89,20 @@ pub(super) fn plan(draft: &StackDraft, plan: &ShownPlan, index: u64) -> Markup {
                 @for line in &details { div class=(class(line)) { (line.replace('\n', "\\n")) } }
             }
         }
-        @if plan.has_changes() {
-            form .tool-bar method="post" action="/deploy" {
-                @for (name, value) in [("name", &draft.name), ("file", &draft.file), ("variables", &draft.variables)] {
+        @if plan.has_changes() || saves {
+            form .tool-bar method="post" action=(action(draft)) {
+                (opened_fields(draft))
+                @for (path, text) in &draft.texts.others { input type="hidden" name={ "file:" (path) } value=(text); }
+                @for (name, value) in [("name", &draft.name), ("file", &draft.texts.file), ("variables", &draft.texts.variables)] {
                     input type="hidden" name=(name) value=(value);
                 }
                 @if draft.prune { input type="hidden" name="prune"; }
                 @if draft.compose { input type="hidden" name="compose"; }
-                button #deploy-apply .primary name="index" value=(index) { "Apply these changes" }
+                button #deploy-apply .primary name="index" value=(index) {
+                    @if plan.has_changes() { "Apply these changes" } @else { "Save the texts" }
+                }
             }
-            (parts::command(&draft.command(index)))
+            @if draft.opened.is_none() { (parts::command(&draft.command(index))) }
         }
     };
     html! {
@@ -80,7 +113,7 @@ pub(super) fn plan(draft: &StackDraft, plan: &ShownPlan, index: u64) -> Markup {
     }
 }
 
-pub(super) fn failure(error: &DraftError) -> Markup {
+pub(super) fn failure(draft: &StackDraft, error: &DraftError) -> Markup {
     match error {
         DraftError::Refused(why) => parts::notice(
             Tone::Bad,
@@ -91,17 +124,28 @@ pub(super) fn failure(error: &DraftError) -> Markup {
                 "Nothing was deployed: {}",
                 parts::counted(problems.len(), "problem")
             ),
-            html! { ul #deploy-problems { @for each in problems { li { (problem(each)) } } } },
+            html! { ul #deploy-problems { @for each in problems { li { (problem(draft, each)) } } } },
         ),
     }
 }
 
-fn problem(problem: &Problem) -> Markup {
-    let field = match problem.file.as_str() {
-        FILE => Some("deploy-file"),
-        VARIABLES => Some("deploy-variables"),
-        _ => None,
-    };
+fn problem(draft: &StackDraft, problem: &Problem) -> Markup {
+    let others = draft
+        .texts
+        .others
+        .keys()
+        .enumerate()
+        .map(|(number, path)| (path.as_str(), format!("deploy-file-{number}")));
+    let own = [
+        (VARIABLES, "deploy-variables".to_owned()),
+        (draft.path.as_deref().unwrap_or(FILE), "deploy-file".to_owned()),
+    ];
+    // Problems name included files by their absolute paths.
+    let fitting = own
+        .into_iter()
+        .chain(others)
+        .filter(|(path, _)| std::path::Path::new(&problem.file).ends_with(path));
+    let field = fitting.max_by_key(|(path, _)| path.len()).map(|(_, field)| field);
     html! {
         @if let Some(field) = field.filter(|_| problem.line > 0) {
             button type="button" data-field=(field) data-line=(problem.line) data-column=(problem.column) {

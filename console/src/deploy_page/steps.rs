@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use client::calls::{CallError, Client};
 use client::stack::{
-    DeployOptions, FoundProject, Frontend, ImageOptions, Machine, Messages, ProjectOptions, ShownPlan,
-    StackError, prepare,
+    DeployOptions, FoundProject, Frontend, ImageOptions, Machine, Messages, OpenedStack, ProjectOptions,
+    ShownPlan, StackError, prepare,
 };
 use deploy::{Files, FolderEntry, Problem, ReadError};
 use model::spec::{ImageId, MountKind, Reading, StackSpec};
@@ -16,11 +16,12 @@ use proto::convert::WireError;
 use proto::host::{BuildOptions, ImageEvent, RegistryAuth};
 use tonic::Status;
 
-/// Names of the two texts of the form, in problems and in the command.
+use super::texts::{FormTexts, VARIABLES, as_in_field};
+
+/// Name of a file that has none, in problems and in the command.
 pub(super) const FILE: &str = "stack.yml";
-pub(super) const VARIABLES: &str = "stack.env";
 /// The folder in which relative paths begin. No machine has it.
-const FOLDER: &str = "/(browser)/files/stack";
+pub(super) const FOLDER: &str = "/(browser)/files/stack";
 /// All relative paths begin so, also those that lead to the parents of the folder.
 const ROOT: &str = "/(browser)";
 const NO_FILES: &str = "a file from the browser has no other files beside it: put the content into this file or into a variable, or deploy with the command line";
@@ -29,8 +30,11 @@ const NO_FILES: &str = "a file from the browser has no other files beside it: pu
 #[derive(Debug, Default, Clone)]
 pub(super) struct StackDraft {
     pub(super) name: String,
-    pub(super) file: String,
-    pub(super) variables: String,
+    pub(super) texts: FormTexts,
+    /// Path of the first file in the source; absent: [`FILE`].
+    pub(super) path: Option<String>,
+    /// The fingerprint of the texts with which a stack was opened; absent: the file describes the whole stack.
+    pub(super) opened: Option<String>,
     pub(super) compose: bool,
     pub(super) prune: bool,
     /// The index of the plan that the user has seen; absent: the user asks for the plan.
@@ -72,7 +76,14 @@ impl CallError for DraftError {}
 /// What became of a draft.
 pub(super) enum DraftOutcome {
     Deployed,
-    Planned { plan: Box<ShownPlan>, index: u64 },
+    /// The texts are those that were opened.
+    Unchanged,
+    /// With `saves`, the deploy stores new texts even if no object changes.
+    Planned {
+        plan: Box<ShownPlan>,
+        index: u64,
+        saves: bool,
+    },
     Failed(DraftError),
 }
 
@@ -139,21 +150,31 @@ impl StackDraft {
         for (field, value) in form_urlencoded::parse(body) {
             match &*field {
                 "name" => draft.name = value.trim().into(),
-                "file" => draft.file = value.into(),
-                "variables" => draft.variables = value.into(),
+                "file" => draft.texts.file = as_in_field(&value),
+                "variables" => draft.texts.variables = as_in_field(&value),
+                "path" => draft.path = Some(value.into()),
+                "opened" => draft.opened = Some(value.into()),
                 "compose" => draft.compose = true,
                 "prune" => draft.prune = true,
                 "index" => draft.index = value.parse().ok(),
-                _ => {}
+                other => draft.texts.others.extend(
+                    other
+                        .strip_prefix("file:")
+                        .map(|path| (path.to_owned(), as_in_field(&value))),
+                ),
             }
         }
         draft
     }
 
+    /// Whether a stack was opened, and its texts are as they were.
+    pub(super) fn is_unchanged(&self) -> bool {
+        self.opened == Some(self.texts.fingerprint())
+    }
+
     fn project(&self) -> (Machine, ProjectOptions) {
-        let texts = [(FILE, &self.file), (VARIABLES, &self.variables)];
-        // Browsers send the line ends of Windows.
-        let files = texts.map(|(name, text)| (format!("{FOLDER}/{name}"), text.replace("\r\n", "\n").into()));
+        let texts = [(FILE, &self.texts.file), (VARIABLES, &self.texts.variables)];
+        let files = texts.map(|(name, text)| (format!("{FOLDER}/{name}"), text.clone().into_bytes()));
         let machine = Machine {
             origin: model::spec::StackOrigin::Console,
             folder: FOLDER.into(),
@@ -180,6 +201,17 @@ impl StackDraft {
         client: &Client<DraftError>,
         frontend: &BrowserFrontend,
     ) -> Result<DeployStackRequest, DraftError> {
+        if let Some(opened) = &self.opened {
+            let stack = OpenedStack::read(client, &self.name, (FOLDER, FILE)).await?;
+            if FormTexts::of(&stack.source).fingerprint() != *opened {
+                frontend.warn("the files of the stack have changed since you opened them, and your texts take that change back: read the plan, or discard the draft");
+            }
+            let edited = self
+                .texts
+                .written_into(stack.source.clone())
+                .map_err(DraftError::Problems)?;
+            return stack.prepare(client, frontend, &edited, self.index).await;
+        }
         let (machine, project) = self.project();
         let mut project = FoundProject::find(&machine, &project, frontend)?.load()?;
         let options = DeployOptions {
@@ -196,9 +228,7 @@ impl StackDraft {
         let request = prepare(client, frontend, &mut project, &options).await?;
         let no_cluster =
             || DraftError::Refused("this host is in no cluster: make one with `rswarm swarm init`".into());
-        let request = request.ok_or_else(no_cluster)?;
-        refuse_relative_mounts(&request.stack.clone().unwrap_or_default().try_into()?)?;
-        Ok(request)
+        request.ok_or_else(no_cluster)
     }
 
     async fn carry_out(
@@ -206,7 +236,13 @@ impl StackDraft {
         client: &Client<DraftError>,
         frontend: &BrowserFrontend,
     ) -> Result<DraftOutcome, DraftError> {
+        if self.is_unchanged() {
+            return Ok(DraftOutcome::Unchanged);
+        }
         let mut request = self.request(client, frontend).await?;
+        let stack: StackSpec = request.stack.clone().unwrap_or_default().try_into()?;
+        refuse_relative_mounts(&stack)?;
+        let saves = stack.source.is_some_and(|source| source.is_edited);
         let mut refusal = None;
         if self.index.is_some() {
             match client.control().deploy_stack(request.clone()).await {
@@ -227,7 +263,7 @@ impl StackDraft {
         }
         plan.warnings.iter().for_each(|text| frontend.warn(text));
         let plan = Box::new(ShownPlan::new::<DraftError>(plan, Vec::new())?);
-        Ok(DraftOutcome::Planned { plan, index })
+        Ok(DraftOutcome::Planned { plan, index, saves })
     }
 
     /// Deploys the draft if it has the index of its plan, and otherwise plans it. Also returns the warnings.
@@ -241,7 +277,7 @@ impl StackDraft {
     pub(super) fn command(&self, index: u64) -> String {
         let options = [
             (
-                !self.variables.trim().is_empty(),
+                !self.texts.variables.trim().is_empty(),
                 format!(" --env-file {VARIABLES}"),
             ),
             (self.compose, " --compose".into()),
@@ -287,8 +323,11 @@ mod tests {
     fn convert(file: &str, compose: bool) -> Result<StackSpec, DraftError> {
         let draft = StackDraft {
             name: "shop".into(),
-            file: file.replace("REAL", concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")),
-            variables: "OWN=1\r\nCOPY=${CARGO_PKG_NAME}\r\n".into(),
+            texts: FormTexts {
+                file: file.replace("REAL", concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")),
+                variables: "OWN=1\r\nCOPY=${CARGO_PKG_NAME}\r\n".into(),
+                ..FormTexts::default()
+            },
             compose,
             ..StackDraft::default()
         };
@@ -303,6 +342,21 @@ mod tests {
         .stack;
         refuse_relative_mounts(&stack)?;
         Ok(stack)
+    }
+
+    #[test]
+    fn the_line_ends_of_a_browser_are_no_change() {
+        let texts = FormTexts {
+            file: "a\n".into(),
+            others: [(".env".into(), "b\n".into())].into(),
+            variables: "c\n".into(),
+        };
+        let body = format!(
+            "opened={}&file=a%0D%0A&file%3A.env=b%0D%0A&variables=c%0D%0A",
+            texts.fingerprint()
+        );
+        assert!(StackDraft::from_form(body.as_bytes()).is_unchanged());
+        assert!(!StackDraft::from_form(format!("{body}d").as_bytes()).is_unchanged());
     }
 
     #[test]

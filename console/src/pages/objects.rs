@@ -23,17 +23,19 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
         let (daemon, filter) = (&visit.daemon, [format!("stack={name}")]);
         let (mut control, request) = (daemon.control(), StackHistoryRequest { namespace: name.clone(), to: None });
         let services = reads::services(daemon, &filter, query.offset(), PAGE_ROWS).await?;
-        let (history, usage) = tokio::join!(
+        let (followed, history, usage) = tokio::join!(
+            reads::followed(daemon, &name),
             optional(daemon, control.stack_history(request)),
             reads::usage(daemon, Kind::Stack, &name, query.is_day),
         );
         let history = history.map(tonic::Response::into_inner).unwrap_or_default();
-        if services.total == 0 && history.revisions.is_empty() {
+        if services.total == 0 && history.revisions.is_empty() && followed.is_none() {
             return Err(PageError::not_found(format!("There is no stack {name}.")));
         }
         let list = html! { @if services.total > 0 { (card("Services", lists::services(&services.rows))) (pager(&query, services.total)) } };
         Ok(vec![
             ("head", stack::head(&name, &services.rows, &visit.rights)),
+            ("origin", stack::origin(&history, followed.as_ref(), now())),
             ("services", list),
             ("charts", chart::charts(usage.as_ref(), query.is_day)),
             ("history", stack::history(&history, &visit.rights, now())),

@@ -29,6 +29,21 @@ pub(super) async fn optional<T, E>(daemon: &Daemon, call: impl Future<Output = R
     tokio::time::timeout(OPTIONAL_TIMEOUT, call).await.ok()?.ok()
 }
 
+/// What a stack follows, and the names of its failed services; absent: it follows nothing, or the daemon does not tell.
+pub(crate) async fn followed(daemon: &Daemon, stack: &str) -> Option<(model::object::Follow, Vec<String>)> {
+    let request = proto::control::ListFollowsRequest {
+        name: stack.to_owned(),
+        is_service: false,
+    };
+    let listed = optional(daemon, daemon.follows().list_follows(request))
+        .await?
+        .into_inner()
+        .follows
+        .pop()?;
+    let follow = listed.follow.filter(|follow| follow.name == stack)?;
+    Some((follow.try_into().ok()?, listed.failed_services))
+}
+
 /// Lists at most `limit` objects after the first `offset`; with the limit 0, all.
 async fn list(
     daemon: &Daemon,

@@ -46,7 +46,7 @@ pub(crate) fn page(visit: &Visit, section: Section, title: &str, content: Markup
         header.side {
             (brand())
             (navigation(section, &visit.rights))
-            .visitor {
+            .visitor data-owner=(visit.draft_owner) {
                 strong { (visit.name) }
                 span.muted { (grants.join(", ")) }
                 @if visit.has_session { a href="/logout" { "Log out" } }
@@ -88,6 +88,7 @@ fn document(title: &str, class: &str, body: Markup) -> Html<String> {
                 link rel="icon" href="/assets/icon.svg";
                 (parts::style_sheet("console.css"))
                 (parts::script("console.js"))
+                (parts::script("draft.js"))
             }
             body class=(class) { (body) }
         }

@@ -6,11 +6,14 @@ use client::status;
 use maud::{Markup, html};
 use model::Timestamp;
 use model::access::{Rights, Role};
+use model::object::Follow;
 use proto::control::StackHistoryReply;
 
 use super::actions;
 use super::health::CountedService;
-use super::parts::{Tone, ago, badge, card, counted, cut, encoded, heading, link, table};
+use super::parts::{
+    Tone, ago, badge, card, counted, cut, encoded, facts, heading, link, notice, sentence, table,
+};
 use super::service::author;
 
 /// Groups services by their stacks. Services outside of stacks are left out.
@@ -60,9 +63,77 @@ pub(crate) fn list(stacks: &[(String, Vec<CountedService>)], now: Timestamp) -> 
 pub(crate) fn head(name: &str, services: &[CountedService], rights: &Rights) -> Markup {
     let beside = html! {
         (state(services))
-        .actions { @if rights.has(Role::Deploy, Some(name)) { a.button href={ "/deploy?stack=" (encoded(name)) } { "Deploy a file" } } (actions::of_stack(name, rights)) }
+        .actions { @if !services.is_empty() && rights.has(Role::Deploy, Some(name)) { a.button href={ "/deploy?stack=" (encoded(name)) } { "Edit" } } (actions::of_stack(name, rights)) }
     };
     heading(&[("Stacks", "/stacks")], name, beside)
+}
+
+fn commit(id: &str) -> Markup {
+    html! { @if !id.is_empty() { code title=(id) { (format!("{id:.12}")) } } }
+}
+
+/// Where the files of a stack came from. `followed` has what it follows, and its failed services.
+pub(crate) fn origin(
+    history: &StackHistoryReply,
+    followed: Option<&(Follow, Vec<String>)>,
+    now: Timestamp,
+) -> Markup {
+    let last = history
+        .revisions
+        .iter()
+        .rfind(|revision| !revision.origin.is_empty());
+    let mut rows =
+        Vec::from_iter(last.map(|last| ("Origin", html! { (last.origin) " " (commit(&last.commit)) })));
+    let mut troubles = Vec::new();
+    if let Some((follow, failed)) = followed {
+        rows.push(("Follows", html! { (follow.source()) }));
+        rows.extend(follow.deployed_at.map(|at| {
+            (
+                "Last deployed commit",
+                html! { (commit(&follow.deployed)) " " (ago(at, now)) },
+            )
+        }));
+        if !follow.paused.is_empty() {
+            troubles.push((
+                Tone::Warn,
+                format!(
+                    "the following is paused: {}. `{}` resumes it",
+                    follow.paused,
+                    follow.command("resume")
+                ),
+            ));
+        }
+        if let Some(failure) = &follow.failure {
+            let next = if failure.is_final {
+                ""
+            } else {
+                ", and is tried again"
+            };
+            troubles.push((
+                Tone::Bad,
+                format!(
+                    "commit {:.12} was not deployed{next}: {}",
+                    failure.version, failure.cause
+                ),
+            ));
+        }
+        if !follow.poll_error.is_empty() {
+            troubles.push((
+                Tone::Bad,
+                format!("the repository cannot be read: {}", follow.poll_error),
+            ));
+        }
+        if !failed.is_empty() {
+            troubles.push((
+                Tone::Bad,
+                format!("these services have failed: {}", failed.join(", ")),
+            ));
+        }
+    }
+    html! {
+        @for (tone, text) in troubles { (notice(tone, sentence(&text))) }
+        @if !rows.is_empty() { (card("Source", facts(&rows))) }
+    }
 }
 
 /// The revisions of a stack, the newest first.
@@ -79,10 +150,11 @@ pub(crate) fn history(history: &StackHistoryReply, rights: &Rights, now: Timesta
                 td { (ago(Timestamp(made.at_ms), now)) }
                 td { (author(&made.by)) }
                 td { (made.cause) }
+                td.wrap { (cut(&revision.origin)) " " (commit(&revision.commit)) }
                 td.wrap.mono { (cut(&status::stack_changes(revision))) }
                 td.num { @if age > 0 { (actions::to_stack_revision(&revision.namespace, revision.number, rights)) } }
             }
         }
     };
-    html! { @if !history.revisions.is_empty() { (card("History", table(&["Revision", "Made", "By", "Cause", "Changes", ""], rows))) } }
+    html! { @if !history.revisions.is_empty() { (card("History", table(&["Revision", "Made", "By", "Cause", "Origin", "Changes", ""], rows))) } }
 }

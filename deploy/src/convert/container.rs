@@ -120,6 +120,7 @@ fn security_opt(
             let content = bytes
                 .and_then(text::decode)
                 .map_err(|why| format!("read {file}: {why}"))?;
+            stack.environment.files.note_source(&file, &content);
             container.options.seccomp = grammar::parse_seccomp_profile(&file, content)?;
         }
         Ok(())

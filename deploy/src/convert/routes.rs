@@ -83,6 +83,7 @@ fn complete_pages(
         // Beyond this size, the rules of the manager refuse the service.
         if !path.is_empty() && *bytes <= ROUTE_RULES_MAX {
             *html = read_page(stack.environment.files, &stack.path(path))?;
+            stack.environment.files.note_source(&stack.path(path), html);
             *bytes += html.len();
         }
         Ok(())

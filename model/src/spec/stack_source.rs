@@ -64,6 +64,8 @@ pub struct StackSource {
     pub omitted: Vec<String>,
     /// Whether all files and variables are left out, because they are too large.
     pub is_too_large: bool,
+    /// Whether the console has changed the texts. The project still belongs to its origin and its folder.
+    pub is_edited: bool,
 }
 
 impl StackSource {
@@ -102,6 +104,7 @@ impl StackSource {
             folder: self.folder.clone(),
             folder_id: self.folder_id.clone(),
             is_too_large: true,
+            is_edited: self.is_edited,
             ..Self::default()
         }
     }
@@ -153,13 +156,15 @@ impl StackSource {
                 ..
             } => format!("{repository}#{reference}:{path}"),
         };
-        format!("{place:.500}").replace(char::is_control, "?")
+        let is_marked = self.is_edited && self.origin != StackOrigin::Console;
+        let edited = if is_marked { ", edited in the console" } else { "" };
+        format!("{place:.500}{edited}").replace(char::is_control, "?")
     }
 
-    /// The id of the commit; absent for other origins.
+    /// The id of the commit; absent for other origins, and after an edit.
     pub fn commit(&self) -> Option<&str> {
         match &self.origin {
-            StackOrigin::Commit { commit, .. } => Some(commit),
+            StackOrigin::Commit { commit, .. } => (!self.is_edited).then_some(commit.as_str()),
             StackOrigin::Node { .. } | StackOrigin::Outside { .. } | StackOrigin::Console => None,
         }
     }

@@ -23,7 +23,7 @@ enums! {
 
 messages! {
     s: StackSource, w::StackSource {
-        origin, folder, folder_id, home, compose_files, env_files, profiles, files, variables, omitted, is_too_large
+        origin, folder, folder_id, home, compose_files, env_files, profiles, files, variables, omitted, is_too_large, is_edited
     };
 }
 

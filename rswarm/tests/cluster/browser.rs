@@ -239,14 +239,22 @@ fn a_deploy_applies_the_plan_that_was_shown(tour: &Tour) -> Outcome {
 
     tour.open("/deploy?stack=blog")?.click("#deploy-plan")?;
     browser.shows("main", "nothing to do")?;
-    browser.value("$('#deploy-file').value = $('#deploy-file').value.replace('mine', 'new')")?;
+    browser.wait("$('#deploy-file').value.includes('# fine')")?;
+    browser.fill("#deploy-variables", "OWN=new")?;
+    // The draft survives another page.
+    tour.open("/deploy?stack=blog")?
+        .shows("#deploy-state", "your draft")?;
     browser.click("#deploy-plan")?;
     browser.shows("#deploy-changes", "mine- → new-")?;
     bed.ok(1, "service update -d --env-add OTHER=1 blog_web")?;
     browser.click("#deploy-apply")?;
     browser.shows("main", "Nothing was deployed")?;
-    browser.shows("#deploy-changes", "- environment.OTHER")?;
-    contains(&bed.ok(1, "service inspect blog_web")?, "SEEN=mine-")
+    contains(&bed.ok(1, "service inspect blog_web")?, "SEEN=mine-")?;
+    browser.click("#deploy-apply")?;
+    browser.wait("location.pathname == '/stacks/blog'")?;
+    let service = bed.ok(1, "service inspect blog_web")?;
+    contains(&service, "OTHER=1")?;
+    contains(&service, "SEEN=new-")
 }
 
 /// Another port of the same name is the same site, so the browser sends the cookie with its requests.

@@ -58,6 +58,11 @@ pub fn deploy_stack(
     externals(state, &stack)?;
     super::stack_origin::check_deploy(state, &stack)?;
     let mut change = StackUpdate::new(state, "deploy");
+    // An edit in the console keeps the changes of other commands.
+    change.scratch.occasion.bypasses_source = stack.source.as_ref().is_some_and(|source| source.is_edited)
+        && state.stack(&stack.namespace).is_some_and(|known| {
+            (known.history.last()).is_some_and(|last| stacks::differs_from_source(state, known, last.number))
+        });
     if stack.reading == Reading::Compose {
         change
             .warnings

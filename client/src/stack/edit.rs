@@ -1,0 +1,350 @@
+//! Edits a running stack without its folder. Both the opened and the edited files are converted, and only their difference is deployed.
+
+mod change;
+mod merge;
+mod stand_ins;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use deploy::export::{SwarmSpecs, divide, stack_file};
+use deploy::{Converted, ProjectNode, ServiceImage};
+use model::object::Object;
+use model::spec::{ImageRef, Reading, Route, ServiceSpec, StackOrigin, StackSource, Starts};
+use proto::control::{DeployStackRequest, GetStackSourceRequest, StackHistoryRequest};
+use proto::types::Kind;
+
+use super::frontend::{Frontend, Messages, StackError};
+use super::images::ImageOptions;
+use super::machine::Machine;
+use super::prepare::{Deploy, DeployOptions, check, check_level};
+use super::project::{FoundProject, ProjectOptions, STANDARD_INPUT};
+use super::{host_paths, node_volumes};
+use crate::calls::{CallError, Client};
+use stand_ins::{STAND_IN, SourceFiles, StandIns};
+
+const NO_BUILDS: ImageOptions = ImageOptions {
+    build: Some(false),
+    pull: None,
+    resolve: None,
+    share_logins: false,
+};
+
+/// Hides the warnings about the opened files.
+struct NoMessages;
+
+impl Messages for NoMessages {
+    fn note(&self, _: &str) {}
+    fn warn(&self, _: &str) {}
+}
+
+/// A stack in an editor.
+#[derive(Default)]
+pub struct OpenedStack {
+    /// Its files and variables.
+    pub source: StackSource,
+    /// Whether the cluster keeps no files, so that `source` was written from the services.
+    pub is_export: bool,
+    /// Whether other commands have changed the services since the deploy of the source.
+    pub is_changed: bool,
+    name: String,
+    reading: Reading,
+    live: Vec<Object>,
+}
+
+/// One version of the files after its conversion.
+struct ConvertedSource {
+    converted: Converted,
+    /// What the conversion has read.
+    source: StackSource,
+    compose: deploy::Compose,
+}
+
+impl OpenedStack {
+    /// Reads a stack. One without a source gets a `file` in `folder`.
+    ///
+    /// # Errors
+    /// The stack has no services, or the user may not read its source.
+    pub async fn read<E: CallError>(
+        client: &Client<E>,
+        name: &str,
+        (folder, file): (&str, &str),
+    ) -> Result<Self, E> {
+        let mut stack = Self {
+            name: name.to_owned(),
+            ..Self::default()
+        };
+        for kind in [Kind::Service, Kind::Network, Kind::Secret, Kind::Config] {
+            let objects = client.list(kind, &[super::label(name)]).await?;
+            stack.live.extend(
+                objects
+                    .into_iter()
+                    .filter(|object| !object.is_earlier() && !object.is_one_off()),
+            );
+        }
+        if stack.services().is_empty() {
+            let text = format!("stack {name} has no services to edit: roll it back, or deploy a file");
+            return Err(tonic::Status::not_found(text).into());
+        }
+        let request = StackHistoryRequest {
+            namespace: name.to_owned(),
+            to: None,
+        };
+        let last = match client.control().stack_history(request).await {
+            Ok(history) => history.into_inner().revisions.pop(),
+            // A stack of an older release has no history.
+            Err(status)
+                if matches!(
+                    status.code(),
+                    tonic::Code::NotFound | tonic::Code::Unimplemented | tonic::Code::FailedPrecondition
+                ) =>
+            {
+                None
+            }
+            Err(status) => return Err(status.into()),
+        };
+        if last
+            .as_ref()
+            .is_some_and(|last| last.reading() == proto::types::Reading::Compose)
+        {
+            stack.reading = Reading::Compose;
+        }
+        if last.is_some() && client.info().await?.level >= model::Level::SOURCES.number() {
+            let request = GetStackSourceRequest {
+                namespace: name.to_owned(),
+                point: None,
+            };
+            let reply = client.control().get_stack_source(request).await?.into_inner();
+            (stack.source, stack.is_changed) = (reply.source.unwrap_or_default().into(), reply.is_changed);
+        }
+        if stack
+            .source
+            .compose_files
+            .first()
+            .is_none_or(|path| !stack.source.files.contains_key(path))
+        {
+            stack.export(folder, file);
+        }
+        Ok(stack)
+    }
+
+    fn services(&self) -> Vec<Arc<ServiceSpec>> {
+        let spec = |object: &Object| {
+            if let Object::Service(service) = object {
+                Some(service.spec.clone())
+            } else {
+                None
+            }
+        };
+        self.live.iter().filter_map(spec).collect()
+    }
+
+    /// Secrets and configs become external. A file cannot name a service that lacks the prefix of its stack.
+    fn export(&mut self, folder: &str, file: &str) {
+        let mut specs = SwarmSpecs::default();
+        for object in &self.live {
+            match object {
+                Object::Service(s) if s.spec.name.starts_with(&format!("{}_", self.name)) => {
+                    specs.services.push(as_written(&s.spec))
+                }
+                Object::Network(network) => specs.networks.push(network.spec.clone()),
+                _ => {}
+            }
+        }
+        let text = divide(&specs).stacks.first().map(stack_file).unwrap_or_default();
+        self.is_export = true;
+        self.source = StackSource {
+            folder: folder.into(),
+            home: folder.into(),
+            compose_files: vec![file.into()],
+            files: [(file.to_owned(), text)].into(),
+            ..StackSource::default()
+        };
+    }
+
+    fn convert_one(
+        &self,
+        source: &StackSource,
+        files: SourceFiles,
+        out: &impl Messages,
+    ) -> Result<ConvertedSource, StackError> {
+        let omitted = source
+            .omitted
+            .iter()
+            .map(|name| (name.clone(), format!("{STAND_IN}_{name}")));
+        let machine = Machine {
+            origin: StackOrigin::Console,
+            folder: source.folder.clone(),
+            home: source.home.clone(),
+            vars: omitted.chain(source.variables.clone()).collect(),
+            files: Box::new(files),
+        };
+        let options = ProjectOptions {
+            reading: if self.is_export {
+                Reading::Swarm
+            } else {
+                self.reading
+            },
+            files: source.compose_files.clone(),
+            standard_input: source
+                .files
+                .get(STANDARD_INPUT)
+                .cloned()
+                .unwrap_or_default()
+                .into_bytes(),
+            name: Some(self.name.clone()),
+            env_files: source.env_files.clone(),
+            profiles: source.profiles.clone(),
+            ..ProjectOptions::default()
+        };
+        let node = if let StackOrigin::Node { id, .. } = source.origin {
+            ProjectNode::Local(id)
+        } else {
+            ProjectNode::Remote
+        };
+        let mounts = Vec::from_iter(
+            self.services()
+                .iter()
+                .flat_map(|spec| spec.task.container.mounts.clone()),
+        );
+        let mut project = FoundProject::find(&machine, &options, out)?.load()?;
+        let mut converted = check(&mut project, (node, &mounts), &NO_BUILDS, out)?;
+        converted
+            .stack
+            .services
+            .iter_mut()
+            .flat_map(|spec| &mut spec.routes)
+            .for_each(Route::normalize);
+        let mut read = StackSource {
+            origin: source.origin.clone(),
+            folder_id: source.folder_id.clone(),
+            is_edited: true,
+            ..project.source(node, "")
+        };
+        read.files.retain(|path, _| source.files.contains_key(path));
+        read.env_files.retain(|path| source.files.contains_key(path));
+        read.variables.retain(|_, value| !value.contains(STAND_IN));
+        read.omitted.extend(source.omitted.iter().cloned());
+        read.omitted.sort();
+        read.omitted.dedup();
+        Ok(ConvertedSource {
+            converted,
+            source: read,
+            compose: project.compose,
+        })
+    }
+
+    /// Converts the opened and the edited files.
+    fn convert(&self, edited: &StackSource, out: &impl Messages) -> Result<[ConvertedSource; 2], StackError> {
+        let stand_ins = StandIns::default();
+        let files =
+            |source: &StackSource, invents| SourceFiles::new(source, &self.live, stand_ins.clone(), invents);
+        let opened = self.convert_one(&self.source, files(&self.source, true), &NoMessages).map_err(|why| {
+            StackError::Refused(format!("stack {} cannot be edited without its folder, so deploy it with the command line:\n{why}", self.name))
+        })?;
+        Ok([opened, self.convert_one(edited, files(edited, false), out)?])
+    }
+
+    /// Returns the request that deploys the difference between [`Self::source`] and `edited`. It builds and pulls nothing.
+    ///
+    /// # Errors
+    /// The files have mistakes, or the edit needs a file that only the project's folder has.
+    pub async fn prepare<F: Frontend>(
+        &self,
+        client: &Client<F::Error>,
+        frontend: &F,
+        edited: &StackSource,
+        check_index: Option<u64>,
+    ) -> Result<DeployStackRequest, F::Error> {
+        let [opened, edited] = self.convert(edited, frontend)?;
+        let (mut was, mut is, stored) = (opened.converted, edited.converted, self.services());
+        host_paths::place(client, &NoMessages, &mut was, &stored).await?;
+        host_paths::place(client, frontend, &mut is, &stored).await?;
+        let mut stack = change::apply(&was.stack, &is.stack, &self.live)?;
+        stack.reading = self.reading;
+        stack.starts = (self.reading == Reading::Compose).then(Starts::default);
+        stack.source = (!self.is_export).then(|| Arc::new(edited.source));
+        let options = DeployOptions {
+            images: NO_BUILDS,
+            prune: true,
+            check_index,
+            is_dry_run: true,
+            ..DeployOptions::default()
+        };
+        check_level(&client.info().await?, &stack, &options)?;
+        client.write_jobs_for_leader(&mut stack.services).await;
+        let inputs = |image: &ServiceImage| image.build.as_ref().map(|build| build.inputs.clone());
+        for image in is.images.iter().filter(|image| image.build.is_some()) {
+            if !was
+                .images
+                .iter()
+                .any(|old| old.service == image.service && inputs(old) == inputs(image))
+            {
+                frontend.warn(&format!("service {}: an edit builds nothing, so its new `build` has no effect: run `rswarm up --build` in the project's folder", image.service));
+            }
+        }
+        // Only services with another image or other mounts go through the lookups, so a tag that has moved changes nothing.
+        let (mut settled, mut images, mut image_mounts) = (Vec::new(), Vec::new(), Vec::new());
+        for mut spec in std::mem::take(&mut stack.services) {
+            let new = &mut spec.task.container;
+            let old = stored
+                .iter()
+                .find(|old| old.name == spec.name)
+                .map(|old| &old.task.container);
+            let is_same = old.is_some_and(|old| old.image == new.image && old.mounts == new.mounts);
+            let Some(number) = is
+                .images
+                .iter()
+                .position(|image| !is_same && image.service == spec.name)
+            else {
+                settled.push(spec);
+                continue;
+            };
+            if let Some(mounts) = is.image_mounts.get(number) {
+                new.mounts.retain(|mount| !mount.is_of_image());
+                image_mounts.push(mounts.clone());
+            }
+            images.push(is.images[number].clone());
+            stack.services.push(spec);
+        }
+        if is.stack.reading == Reading::Compose {
+            node_volumes::check_external(
+                client,
+                frontend,
+                &stack.services,
+                &edited.compose.external_volumes(),
+            )
+            .await?;
+        }
+        let deploy = Deploy {
+            client,
+            frontend,
+            options: &options,
+            strict: false,
+            image_mounts: &image_mounts,
+            stack,
+        };
+        let mut request = deploy.with_images(&images, &stored).await?;
+        request
+            .keep_images
+            .extend(settled.iter().map(|spec| spec.name.clone()));
+        if let Some(stack) = &mut request.stack {
+            stack
+                .services
+                .extend(settled.iter().map(proto::types::ServiceSpec::from));
+        }
+        Ok(request)
+    }
+}
+
+/// Gives a service the name that its image had in the file, unless it has got another image since.
+fn as_written(spec: &ServiceSpec) -> ServiceSpec {
+    let mut spec = spec.clone();
+    let image = &mut spec.task.container.image;
+    let is_same = |name: &&String| ImageRef::parse(name).key() == ImageRef::parse(image).key();
+    if let Some(written) = spec.labels.get(deploy::IMAGE_LABEL).filter(is_same) {
+        image.clone_from(written);
+    }
+    spec
+}

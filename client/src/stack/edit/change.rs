@@ -1,0 +1,156 @@
+//! Makes the stack that an edit asks for: the live objects, with the difference between the opened and the edited files.
+
+use std::collections::BTreeSet;
+
+use model::object::Object;
+use model::spec::{FileSpec, NetworkSpec, ServiceSpec, StackSpec};
+use model::{ConfigId, SecretId};
+
+use super::merge;
+use super::stand_ins::STAND_IN;
+use crate::stack::frontend::StackError;
+
+fn unknown(what: &str, name: &str) -> StackError {
+    StackError::Refused(format!(
+        "{what} {name}: this edit needs a file or a secret variable that the cluster does not keep: set the variable, or deploy with the command line"
+    ))
+}
+
+/// The names of the objects of one kind that a stack defines, and of its external ones.
+fn names<T>(own: &[T], name: fn(&T) -> &String, external: &[String]) -> BTreeSet<String> {
+    own.iter().map(name).chain(external).cloned().collect()
+}
+
+/// Keeps the secrets or configs that the edit has changed. The others of the `live` ones become external, unless the edit has removed them.
+fn files<const IS_SECRET: bool>(
+    opened: &[FileSpec<IS_SECRET>],
+    (edited, external): (&mut Vec<FileSpec<IS_SECRET>>, &mut Vec<String>),
+    live: Vec<String>,
+) -> Result<(), StackError> {
+    let wanted = names(edited, |file| &file.name, external);
+    edited.retain(|file| !opened.contains(file));
+    let (had, changed) = (
+        names(opened, |file| &file.name, &[]),
+        names(edited, |file| &file.name, &[]),
+    );
+    external.extend(
+        live.into_iter()
+            .filter(|name| !changed.contains(name) && (wanted.contains(name) || !had.contains(name))),
+    );
+    let lacking = edited
+        .iter()
+        .find(|file| String::from_utf8_lossy(&file.data).contains(STAND_IN));
+    lacking.map_or(Ok(()), |file| {
+        Err(unknown(if IS_SECRET { "secret" } else { "config" }, &file.name))
+    })
+}
+
+fn service<'a>(stack: &'a StackSpec, name: &str) -> Option<&'a ServiceSpec> {
+    stack.services.iter().find(|spec| spec.name == name)
+}
+
+fn network<'a>(stack: &'a StackSpec, name: &str) -> Option<&'a NetworkSpec> {
+    stack.networks.iter().find(|spec| spec.name == name)
+}
+
+/// The result names each object that stays, so a deploy that prunes removes only what the edit has removed.
+pub(super) fn apply(
+    opened: &StackSpec,
+    edited: &StackSpec,
+    live: &[Object],
+) -> Result<StackSpec, StackError> {
+    let mut stack = StackSpec {
+        services: Vec::new(),
+        networks: Vec::new(),
+        ..edited.clone()
+    };
+    // Commands may have replaced an external object of the files, and removed it.
+    stack
+        .external_networks
+        .retain(|name| !opened.external_networks.contains(name));
+    stack
+        .external_secrets
+        .retain(|name| !opened.external_secrets.contains(name));
+    stack
+        .external_configs
+        .retain(|name| !opened.external_configs.contains(name));
+    let (mut secrets, mut configs) = (Vec::new(), Vec::new());
+    for object in live {
+        let name = object.name();
+        match object {
+            Object::Service(is) => {
+                stack
+                    .services
+                    .extend(match (service(opened, name), service(edited, name)) {
+                        (Some(was), Some(wanted)) => Some(merge::service(was, wanted, &is.spec)),
+                        (Some(_), None) => None,
+                        (None, wanted) => Some(wanted.unwrap_or(&*is.spec).clone()),
+                    })
+            }
+            Object::Network(is) => match (network(opened, name), network(edited, name)) {
+                (Some(was), Some(wanted)) if was != wanted => {
+                    stack.networks.push(merge::network(was, wanted, &is.spec))
+                }
+                (Some(_), None) => {}
+                (None, Some(wanted)) => stack.networks.push(wanted.clone()),
+                _ => stack.external_networks.push(name.to_owned()),
+            },
+            Object::Secret(_) => secrets.push(name.to_owned()),
+            Object::Config(_) => configs.push(name.to_owned()),
+            _ => {}
+        }
+    }
+    files(
+        &opened.secrets,
+        (&mut stack.secrets, &mut stack.external_secrets),
+        secrets,
+    )?;
+    files(
+        &opened.configs,
+        (&mut stack.configs, &mut stack.external_configs),
+        configs,
+    )?;
+    // A service of the files that does not exist stays away until the edit touches it.
+    let present = names(&stack.services, |spec| &spec.name, &[]);
+    let new = edited
+        .services
+        .iter()
+        .filter(|spec| !present.contains(&spec.name) && !opened.services.contains(spec));
+    stack.services.extend(new.cloned());
+    let present = names(&stack.networks, |spec| &spec.name, &stack.external_networks);
+    let joined = BTreeSet::from_iter(
+        stack
+            .services
+            .iter()
+            .flat_map(|s| &s.task.networks)
+            .map(|n| n.name.clone()),
+    );
+    let new = edited
+        .networks
+        .iter()
+        .filter(|spec| !present.contains(&spec.name) && joined.contains(&spec.name));
+    stack.networks.extend(new.cloned());
+    for spec in &mut stack.services {
+        if format!("{spec:?}").contains(STAND_IN) {
+            return Err(unknown("service", &spec.name));
+        }
+        // In a request, another number asks for new tasks, and an id for one version of a file.
+        spec.task.force_update = 0;
+        let container = &mut spec.task.container;
+        for secret in container
+            .secrets
+            .iter_mut()
+            .filter(|s| stack.secrets.iter().any(|new| new.name == s.name))
+        {
+            secret.id = SecretId::NIL;
+        }
+        for config in container
+            .configs
+            .iter_mut()
+            .filter(|c| stack.configs.iter().any(|new| new.name == c.name))
+        {
+            config.id = ConfigId::NIL;
+        }
+    }
+    Ok(stack)
+}

@@ -1,0 +1,190 @@
+//! An edit changes what its text changes, and keeps all else.
+
+use model::object::{Meta, Network, Service, StoredFile};
+use model::spec::{FileSpec, ServiceMode, StackSpec};
+use model::{ConfigId, NetworkId, NodeId, SecretId, ServiceId};
+
+use super::*;
+use crate::stack::machine::Disk;
+
+const FILE: &str = "# The shop.
+services:
+  web:
+    build: .
+    environment: {A: one, B: $B}
+    env_file: [{path: absent.env, required: false}]
+    ports: ['127.0.0.1:8080:80']
+    routes: [{host: Shop.example.com, port: 80}]
+    volumes: ['./data:/data', './conf:/conf:ro']
+    secrets: [key, word]
+    depends_on: {once: {condition: service_completed_successfully}}
+  once: {image: tool, restart: 'no'}
+secrets: {key: {file: key.txt}, word: {environment: WORD}}
+";
+
+fn stored<Id, const IS_SECRET: bool>(id: Id, spec: FileSpec<IS_SECRET>) -> Arc<StoredFile<Id, IS_SECRET>> {
+    Arc::new(StoredFile {
+        id,
+        meta: Meta::default(),
+        owner: None,
+        is_earlier: false,
+        spec: Arc::new(spec),
+    })
+}
+
+/// The stack after an `up` in a folder that is gone, and after commands have changed its service `web`.
+fn deployed() -> OpenedStack {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::create_dir(folder.path().join("conf")).unwrap();
+    for (name, text) in [
+        ("compose.yaml", FILE),
+        ("Dockerfile", "FROM a"),
+        ("key.txt", "k"),
+        ("conf/a", "a"),
+    ] {
+        std::fs::write(folder.path().join(name), text).unwrap();
+    }
+    let machine = Machine {
+        origin: StackOrigin::Outside { host: "h".into() },
+        folder: folder.path().display().to_string(),
+        home: "/root".into(),
+        vars: [("B".into(), "b".into()), ("WORD".into(), "w".into())].into(),
+        files: Box::new(Disk),
+    };
+    let options = ProjectOptions {
+        reading: Reading::Compose,
+        name: Some("shop".into()),
+        ..ProjectOptions::default()
+    };
+    let mut project = FoundProject::find(&machine, &options, &NoMessages)
+        .unwrap()
+        .load()
+        .unwrap();
+    let node = ProjectNode::Local(NodeId(1));
+    let mut stack = project.convert(node, &[]).unwrap().stack;
+    stack.services.sort_by_key(|spec| spec.name != "shop_web");
+    let web = &mut stack.services[0];
+    web.routes.iter_mut().for_each(Route::normalize);
+    web.mode = ServiceMode::Replicated { replicas: 3 };
+    web.task.container.image += &format!("@sha256:{}", "a".repeat(64));
+    web.task.container.env.push("LATER=1".into());
+    let mut live = Vec::from_iter(
+        stack
+            .services
+            .into_iter()
+            .map(|spec| Object::Service(Arc::new(Service::new(ServiceId(1), Meta::default(), spec)))),
+    );
+    live.extend(stack.networks.into_iter().map(|spec| {
+        Object::Network(Arc::new(Network {
+            id: NetworkId::NIL,
+            meta: Meta::default(),
+            owner: None,
+            spec,
+            subnets: Vec::new(),
+            vni: 0,
+        }))
+    }));
+    live.extend(
+        stack
+            .secrets
+            .into_iter()
+            .map(|spec| Object::Secret(stored(SecretId::NIL, spec))),
+    );
+    live.extend(
+        stack
+            .configs
+            .into_iter()
+            .map(|spec| Object::Config(stored(ConfigId::NIL, spec))),
+    );
+    OpenedStack {
+        source: project.source(node, "h"),
+        name: "shop".into(),
+        reading: Reading::Compose,
+        live,
+        ..OpenedStack::default()
+    }
+}
+
+fn edit(stack: &OpenedStack, from: &str, to: &str) -> Result<(StackSpec, StackSource), StackError> {
+    let mut source = stack.source.clone();
+    source
+        .files
+        .values_mut()
+        .for_each(|text| *text = text.replace(from, to));
+    assert_ne!(source, stack.source);
+    let [opened, edited] = stack.convert(&source, &NoMessages)?;
+    Ok((
+        change::apply(&opened.converted.stack, &edited.converted.stack, &stack.live)?,
+        edited.source,
+    ))
+}
+
+#[test]
+fn one_key_changes_one_field_with_and_without_a_source() {
+    let mut exported = deployed();
+    exported.export("/none", "stack.yml");
+    for stack in [deployed(), exported] {
+        let live = || Vec::from_iter(stack.services().into_iter().map(Arc::unwrap_or_clone));
+        let (mut variable, mut port) = (live(), live());
+        variable[0].task.container.env[0] = "A=two".into();
+        port[0].endpoint.ports[0].published = 9090;
+        for (from, to, wanted) in [
+            ("services:", "services: # all", live()),
+            ("A: one", "A: two", variable),
+            ("8080", "9090", port),
+        ] {
+            let (made, _) = edit(&stack, from, to).unwrap();
+            assert_eq!(made.services, wanted, "{to}");
+            assert!(made.secrets.is_empty() && made.configs.is_empty() && made.networks.is_empty());
+            assert_eq!(
+                [
+                    made.external_secrets,
+                    made.external_configs,
+                    made.external_networks
+                ]
+                .concat()
+                .len(),
+                4
+            );
+        }
+    }
+}
+
+#[test]
+fn the_source_of_an_edit_keeps_its_place_and_has_no_stand_in() {
+    let stack = deployed();
+    let mut wanted = StackSource {
+        is_edited: true,
+        ..stack.source.clone()
+    };
+    wanted
+        .files
+        .insert("compose.yaml".into(), FILE.replace("A: one", "A: two"));
+    assert_eq!(edit(&stack, "A: one", "A: two").unwrap().1, wanted);
+}
+
+#[test]
+fn files_that_have_travelled_go_with_their_mount() {
+    let (made, _) = edit(&deployed(), ", './conf:/conf:ro'", "").unwrap();
+    let container = &made.services[0].task.container;
+    assert_eq!(
+        (
+            container.mounts.len(),
+            container.configs.len(),
+            made.external_configs.len()
+        ),
+        (1, 0, 0)
+    );
+}
+
+#[test]
+fn unknown_content_is_never_deployed() {
+    for (from, to) in [
+        ("key.txt", "other.txt"),
+        ("key.txt", "Dockerfile"),
+        ("A: one", "A: $WORD"),
+        ("absent.env", "/etc/hostname"),
+    ] {
+        assert!(edit(&deployed(), from, to).is_err(), "{to}");
+    }
+}
