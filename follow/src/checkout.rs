@@ -1,18 +1,326 @@
 //! The files of one commit, as a stack file sees them.
 
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use deploy::{EntryKind, Files, FolderEntry, ReadError};
+use model::spec::SECRET_MAX;
+use tempfile::TempDir;
+
+use crate::sops;
+
 /// The folder at which every checkout appears, so that specs do not depend on the manager or the commit.
 pub const ROOT: &str = "/repository";
+/// Most links in one path, as in Linux.
+const LINKS_MAX: usize = 40;
+/// Most bytes of a file that is read: those of the largest stack file.
+const READ_MAX: usize = 4 << 20;
+/// Most bytes of the pointer that stands for a file of Git LFS.
+const POINTER_MAX: usize = 1024;
 
-/// The files of one commit. The last clone deletes them.
+/// The files of one commit. They never change, and the last clone deletes them.
 #[derive(Clone)]
-pub struct Checkout {}
-
-impl Checkout {
-    /// Decrypts the files of SOPS with this age identity when they are read.
-    pub fn with_identity(self, identity: [u8; 32]) -> Self;
-
-    /// Returns the folder on disk for a build context below [`ROOT`]. Its encrypted files stay encrypted.
-    pub fn build_context(&self, path: &str) -> Result<PathBuf, ReadError>;
+pub struct Checkout {
+    folder: Arc<TempDir>,
+    submodules: Arc<BTreeSet<PathBuf>>,
+    identity: Option<[u8; 32]>,
 }
 
-impl Files for Checkout {}
+fn read_error(error: io::Error) -> ReadError {
+    match error.kind() {
+        ErrorKind::NotFound => ReadError::Missing,
+        ErrorKind::NotADirectory => ReadError::IsNoFolder,
+        _ => ReadError::Other(error.to_string()),
+    }
+}
+
+fn refusal(path: &Path, why: &str) -> ReadError {
+    ReadError::Other(format!("{} {why}", path.display()))
+}
+
+fn leads_out(path: &Path) -> ReadError {
+    refusal(
+        path,
+        "leads out of the repository: use only files of the repository",
+    )
+}
+
+impl Checkout {
+    pub(crate) fn new(folder: TempDir, submodules: Vec<PathBuf>) -> Self {
+        Self {
+            folder: Arc::new(folder),
+            submodules: Arc::new(submodules.into_iter().collect()),
+            identity: None,
+        }
+    }
+
+    /// Decrypts the files of SOPS with this age identity when they are read.
+    pub fn with_identity(mut self, identity: [u8; 32]) -> Self {
+        self.identity = Some(identity);
+        self
+    }
+
+    /// Returns the folder on disk for a build context below [`ROOT`]. Its encrypted files stay encrypted.
+    /// The caller must not follow the links in it.
+    ///
+    /// # Errors
+    /// The path is no folder of the repository, or the folder is incomplete: it has a submodule or a file of Git LFS.
+    pub fn build_context(&self, path: &str) -> Result<PathBuf, ReadError> {
+        let context = self.resolve(path)?;
+        let mut open = vec![context.clone()];
+        while let Some(folder) = open.pop() {
+            self.refuse_submodule(&folder)?;
+            for entry in fs::read_dir(self.on_disk(&folder)).map_err(read_error)? {
+                let entry = entry.map_err(read_error)?;
+                let (found, path) = (
+                    entry.metadata().map_err(read_error)?,
+                    folder.join(entry.file_name()),
+                );
+                if found.is_dir() {
+                    open.push(path);
+                } else if found.is_file() && found.len() <= POINTER_MAX as u64 {
+                    self.stored(&path)?;
+                }
+            }
+        }
+        Ok(self.on_disk(&context))
+    }
+
+    fn on_disk(&self, inner: &Path) -> PathBuf {
+        self.folder.path().join(inner)
+    }
+
+    fn refuse_submodule(&self, inner: &Path) -> Result<(), ReadError> {
+        if self.submodules.contains(inner) {
+            return Err(refusal(
+                inner,
+                "is a submodule, which is not fetched: commit its files, or use an image",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Returns a path without links, relative to the checkout. No step looks outside, so no error tells which files the host has.
+    fn resolve(&self, path: &str) -> Result<PathBuf, ReadError> {
+        let path = Path::new(path);
+        let inner = path.strip_prefix(ROOT).map_err(|_| leads_out(path))?;
+        self.descend(PathBuf::new(), inner, path, &mut 0)
+    }
+
+    /// Follows `path` from the folder `at`. `name` is the link or path that an error names.
+    fn descend(
+        &self,
+        mut at: PathBuf,
+        path: &Path,
+        name: &Path,
+        links: &mut usize,
+    ) -> Result<PathBuf, ReadError> {
+        for part in path.components() {
+            let next = match part {
+                Component::Normal(part) => at.join(part),
+                Component::CurDir => continue,
+                Component::ParentDir if at.pop() => continue,
+                Component::ParentDir | Component::RootDir | Component::Prefix(_) => {
+                    return Err(leads_out(name));
+                }
+            };
+            self.refuse_submodule(&next)?;
+            let real = self.on_disk(&next);
+            at = if !fs::symlink_metadata(&real).map_err(read_error)?.is_symlink() {
+                next
+            } else if *links < LINKS_MAX {
+                *links += 1;
+                self.descend(at, &fs::read_link(&real).map_err(read_error)?, &next, links)?
+            } else {
+                return Err(refusal(&next, "is a link in a circle"));
+            };
+        }
+        Ok(at)
+    }
+
+    /// The bytes of a file as the commit has them; `None` if they are too many.
+    fn stored(&self, inner: &Path) -> Result<Option<Vec<u8>>, ReadError> {
+        let path = self.on_disk(inner);
+        let found = fs::metadata(&path).map_err(read_error)?;
+        if found.is_dir() {
+            return Err(ReadError::IsFolder);
+        }
+        if found.len() > READ_MAX as u64 {
+            return Ok(None);
+        }
+        let bytes = fs::read(path).map_err(read_error)?;
+        if bytes.len() <= POINTER_MAX && bytes.starts_with(b"version https://git-lfs.github.com/spec/") {
+            return Err(refusal(
+                inner,
+                "is in Git LFS, which is not fetched: commit the file itself, or use an image",
+            ));
+        }
+        Ok(Some(bytes))
+    }
+}
+
+fn described(path: &str, kind: EntryKind, mode: u32) -> FolderEntry {
+    let name = Path::new(path).file_name().unwrap_or_default();
+    FolderEntry {
+        name: name.to_string_lossy().into_owned(),
+        kind,
+        mode,
+        uid: 0,
+        gid: 0,
+    }
+}
+
+impl Files for Checkout {
+    fn read(&self, path: &str, max: usize) -> Result<Vec<u8>, ReadError> {
+        let inner = self.resolve(path)?;
+        let mut bytes = self
+            .stored(&inner)?
+            .ok_or(ReadError::TooLarge(max.min(READ_MAX)))?;
+        if let Some(file) = sops::SopsFile::recognise(&bytes) {
+            let identity = self
+                .identity
+                .ok_or_else(|| refusal(&inner, "is encrypted, and the stack has no key"))?;
+            bytes = file
+                .decrypt(&inner, &identity)
+                .map_err(|error| ReadError::Other(error.to_string()))?;
+            // A larger file would travel as a config, which users can read.
+            if bytes.len() > SECRET_MAX {
+                return Err(refusal(
+                    &inner,
+                    "is encrypted, and larger than a secret can be: split it",
+                ));
+            }
+        }
+        if bytes.len() > max {
+            return Err(ReadError::TooLarge(max));
+        }
+        Ok(bytes)
+    }
+
+    fn list(&self, path: &str) -> Result<Vec<FolderEntry>, ReadError> {
+        let mut entries = Vec::new();
+        for entry in fs::read_dir(self.on_disk(&self.resolve(path)?)).map_err(read_error)? {
+            let path = format!(
+                "{path}/{}",
+                entry.map_err(read_error)?.file_name().to_string_lossy()
+            );
+            entries.push(match self.entry(&path) {
+                Err(ReadError::Missing | ReadError::IsNoFolder) => described(&path, EntryKind::Other, 0),
+                entry => entry?,
+            });
+        }
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(entries)
+    }
+
+    /// A link counts as its target, because no node has the checkout to follow it later.
+    fn entry(&self, path: &str) -> Result<FolderEntry, ReadError> {
+        let found = fs::metadata(self.on_disk(&self.resolve(path)?)).map_err(read_error)?;
+        let kind = if found.is_dir() {
+            EntryKind::Folder
+        } else {
+            EntryKind::File
+        };
+        let readers = if self.encrypted(path).is_some() {
+            0o750
+        } else {
+            0o755
+        };
+        Ok(described(path, kind, found.mode() & readers))
+    }
+
+    fn encrypted(&self, path: &str) -> Option<Vec<u8>> {
+        let bytes = self.stored(&self.resolve(path).ok()?).ok()?;
+        bytes.filter(|bytes| sops::SopsFile::recognise(bytes).is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ENCRYPTED: &str = include_str!("sops/fixtures/a.bin");
+
+    /// A checkout, in a folder that also has the file `outside`.
+    fn checkout() -> (TempDir, Checkout) {
+        let around = tempfile::tempdir().unwrap();
+        let (folder, outside) = (
+            tempfile::tempdir_in(&around).unwrap(),
+            around.path().join("outside"),
+        );
+        fs::write(&outside, "private").unwrap();
+        for name in ["web", "big", "lib/module"] {
+            fs::create_dir_all(folder.path().join(name)).unwrap();
+        }
+        for (name, text) in [
+            ("web/page", "one"),
+            ("web/key", ENCRYPTED),
+            ("big/film", "version https://git-lfs.github.com/spec/v1\n"),
+        ] {
+            fs::write(folder.path().join(name), text).unwrap();
+        }
+        for (name, target) in [
+            ("site", "web"),
+            ("web/same", "../site/page"),
+            ("up", ".."),
+            ("whole", outside.to_str().unwrap()),
+            ("circle", "circle"),
+        ] {
+            std::os::unix::fs::symlink(target, folder.path().join(name)).unwrap();
+        }
+        (around, Checkout::new(folder, vec!["lib/module".into()]))
+    }
+
+    #[test]
+    fn links_work_inside_and_nothing_leads_out() {
+        let (around, files) = checkout();
+        assert_eq!(files.read("/repository/site/same", 3).unwrap(), b"one");
+        assert!(
+            files
+                .list("/repository/site")
+                .unwrap()
+                .iter()
+                .all(|entry| entry.kind == EntryKind::File)
+        );
+        assert!(files.build_context("/repository/site").unwrap().ends_with("web"));
+        assert!(
+            files
+                .read(around.path().join("outside").to_str().unwrap(), 99)
+                .is_err()
+        );
+        for (path, words) in [
+            ("up/outside", "up leads out"),
+            ("up/missing", "up leads out"),
+            ("whole", "whole leads out"),
+            ("../outside", "../outside leads out"),
+            ("circle", "in a circle"),
+            ("lib/module/code", "lib/module is a submodule"),
+            ("big/film", "big/film is in Git LFS"),
+            ("web", "it is a folder"),
+            ("web/page", "more than 2 bytes"),
+            ("missing", "no such file"),
+        ] {
+            let error = files.read(&format!("{ROOT}/{path}"), 2).unwrap_err().to_string();
+            assert!(error.contains(words), "{path}: {error}");
+        }
+        for path in ["up", "lib", "big", "web/page"] {
+            assert!(files.build_context(&format!("{ROOT}/{path}")).is_err(), "{path}");
+        }
+    }
+
+    #[test]
+    fn a_decrypted_file_is_private_and_only_in_memory() {
+        let (_around, files) = checkout();
+        let path = "/repository/site/key";
+        assert!(files.read(path, 9999).is_err());
+        let files = files.with_identity([7; 32]);
+        assert_eq!(files.read(path, 9).unwrap(), b"s3cret\0\xff\n");
+        assert_eq!(files.entry(path).unwrap().mode & 0o007, 0);
+        assert_eq!(files.encrypted(path).unwrap(), ENCRYPTED.as_bytes());
+        assert_eq!(files.encrypted("/repository/web/page"), None);
+    }
+}

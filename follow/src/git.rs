@@ -1,10 +1,55 @@
 //! Asks Git servers for commits, with none of the settings, keys and variables of this host.
+//!
+//! A host name is looked up here. Polls, `ssh` and `git` connect only to the addresses that were checked.
+
+mod address;
+mod refs;
+mod ssh;
+mod web;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::net::IpAddr;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use image::{CommitError, CommitFetch, CommitLimits};
+use parking_lot::Mutex;
+use rustix::fs::{MemfdFlags, memfd_create};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use self::address::GitAddress;
+use crate::checkout::Checkout;
+
+/// Longest poll.
+const POLL_LIMIT: Duration = Duration::from_secs(30);
+/// Longest download of a commit.
+const FETCH_LIMIT: Duration = Duration::from_secs(600);
+/// The largest commit. Checkouts share a disk with the state of the cluster.
+const LIMITS: CommitLimits = CommitLimits {
+    bytes: 512 << 20,
+    files: 100_000,
+};
+/// Time for which the addresses of a server and the connections to it are kept.
+const SERVER_KEPT: Duration = Duration::from_secs(600);
+/// Most characters of the cause in a message. A server chooses a part of it.
+const CAUSE_MAX: usize = 600;
 
 /// Says whether a connection may go to an address.
 pub type AddressRule = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 
 /// Whether an address is not one that only this host reaches, such as loopback or a metadata service.
-pub fn is_beyond_host(address: IpAddr) -> bool;
+pub fn is_beyond_host(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(ip) => !(ip.is_loopback() || ip.is_link_local() || ip.octets()[0] == 0),
+        IpAddr::V6(ip) => !(ip.is_loopback() || ip.is_unicast_link_local() || ip.is_unspecified()),
+    }
+}
 
 /// The means to reach a repository.
 #[derive(Clone, Default)]
@@ -13,7 +58,7 @@ pub struct GitAccess {
     pub secret: Vec<u8>,
     /// The keys of the SSH server: lines of `known_hosts`, or `TYPE KEY`.
     pub host_keys: String,
-    /// Certificates in PEM format that take the place of the system's authorities.
+    /// The authority of the server's certificate in PEM format, if the system does not know it.
     pub ca: String,
     /// The addresses that the server may have; `None`: all.
     pub may_reach: Option<AddressRule>,
@@ -28,16 +73,273 @@ pub struct GitError {
     pub is_passing: bool,
 }
 
+impl GitError {
+    fn passing(message: impl Into<String>) -> Self {
+        Self {
+            message: message.into(),
+            is_passing: true,
+        }
+    }
+
+    fn lasting(message: impl Into<String>) -> Self {
+        Self {
+            message: message.into(),
+            is_passing: false,
+        }
+    }
+
+    fn late(limit: Duration) -> Self {
+        Self::passing(format!("it took more than {} seconds", limit.as_secs()))
+    }
+
+    /// Names the attempt, and cleans the words of the server, which may repeat the login.
+    fn during(mut self, attempt: &str, access: &GitAccess) -> Self {
+        let secret = String::from_utf8_lossy(access.secret.trim_ascii());
+        let token = secret.split_once(':').map_or(&*secret, |(_, token)| token);
+        for word in [web::login(access).unwrap_or_default().as_str(), token] {
+            if !word.is_empty() {
+                self.message = self.message.replace(word, "***");
+            }
+        }
+        let cause: String = self.message.chars().take(CAUSE_MAX).collect();
+        self.message = format!("cannot {attempt}: {cause}").replace(char::is_control, " ");
+        self
+    }
+}
+
+impl From<io::Error> for GitError {
+    fn from(error: io::Error) -> Self {
+        Self::passing(error.to_string())
+    }
+}
+
+/// Files in memory, which child processes open by a path. They never reach a disk, also if this process is killed.
+#[derive(Default)]
+struct MemoryFiles(Vec<File>);
+
+impl MemoryFiles {
+    fn add(&mut self, content: &str) -> io::Result<String> {
+        let mut file = File::from(memfd_create("git", MemfdFlags::CLOEXEC)?);
+        file.set_permissions(fs::Permissions::from_mode(0o600))?;
+        file.write_all(content.as_bytes())?;
+        let path = path_of(&file);
+        self.0.push(file);
+        path
+    }
+}
+
+/// The path by which another process reaches an open file. `ssh` closes the descriptors that it inherits.
+fn path_of(file: &File) -> io::Result<String> {
+    Ok(format!(
+        "/proc/{}/fd/{}",
+        fs::read_link("/proc/self")?.display(),
+        file.as_raw_fd()
+    ))
+}
+
+/// One entry of a settings file of `git`.
+fn setting(section: &str, name: &str, value: &str) -> String {
+    let value = value
+        .replace('\\', "\\\\")
+        .replace('"', "\\\"")
+        .replace('\n', "\\n");
+    format!("[{section}]\n{name} = \"{value}\"\n")
+}
+
+/// A server that has answered.
+#[derive(Clone)]
+struct KnownServer {
+    since: Instant,
+    addresses: Vec<IpAddr>,
+    client: Option<reqwest::Client>,
+}
+
+/// The answer of a server.
+struct RefListing {
+    packets: Vec<u8>,
+    /// The repository, after redirects.
+    address: GitAddress,
+    /// The address of the server that has answered.
+    peer: IpAddr,
+}
+
 /// The client for all repositories. It keeps connections between polls.
-pub struct Git {}
+pub struct Git {
+    folder: PathBuf,
+    /// The same folder, for the sockets of `ssh`, whose paths must be short.
+    opened: File,
+    /// By host name and authority.
+    servers: Mutex<BTreeMap<(String, String), KnownServer>>,
+    limits: CommitLimits,
+}
 
 impl Git {
     /// Creates the client. It empties `folder`, and keeps its checkouts there.
-    pub fn new(folder: PathBuf) -> io::Result<Self>;
+    ///
+    /// # Errors
+    /// The folder cannot be emptied or created.
+    pub fn new(folder: PathBuf) -> io::Result<Self> {
+        if folder.exists() {
+            fs::remove_dir_all(&folder)?;
+        }
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&folder)?;
+        Ok(Self {
+            opened: File::open(&folder)?,
+            folder: folder.canonicalize()?,
+            servers: Mutex::default(),
+            limits: LIMITS,
+        })
+    }
 
-    /// Returns the ID of the commit that a branch or tag names; empty: the default branch.
-    pub async fn commit_of(&self, address: &str, reference: &str, access: &GitAccess) -> Result<String, GitError>;
+    /// Returns the ID of the commit that a branch or tag names; empty: the default branch. A whole ID names itself.
+    ///
+    /// # Errors
+    /// [`GitError`], after at most 30 seconds.
+    pub async fn commit_of(
+        &self,
+        address: &str,
+        reference: &str,
+        access: &GitAccess,
+    ) -> Result<String, GitError> {
+        let parsed = GitAddress::read(address)?;
+        if refs::is_id(reference) {
+            return Ok(reference.to_ascii_lowercase());
+        }
+        let listing = self.list(&parsed, reference, access).await;
+        let found = listing.and_then(|listing| refs::find(&listing.packets, reference));
+        found
+            .map(|(_, commit)| commit)
+            .map_err(|error| error.during(&format!("read the repository {address}"), access))
+    }
 
     /// Downloads the commit that [`Self::commit_of`] has returned. Dropping the future ends the download.
-    pub async fn check_out(&self, address: &str, reference: &str, commit: &str, access: &GitAccess) -> Result<Checkout, GitError>;
+    ///
+    /// # Errors
+    /// [`GitError`], after at most 10 minutes. No file stays.
+    pub async fn check_out(
+        &self,
+        address: &str,
+        reference: &str,
+        commit: &str,
+        access: &GitAccess,
+    ) -> Result<Checkout, GitError> {
+        let parsed = GitAddress::read(address)?;
+        let fetched = timeout(
+            FETCH_LIMIT,
+            self.fetch(&parsed, reference, commit.to_owned(), access),
+        )
+        .await;
+        let fetched = fetched.unwrap_or_else(|_| Err(GitError::late(FETCH_LIMIT)));
+        fetched.map_err(|error| error.during(&format!("fetch the commit {commit} of {address}"), access))
+    }
+
+    async fn list(
+        &self,
+        address: &GitAddress,
+        reference: &str,
+        access: &GitAccess,
+    ) -> Result<RefListing, GitError> {
+        let names = refs::whole_names(reference)?;
+        let key = (address.host().to_owned(), access.ca.clone());
+        let listed = timeout(POLL_LIMIT, self.ask(&key, address, &names, access)).await;
+        let listed = listed.unwrap_or_else(|_| Err(GitError::late(POLL_LIMIT)));
+        if listed.as_ref().is_err_and(|error| error.is_passing) {
+            // The server may have moved.
+            self.servers.lock().remove(&key);
+        }
+        listed
+    }
+
+    async fn ask(
+        &self,
+        key: &(String, String),
+        address: &GitAddress,
+        names: &[String],
+        access: &GitAccess,
+    ) -> Result<RefListing, GitError> {
+        self.servers
+            .lock()
+            .retain(|_, server| server.since.elapsed() < SERVER_KEPT);
+        let known = self.servers.lock().get(key).cloned();
+        let mut server = match known {
+            Some(server) => server,
+            None => KnownServer {
+                since: Instant::now(),
+                addresses: resolver::lookup(address.host()).await?,
+                client: None,
+            },
+        };
+        if let Some(may_reach) = &access.may_reach
+            && let Some(ip) = server.addresses.iter().find(|ip| !may_reach(ip.to_canonical()))
+        {
+            return Err(GitError::lasting(format!(
+                "this stack may not reach the address {ip}: use another server, or ask an administrator to follow the repository"
+            )));
+        }
+        let listing = match address {
+            GitAddress::Web(url) => {
+                let client = match server.client.take() {
+                    Some(client) => client,
+                    None => web::client(address.host(), &server.addresses, &access.ca)?,
+                };
+                web::list(server.client.insert(client), url, names, access).await?
+            }
+            GitAddress::Ssh(place) => {
+                let sockets = path_of(&self.opened)?;
+                ssh::list(place, &server.addresses, &sockets, access).await?
+            }
+        };
+        server.addresses.sort_by_key(|ip| *ip != listing.peer);
+        self.servers.lock().insert(key.clone(), server);
+        Ok(listing)
+    }
+
+    async fn fetch(
+        &self,
+        address: &GitAddress,
+        reference: &str,
+        commit: String,
+        access: &GitAccess,
+    ) -> Result<Checkout, GitError> {
+        if !refs::is_id(&commit) {
+            return Err(GitError::lasting("the ID of a commit has 40 hexadecimal digits"));
+        }
+        let listing = self.list(address, reference, access).await?;
+        let name = refs::find(&listing.packets, reference).ok().map(|(name, _)| name);
+        let mut memory = MemoryFiles::default();
+        let (address, settings) = match &listing.address {
+            GitAddress::Web(url) => web::for_git(url, listing.peer, access, &mut memory)?,
+            GitAddress::Ssh(place) => ssh::for_git(place, listing.peer, access, &mut memory)?,
+        };
+        let (folder, limits) = (tempfile::tempdir_in(&self.folder)?, self.limits);
+        let dropped = CancellationToken::new();
+        let _guard = dropped.clone().drop_guard();
+        let download = tokio::task::spawn_blocking(move || -> Result<Checkout, CommitError> {
+            let settings = memory.add(&settings)?;
+            let submodules = CommitFetch {
+                address: &address,
+                commit: &commit,
+                reference: name.as_deref(),
+                settings: &settings,
+                limits,
+                into: folder.path(),
+                cancelled: &|| dropped.is_cancelled(),
+            }
+            .run()?;
+            Ok(Checkout::new(folder, submodules))
+        });
+        download
+            .await
+            .map_err(io::Error::other)?
+            .map_err(|error| match error {
+                CommitError::Interrupted(cause) => GitError::passing(cause),
+                CommitError::Refused(cause) => GitError::lasting(cause),
+            })
+    }
 }
+
+#[cfg(test)]
+mod tests;

@@ -5,3 +5,6 @@
 pub mod checkout;
 pub mod git;
 pub mod sops;
+
+#[cfg(test)]
+mod mutations;

@@ -41,7 +41,7 @@ use crate::store::StoreError;
 pub use ignore::{IgnoreRules, RuleMatches};
 pub use needs::BuildNeeds;
 pub use network::BuildNetwork;
-pub use repository::{Repository, RepositoryError, RepositoryFiles};
+pub use repository::{CommitError, CommitFetch, CommitLimits, Repository, RepositoryError, RepositoryFiles};
 
 pub(crate) use plan::{WrongChange, change_config};
 

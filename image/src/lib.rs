@@ -25,8 +25,8 @@ mod registry;
 pub use archive::{CommitRequest, ImportRequest, LoadError, LoadedImage, SaveError};
 pub use build::{
     BuildCommand, BuildError, BuildEvent, BuildFile, BuildHost, BuildMount, BuildNeeds, BuildNetwork,
-    BuildRequest, BuildSecret, BuildSource, IgnoreRules, NoCommands, Repository, RepositoryError,
-    RepositoryFiles, RuleMatches, StepEvent,
+    BuildRequest, BuildSecret, BuildSource, CommitError, CommitFetch, CommitLimits, IgnoreRules, NoCommands,
+    Repository, RepositoryError, RepositoryFiles, RuleMatches, StepEvent,
 };
 pub use config::{Empty, HistoryEntry, ImageConfig, ImageHealthcheck};
 pub use layer::UnpackError;

@@ -1,5 +1,7 @@
 //! Git repositories as build contexts, and as sources of `ADD`.
 
+mod untrusted;
+
 use std::cell::Cell;
 use std::io::{self, Read};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
@@ -11,6 +13,8 @@ use std::{fmt, fs};
 
 use rustix::process::{Pid, Signal, kill_process_group};
 
+pub use untrusted::{CommitError, CommitFetch, CommitLimits};
+
 /// Interval at which a running `git` is checked.
 const CHECK_EVERY: Duration = Duration::from_millis(20);
 /// Number of lines of `git` that an error message contains. `ssh` tells the cause before three general lines of `git`.
@@ -21,6 +25,8 @@ const TIME_MAX: Duration = Duration::from_secs(3600);
 const SILENCE_LIMIT: &str = "60";
 /// Maximum length of the output of `git` that is read, in bytes.
 const OUTPUT_MAX: u64 = 64 << 10;
+/// Most bytes of messages from one `git` command. It passes on those of the server, which could fill the disk.
+const ERRORS_MAX: u64 = 16 << 20;
 /// Protocols that `git` may use. Others, such as `ext` and `file`, could run programs or read files of this host.
 const PROTOCOLS: &str = "git:http:https:ssh";
 /// Environment variables that would lead `git` to another repository. Git sets them for hooks.
@@ -282,18 +288,36 @@ fn run_git(
     ssh: Option<&str>,
     cancelled: Option<&dyn Fn() -> bool>,
 ) -> Result<(ExitStatus, String), String> {
-    let file = || tempfile::tempfile().map_err(|error| format!("cannot create a temporary file: {error}"));
-    let (mut output, mut errors) = (file()?, file()?);
-    let copy = |file: &fs::File| file.try_clone().map_err(|error| error.to_string());
+    let mut output = temporary_file()?;
     let mut command = Command::new("git");
+    command.args(arguments).current_dir(folder);
+    if let Some(ssh) = ssh {
+        command.env("GIT_SSH_COMMAND", ssh);
+    }
+    match supervise(&mut command, &output, cancelled)? {
+        (status, _) if status.success() => Ok((status, text_of(&mut output)?)),
+        failed => Ok(failed),
+    }
+}
+
+fn temporary_file() -> Result<fs::File, String> {
+    tempfile::tempfile().map_err(|error| format!("cannot create a temporary file: {error}"))
+}
+
+/// Runs a `git` command that prints into `output`. Returns the last lines of its errors.
+fn supervise(
+    command: &mut Command,
+    output: &fs::File,
+    cancelled: Option<&dyn Fn() -> bool>,
+) -> Result<(ExitStatus, String), String> {
+    let mut errors = temporary_file()?;
+    let copy = |file: &fs::File| file.try_clone().map_err(|error| error.to_string());
     command
-        .args(arguments)
-        .current_dir(folder)
         .env("GIT_ALLOW_PROTOCOL", PROTOCOLS)
         // A question for a password would wait for ever.
         .env("GIT_TERMINAL_PROMPT", "0")
         .stdin(Stdio::null())
-        .stdout(copy(&output)?)
+        .stdout(copy(output)?)
         .stderr(copy(&errors)?);
     for name in REPOSITORY_VARIABLES {
         command.env_remove(name);
@@ -303,9 +327,6 @@ fn run_git(
             .process_group(0)
             .env("GIT_HTTP_LOW_SPEED_LIMIT", "1")
             .env("GIT_HTTP_LOW_SPEED_TIME", SILENCE_LIMIT);
-    }
-    if let Some(ssh) = ssh {
-        command.env("GIT_SSH_COMMAND", ssh);
     }
     let began = Instant::now();
     let mut process = command.spawn().map_err(|error| {
@@ -322,12 +343,13 @@ fn run_git(
                 end_group(&mut process);
                 return Err(format!("it took more than {} minutes", TIME_MAX.as_secs() / 60));
             }
+            None if cancelled.is_some() && errors.metadata().is_ok_and(|file| file.len() > ERRORS_MAX) => {
+                end_group(&mut process);
+                return Err("its server sends messages without end".to_owned());
+            }
             None => thread::sleep(CHECK_EVERY),
         }
     };
-    if status.success() {
-        return Ok((status, text_of(&mut output)?));
-    }
     let errors = text_of(&mut errors)?;
     let lines: Vec<&str> = errors.lines().filter(|line| !line.trim().is_empty()).collect();
     Ok((status, lines[lines.len().saturating_sub(LINES)..].join("; ")))

@@ -1,0 +1,357 @@
+//! Polls and checkouts with the real `git` and `sshd`, on ports of the test.
+
+use std::io::{BufRead, BufReader, Read};
+use std::net::{TcpListener, TcpStream};
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use deploy::Files;
+use rustls::pki_types::PrivateKeyDer;
+use tempfile::TempDir;
+
+use super::*;
+use crate::mutations;
+
+const SSHD: &str = "/usr/sbin/sshd";
+
+fn shell(folder: &Path, script: &str) -> String {
+    let done = Command::new("sh")
+        .args(["-ec", script])
+        .env_clear()
+        .env("PATH", std::env::var_os("PATH").unwrap())
+        .current_dir(folder)
+        .output()
+        .unwrap();
+    assert!(done.status.success(), "{script}: {done:?}");
+    String::from_utf8_lossy(&done.stdout).trim().to_owned()
+}
+
+/// A repository whose file `page` has `one` at the tag `v1`, and `two` on the branch `main`. A tag `main` is at `v1`.
+fn repository() -> (TempDir, Git) {
+    let folder = tempfile::tempdir().unwrap();
+    shell(
+        folder.path(),
+        "git init -q -b main; git config user.name a; git config user.email a@h.test
+        printf one > page; git add page; git commit -qm one; git tag -am one v1; git tag main
+        git update-index --add --cacheinfo 160000,$(git rev-parse HEAD),lib
+        printf two > page; head -c 100000 /dev/zero > zeros; git add page zeros; git commit -qm two",
+    );
+    let git = Git::new(folder.path().join("work")).unwrap();
+    (folder, git)
+}
+
+/// Returns the port, and the number of connections.
+fn listen(serve: impl Fn(TcpStream) + Clone + Send + 'static) -> (u16, Arc<AtomicUsize>) {
+    let (listener, count) = (
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+        Arc::new(AtomicUsize::new(0)),
+    );
+    let result = (listener.local_addr().unwrap().port(), count.clone());
+    std::thread::spawn(move || {
+        while let Ok((stream, _)) = listener.accept() {
+            count.fetch_add(1, Ordering::SeqCst);
+            stream.set_nodelay(true).unwrap();
+            let serve = serve.clone();
+            std::thread::spawn(move || serve(stream));
+        }
+    });
+    result
+}
+
+/// Serves the repository to `me:s3cret` as `/0` and `/2`, with that version of the protocol.
+fn serve_http(stream: impl Read + Write, folder: &Path) -> Option<()> {
+    let mut stream = BufReader::new(stream);
+    loop {
+        let lines = stream.by_ref().lines().map_while(Result::ok);
+        let head: Vec<String> = lines
+            .take_while(|line| !line.is_empty())
+            .map(|line| line.to_lowercase())
+            .collect();
+        let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name));
+        let mut request = vec![0; header("content-length: ").map_or(0, |length| length.parse().unwrap())];
+        stream.read_exact(&mut request).ok()?;
+        let mut body = Vec::new();
+        let status = match head.first()?.split('/').nth(1)? {
+            _ if header("authorization: basic ") != Some("bwu6cznjcmv0") => "401 No".to_owned(),
+            "renamed" => "301 Moved\r\nlocation: /2/info/refs?service=git-upload-pack".into(),
+            "away" => format!("301 Moved\r\nlocation: https://{}/s3cret", header("host: ")?),
+            "busy" => "503 Busy".into(),
+            "page" => "200 OK".into(),
+            version @ ("0" | "2") => {
+                let mut command = Command::new("git");
+                command
+                    .args(["upload-pack", "--stateless-rpc"])
+                    .env("GIT_PROTOCOL", format!("version={version}"));
+                let kind = if request.is_empty() {
+                    command.arg("--advertise-refs");
+                    body.extend_from_slice(b"001e# service=git-upload-pack\n0000");
+                    "advertisement"
+                } else {
+                    "result"
+                };
+                let mut child = command
+                    .arg(folder)
+                    .stdin(Stdio::piped())
+                    .stdout(Stdio::piped())
+                    .spawn()
+                    .unwrap();
+                child.stdin.take().unwrap().write_all(&request).unwrap();
+                body.extend(child.wait_with_output().unwrap().stdout);
+                format!("200 OK\r\ncontent-type: application/x-git-upload-pack-{kind}")
+            }
+            _ => "404 No".into(),
+        };
+        let answer = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n", body.len());
+        stream
+            .get_mut()
+            .write_all(&[answer.into_bytes(), body].concat())
+            .ok()?;
+        stream.get_mut().flush().ok()?;
+    }
+}
+
+fn http_server(folder: &TempDir) -> (u16, Arc<AtomicUsize>) {
+    let folder = folder.path().to_owned();
+    listen(move |stream| {
+        serve_http(stream, &folder);
+    })
+}
+
+fn token(secret: &str) -> GitAccess {
+    GitAccess {
+        secret: secret.into(),
+        ..GitAccess::default()
+    }
+}
+
+async fn reads_each_reference(git: &Git, folder: &TempDir, address: &str, access: &GitAccess) {
+    for (reference, name, page) in [
+        ("", "HEAD", "two"),
+        ("main", "HEAD", "two"),
+        ("v1", "HEAD~", "one"),
+    ] {
+        let commit = git.commit_of(address, reference, access).await.unwrap();
+        assert_eq!(commit, shell(folder.path(), &format!("git rev-parse {name}")));
+        if !reference.is_empty() {
+            let files = git.check_out(address, reference, &commit, access).await.unwrap();
+            assert_eq!(files.read("/repository/page", 9).unwrap(), page.as_bytes());
+            assert!(files.entry("/repository/.git").is_err() && files.entry("/repository/lib").is_err());
+        }
+    }
+}
+
+/// Returns whether the failure is passing.
+async fn fails(git: &Git, address: &str, access: &GitAccess, words: &str) -> bool {
+    let error = git.commit_of(address, "other", access).await.unwrap_err();
+    assert!(
+        error.message.contains(words) && !error.message.contains("s3cret"),
+        "{words}: {error}"
+    );
+    error.is_passing
+}
+
+#[tokio::test]
+async fn http_polls_keep_their_connection_and_failures_say_whether_they_pass() {
+    let (folder, git) = repository();
+    let (port, connections) = http_server(&folder);
+    let (at, mut access) = (
+        |path: &str| format!("http://127.0.0.1:{port}/{path}"),
+        token("me:s3cret\n"),
+    );
+    for _ in 0..5 {
+        git.commit_of(&at("2"), "main", &access).await.unwrap();
+    }
+    assert!(connections.load(Ordering::SeqCst) <= 2);
+    for path in ["0", "renamed"] {
+        reads_each_reference(&git, &folder, &at(path), &access).await;
+    }
+    assert!(fails(&git, &at("busy"), &access, "503").await);
+    for (path, words) in [
+        ("2", "no branch or tag other"),
+        ("gone", "404"),
+        ("away", "redirects to https"),
+        ("page", "smart protocol"),
+    ] {
+        assert!(!fails(&git, &at(path), &access, words).await);
+    }
+    assert!(!fails(&git, &at("2"), &token("wrong"), "401").await);
+    assert!(!fails(&git, &at("2"), &token("a\nkey"), "several lines").await);
+    assert!(
+        !fails(
+            &git,
+            &at("2").replace("//", "//me:s3cret@"),
+            &access,
+            "in a secret"
+        )
+        .await
+    );
+    access.may_reach = Some(Arc::new(is_beyond_host));
+    for host in ["127.0.0.1", "2130706433", "[::ffff:127.0.0.1]", "localhost"] {
+        assert!(
+            !fails(
+                &git,
+                &at("2").replace("127.0.0.1", host),
+                &access,
+                "may not reach"
+            )
+            .await
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_commit_beyond_the_limits_leaves_no_file() {
+    let (folder, mut git) = repository();
+    let (address, access) = (
+        format!("http://127.0.0.1:{}/2", http_server(&folder).0),
+        token("me:s3cret"),
+    );
+    let commit = shell(folder.path(), "git rev-parse HEAD");
+    for (bytes, files, fits) in [
+        (100, 3, false),
+        (100_002, 3, false),
+        (100_003, 2, false),
+        (100_003, 3, true),
+    ] {
+        git.limits = CommitLimits { bytes, files };
+        let error = git.check_out(&address, "main", &commit, &access).await.err();
+        assert_eq!(error.is_none(), fits, "{bytes} {files}: {error:?}");
+        assert!(error.is_none_or(|error| !error.is_passing && error.message.contains(&commit)));
+        assert_eq!(fs::read_dir(&git.folder).unwrap().count(), 0);
+    }
+    let error = git
+        .check_out(&address, "main", &"1".repeat(40), &access)
+        .await
+        .err();
+    assert!(error.unwrap().message.contains("no longer has"));
+}
+
+#[tokio::test]
+async fn a_private_certificate_needs_its_ca() {
+    let (folder, git) = repository();
+    let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+    let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
+    let tls = rustls::ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![made.cert.der().clone()], key);
+    let (tls, path) = (Arc::new(tls.unwrap()), folder.path().to_owned());
+    let (port, _) = listen(move |stream| {
+        let connection = rustls::ServerConnection::new(tls.clone()).unwrap();
+        serve_http(rustls::StreamOwned::new(connection, stream), &path);
+    });
+    let (address, mut access) = (format!("https://127.0.0.1:{port}/2"), token("me:s3cret"));
+    assert!(!fails(&git, &address, &access, "give its CA").await);
+    access.ca = made.cert.pem();
+    reads_each_reference(&git, &folder, &address, &access).await;
+}
+
+#[tokio::test]
+async fn ssh_needs_the_deploy_key_and_the_pinned_host_key() {
+    if !Path::new(SSHD).exists() {
+        eprintln!("skipped: {SSHD} is missing");
+        return;
+    }
+    // `sshd` needs this folder if it runs as root.
+    let _ = fs::create_dir("/run/sshd");
+    let (folder, git) = repository();
+    let path = folder.path().display().to_string();
+    let user = shell(
+        folder.path(),
+        "for key in host deploy; do ssh-keygen -qt ed25519 -N '' -f $key; done; id -un",
+    );
+    let text = |name: &str| fs::read_to_string(folder.path().join(name)).unwrap();
+    let options = [
+        format!("-oHostKey={path}/host"),
+        format!("-oAuthorizedKeysFile={path}/deploy.pub"),
+    ];
+    let (port, _) = listen(move |stream| {
+        Command::new(SSHD)
+            .args([
+                "-iq",
+                "-f/dev/null",
+                "-oStrictModes=no",
+                "-oKexAlgorithms=curve25519-sha256",
+            ])
+            .args(&options)
+            .stdin(OwnedFd::from(stream.try_clone().unwrap()))
+            .stdout(OwnedFd::from(stream))
+            .status()
+            .unwrap();
+    });
+    let access = |key: &str, host: &str| GitAccess {
+        host_keys: text(host),
+        ..token(text(key).trim())
+    };
+    let (address, right) = (
+        format!("ssh://{user}@127.0.0.1:{port}{path}"),
+        access("deploy", "host.pub"),
+    );
+    reads_each_reference(&git, &folder, &address, &right).await;
+    assert!(!fails(&git, &format!("{address}/gone"), &right, "does not exist").await);
+    // The connection of the right keys is still open.
+    for (key, host, words) in [
+        ("host", "host.pub", "refuses the deploy key"),
+        ("deploy", "deploy.pub", "pinned"),
+        ("page", "host.pub", "no private SSH key"),
+    ] {
+        assert!(!fails(&git, &address, &access(key, host), words).await);
+    }
+    let closing = format!("ssh://127.0.0.1:{}/a", listen(drop).0);
+    assert!(fails(&git, &closing, &right, "connection failed").await);
+}
+
+#[test]
+fn an_address_names_a_server_and_nothing_else() {
+    for (text, path) in [
+        ("git@h.test:a/b.git", "a/b.git"),
+        ("ssh://h.test:2/~me/a", "~me/a"),
+        ("me@[fd00::1]:/a", "/a"),
+    ] {
+        assert!(
+            matches!(GitAddress::read(text), Ok(GitAddress::Ssh(place)) if place.path == path),
+            "{text}"
+        );
+        for bytes in mutations::of(text.as_bytes(), 1000) {
+            if let Ok(GitAddress::Ssh(place)) = GitAddress::read(&String::from_utf8_lossy(&bytes)) {
+                assert!(
+                    ![place.user, place.host, place.path]
+                        .concat()
+                        .contains(['\'', '"', ' ', '\n', '%'])
+                );
+            }
+        }
+    }
+    for text in [
+        "/a",
+        "file:///a",
+        "ext::a",
+        "git://h.test/a",
+        "git@h.test::a",
+        "git@h.test://a",
+        "git@h.test:-a",
+        "https://token@h.test/a",
+    ] {
+        assert!(GitAddress::read(text).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn a_damaged_list_gives_an_id_or_an_error() {
+    let (tag, commit) = ("a".repeat(40), "b".repeat(40));
+    let list = format!("003a{tag} refs/tags/v1\n003d{commit} refs/tags/v1^{{}}\n0000").into_bytes();
+    assert_eq!(refs::find(&list, "v1").unwrap().1, commit);
+    for end in 0..list.len() {
+        assert!(refs::find(&list[..end], "v1").unwrap_err().is_passing);
+    }
+    for bytes in mutations::of(&list, 5000) {
+        assert!(
+            refs::find(&bytes, "v1")
+                .ok()
+                .is_none_or(|(_, id)| refs::is_id(&id))
+        );
+    }
+}

@@ -1,0 +1,214 @@
+//! Reaches a repository over HTTP. A poll starts no process.
+
+use std::error::Error;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use image::ServerVerifier;
+use reqwest::redirect::Policy;
+use reqwest::{Client, RequestBuilder, Response, Url};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+
+use super::address::GitAddress;
+use super::{GitAccess, GitError, MemoryFiles, RefListing, SERVER_KEPT, refs, setting};
+
+/// Longest wait for a connection, for all addresses of a server together.
+const CONNECT_LIMIT: Duration = Duration::from_secs(20);
+/// Most redirects of a request. A server needs one for a renamed repository, and one for a missing `.git`.
+const REDIRECTS_MAX: usize = 5;
+/// Most idle connections to one server.
+const IDLE_MAX: usize = 4;
+
+/// Creates a client that connects only to these addresses.
+pub(super) fn client(host: &str, addresses: &[IpAddr], ca: &str) -> Result<Client, GitError> {
+    let mut verifier = ServerVerifier::of_system();
+    let certificates = CertificateDer::pem_slice_iter(ca.as_bytes()).map_while(Result::ok);
+    let trusted = certificates
+        .filter_map(|certificate| verifier.trust(certificate).ok())
+        .count();
+    if trusted == 0 && !ca.is_empty() {
+        return Err(GitError::lasting("the CA is no certificate in PEM format"));
+    }
+    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports the default versions")
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
+    let within_server = Policy::custom(|attempt| {
+        let stays = attempt
+            .previous()
+            .iter()
+            .all(|url| url.origin() == attempt.url().origin());
+        if stays && attempt.previous().len() <= REDIRECTS_MAX {
+            attempt.follow()
+        } else {
+            attempt.stop()
+        }
+    });
+    let addresses: Vec<_> = addresses.iter().map(|ip| SocketAddr::new(*ip, 0)).collect();
+    resolver::http_client()
+        .resolve_to_addrs(host, &addresses)
+        .tls_backend_preconfigured(tls)
+        .no_proxy()
+        .redirect(within_server)
+        .connect_timeout(CONNECT_LIMIT)
+        .pool_idle_timeout(SERVER_KEPT)
+        .pool_max_idle_per_host(IDLE_MAX)
+        // Some servers show their web pages to all other programs.
+        .user_agent(concat!("git/2 rswarm/", env!("CARGO_PKG_VERSION")))
+        .build()
+        .map_err(no_answer)
+}
+
+/// The user and token for basic authentication, encoded.
+pub(super) fn login(access: &GitAccess) -> Option<String> {
+    let secret = access.secret.trim_ascii();
+    let user = if secret.contains(&b':') {
+        ""
+    } else {
+        "x-access-token:"
+    };
+    (!secret.is_empty()).then(|| STANDARD.encode([user.as_bytes(), secret].concat()))
+}
+
+fn no_answer(error: reqwest::Error) -> GitError {
+    let mut next = error.source();
+    while let Some(cause) = next {
+        if let Some(rustls::Error::InvalidCertificate(_)) = cause.downcast_ref::<rustls::Error>() {
+            return GitError::lasting(format!(
+                "{cause}: check the certificate of the server, or give its CA"
+            ));
+        }
+        // The source of an I/O error skips the error inside it.
+        next = match cause.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+            Some(inner) => Some(inner as &(dyn Error + 'static)),
+            None => cause.source(),
+        };
+    }
+    GitError::passing(causes::innermost(error))
+}
+
+/// Sends a request. No error repeats the body of the answer, which may be the page of an internal service.
+async fn send(mut request: RequestBuilder, access: &GitAccess) -> Result<Response, GitError> {
+    if let Some(login) = login(access) {
+        request = request.header("authorization", format!("Basic {login}"));
+    }
+    let response = request
+        .header("git-protocol", "version=2")
+        .send()
+        .await
+        .map_err(no_answer)?;
+    let header = |name: &str| {
+        response
+            .headers()
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+            .unwrap_or_default()
+            .to_owned()
+    };
+    let status = response.status();
+    let advice = match status.as_u16() {
+        200 if header("content-type").starts_with("application/x-git-upload-pack-") => return Ok(response),
+        408 | 429 | 500.. => return Err(GitError::passing(format!("the server answers {status}"))),
+        300..400 => format!(
+            "it redirects to {}; follow that address if you trust it",
+            header("location").split("/info/refs").next().unwrap_or_default()
+        ),
+        401 | 403 | 404 if access.secret.is_empty() => {
+            "the repository does not exist, or it needs a token".into()
+        }
+        401 | 403 | 404 => "the repository does not exist, or the token may not read it".into(),
+        _ => "it does not speak Git's smart protocol; check the address".into(),
+    };
+    Err(GitError::lasting(format!(
+        "the server answers {status}: {advice}"
+    )))
+}
+
+async fn body(mut response: Response) -> Result<Vec<u8>, GitError> {
+    let mut bytes = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(no_answer)? {
+        bytes.extend_from_slice(&chunk);
+        if bytes.len() > refs::LIST_MAX {
+            return Err(refs::too_long());
+        }
+    }
+    Ok(bytes)
+}
+
+/// Asks for the references with these names. An older server sends all.
+pub(super) async fn list(
+    client: &Client,
+    url: &Url,
+    names: &[String],
+    access: &GitAccess,
+) -> Result<RefListing, GitError> {
+    if access.secret.trim_ascii().contains(&b'\n') {
+        return Err(GitError::lasting(
+            "the secret has several lines: HTTP needs a token, and a deploy key needs an SSH address",
+        ));
+    }
+    let below = |url: &Url, rest: &str| format!("{}/{rest}", url.as_str().trim_end_matches('/'));
+    let response = send(
+        client.get(below(url, "info/refs?service=git-upload-pack")),
+        access,
+    )
+    .await?;
+    let peer = response
+        .remote_addr()
+        .ok_or_else(|| GitError::passing("the connection has ended"))?;
+    let mut url = url.clone();
+    url.set_path(response.url().path().trim_end_matches("/info/refs"));
+    let mut packets = body(response).await?;
+    if refs::lines(&packets)?.contains(&"version 2") {
+        let request = client
+            .post(below(&url, "git-upload-pack"))
+            .header("content-type", "application/x-git-upload-pack-request");
+        packets = body(send(request.body(refs::request(names)), access).await?).await?;
+    }
+    Ok(RefListing {
+        packets,
+        address: GitAddress::Web(url),
+        peer: peer.ip(),
+    })
+}
+
+/// The address and the settings with which `git` reaches the repository at `peer`.
+pub(super) fn for_git(
+    url: &Url,
+    peer: IpAddr,
+    access: &GitAccess,
+    memory: &mut MemoryFiles,
+) -> io::Result<(String, String)> {
+    let (mut address, mut settings) = (url.clone(), String::new());
+    let mut set = |name: &str, value: String| settings.push_str(&setting("http", name, &value));
+    if let Some(login) = login(access) {
+        set("extraHeader", format!("Authorization: Basic {login}"));
+    }
+    if !access.ca.is_empty() {
+        set("sslCAInfo", memory.add(&access.ca)?);
+    }
+    if let Some(name) = url.domain() {
+        // Git before 2.37 ignores `curloptResolve`. Then only the certificate keeps a request from another address.
+        if url.scheme() == "http" && address.set_ip_host(peer).is_ok() {
+            set("extraHeader", format!("Host: {}", url.authority()));
+        } else {
+            let peer = if peer.is_ipv6() {
+                format!("[{peer}]")
+            } else {
+                peer.to_string()
+            };
+            set(
+                "curloptResolve",
+                format!("{name}:{}:{peer}", url.port().unwrap_or(443)),
+            );
+        }
+    }
+    Ok((address.into(), settings))
+}

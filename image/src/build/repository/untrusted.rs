@@ -1,0 +1,194 @@
+//! Fetches one commit within limits, and without the settings, keys and variables of this host.
+
+use std::ffi::OsStr;
+use std::fs;
+use std::io::{self, BufRead, BufReader, Seek};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::{remove_histories, supervise, temporary_file};
+
+/// Most bytes for each file in the list of a commit, on average. Few objects can describe billions of files.
+const LISTED_BYTES: u64 = 512;
+/// Most bytes that `git` allocates at once. A small download can unpack to a huge object.
+const ALLOCATION_MAX: &str = "256m";
+/// With these, the download is one file whose size can be watched, and `git` starts no other work.
+const SETTINGS: [&str; 6] = [
+    "fetch.unpackLimit=1",
+    "fetch.recurseSubmodules=false",
+    "http.followRedirects=false",
+    "pack.threads=1",
+    "gc.auto=0",
+    "maintenance.auto=false",
+];
+
+/// The largest commit that is fetched.
+#[derive(Debug, Clone, Copy)]
+pub struct CommitLimits {
+    /// Most bytes of the download, and of all files.
+    pub bytes: u64,
+    /// Most files and folders.
+    pub files: u64,
+}
+
+/// Why a commit was not fetched.
+#[derive(Debug, thiserror::Error)]
+pub enum CommitError {
+    /// The download or this host failed. Another attempt may succeed.
+    #[error("{0}")]
+    Interrupted(String),
+    /// The commit is too large, or `git` refuses its files.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<io::Error> for CommitError {
+    fn from(error: io::Error) -> Self {
+        Self::Interrupted(format!("cannot store its files: {error}"))
+    }
+}
+
+/// The download of one commit.
+pub struct CommitFetch<'a> {
+    /// The address of the repository, without a password.
+    pub address: &'a str,
+    /// The whole ID of the commit.
+    pub commit: &'a str,
+    /// The whole name of a branch or tag at the commit, for servers that find no commit by its ID.
+    pub reference: Option<&'a str>,
+    /// A file with settings of `git`, such as the login.
+    pub settings: &'a str,
+    /// The limits.
+    pub limits: CommitLimits,
+    /// An empty folder for the files.
+    pub into: &'a Path,
+    /// Ends the download when it returns true.
+    pub cancelled: &'a dyn Fn() -> bool,
+}
+
+impl CommitFetch<'_> {
+    /// Blocks until the files are there. Returns the paths of the submodules, which stay empty.
+    ///
+    /// # Errors
+    /// [`CommitError`]; the folder may contain a part of the files.
+    pub fn run(&self) -> Result<Vec<PathBuf>, CommitError> {
+        use CommitError::{Interrupted, Refused};
+        self.git(&["init", "-q", "--template="], Interrupted)?;
+        // These attributes make a file much larger than its listed size.
+        fs::create_dir_all(self.into.join(".git/info"))?;
+        fs::write(
+            self.into.join(".git/info/attributes"),
+            "* -ident -working-tree-encoding\n",
+        )?;
+        let fetch = |name: &str| {
+            self.git(
+                &["fetch", "-q", "--depth=1", "--no-tags", "--", self.address, name],
+                Interrupted,
+            )
+        };
+        match (fetch(self.commit), self.reference) {
+            (Err(Interrupted(_)), Some(name)) => fetch(name)?,
+            (result, _) => result?,
+        };
+        let gone = |_: String| Interrupted("the server no longer has this commit".into());
+        self.git(&["cat-file", "-e", self.commit], gone)?;
+        let submodules = self.check_size()?;
+        self.git(&["read-tree", self.commit], Refused)?;
+        self.git(&["checkout-index", "--all"], Interrupted)?;
+        remove_histories(self.into, false)?;
+        set_modes(self.into)?;
+        Ok(submodules)
+    }
+
+    /// Checks the size of the commit before a file is written. Returns its submodules.
+    fn check_size(&self) -> Result<Vec<PathBuf>, CommitError> {
+        let list = self.git(
+            &["ls-tree", "-r", "-t", "-l", "-z", self.commit],
+            CommitError::Refused,
+        )?;
+        let (mut bytes, mut submodules) = (0_u64, Vec::new());
+        for (count, entry) in (1_u64..).zip(BufReader::new(list).split(0)) {
+            // MODE TYPE ID SIZE, a tab, and the path.
+            let entry = entry?;
+            let mut parts = entry.splitn(2, |&byte| byte == b'\t');
+            let facts = String::from_utf8_lossy(parts.next().unwrap_or_default());
+            let size = facts.rsplit(' ').next().and_then(|size| size.parse().ok());
+            bytes = bytes.saturating_add(size.unwrap_or(0));
+            if bytes > self.limits.bytes || count > self.limits.files {
+                return Err(self.too_large());
+            }
+            if facts.contains(" commit ") {
+                submodules.push(PathBuf::from(OsStr::from_bytes(parts.next().unwrap_or_default())));
+            }
+        }
+        Ok(submodules)
+    }
+
+    fn too_large(&self) -> CommitError {
+        CommitError::Refused(format!(
+            "it has more than {} MiB or {} files and folders: move the needed files to a smaller repository",
+            self.limits.bytes >> 20,
+            self.limits.files
+        ))
+    }
+
+    /// Runs `git`, and returns its output. `failure` makes the error from its messages.
+    fn git(&self, arguments: &[&str], failure: fn(String) -> CommitError) -> Result<fs::File, CommitError> {
+        let mut output = temporary_file().map_err(CommitError::Interrupted)?;
+        let mut command = Command::new("git");
+        command
+            .env_clear()
+            .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
+            // Without this variable, curl looks for `.netrc` in the home folder from /etc/passwd.
+            .env("HOME", self.into.join(".git/home"))
+            .env("GIT_CONFIG_NOSYSTEM", "1")
+            .env("GIT_ATTR_NOSYSTEM", "1")
+            .env("GIT_ALLOC_LIMIT", ALLOCATION_MAX)
+            .args(SETTINGS.into_iter().flat_map(|setting| ["-c", setting]))
+            .arg("-c")
+            .arg(format!("include.path={}", self.settings))
+            .args(arguments)
+            .current_dir(self.into);
+        let is_too_large = || {
+            let packs = files::entries_in(self.into.join(".git/objects/pack")).unwrap_or_default();
+            let sizes = packs.iter().filter_map(|pack| Some(pack.metadata().ok()?.len()));
+            sizes.sum::<u64>() > self.limits.bytes
+                || output
+                    .metadata()
+                    .is_ok_and(|list| list.len() > self.limits.files * LISTED_BYTES)
+        };
+        let must_end = || (self.cancelled)() || is_too_large();
+        let ended = supervise(&mut command, &output, Some(&must_end));
+        if is_too_large() {
+            return Err(self.too_large());
+        }
+        let (status, errors) = ended.map_err(CommitError::Interrupted)?;
+        if !status.success() {
+            return Err(failure(errors));
+        }
+        output.rewind()?;
+        Ok(output)
+    }
+}
+
+/// Gives the files the same modes on every host, whatever the umask is.
+fn set_modes(root: &Path) -> io::Result<()> {
+    let mut open = vec![root.to_owned()];
+    while let Some(path) = open.pop() {
+        let found = fs::symlink_metadata(&path)?;
+        if found.is_dir() {
+            open.extend(files::entries_in(&path)?.iter().map(fs::DirEntry::path));
+        }
+        if !found.is_symlink() {
+            let mode = if found.permissions().mode() & 0o100 == 0 {
+                0o644
+            } else {
+                0o755
+            };
+            fs::set_permissions(&path, fs::Permissions::from_mode(mode))?;
+        }
+    }
+    Ok(())
+}
