@@ -32,6 +32,11 @@ pub trait Files {
     /// The cause, without the path.
     fn entry(&self, path: &str) -> Result<FolderEntry, ReadError>;
 
+    /// Returns the encrypted content of a file that [`Self::read`] decrypts.
+    fn encrypted(&self, _path: &str) -> Option<Vec<u8>> {
+        None
+    }
+
     /// Learns that a file describes the stack, as compose, env and label files do.
     fn note_source(&self, _path: &str, _text: &str) {}
 }

@@ -64,6 +64,19 @@ pub struct GitAccess {
     pub may_reach: Option<AddressRule>,
 }
 
+impl GitAccess {
+    fn check(&self, addresses: &[IpAddr]) -> Result<(), GitError> {
+        if let Some(may_reach) = &self.may_reach
+            && let Some(ip) = addresses.iter().find(|ip| !may_reach(ip.to_canonical()))
+        {
+            return Err(GitError::lasting(format!(
+                "this stack may not reach the address {ip}: use another server, or ask an administrator to follow the repository"
+            )));
+        }
+        Ok(())
+    }
+}
+
 /// Why a repository cannot be read.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("{message}")]
@@ -194,6 +207,26 @@ impl Git {
         })
     }
 
+    /// Returns the keys that an SSH server shows, for the caller to pin. `None` for HTTP, and if `access` has keys.
+    ///
+    /// # Errors
+    /// [`GitError`], after at most 30 seconds.
+    pub async fn keys_to_pin(address: &str, access: &GitAccess) -> Result<Option<String>, GitError> {
+        let (GitAddress::Ssh(place), true) = (GitAddress::read(address)?, access.host_keys.is_empty()) else {
+            return Ok(None);
+        };
+        let scan = async {
+            let peers = resolver::lookup(&place.host).await?;
+            access.check(&peers)?;
+            ssh::shown_keys(place.port, &peers).await
+        };
+        let keys = timeout(POLL_LIMIT, scan)
+            .await
+            .unwrap_or_else(|_| Err(GitError::late(POLL_LIMIT)));
+        keys.map(Some)
+            .map_err(|error| error.during(&format!("get the host keys of {address}"), access))
+    }
+
     /// Returns the ID of the commit that a branch or tag names; empty: the default branch. A whole ID names itself.
     ///
     /// # Errors
@@ -272,13 +305,7 @@ impl Git {
                 client: None,
             },
         };
-        if let Some(may_reach) = &access.may_reach
-            && let Some(ip) = server.addresses.iter().find(|ip| !may_reach(ip.to_canonical()))
-        {
-            return Err(GitError::lasting(format!(
-                "this stack may not reach the address {ip}: use another server, or ask an administrator to follow the repository"
-            )));
-        }
+        access.check(&server.addresses)?;
         let listing = match address {
             GitAddress::Web(url) => {
                 let client = match server.client.take() {

@@ -36,6 +36,10 @@ impl Files for SourceRecorder<'_> {
         self.machine.files.entry(path)
     }
 
+    fn encrypted(&self, path: &str) -> Option<Vec<u8>> {
+        self.machine.files.encrypted(path)
+    }
+
     fn note_source(&self, path: &str, text: &str) {
         lock(&self.texts).insert(path.to_owned(), text.to_owned());
     }
@@ -55,7 +59,7 @@ impl<'a> SourceRecorder<'a> {
     }
 
     /// Adds the record to a source that has its folder and the absolute paths of its options. It leaves out the variables and files that
-    /// secrets are made of, and the env files that set such a variable.
+    /// secrets are made of, and the env files that set such a variable. Of a decrypted file it keeps only the encrypted text.
     pub(super) fn complete(
         &self,
         mut source: StackSource,
@@ -68,7 +72,15 @@ impl<'a> SourceRecorder<'a> {
             *path = short(path);
         }
         let secret_files = BTreeSet::from_iter(secret_files.iter().map(|path| short(path)));
+        let mut has_decrypted = false;
         for (path, text) in lock(&self.texts).iter() {
+            if let Some(bytes) = self.encrypted(path) {
+                source
+                    .files
+                    .insert(short(path), String::from_utf8_lossy(&bytes).into_owned());
+                has_decrypted = true;
+                continue;
+            }
             let path = short(path);
             let is_yaml =
                 source.compose_files.contains(&path) || path.ends_with(".yml") || path.ends_with(".yaml");
@@ -88,7 +100,7 @@ impl<'a> SourceRecorder<'a> {
         for (name, value) in lock(&self.variables).iter() {
             if secret_variables.contains(name) {
                 source.omitted.push(name.clone());
-            } else if lacks_env_file || self.machine.vars.contains_key(name) {
+            } else if (lacks_env_file && !has_decrypted) || self.machine.vars.contains_key(name) {
                 source.variables.insert(name.clone(), value.clone());
             }
         }
@@ -133,4 +145,48 @@ fn folder_id(folder: &str) -> Option<String> {
     let meta = std::fs::metadata(folder).ok()?;
     let created = meta.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
     (!created.is_zero()).then(|| format!("{}-{}", meta.ino(), created.as_nanos()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct EncryptedFiles;
+
+    impl Files for EncryptedFiles {
+        fn read(&self, _: &str, _: usize) -> Result<Vec<u8>, ReadError> {
+            Err(ReadError::Missing)
+        }
+
+        fn list(&self, _: &str) -> Result<Vec<FolderEntry>, ReadError> {
+            Err(ReadError::Missing)
+        }
+
+        fn entry(&self, _: &str) -> Result<FolderEntry, ReadError> {
+            Err(ReadError::Missing)
+        }
+
+        fn encrypted(&self, path: &str) -> Option<Vec<u8>> {
+            (path == "/shop/.env").then(|| b"A=ENC".to_vec())
+        }
+    }
+
+    #[test]
+    fn a_source_has_no_decrypted_text_or_variable() {
+        let mut machine = Machine::of_process().unwrap();
+        machine.files = Box::new(EncryptedFiles);
+        machine.vars.clear();
+        let recorder = SourceRecorder::new(&machine);
+        recorder.note_source("/shop/.env", "A=private");
+        recorder.note_source("/shop/omitted.env", "B=secret");
+        recorder.note_variable("A", "private");
+        let source = StackSource {
+            folder: "/shop".into(),
+            env_files: vec!["/shop/.env".into(), "/shop/omitted.env".into()],
+            ..StackSource::default()
+        };
+        let source = recorder.complete(source, &(["B".to_owned()].into(), BTreeSet::new()));
+        assert_eq!(source.files[".env"], "A=ENC");
+        assert!(source.variables.is_empty());
+    }
 }

@@ -118,6 +118,11 @@ pub(super) fn read(
     let data = match source {
         DataSource::File(path) => {
             let path = stack.path(path);
+            if kind == "config" && stack.environment.files.encrypted(&path).is_some() {
+                return Err(format!(
+                    "{path} is encrypted, and users can read a config: make it a secret"
+                ));
+            }
             (stack.environment.files.read(&path, max)).map_err(|why| format!("read {path}: {why}"))?
         }
         DataSource::Environment(name) => (stack.environment.vars)(name)

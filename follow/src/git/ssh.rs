@@ -1,22 +1,28 @@
-//! Reaches a repository with `ssh`. Polls with the same keys share a connection, so a poll needs no key exchange.
+//! Reaches a repository with `ssh`. Polls with the same keys share a connection, and only the first one starts a process.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, IoSlice, Write};
+use std::mem::MaybeUninit;
 use std::net::IpAddr;
+use std::os::fd::{AsFd, OwnedFd};
 use std::process::Stdio;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::net::unix::pipe::Receiver;
 use tokio::process::Command;
 
 use super::address::{GitAddress, SshPlace};
 use super::{GitAccess, GitError, MemoryFiles, RefListing, refs, setting};
 
 /// Seconds after which an unused connection ends by itself, also if this process was killed.
-const IDLE_SECONDS: u32 = if cfg!(test) { 1 } else { 330 };
-/// Most bytes of messages that are read.
-const ERRORS_MAX: usize = 16 << 10;
+const IDLE_SECONDS: u32 = if cfg!(test) { 5 } else { 330 };
+/// Most bytes of messages or host keys that are read.
+const TEXT_MAX: usize = 16 << 10;
 /// The exit code for failures of `ssh` itself.
 const SSH_FAILED: i32 = 255;
 const SETTINGS: &str = "BatchMode yes
@@ -127,13 +133,78 @@ async fn read(pipe: Option<impl AsyncRead + Unpin>, max: usize) -> io::Result<Ve
     Ok(bytes)
 }
 
-async fn ask(place: &SshPlace, peer: IpAddr, sockets: &str, access: &GitAccess) -> Result<Vec<u8>, GitError> {
+/// A program of OpenSSH, without the variables of this process.
+fn program(name: &str) -> Result<Command, GitError> {
     // With a whole path, the start of the program does not copy this process.
     let folders = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin".into());
     let program = std::env::split_paths(&folders)
-        .map(|folder| folder.join("ssh"))
+        .map(|folder| folder.join(name))
         .find(|path| path.is_file());
-    let program = program.ok_or_else(|| GitError::passing("ssh is missing: install it on each manager"))?;
+    let program = program.ok_or_else(|| {
+        GitError::passing(format!(
+            "{name} is missing: install the OpenSSH client on each manager"
+        ))
+    })?;
+    let mut command = Command::new(program);
+    command.env_clear().kill_on_drop(true).stdout(Stdio::piped());
+    Ok(command)
+}
+
+/// Returns the keys that the server shows, as lines of `TYPE KEY`.
+pub(super) async fn shown_keys(port: u16, peers: &[IpAddr]) -> Result<String, GitError> {
+    for peer in peers {
+        let mut child = program("ssh-keyscan")?
+            .arg(format!("-p{port}"))
+            .arg(peer.to_string())
+            .stdin(Stdio::null())
+            .stderr(Stdio::null())
+            .spawn()?;
+        let output = read(child.stdout.take(), TEXT_MAX).await?;
+        let output = String::from_utf8_lossy(&output);
+        let lines = output.lines().filter(|line| !line.starts_with('#'));
+        let mut keys: Vec<&str> = lines.filter_map(|line| Some(line.split_once(' ')?.1)).collect();
+        keys.sort_unstable();
+        if !keys.is_empty() {
+            return Ok(keys.join("\n"));
+        }
+    }
+    Err(GitError::passing(format!("no SSH server answers on port {port}")))
+}
+
+/// An input for the server that asks for no commit.
+fn empty_request() -> io::Result<OwnedFd> {
+    let (input, mut writer) = io::pipe()?;
+    writer.write_all(b"0000")?;
+    Ok(input.into())
+}
+
+/// Runs a command through the socket of an open connection (PROTOCOL.mux of OpenSSH). A start of `ssh` costs eight times as much.
+pub(super) async fn ask_shared(socket: &str, command: &str) -> io::Result<Vec<u8>> {
+    let length = u32::try_from(command.len()).map_err(io::Error::other)?;
+    // Length, HELLO, version.
+    let hello = [8, 1, 4].map(u32::to_be_bytes).concat();
+    // Length, NEW_SESSION, ID, reserved; no terminal, X11, agent, subsystem, escape character or terminal type.
+    let session = [40 + length, 0x1000_0002, 0, 0, 0, 0, 0, 0, u32::MAX, 0, length]
+        .map(u32::to_be_bytes)
+        .concat();
+    let mut control = UnixStream::connect(socket).await?;
+    control
+        .write_all(&[hello, session, command.into()].concat())
+        .await?;
+    let (output, writer) = io::pipe()?;
+    let nowhere = File::options().write(true).open("/dev/null")?;
+    for stream in [empty_request()?, OwnedFd::from(writer), OwnedFd::from(nowhere)] {
+        let streams = [stream.as_fd()];
+        let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+        let mut message = SendAncillaryBuffer::new(&mut space);
+        message.push(SendAncillaryMessage::ScmRights(&streams));
+        sendmsg(&control, &[IoSlice::new(&[0])], &mut message, SendFlags::NOSIGNAL)?;
+    }
+    let output = Receiver::from_owned_fd(output.into())?;
+    read(Some(output), refs::LIST_MAX).await
+}
+
+async fn ask(place: &SshPlace, peer: IpAddr, sockets: &str, access: &GitAccess) -> Result<Vec<u8>, GitError> {
     // Only a caller who could open a connection may share it.
     let login = format!(
         "{:?}",
@@ -147,27 +218,30 @@ async fn ask(place: &SshPlace, peer: IpAddr, sockets: &str, access: &GitAccess) 
         )
     );
     let socket = URL_SAFE_NO_PAD.encode(digest(&SHA256, login.as_bytes()));
+    let (socket, command) = (
+        format!("{sockets}/{socket}"),
+        format!("git-upload-pack '{}'", place.path),
+    );
+    if let Ok(packets) = ask_shared(&socket, &command).await
+        && refs::lines(&packets).is_ok()
+    {
+        return Ok(packets);
+    }
+    // The program opens the connection, or names the cause of the failure.
     let mut memory = MemoryFiles::default();
-    let mut child = Command::new(program)
-        .env_clear()
+    let mut child = program("ssh")?
         .arg("-F")
         .arg(settings(place, peer, access, &mut memory)?)
         .arg("-oControlMaster=auto")
         .arg(format!("-oControlPersist={IDLE_SECONDS}"))
-        .arg(format!("-oControlPath={sockets}/{socket}"))
+        .arg(format!("-oControlPath={socket}"))
         .arg("server")
-        .arg(format!("git-upload-pack '{}'", place.path))
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
+        .arg(command)
+        .stdin(empty_request()?)
         .stderr(Stdio::piped())
-        .kill_on_drop(true)
         .spawn()?;
-    if let Some(mut input) = child.stdin.take() {
-        // This packet asks for no commit. If `ssh` has ended already, its messages say why.
-        let _ = input.write_all(b"0000").await;
-    }
     let (output, errors) = (child.stdout.take(), child.stderr.take());
-    let (packets, errors) = tokio::try_join!(read(output, refs::LIST_MAX), read(errors, ERRORS_MAX))?;
+    let (packets, errors) = tokio::try_join!(read(output, refs::LIST_MAX), read(errors, TEXT_MAX))?;
     if packets.len() > refs::LIST_MAX {
         return Err(refs::too_long());
     }

@@ -290,7 +290,13 @@ async fn ssh_needs_the_deploy_key_and_the_pinned_host_key() {
         format!("ssh://{user}@127.0.0.1:{port}{path}"),
         access("deploy", "host.pub"),
     );
+    let shown = Git::keys_to_pin(&address, &token("")).await.unwrap().unwrap();
+    assert!(right.host_keys.starts_with(&shown));
+    assert_eq!(Git::keys_to_pin(&address, &right).await.unwrap(), None);
     reads_each_reference(&git, &folder, &address, &right).await;
+    git.commit_of(&address, "", &right).await.unwrap();
+    let socket = format!("{}/{}", path_of(&git.opened).unwrap(), shell(&git.folder, "ls"));
+    assert_eq!(ssh::ask_shared(&socket, "cat").await.unwrap(), b"0000");
     assert!(!fails(&git, &format!("{address}/gone"), &right, "does not exist").await);
     // The connection of the right keys is still open.
     for (key, host, words) in [
