@@ -99,7 +99,15 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
     (
         "follow",
         &[
-            "causes", "client", "deploy", "image", "model", "proto", "resolver",
+            "causes",
+            "client",
+            "crash",
+            "deploy",
+            "image",
+            "manager-server",
+            "model",
+            "proto",
+            "resolver",
         ],
         false,
     ),

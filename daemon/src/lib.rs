@@ -311,7 +311,14 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
     let behind = |listener| engine_api::Services::new(manager.gateway(listener).layer(services.clone()));
     let (full, reading) = (behind(ListenerKind::Socket), behind(ListenerKind::ReadSocket));
     docker_api::serve(args.docker, &socket, &full, &reading, &stopping).await?;
-    let users = tokio::spawn(user_port::run(manager.clone(), behind(ListenerKind::Api)));
+    let checkouts = data.join("checkouts");
+    let polls = tokio::spawn(follow::run(manager.follower(), full.clone(), checkouts));
+    let webhooks = follow::webhooks(manager.follower(), full.clone());
+    let users = tokio::spawn(user_port::run(
+        manager.clone(),
+        behind(ListenerKind::Api),
+        webhooks,
+    ));
     if args.metrics.is_asked() || docker_api::is_default(&socket) {
         metrics::serve(args.metrics, manager.clone(), agent.clone(), stopping.clone()).await?;
     }
@@ -355,6 +362,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         () = manager.stopped() => 1,
     };
     users.abort();
+    polls.abort();
     let is_last_daemon = host_shuts_down().await;
     last_agent.say_farewell(is_last_daemon).await;
     manager.hand_over().await;

@@ -1,4 +1,4 @@
-//! The port for users: a manager serves command lines, the console and Docker's clients there, as the state of the cluster says.
+//! The port for users: a manager serves command lines, the console, webhooks and Docker's clients there, as the state of the cluster says.
 
 mod requests;
 
@@ -31,7 +31,7 @@ type Wanted = watch::Receiver<Option<UserPort>>;
 type DockerClient = (TlsStream<Connection>, SocketAddr);
 
 /// Opens and closes the port as the cluster wants it. `services` must check the token of each call. Never returns.
-pub(crate) async fn run(manager: Manager, services: Services) {
+pub(crate) async fn run(manager: Manager, services: Services, webhooks: axum::Router) {
     let (tell, mut wanted) = watch::channel(None);
     let follow = manager.follow_user_port(|port| drop(tell.send_replace(port)));
     let serve = async {
@@ -45,6 +45,7 @@ pub(crate) async fn run(manager: Manager, services: Services) {
                         listen(&manager, port.settings.port).await,
                         port.url,
                         &services,
+                        webhooks.clone(),
                         newest,
                     )
                     .await;
@@ -102,10 +103,16 @@ async fn listen(manager: &Manager, port: u16) -> TcpListener {
 }
 
 /// Serves all clients. Their connections end soon after this future is dropped.
-async fn serve(listener: TcpListener, url: String, services: &Services, wanted: Wanted) {
+async fn serve(
+    listener: TcpListener,
+    url: String,
+    services: &Services,
+    webhooks: axum::Router,
+    wanted: Wanted,
+) {
     let endpoints = Endpoints {
         services: services.clone(),
-        console: console::with_logins(services.clone(), &url),
+        console: console::with_logins(services.clone(), &url).merge(webhooks),
     };
     let (to_docker, docker_clients) = mpsc::channel(QUEUED.into());
     let docker_clients = DockerClients(docker_clients);

@@ -6,5 +6,18 @@ pub mod checkout;
 pub mod git;
 pub mod sops;
 
+// From the files of a commit to its deploy.
+mod builds;
+mod setback;
+mod up;
+
+// The loop on the leader, and what wakes it.
+mod answers;
+mod pace;
+mod polling;
+mod webhook;
+pub use polling::run;
+pub use webhook::webhooks;
+
 #[cfg(test)]
 mod mutations;

@@ -94,6 +94,11 @@ impl Hosts {
         (self.wire().as_ref()).map_or_else(PathBuf::new, |wire| wire.namespace(OUTSIDE))
     }
 
+    /// IPv4 address of the machine of [`Self::outside`].
+    pub fn outside_address() -> std::net::Ipv4Addr {
+        TestLan::address(OUTSIDE)
+    }
+
     /// The host with this number, starting at 1.
     ///
     /// # Panics

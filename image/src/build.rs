@@ -87,6 +87,10 @@ pub struct BuildRequest {
     pub ssh_agents: BTreeSet<String>,
     /// Images that replace others in `FROM` and `--from`: the name in the Dockerfile, and the name or ID of the image.
     pub images: BTreeMap<String, String>,
+    /// Whether `ADD` of a Git repository is refused, because `git` has the keys and settings of this host.
+    pub without_host_keys: bool,
+    /// Whether steps are refused that connect from the network of this host.
+    pub without_host_network: bool,
 }
 
 impl BuildRequest {
@@ -113,6 +117,8 @@ impl BuildRequest {
             host,
             network: self.network,
             images: self.images.clone(),
+            without_host_keys: self.without_host_keys,
+            without_host_network: self.without_host_network,
         })
     }
 }

@@ -1,7 +1,7 @@
 //! What a cluster costs and how quick it is: real daemons on loopback, and agents that only pretend to run containers.
 //!
 //! `cargo bench --bench cluster` prints one JSON object at the end; figures are of one run, ratios where they compare.
-//! Needs root, as daemons do. `--only NAME` runs one part: writes, tokens, failover, reconnect, flap or large.
+//! Needs root, as daemons do. `--only NAME` runs one part: writes, tokens, failover, follow, reconnect, flap or large.
 //!
 //! The part `large` takes `--agents 5000`, `--tasks 100000` and `--replicas 1000` (tasks of each service). Lists such as
 //! `--agents 500,5000 --tasks 10000,100000` measure several sizes.
@@ -16,6 +16,10 @@ mod crowd;
 mod daemons;
 #[path = "cluster/failover.rs"]
 mod failover;
+#[path = "cluster/following.rs"]
+mod following;
+#[path = "../tests/common/git_http.rs"]
+mod git_http;
 #[path = "cluster/large.rs"]
 mod large;
 #[path = "cluster/tokens.rs"]
@@ -238,6 +242,9 @@ async fn main() {
     }
     if wanted("failover") {
         figures.extend(failover::measure().await);
+    }
+    if wanted("follow") {
+        figures.extend(following::measure().await);
     }
     if wanted("reconnect") {
         let (p99, last, entries, down) = reconnect(dir.path()).await;

@@ -32,6 +32,10 @@ mod encrypted;
 mod failover;
 #[path = "cluster/floating.rs"]
 mod floating;
+#[path = "cluster/following.rs"]
+mod following;
+#[path = "common/git_http.rs"]
+mod git_http;
 #[path = "cluster/guestbook.rs"]
 mod guestbook;
 #[path = "cluster/health.rs"]
@@ -548,6 +552,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a stack changes by content, goes back, and returns after its removal",
         Start::Cluster(1, 0),
         stack_history::a_stack_changes_goes_back_and_returns,
+    ),
+    (
+        "a stack follows its repository",
+        Start::Cluster(1, 0),
+        following::a_stack_follows_its_repository,
     ),
     (
         "lost files of a volume need an operator",

@@ -35,6 +35,9 @@ pub trait Frontend: Messages {
     /// The error of the program.
     type Error: CallError + From<StackError>;
 
+    /// Whether [`Self::login`] knows logins that the nodes lack.
+    const HAS_OWN_LOGINS: bool = true;
+
     /// Returns the user's login for the registry of an image; absent if there is none.
     fn login(&self, image: &str) -> impl Future<Output = Result<Option<RegistryAuth>, Self::Error>>;
 

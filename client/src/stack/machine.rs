@@ -50,6 +50,10 @@ impl Machine {
         })
     }
 
+    pub(super) fn is_commit(&self) -> bool {
+        matches!(self.origin, StackOrigin::Commit { .. })
+    }
+
     /// Makes a path of the command line absolute.
     pub(super) fn path(&self, name: &str) -> String {
         let path: std::path::PathBuf = Path::new(&self.folder).join(name).components().collect();

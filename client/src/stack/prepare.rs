@@ -108,7 +108,9 @@ pub async fn prepare<F: Frontend>(
         .map(|service| service.spec.clone())
         .collect();
     let mounts = Vec::from_iter(stored.iter().flat_map(|spec| spec.task.container.mounts.clone()));
+    let is_commit = project.is_commit();
     let node = |id: &str| match id.parse() {
+        _ if is_commit => ProjectNode::Repository,
         _ if client.is_remote() => ProjectNode::Remote,
         Ok(id) => ProjectNode::Local(id),
         Err(_) => ProjectNode::Unknown,
@@ -369,7 +371,7 @@ impl<F: Frontend> Deploy<'_, F> {
     /// Makes private images available: the cluster gets the logins, or else this node pulls the images and passes them on.
     async fn use_logins(&self, built: &BTreeSet<usize>) -> Result<(), F::Error> {
         let shares = self.options.images.share_logins;
-        if !shares && self.stack.reading == Reading::Swarm {
+        if !F::HAS_OWN_LOGINS || (!shares && self.stack.reading == Reading::Swarm) {
             return Ok(());
         }
         let mut seen = BTreeSet::new();

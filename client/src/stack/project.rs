@@ -205,6 +205,13 @@ impl<'a> FoundProject<'a> {
                 }
                 return Ok(files);
             }
+            // After a commit that removes the folder, the project above it must not take its place.
+            if self.machine.is_commit() {
+                return Err(StackError::Refused(format!(
+                    "there is no compose.yaml or docker-compose.yml in {}: follow the folder of the project, or name its file with -f",
+                    self.machine.folder
+                )));
+            }
         }
         Err(StackError::Refused(format!(
             "there is no compose.yaml or docker-compose.yml in {} or a folder above it: change to the folder of a project, or name its file",
@@ -286,6 +293,10 @@ impl LoadedProject<'_> {
     /// What the user said about the project.
     pub fn options(&self) -> &ProjectOptions {
         self.found.options
+    }
+
+    pub(super) fn is_commit(&self) -> bool {
+        self.found.machine.is_commit()
     }
 
     /// Checks that a stack can have the name of the project.

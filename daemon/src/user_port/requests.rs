@@ -35,7 +35,7 @@ const STRANGER_LIMIT: Duration = Duration::from_secs(120);
 pub(super) struct Endpoints {
     /// The gRPC services, behind a gateway that checks tokens.
     pub(super) services: Services,
-    /// The pages of the console. Only they read cookies.
+    /// The webhooks, and the pages of the console. Only the pages read cookies.
     pub(super) console: axum::Router,
 }
 

@@ -38,6 +38,8 @@ pub enum ProjectNode {
     Unknown,
     /// The client is on another machine.
     Remote,
+    /// The files are a commit, which no node keeps. The home folder is the top of its repository.
+    Repository,
 }
 
 /// The stack during its conversion.

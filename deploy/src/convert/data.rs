@@ -203,7 +203,12 @@ fn original(data: &ComposeData, stack: &StackContext<'_>) -> Option<FolderEntry>
     let [DataSource::File(path)] = data.sources.as_slice() else {
         return None;
     };
-    if stack.report.reading == Reading::Swarm || stack.environment.node == ProjectNode::Remote {
+    if stack.report.reading == Reading::Swarm
+        || matches!(
+            stack.environment.node,
+            ProjectNode::Remote | ProjectNode::Repository
+        )
+    {
         return None;
     }
     // The step that reads the content reports a file that is missing or unreadable.

@@ -74,7 +74,12 @@ impl ProjectPaths {
                         .is_some_and(|v| project_device(v).is_some())
                 }
             };
-            if !is_of_project || is_placed {
+            let is_on_each_node = if stack.environment.node == ProjectNode::Repository {
+                !is_of_project && !Path::new(&source).starts_with(stack.environment.home)
+            } else {
+                !is_of_project || is_placed
+            };
+            if is_on_each_node {
                 self.check_on_each_node(&mount, entry, stack);
                 container.mounts.push(mount);
                 continue;
@@ -103,7 +108,7 @@ impl ProjectPaths {
         }
         let here = match stack.environment.node {
             ProjectNode::Local(node) => Some(node),
-            ProjectNode::Unknown | ProjectNode::Remote => None,
+            ProjectNode::Unknown | ProjectNode::Remote | ProjectNode::Repository => None,
         };
         let (placement, paths) = (&mut spec.task.placement, container.host_paths());
         if let Some(node) = here.filter(|_| stays || has_devices) {
@@ -188,6 +193,10 @@ impl ProjectPaths {
 /// Reports a mount that the project's node cannot serve. `why` says why it does not travel.
 fn check_on_project_node(mount: &Mount, why: &str, entry: Mounted<'_>, stack: &mut StackContext<'_>) {
     let message = match &mount.kind {
+        _ if stack.environment.node == ProjectNode::Repository => format!(
+            "{} is in the repository, which no node keeps, and cannot travel ({why}): mount small files with :ro, copy large ones into the image, and keep data in a named volume",
+            entry.mount.source
+        ),
         _ if stack.environment.node == ProjectNode::Remote => format!(
             "{} is on this machine, which is no node, and cannot travel ({why}): use a named volume or an absolute path of the nodes",
             entry.mount.source

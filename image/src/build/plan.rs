@@ -18,6 +18,7 @@ use self::run_spec::{RunMount, RunMountKind, RunSpec};
 use super::budget::PlanBudget;
 use super::dockerfile::{self, Dockerfile, Instruction, JoinedText, Mistake, TextPosition};
 use super::network::BuildNetwork;
+use super::repository::Repository;
 use super::words;
 use crate::config::ImageConfig;
 use crate::platform::{Platform, PlatformError};
@@ -48,9 +49,29 @@ pub(crate) struct PlanOptions {
     pub(crate) network: BuildNetwork,
     /// Images that replace others, by the name in the Dockerfile.
     pub(crate) images: BTreeMap<String, String>,
+    pub(crate) without_host_keys: bool,
+    pub(crate) without_host_network: bool,
 }
 
 impl PlanOptions {
+    /// Refuses a step that would get more of the host than the build may have.
+    fn permitted(&self, action: StepAction) -> Result<StepAction, InstructionError> {
+        let is_repository = |address: &String| Repository::read(address).is_some();
+        let problem = match &action {
+            StepAction::Copy(copy) if self.without_host_keys && copy.addresses.iter().any(is_repository) => {
+                "this build may not use the keys of the host: run git clone in a RUN step"
+            }
+            StepAction::Copy(copy) if self.without_host_network && !copy.addresses.is_empty() => {
+                "this build may not use the network of the host: download the file in a RUN step"
+            }
+            StepAction::Run(run) if self.without_host_network && run.network == BuildNetwork::Host => {
+                "this build may not use the network of the host: remove --network=host"
+            }
+            StepAction::Copy(_) | StepAction::Run(_) | StepAction::Folder { .. } => return Ok(action),
+        };
+        Err(InstructionError::plain(problem))
+    }
+
     /// Returns the image that a name in the Dockerfile stands for. The tag `latest` may be missing, as in Docker.
     fn image(&self, name: &str) -> String {
         let short = name.strip_prefix("docker.io/").unwrap_or(name);
@@ -621,7 +642,8 @@ impl Planner<'_> {
                 let spec = self.copy_spec(instruction)?;
                 self.spend(spec.target.len() + size_of::<CopySpec>())?;
                 let created_by = format!("{} {}", instruction.word, instruction.rest.text);
-                self.step(instruction, created_by, StepAction::Copy(Box::new(spec)))
+                let action = self.options.permitted(StepAction::Copy(Box::new(spec)))?;
+                self.step(instruction, created_by, action)
             }
             "RUN" => {
                 let spec = self.run_spec(instruction)?;
@@ -629,7 +651,8 @@ impl Planner<'_> {
                 let spent = self.budget.spend_on(lists.chain([&spec.cwd, &spec.user]));
                 spent.map_err(InstructionError::plain)?;
                 let created_by = format!("RUN {}", spec.argv.join(" "));
-                self.step(instruction, created_by, StepAction::Run(Box::new(spec)))
+                let action = self.options.permitted(StepAction::Run(Box::new(spec)))?;
+                self.step(instruction, created_by, action)
             }
             _ => {
                 self.setting(instruction)?;

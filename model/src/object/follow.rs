@@ -37,6 +37,8 @@ pub struct Follow {
     pub deployed: String,
     /// Time of that deploy.
     pub deployed_at: Option<Timestamp>,
+    /// The IDs of the images that were built for that version, by the digests of their inputs.
+    pub builds: Labels,
     /// The newest version, if it could not be deployed.
     pub failure: Option<FollowFailure>,
     /// Why the polls fail; empty: the last one got an answer.

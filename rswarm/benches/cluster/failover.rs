@@ -40,8 +40,8 @@ const LOSSES: [(Loss, &str, &str, &str); 3] = [
     ),
 ];
 
-/// Prints the times, and returns them as figures.
-pub(crate) async fn measure() -> Vec<(&'static str, f64)> {
+/// Makes a cluster whose first host leads.
+pub(crate) async fn three_managers() -> Hosts {
     let hosts = Hosts::make(Path::new(RSWARM), 3, "info,openraft=error").unwrap();
     let first = hosts.host(1);
     cli(first, &["swarm", "init"]);
@@ -50,6 +50,13 @@ pub(crate) async fn measure() -> Vec<(&'static str, f64)> {
         cli(host, &["swarm", "join", "--token", token.trim(), &first.peer()]);
     }
     settle(first).await;
+    hosts
+}
+
+/// Prints the times, and returns them as figures.
+pub(crate) async fn measure() -> Vec<(&'static str, f64)> {
+    let hosts = three_managers().await;
+    let first = hosts.host(1);
     let (mut figures, mut written) = (Vec::new(), Vec::new());
     for (loss, text, median_name, p95_name) in LOSSES {
         let mut times = Vec::new();
@@ -127,7 +134,7 @@ async fn write(client: &mut ControlClient<Channel>, written: &mut Vec<String>) {
     written.push(name);
 }
 
-fn cli(host: &Host, words: &[&str]) -> String {
+pub(crate) fn cli(host: &Host, words: &[&str]) -> String {
     let output = host.run(words).unwrap();
     assert!(output.ok(), "{words:?}: {}", output.all());
     output.out

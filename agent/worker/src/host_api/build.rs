@@ -78,6 +78,8 @@ pub(crate) fn build(
         secrets: secrets.collect(),
         ssh_agents: options.ssh_agents.into_iter().collect(),
         images: options.images.into_iter().collect(),
+        without_host_keys: options.without_host_keys,
+        without_host_network: options.without_host_network,
     };
     let (events, receiver) = mpsc::channel(QUEUE);
     let client = BuildClient {

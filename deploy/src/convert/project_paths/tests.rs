@@ -340,6 +340,16 @@ fn a_path_that_no_node_has_is_refused() {
             Err("(it has more than 1 MB): use a named volume"),
         ),
         ("volumes: ['./data:/d']", ProjectNode::Unknown, Ok("make /p/data")),
+        (
+            "volumes: ['./conf:/c']",
+            ProjectNode::Repository,
+            Err("mount small files with :ro"),
+        ),
+        (
+            "volumes: ['./site.conf:/s:ro', '/srv:/d'], deploy: {mode: global}",
+            ProjectNode::Repository,
+            Ok("bind /srv, config /s 644 1000"),
+        ),
         (long, HERE, Err("/p/data does not exist: create it")),
     ] {
         match (convert(&file(a, "", ""), Reading::Compose, "/p", node), expected) {

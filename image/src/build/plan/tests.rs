@@ -451,3 +451,28 @@ fn a_small_dockerfile_cannot_take_much_memory_or_time() {
     );
     assert_eq!(target(&large).steps.len(), 500);
 }
+
+#[test]
+fn a_build_can_be_kept_from_the_keys_and_the_network_of_the_host() {
+    for (line, needs_keys, needs_network) in [
+        ("RUN true", false, false),
+        ("RUN --network=host true", false, true),
+        ("ADD http://h.test/a /a", false, true),
+        ("ADD https://h.test/a.git /a", true, true),
+    ] {
+        let is_refused = |without_host_keys, without_host_network| {
+            let options = PlanOptions {
+                without_host_keys,
+                without_host_network,
+                ..options()
+            };
+            planned(&format!("FROM base\n{line}"), &options).is_err()
+        };
+        let refusals = [
+            is_refused(false, false),
+            is_refused(true, false),
+            is_refused(false, true),
+        ];
+        assert_eq!(refusals, [false, needs_keys, needs_network], "{line}");
+    }
+}

@@ -16,7 +16,7 @@ use model::object::{
     ObjectKind, Service, UpdateState,
 };
 use model::policy::PolicySetting;
-use model::spec::check_name;
+use model::spec::{ImageRef, check_name};
 use model::{AccessId, Level};
 
 use super::policy::{allows, is_confined};
@@ -150,6 +150,25 @@ pub fn secret(sight: Sight<'_>, stack: &str, name: &str) -> Result<Option<Vec<u8
         )));
     }
     Ok(Some(secret.spec.data.clone()))
+}
+
+/// The stored login with which a following asks the registry of an image: that of its stack, else that of the cluster. A confined
+/// user gets the latter only for the image that their service has.
+pub fn registry_login(sight: Sight<'_>, follow: &Follow, image: &str) -> Option<Vec<u8>> {
+    let (state, stack, parts) = (sight.state, follow.stack.as_deref(), ImageRef::parse(image));
+    let may_share = image == follow.image || !is_confined(state, sight.rights, stack);
+    let names = [
+        stack.map(|stack| parts.login_secret_of(stack)),
+        may_share.then(|| parts.login_secret()),
+    ];
+    let Key::Secret(id) = names
+        .iter()
+        .flatten()
+        .find_map(|name| state.named(Kind::Secret, name))?
+    else {
+        return None;
+    };
+    Some(state.secret(id)?.spec.data.clone())
 }
 
 /// Whether the repository of a stack may be at an address that only the host reaches. A task in the network of its node gets there too.

@@ -21,6 +21,7 @@ fn still(state: &State, seen: &Follow) -> Option<Follow> {
 }
 
 /// Decides about the deploy of a version, and marks the version as deployed in the same transaction. So no leader repeats it.
+/// `seen` has the builds of this version.
 ///
 /// # Errors
 /// [`RefusalKind::Conflict`] if the record has changed, is paused or has this version; else the refusal of `deploy`.
@@ -40,6 +41,7 @@ pub fn deploy_once(
     };
     let mut admitted = deploy()?;
     (follow.deployed, follow.deployed_at) = (version.to_owned(), Some(now));
+    follow.builds.clone_from(&seen.builds);
     (follow.failure, follow.poll_error) = (None, String::new());
     follow.answered = follow.answered.max(seen.asked);
     put(state, &mut admitted, follow);

@@ -17,6 +17,7 @@ use model::access::{Rights, Role};
 use model::object::{AccessEntry, FOLLOW_IMAGE_LABEL, Follow, FollowReport, Object};
 use proto::authz::{self, User};
 use proto::control::{DeployStackReply, DeployStackRequest};
+use proto::host::RegistryAuth;
 use tonic::Status;
 
 use super::stacks::Decision;
@@ -157,6 +158,22 @@ impl Follower {
         })
     }
 
+    /// The login that the cluster has stored for the registry of an image, if the following may use it.
+    pub fn registry_login(&self, seen: &Follow, image: &str) -> Option<RegistryAuth> {
+        let state = self.0.known_state()?;
+        let rights = rights_of(&state, seen).ok()?;
+        let login = follow::registry_login(Sight::new(&state, &rights), seen, image)?;
+        prost::Message::decode(login.as_slice()).ok()
+    }
+
+    /// Completes a request as [`Self::deploy`] does, for its plan.
+    ///
+    /// # Errors
+    /// The request is for another stack.
+    pub fn complete(&self, seen: &Follow, request: &mut DeployStackRequest) -> Result<(), Status> {
+        complete(&self.0.require_cluster()?.log.read(), seen, request).map_err(|refusal| refused(&refusal))
+    }
+
     /// The key with which the webhooks of a stack are signed, without white space at its ends; `None`: the stack takes none. Every
     /// manager knows it. The rpc `SteerFollow` takes the request for a poll to the leader.
     pub fn webhook_secret(&self, stack: &str) -> Option<Vec<u8>> {
@@ -191,8 +208,7 @@ impl Follower {
         mut request: DeployStackRequest,
     ) -> Result<DeployStackReply, Status> {
         let origin = self.origin(seen, Kind::Stack, "/rswarm.control.Control/DeployStack")?;
-        let state = self.0.require_cluster()?.log.read();
-        complete(&state, seen, &mut request).map_err(|refusal| refused(&refusal))?;
+        self.complete(seen, &mut request)?;
         let control = ControlRpc::new(self.0.clone());
         let mut deploy = control.deploy_decision(request, &origin)?;
         let (seen, commit) = (seen.clone(), commit.to_owned());

@@ -1,0 +1,317 @@
+//! The loop on the leader: one worker for each following, which sleeps until its next poll.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::calls::{Client, Services};
+use manager_server::{FollowCredentials, Follower};
+use model::object::{Follow, FollowReport, FollowedRepository};
+use model::spec::ImageRef;
+use parking_lot::Mutex;
+use prost::Message;
+use proto::host::{RegistryAuth, ResolveImageRequest};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::answers::{SharedAnswer, SharedAnswers, VersionQuestion};
+use crate::builds::CommitFrontend;
+use crate::git::{AddressRule, Git, GitAccess, is_beyond_host};
+use crate::pace::{self, PollEnd, PollPace};
+use crate::setback::Setback;
+use crate::up;
+
+/// Maximum number of deploys at a time. Each has a thread and a checkout.
+const DEPLOYS_MAX: usize = 16;
+/// Maximum number of builds at a time: half of those that a node accepts.
+const BUILDS_MAX: usize = 4;
+/// Pause before the next attempt to empty the folder of checkouts. The `git` of a killed daemon may still write there.
+const FOLDER_RETRY: Duration = Duration::from_secs(10);
+
+/// What all workers share.
+struct Poller {
+    follower: Follower,
+    services: Services,
+    git: Git,
+    began: Instant,
+    answers: Mutex<SharedAnswers>,
+    deploy_slots: Arc<Semaphore>,
+    build_slots: Semaphore,
+}
+
+/// Polls and deploys while this node leads. `services` are behind the gateway of the socket. Never returns.
+pub async fn run(follower: Follower, services: Services, checkouts: PathBuf) {
+    let git = loop {
+        match Git::new(checkouts.clone()) {
+            Ok(git) => break git,
+            Err(error) => tracing::warn!(
+                "this node cannot poll: empty the folder {}: {error}",
+                checkouts.display()
+            ),
+        }
+        tokio::time::sleep(FOLDER_RETRY).await;
+    };
+    let poller = Arc::new(Poller {
+        follower: follower.clone(),
+        services,
+        git,
+        began: Instant::now(),
+        answers: Mutex::new(SharedAnswers::new()),
+        deploy_slots: Arc::new(Semaphore::new(DEPLOYS_MAX)),
+        build_slots: Semaphore::new(BUILDS_MAX),
+    });
+    let workers = Mutex::new(BTreeMap::<String, RunningWorker>::new());
+    let tell = |records: Vec<Follow>| {
+        let mut workers = workers.lock();
+        let mut earlier = std::mem::take(&mut *workers);
+        for record in records {
+            let (subject, asked) = (record.subject(), record.asked);
+            let kept = earlier
+                .remove(&subject)
+                .filter(|worker| pace::is_same_order(&worker.order, &record));
+            let worker = kept.unwrap_or_else(|| RunningWorker::start(poller.clone(), record));
+            worker
+                .asked
+                .send_if_modified(|known| std::mem::replace(known, asked) != asked);
+            workers.insert(subject, worker);
+        }
+    };
+    follower.watch(tell).await;
+}
+
+/// Dropping this ends the poll, download or build of the worker.
+struct RunningWorker {
+    order: Follow,
+    asked: watch::Sender<u64>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl RunningWorker {
+    fn start(poller: Arc<Poller>, order: Follow) -> Self {
+        let (asked, requests) = watch::channel(order.asked);
+        let worker = PollWorker {
+            poller,
+            pace: PollPace::default(),
+            answer: None,
+        };
+        Self {
+            _task: AbortOnDropHandle::new(tokio::spawn(worker.run(order.clone(), requests))),
+            order,
+            asked,
+        }
+    }
+}
+
+struct PollWorker {
+    poller: Arc<Poller>,
+    pace: PollPace,
+    /// Keeps the last answer for the workers with the same question.
+    answer: Option<Arc<SharedAnswer>>,
+}
+
+impl PollWorker {
+    async fn run(mut self, order: Follow, mut requests: watch::Receiver<u64>) {
+        let (began, mut due) = (self.poller.began, Instant::now());
+        loop {
+            requests.mark_unchanged();
+            let end = match self.poller.follower.current(order.is_service(), &order.name) {
+                Some(seen) => {
+                    // The push that a request announces may be younger than the due time.
+                    let since = if seen.is_asked() { Instant::now() } else { due };
+                    // In a box, the memory for a poll is free between two polls.
+                    Box::pin(self.poll(seen, since)).await
+                }
+                None => PollEnd::Failed,
+            };
+            due = began + self.pace.next(&order, end, began.elapsed());
+            tokio::select! {
+                () = tokio::time::sleep_until(due) => {}
+                Ok(()) = requests.changed() => due = Instant::now(),
+            }
+        }
+    }
+
+    async fn poll(&mut self, mut seen: Follow, since: Instant) -> PollEnd {
+        let end_after = |error: &Setback| {
+            if error.is_passing {
+                PollEnd::Failed
+            } else {
+                PollEnd::Settled
+            }
+        };
+        let (end, report) = match self.newest(&mut seen, since).await {
+            Err(error) => (end_after(&error), FollowReport::PollFailed(error.cause)),
+            Ok(version) if !seen.wants(&version) => (PollEnd::Settled, FollowReport::Unchanged(version)),
+            Ok(version) if self.pace.holds_back(&seen, &version, self.poller.began.elapsed()) => {
+                (PollEnd::Waiting, FollowReport::Unchanged(version))
+            }
+            Ok(version) => {
+                self.pace.attempt(&seen, &version);
+                let Err(error) = self.poller.clone().deploy(seen.clone(), version.clone()).await else {
+                    tracing::info!("{}: {version} is deployed", seen.subject());
+                    return PollEnd::Settled;
+                };
+                // The cause may quote a decrypted file, so the log does not get it.
+                tracing::warn!(
+                    "{}: {version} is not deployed: `{}` shows the cause",
+                    seen.subject(),
+                    seen.command("inspect")
+                );
+                (
+                    end_after(&error),
+                    FollowReport::Failed {
+                        version,
+                        cause: error.cause,
+                        is_passing: error.is_passing,
+                    },
+                )
+            }
+        };
+        let reported = self.poller.follower.report(&seen, report).await;
+        reported.map_or(PollEnd::Failed, |()| end)
+    }
+
+    /// Returns the version that the server names.
+    async fn newest(&mut self, seen: &mut Follow, since: Instant) -> Result<String, Setback> {
+        let poller = &self.poller;
+        let credentials = poller.follower.credentials(seen)?;
+        let mut question = VersionQuestion {
+            target: pace::target(seen),
+            may_reach_host: credentials.may_reach_host,
+            ..VersionQuestion::default()
+        };
+        let (address, reference) = question.target.clone();
+        if seen.is_service() {
+            let login = poller.follower.registry_login(seen, &seen.image);
+            question.login = login.as_ref().map(Message::encode_to_vec).unwrap_or_default();
+            question.token = seen.owner.token;
+            let answer = self.answer.insert(poller.answers.lock().of(question));
+            let digest = answer
+                .get(since, digest_of(poller.client(&credentials), &address, login))
+                .await?;
+            let parts = ImageRef::parse(&seen.image);
+            return Ok(format!(
+                "{}:{}@{digest}",
+                parts.name,
+                parts.tag.unwrap_or("latest")
+            ));
+        }
+        let mut access = git_access(seen, &credentials);
+        if !address.starts_with("http://") && !address.starts_with("https://") && access.host_keys.is_empty()
+        {
+            let first_contact = poller.answers.lock().of(question.clone());
+            let _turn = first_contact.turn().await;
+            let keys = Git::keys_to_pin(&address, &access).await?.unwrap_or_default();
+            poller.follower.report(seen, FollowReport::HostKeys(keys)).await?;
+            // Keys that a user has given meanwhile win.
+            seen.host_keys = poller
+                .follower
+                .current(false, &seen.name)
+                .unwrap_or_default()
+                .host_keys;
+            access.host_keys.clone_from(&seen.host_keys);
+        }
+        (question.login, question.host_keys) = (access.secret.clone(), access.host_keys.clone());
+        let answer = self.answer.insert(poller.answers.lock().of(question));
+        let ask = async {
+            poller
+                .git
+                .commit_of(&address, &reference, &access)
+                .await
+                .map_err(Setback::from)
+        };
+        answer.get(since, ask).await
+    }
+}
+
+fn git_access(seen: &Follow, credentials: &FollowCredentials) -> GitAccess {
+    let rule: AddressRule = Arc::new(is_beyond_host);
+    GitAccess {
+        secret: credentials.login.clone().unwrap_or_default(),
+        host_keys: seen.host_keys.clone(),
+        may_reach: (!credentials.may_reach_host).then_some(rule),
+        ..GitAccess::default()
+    }
+}
+
+/// Only the answer of the registry counts. A copy in the cluster may be older than the running image.
+async fn digest_of(
+    client: Client<Setback>,
+    image: &str,
+    auth: Option<RegistryAuth>,
+) -> Result<String, Setback> {
+    let request = ResolveImageRequest {
+        reference: image.to_owned(),
+        auth,
+        ..ResolveImageRequest::default()
+    };
+    let reply = client.host().resolve_image(request).await?.into_inner();
+    if !reply.warning.is_empty() {
+        return Err(Setback::passing(reply.warning));
+    }
+    if reply.digest.is_empty() {
+        return Err(Setback::lasting(format!(
+            "{image} was built or loaded in the cluster, so no registry is asked: push it, or remove this name from the nodes"
+        )));
+    }
+    Ok(reply.digest)
+}
+
+impl Poller {
+    fn client(&self, credentials: &FollowCredentials) -> Client<Setback> {
+        Client::inside(self.services.clone(), Some(credentials.user.clone()))
+    }
+
+    async fn deploy(self: Arc<Self>, seen: Follow, version: String) -> Result<(), Setback> {
+        let Some(repository) = seen.repository.clone() else {
+            return Ok(self.follower.update_image(&seen, &version).await?);
+        };
+        let slot = self.deploy_slots.clone().acquire_owned().await;
+        let (_wanted, unwanted) = oneshot::channel::<()>();
+        // The parsers and the digests of files compute for a while without a pause.
+        let thread = tokio::task::spawn_blocking(move || {
+            let _slot = slot;
+            tokio::runtime::Handle::current().block_on(async {
+                tokio::select! {
+                    biased;
+                    _ = unwanted => Err(Setback::passing("the deploy was cancelled")),
+                    result = Box::pin(self.deploy_commit(&seen, &repository, &version)) => result,
+                }
+            })
+        });
+        thread.await.map_err(Setback::passing)?
+    }
+
+    async fn deploy_commit(
+        &self,
+        seen: &Follow,
+        repository: &FollowedRepository,
+        commit: &str,
+    ) -> Result<(), Setback> {
+        let credentials = self.follower.credentials(seen)?;
+        let access = git_access(seen, &credentials);
+        let mut checkout = self
+            .git
+            .check_out(&repository.url, &repository.reference, commit, &access)
+            .await?;
+        if let Some(identity) = credentials.age_identity {
+            checkout = checkout.with_identity(identity);
+        }
+        let frontend = CommitFrontend {
+            follower: &self.follower,
+            seen,
+            checkout: &checkout,
+            git: &self.git,
+            access: GitAccess {
+                may_reach: access.may_reach,
+                ..GitAccess::default()
+            },
+            build_slots: &self.build_slots,
+            built: RefCell::default(),
+        };
+        up::deploy(&self.client(&credentials), &frontend, repository, commit).await
+    }
+}

@@ -1,0 +1,132 @@
+//! Takes the webhooks of Git servers. A webhook only asks for a poll, so its content is never parsed.
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Path, State};
+use axum::http::{HeaderMap, StatusCode};
+use client::calls::{Client, Services};
+use http_body_util::BodyExt;
+use manager_server::Follower;
+use proto::control::{FollowVerb, SteerFollowRequest};
+use ring::hmac;
+
+use crate::setback::Setback;
+
+/// Maximum size of a body, in bytes. GitHub sends no larger one. The body is hashed as it arrives, and not kept.
+const BODY_MAX: usize = 25 << 20;
+/// Headers with the HMAC-SHA256 of the body, in hexadecimal digits.
+const SIGNATURES: [&str; 3] = ["x-hub-signature-256", "x-forgejo-signature", "x-gitea-signature"];
+/// The header in which GitLab sends the secret itself.
+const TOKEN: &str = "x-gitlab-token";
+
+type HookAnswer = (StatusCode, &'static str);
+
+/// A stranger does not learn which stacks exist.
+const FORGED: HookAnswer = (
+    StatusCode::FORBIDDEN,
+    "no stack with this name takes webhooks with this secret: see --webhook-secret of `rswarm stack follow`\n",
+);
+
+/// Returns the route `POST /hooks/STACK`, for any manager. `services` are behind the gateway of the socket.
+pub fn webhooks(follower: Follower, services: Services) -> Router {
+    Router::new()
+        .route("/hooks/{stack}", axum::routing::post(receive))
+        .with_state((follower, services))
+}
+
+async fn receive(
+    State((follower, services)): State<(Follower, Services)>,
+    Path(name): Path<String>,
+    headers: HeaderMap,
+    body: Body,
+) -> Result<HookAnswer, HookAnswer> {
+    verify(follower.webhook_secret(&name), &headers, body).await?;
+    let record = follower.current(false, &name).ok_or(FORGED)?;
+    if !record.paused.is_empty() {
+        // GitLab turns off a webhook that gets errors.
+        return Ok((
+            StatusCode::OK,
+            "the following is paused: `rswarm follow resume` ends the pause\n",
+        ));
+    }
+    let failed = (
+        StatusCode::SERVICE_UNAVAILABLE,
+        "no poll can start now: `rswarm follow poll` shows the cause\n",
+    );
+    let user = follower.credentials(&record).map_err(|_| failed)?.user;
+    let request = SteerFollowRequest {
+        name,
+        is_service: false,
+        verb: FollowVerb::Poll.into(),
+    };
+    let client = Client::<Setback>::inside(services, Some(user));
+    client.follows().steer_follow(request).await.map_err(|_| failed)?;
+    Ok((StatusCode::ACCEPTED, "the leader polls the repository\n"))
+}
+
+/// Checks that the sender knows the secret. It takes the same steps if there is none.
+async fn verify(secret: Option<Vec<u8>>, headers: &HeaderMap, mut body: Body) -> Result<(), HookAnswer> {
+    let known = secret.as_deref().unwrap_or_default();
+    let key = hmac::Key::new(hmac::HMAC_SHA256, known);
+    let (mut sum, mut size) = (hmac::Context::with_key(&key), 0);
+    while let Some(frame) = body.frame().await {
+        let data = frame.map_err(|_| FORGED)?.into_data().unwrap_or_default();
+        size += data.len();
+        if size > BODY_MAX {
+            return Err((
+                StatusCode::PAYLOAD_TOO_LARGE,
+                "a webhook may have at most 25 MiB\n",
+            ));
+        }
+        sum.update(&data);
+    }
+    let digits = Vec::from_iter(sum.sign().as_ref().iter().map(|byte| format!("{byte:02x}"))).concat();
+    let has = |name: &str, wanted: &[u8]| {
+        // The time of this comparison does not depend on the place of a difference.
+        headers.get(name).is_some_and(|given| {
+            hmac::verify(&key, given.as_bytes(), hmac::sign(&key, wanted).as_ref()).is_ok()
+        })
+    };
+    let forms = [format!("sha256={digits}"), digits];
+    let is_signed = SIGNATURES
+        .into_iter()
+        .any(|name| forms.iter().any(|form| has(name, form.as_bytes())));
+    ((is_signed || has(TOKEN, known)) && !known.is_empty())
+        .then_some(())
+        .ok_or(FORGED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_sender_with_the_secret_is_accepted() {
+        // The example in GitHub's manual.
+        let (secret, text) = ("It's a Secret to Everybody", "Hello, World!");
+        let signed = "sha256=757107ea0eb2509fc211221cce984b8a37570b6d7586c22c46f4379c8b043e17";
+        let huge = "x".repeat(BODY_MAX + 1);
+        for (known, header, value, body, refusal) in [
+            (Some(secret), SIGNATURES[0], signed, text, None),
+            (Some(secret), SIGNATURES[1], &signed[7..], text, None),
+            (Some(secret), SIGNATURES[2], &signed[7..], text, None),
+            (Some(secret), TOKEN, secret, text, None),
+            (Some(secret), SIGNATURES[0], signed, "Hello", Some(403)),
+            (Some(secret), SIGNATURES[0], &signed[..70], text, Some(403)),
+            (Some("other"), SIGNATURES[0], signed, text, Some(403)),
+            (Some(secret), TOKEN, "", text, Some(403)),
+            (Some(secret), "accept", secret, text, Some(403)),
+            (None, TOKEN, "", text, Some(403)),
+            (Some(secret), TOKEN, secret, huge.as_str(), Some(413)),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(header, value.parse().unwrap());
+            let result = verify(known.map(Vec::from), &headers, Body::from(body.to_owned())).await;
+            assert_eq!(
+                result.err().map(|(status, _)| status.as_u16()),
+                refusal,
+                "{header}: {value}"
+            );
+        }
+    }
+}

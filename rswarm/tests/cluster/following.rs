@@ -1,0 +1,99 @@
+//! A stack that follows a Git repository.
+
+use std::fs;
+
+use libtest_mimic::Failed;
+
+use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until};
+use crate::git_http::HttpRepository;
+
+const PROJECT: &str = "
+services:
+  web:
+    build: .
+    ports: ['8080:8080']
+    volumes: ['../conf:/www/conf:ro']
+    deploy: {update_config: {monitor: 1ms}}
+";
+const DOCKERFILE: &str = "FROM web:v1\nCOPY page /www/\n";
+
+/// Repeats a request to the first host until its answer has this part. The last argument is the URL, with `HOST` for the address.
+fn answers(bed: &Bed, arguments: &str, part: &str) -> Outcome {
+    let arguments = arguments.replace("HOST", &bed.host(1).address().to_string());
+    let asked = until(&format!("curl {arguments} says {part}"), PATIENCE, || {
+        let mut curl = std::process::Command::new("curl");
+        curl.args(["-sk", "-m", "5", "--noproxy", "*", "-w", " %{http_code}"])
+            .args(arguments.split(' '));
+        let said = String::from_utf8(hosts::inside(&bed.hosts.outside(), || curl.output())??.stdout)?;
+        Ok(said.contains(part).then_some(()).ok_or(said))
+    });
+    asked.map(drop)
+}
+
+pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
+    let git = HttpRepository::start(&bed.hosts)?;
+    let page = |text: &str| answers(bed, "http://HOST:8080/page", text);
+    let hook = |secret: &str, part: &str| {
+        answers(
+            bed,
+            &format!("-d x -H X-Gitlab-Token:{secret} https://HOST:2378/hooks/shop"),
+            part,
+        )
+    };
+    let image = || {
+        bed.ok(
+            1,
+            "service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_web",
+        )
+    };
+    let follow = |options: &str| -> Result<String, Failed> {
+        bed.ok(
+            1,
+            &format!("stack follow {options} '{}#main:app' shop", git.url("shop")),
+        )
+    };
+    git.push(&[
+        ("app/compose.yaml", PROJECT),
+        ("app/Dockerfile", DOCKERFILE),
+        ("app/page", "one"),
+        ("conf/word", "travels"),
+    ])?;
+    let secret = bed.hosts.dir().join("hook");
+    fs::write(&secret, "right\n")?;
+    bed.ok(1, &format!("secret create hook {}", secret.display()))?;
+    bed.ok(1, &format!("swarm update --api-host {}", bed.host(1).address()))?;
+    follow("--interval 168h --webhook-secret hook")?;
+    page("one")?;
+    answers(bed, "http://HOST:8080/conf/word", "travels")?;
+
+    // Without a cache, as on a new leader.
+    let first = image()?;
+    bed.ok(1, "builder prune -f")?;
+    git.push(&[("README", "elsewhere")])?;
+    bed.ok(1, "follow poll shop")?;
+    let bad = git.push(&[("app/Dockerfile", "FROM web:v1\nCOPY gone /\n")])?;
+    contains(
+        &bed.refused(1, "follow poll shop", "the build of service shop_web failed")?
+            .all(),
+        &bad[..7],
+    )?;
+    equal("the image after a foreign and a bad commit", image()?, first)?;
+
+    git.push(&[("app/Dockerfile", DOCKERFILE), ("app/page", "two")])?;
+    hook("wrong", " 403")?;
+    hook("right", " 202")?;
+    page("two")?;
+
+    bed.ok(1, "stack rollback shop")?;
+    hook("right", "paused")?;
+    page("one")?;
+
+    follow("--interval 1s")?;
+    git.push(&[("app/page", "three")])?;
+    page("three")?;
+    let checkouts = bed.host(1).data().join("checkouts");
+    until("no checkout is left", PATIENCE, || {
+        Ok(is(fs::read_dir(&checkouts)?.count(), 0))
+    })
+    .map(drop)
+}
