@@ -198,10 +198,10 @@ impl OpenedStack {
             profiles: source.profiles.clone(),
             ..ProjectOptions::default()
         };
-        let node = if let StackOrigin::Node { id, .. } = source.origin {
-            ProjectNode::Local(id)
-        } else {
-            ProjectNode::Remote
+        let node = match source.origin {
+            StackOrigin::Node { id, .. } => ProjectNode::Local(id),
+            StackOrigin::Commit { .. } => ProjectNode::Repository,
+            StackOrigin::Outside { .. } | StackOrigin::Console => ProjectNode::Remote,
         };
         let mounts = Vec::from_iter(
             self.services()
