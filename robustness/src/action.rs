@@ -24,7 +24,9 @@ pub(crate) struct Action {
     pub(crate) lasts: &'static [u32],
     /// Whether it needs a round of its own, because other events would disturb its steps or its checks.
     pub(crate) is_solitary: bool,
-    /// The commands of rswarm that it types, and that change something.
+    /// A command or option that earlier releases lack. With such a release, the event does nothing.
+    pub(crate) needs: &'static str,
+    /// The commands of rswarm that it types.
     pub(crate) commands: &'static [&'static str],
     pub(crate) run: fn(&Turn) -> Outcome,
 }
@@ -39,6 +41,7 @@ impl Action {
         harm: Harm::None,
         lasts: &[],
         is_solitary: false,
+        needs: "",
         commands: &[],
         run: |_| Ok(()),
     };
@@ -53,6 +56,7 @@ impl Action {
 pub(crate) enum Place {
     First,
     Manager,
+    Leader,
     Worker,
     /// Any node, and often one that has work.
     Node,
@@ -139,6 +143,12 @@ impl Round<'_> {
                 .any(|planned| planned.host.number == host)
     }
 
+    /// Whether the processes of some host may be stopped or replaced.
+    pub(crate) fn may_lose_tasks(&self) -> bool {
+        let mut nodes = self.world.cluster.nodes().iter();
+        nodes.any(|host| self.may_lose_tasks_of(host.number))
+    }
+
     /// Whether a process of this service on this host may be stopped or replaced.
     pub(crate) fn may_restart(&self, service: &Service, host: u8) -> bool {
         self.may_lose_tasks_of(host)
@@ -200,7 +210,7 @@ impl Turn<'_> {
     }
 
     /// The host of the event if it is a manager, or else a manager that is well.
-    fn desk(&self) -> &Host {
+    pub(crate) fn desk(&self) -> &Host {
         if self.world.cluster.is_manager(self.host) {
             self.host
         } else {
@@ -257,6 +267,11 @@ impl Turn<'_> {
             let _ = (self.world.patience).until(|| is_over().then_some(()).ok_or_else(|| violation.clone()));
             work()
         })
+    }
+
+    /// Repeats `attempt` until it succeeds. It must do so once the troubles of the round are over.
+    pub(crate) fn wait_until<T>(&self, attempt: impl Fn() -> Outcome<T>) -> Outcome<T> {
+        self.despite_troubles(|| self.world.patience.until(&attempt))
     }
 
     /// Deploys a new version from the files until that succeeds, as an operator does to repair a mistake.

@@ -21,6 +21,7 @@ const NEEDED_OVERLAPS: &[(&str, &str)] = &[
     ("web-", "daemon-away"),
     ("ledger-", "daemon-away"),
     ("project-", "daemon-away"),
+    ("follow-", "killed-at-a-fetch"),
     ("", "power-cut"),
     ("", "network-cut"),
 ];

@@ -12,6 +12,8 @@ const TABLES: &[&[Action]] = &[
     steps::ledger::STEPS,
     steps::volumes::STEPS,
     steps::project::STEPS,
+    steps::compose::STEPS,
+    steps::follow::STEPS,
     steps::tenant::STEPS,
     faults::daemon::FAULTS,
     faults::host::FAULTS,

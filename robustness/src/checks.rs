@@ -3,6 +3,7 @@
 pub(crate) mod absence;
 pub(crate) mod backups;
 pub(crate) mod bystanders;
+pub(crate) mod commits;
 pub(crate) mod floating;
 pub(crate) mod leftovers;
 pub(crate) mod rest;
@@ -31,6 +32,9 @@ pub(crate) fn after(round: &Round, before: &BTreeSet<Server>) -> Vec<Outcome> {
             outcomes.push(rows::have_one_writer(round, service));
             outcomes.push(rows::are_there(round, service));
         }
+    }
+    if world.has(Workload::Follow) {
+        outcomes.push(commits::are_deployed_once(round));
     }
     // A restore takes seconds. It comes last, because it must know which rows are gone for a good reason.
     if round

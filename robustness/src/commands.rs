@@ -13,29 +13,30 @@ const EXCUSED: &[(&str, &[&str])] = &[
         "doctor", "info", "version", "completion", "inspect", "events", "audit", "search", "migrate", "console",
         "ps", "wait", "logs", "diff", "export", "port", "stats", "top", "images", "history", "save",
         "service ls", "service ps", "service inspect", "service history", "service diff", "service why", "service runs", "service logs",
-        "stack config", "stack diff", "stack history", "stack source", "stack plan", "stack ls", "stack ps", "stack services",
+        "stack config", "stack diff", "stack history", "stack plan", "stack ls", "stack ps", "stack services",
         "route ls", "route logs", "route check", "route ca", "node ls", "node inspect", "node ps", "network ls", "network inspect",
         "volume ls", "volume inspect", "volume history", "secret ls", "secret inspect", "secret history",
         "config ls", "config inspect", "config history", "image ls", "image inspect", "image history", "image save",
         "system df", "system info", "system events", "system dial-stdio", "policy ls", "policy inspect", "token ls",
+        "compose version", "follow inspect",
     ]),
     ("Each run types it while it sets the cluster up.", &[
         "daemon", "swarm init", "swarm join", "swarm update", "image build", "policy allow", "token create",
     ]),
     ("It is another name of a command in this list or in a step.", &["container", "build", "builder build", "service exec"]),
-    ("It translates the keys of a project, and makes the calls of other commands.", &["compose"]),
     ("It changes only files of the person who types it.", &["login", "logout", "context", "auth"]),
     ("It needs no daemon, or makes hosts of its own.", &["oci", "demo"]),
-    ("It needs a server that the hosts lack: ssh, git, a registry, an authority or a provider of logins.", &[
+    ("It needs a server that the hosts lack: ssh, a registry, an authority or a provider of logins.", &[
         "swarm add", "swarm upgrade", "pull", "push", "image pull", "image push", "route renew", "issuer", "grant",
-        "stack follow", "stack unfollow", "follow",
+        "compose pull",
     ]),
     ("It changes one container or the images of one host. The simulation of single containers and the tests of one host cover that.", &[
         "create", "rename", "update", "attach", "cp", "commit", "network connect", "network disconnect",
         "rmi", "tag", "load", "import", "image load", "image import", "image tag", "image rm",
     ]),
-    ("No workload has what it changes: a lock, a schedule, people or a full network.", &[
+    ("No workload has what it changes: a lock, a schedule, people, an encrypted file or a full network.", &[
         "swarm unlock", "swarm unlock-key", "service run", "user", "token rm", "policy deny", "policy enforce", "network update",
+        "follow recipient",
     ]),
 ];
 

@@ -42,7 +42,12 @@ pub fn draw(seed: u64) -> Schedule {
         workloads: Workload::ALL.to_vec(),
         rounds: Vec::new(),
     };
-    let main = dice.pick(&[Workload::Web, Workload::Ledger, Workload::Project]);
+    let main = dice.pick(&[
+        Workload::Web,
+        Workload::Ledger,
+        Workload::Project,
+        Workload::Follow,
+    ]);
     let focus = [main, dice.pick(&Workload::ALL)];
 
     let (mut steps, mut faults) = (Vec::new(), Vec::new());
@@ -116,6 +121,7 @@ fn event(dice: &mut Dice, action: &Action, schedule: &Schedule, main: Option<Wor
     let places = match action.place {
         Place::First => Vec::new(),
         Place::Manager => hosts(1..=schedule.managers),
+        Place::Leader => vec!["leader".to_owned()],
         Place::Worker => hosts(schedule.managers + 1..=last),
         Place::Standby => vec!["standby".to_owned()],
         Place::Home => vec!["bank_db".to_owned()],
@@ -165,7 +171,7 @@ mod tests {
 
     #[test]
     fn seeds_draw_every_variant_of_every_action() {
-        let events: Vec<Event> = (0..200).flat_map(|seed| draw(seed).rounds).flatten().collect();
+        let events: Vec<Event> = (0..1000).flat_map(|seed| draw(seed).rounds).flatten().collect();
         assert!(events.iter().all(|event| catalogue::action_of(event).is_some()));
         for action in catalogue::actions() {
             let variants = action

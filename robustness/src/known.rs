@@ -16,13 +16,15 @@ struct Known {
     after: &'static [&'static str],
 }
 
-const KNOWN: &[Known] = &[
-    // Projects.
-];
+const KNOWN: &[Known] = &[];
 
 /// The name of the known fault that a violation in the last of these rounds shows. The rounds have the events as they
 /// really happened.
 pub(crate) fn name_of(violation: &Violation, rounds: &[Vec<Event>]) -> Option<&'static str> {
+    find(KNOWN, violation, rounds)
+}
+
+fn find(faults: &[Known], violation: &Violation, rounds: &[Vec<Event>]) -> Option<&'static str> {
     let has =
         |events: &[Event], names: &[&str]| events.iter().any(|event| names.iter().any(|name| event.is(name)));
     let matches = |known: &&Known| {
@@ -31,7 +33,7 @@ pub(crate) fn name_of(violation: &Violation, rounds: &[Vec<Event>]) -> Option<&'
             && (known.during.is_empty() || rounds.last().is_some_and(|round| has(round, known.during)))
             && (known.after.is_empty() || rounds.iter().any(|round| has(round, known.after)))
     };
-    KNOWN.iter().find(matches).map(|known| known.name)
+    faults.iter().find(matches).map(|known| known.name)
 }
 
 #[cfg(test)]
@@ -58,24 +60,27 @@ mod tests {
 
     #[test]
     fn a_known_fault_hides_no_other_symptom_service_action_or_round() {
-        let Some(known) = KNOWN.iter().find(|known| known.after.is_empty()) else {
-            return;
-        };
-        let event = format!("0s {}", known.during[0].replace(' ', " as="));
+        let faults = [Known {
+            name: "example",
+            symptoms: &["dead"],
+            subjects: &["web"],
+            during: &["rotate ca"],
+            after: &["job"],
+        }];
         for (symptom, subject, rounds, is_known) in [
-            (known.symptoms[0], known.subjects[0], event.clone(), true),
-            ("other", known.subjects[0], event.clone(), false),
-            (known.symptoms[0], "other", event.clone(), false),
-            (known.symptoms[0], known.subjects[0], "0s other".to_owned(), false),
-            (
-                known.symptoms[0],
-                known.subjects[0],
-                format!("{event}\nround\n0s other"),
-                false,
-            ),
+            ("dead", "web", "0s job\nround\n0s rotate as=ca", true),
+            ("other", "web", "0s job\nround\n0s rotate as=ca", false),
+            ("dead", "other", "0s job\nround\n0s rotate as=ca", false),
+            ("dead", "web", "0s job\nround\n0s rotate as=token", false),
+            ("dead", "web", "0s rotate as=ca", false),
+            ("dead", "web", "0s rotate as=ca\nround\n0s job", false),
         ] {
             let schedule: Schedule = format!("managers 1\nround\n{rounds}").parse().unwrap();
-            let found = name_of(&Check::ItHeals.broken(symptom, subject, ""), &schedule.rounds);
+            let found = find(
+                &faults,
+                &Check::ItHeals.broken(symptom, subject, ""),
+                &schedule.rounds,
+            );
             assert_eq!(found.is_some(), is_known, "{symptom} {subject} {rounds}");
         }
     }

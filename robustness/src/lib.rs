@@ -13,6 +13,7 @@ mod clients;
 mod cluster;
 mod patience;
 mod programs;
+mod repository;
 mod world;
 
 // What can happen, and what must hold.

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::Path;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,9 +19,9 @@ use crate::programs::Programs;
 use crate::schedule::{Event, Schedule};
 use crate::steps::cluster::UPGRADE;
 use crate::violation::{Check, Outcome, Violation};
-use crate::workloads::{Service, Workload};
+use crate::workloads::{BLOG, Service, Workload};
 use crate::world::{World, deployed};
-use crate::{catalogue, clients, known, steps};
+use crate::{catalogue, clients, known, repository, steps};
 
 /// A violation, and where it was found.
 #[derive(Debug, Clone)]
@@ -76,6 +78,7 @@ impl Report {
 /// Runs a schedule on new hosts, and removes them. `patience` is the time that the cluster may take for anything. This needs root.
 pub fn run(programs: &Programs, schedule: &Schedule, patience: Duration) -> Report {
     let mut report = Report::default();
+    let schedule = &playable(programs, schedule);
     let outcome = Cluster::new(programs, schedule).and_then(|cluster| {
         let world = World::new(cluster, &schedule.workloads, Patience::new(patience));
         // The clients are on a machine of their own, which reaches only these hosts.
@@ -90,6 +93,35 @@ pub fn run(programs: &Programs, schedule: &Schedule, patience: Duration) -> Repo
     });
     report.add([outcome], &[]);
     report
+}
+
+/// The program with which the hosts begin.
+fn first_program<'a>(programs: &'a Programs, schedule: &Schedule) -> &'a Path {
+    if schedule.rounds.iter().flatten().any(|event| event.is(UPGRADE)) {
+        programs.previous()
+    } else {
+        &programs.rswarm
+    }
+}
+
+/// The schedule without the followed stack and its events, if the first program cannot set that stack up.
+fn playable(programs: &Programs, schedule: &Schedule) -> Schedule {
+    let help = Command::new(first_program(programs, schedule))
+        .args(["stack", "follow", "--help"])
+        .output();
+    let mut schedule = schedule.clone();
+    if help.is_ok_and(|help| !help.status.success()) {
+        schedule
+            .workloads
+            .retain(|workload| *workload != Workload::Follow);
+        for round in &mut schedule.rounds {
+            round.retain(|event| {
+                let workload = catalogue::action_of(event).and_then(|action| action.workload);
+                workload != Some(Workload::Follow) && event.place != BLOG
+            });
+        }
+    }
+    schedule
 }
 
 /// Ends the clients, also after a panic.
@@ -110,6 +142,10 @@ fn play(world: &World, schedule: &Schedule, report: &mut Report) -> Outcome {
                 world.patience.tick();
             }
         });
+        if world.has(Workload::Follow) {
+            let listener = repository::create(world)?;
+            scope.spawn(move || repository::serve(world, &listener, is_running));
+        }
         set_up(world, schedule)?;
         for service in world.services() {
             scope.spawn(move || visit(world, service, is_running));
@@ -156,11 +192,8 @@ fn side_by_side<T: Sync>(items: &[T], work: impl Fn(&T) -> Outcome + Sync) -> Ve
 
 fn set_up(world: &World, schedule: &Schedule) -> Outcome {
     let (cluster, first) = (&world.cluster, world.cluster.first());
-    let begins_earlier = schedule.rounds.iter().flatten().any(|event| event.is(UPGRADE));
     let prepare = |host: &Host| {
-        if begins_earlier {
-            install(host, cluster.programs.previous())?;
-        }
+        install(host, first_program(&cluster.programs, schedule))?;
         world.start(host)?;
         world.build_images(host)
     };
@@ -294,6 +327,12 @@ fn queue_of(planned: &Planned) -> Option<String> {
 /// Runs an event, and also returns it as it really happened.
 fn take_turn(round: &Round, planned: &Planned) -> (Outcome, Option<Event>) {
     let Planned { event, action, host } = *planned;
+    if !action.needs.is_empty() {
+        match round.world.knows(action.needs) {
+            Ok(true) => {}
+            other => return (other.map(drop), None),
+        }
+    }
     let time = Duration::from_secs(event.seconds.into());
     let turn = Turn {
         world: round.world,

@@ -1,7 +1,9 @@
 //! The steps of an operator, by their subject. Each file has a table of actions, and a function for each.
 
 pub(crate) mod cluster;
+pub(crate) mod compose;
 pub(crate) mod floating;
+pub(crate) mod follow;
 pub(crate) mod ledger;
 pub(crate) mod project;
 pub(crate) mod routes;

@@ -4,6 +4,10 @@
 pub(crate) const IMAGE: &str = "127.0.0.1:5000/app";
 /// The volume of [`Workload::Ledger`].
 pub(crate) const VOLUME: &str = "shop_ledger";
+/// The server of [`Workload::Follow`], and the subject of violations about its commits.
+pub(crate) const BLOG: &str = "blog_web";
+/// The address of the git server, on the machine of the clients.
+pub(crate) const GIT_SERVER: &str = "10.99.0.200:8418";
 /// Makes the rest of a command line use the token of the stack `shop`.
 pub(crate) const WITH_TOKEN: &str = "RSWARM_SOCKET=https://10.99.0.1:2378 RSWARM_TOKEN=$(cat $LAN/token)";
 
@@ -32,10 +36,12 @@ pub(crate) enum Workload {
     Project,
     /// The stack `shop`, which a token deploys.
     Tenant,
+    /// The stack `blog`, which follows a repository.
+    Follow,
 }
 
 impl Workload {
-    pub(crate) const ALL: [Self; 4] = [Self::Web, Self::Ledger, Self::Project, Self::Tenant];
+    pub(crate) const ALL: [Self; 5] = [Self::Web, Self::Ledger, Self::Project, Self::Tenant, Self::Follow];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -43,10 +49,11 @@ impl Workload {
             Self::Ledger => "ledger",
             Self::Project => "project",
             Self::Tenant => "tenant",
+            Self::Follow => "follow",
         }
     }
 
-    /// The command that deploys this version from the files.
+    /// The command that deploys this version from the files. A followed stack gets the version of its newest commit.
     pub(crate) fn deploy(self, version: &str) -> String {
         match self {
             Self::Web => format!("VERSION={version} rswarm stack deploy -c site.yml site"),
@@ -55,6 +62,9 @@ impl Workload {
             }
             Self::Project => format!("cd notes && VERSION={version} rswarm up"),
             Self::Tenant => format!("VERSION={version} {WITH_TOKEN} rswarm stack deploy -c shop.yml shop"),
+            Self::Follow => format!(
+                "rswarm stack follow --interval 1s -e RUNS=$LAN/runs http://{GIT_SERVER}/blog.git#main:deploy blog"
+            ),
         }
     }
 
@@ -68,7 +78,7 @@ impl Workload {
                 "rswarm policy allow shop --port 8004 --image 127.0.0.1:5000/app",
                 "rswarm token create ci --grant deploy:shop >$LAN/token",
             ],
-            Self::Web | Self::Project => &[],
+            Self::Web | Self::Project | Self::Follow => &[],
         }
     }
 
@@ -120,4 +130,5 @@ const SERVICES: &[Service] = &[
     Service { name: "notes_store", workload: Workload::Project, replicas: 1, port: 8006, route: None,              keeps: Keeps::Rows,       has_version: false },
     Service { name: "notes_app",   workload: Workload::Project, replicas: 1, port: 8007, route: None,              keeps: Keeps::Place,      has_version: true },
     Service { name: "notes_front", workload: Workload::Project, replicas: 2, port: 8008, route: None,              keeps: Keeps::Nothing,    has_version: false },
+    Service { name: BLOG,          workload: Workload::Follow,  replicas: 2, port: 8010, route: None,              keeps: Keeps::Nothing,    has_version: true },
 ];

@@ -76,6 +76,8 @@ pub(crate) struct Expected {
     pub(crate) seen_losses: BTreeSet<String>,
     /// The jobs of this round, and whether their creation succeeded.
     pub(crate) jobs: Vec<(String, bool)>,
+    /// The versions of the followed stack whose one-time service has no reason to run twice.
+    pub(crate) pushed: BTreeSet<String>,
     /// Commands that tidy up after the checks of this round.
     pub(crate) afterwards: Vec<String>,
 }
@@ -122,7 +124,7 @@ pub(crate) fn deployed(workload: Workload, version: &str) -> Vec<Fact> {
     match workload {
         Workload::Web => facts.push(("site_web", "/call/feed", "reached".to_owned())),
         Workload::Project => facts.push(("notes_app", "/call/db", "reached".to_owned())),
-        Workload::Ledger | Workload::Tenant => {}
+        Workload::Ledger | Workload::Tenant | Workload::Follow => {}
     }
     facts
 }
@@ -141,6 +143,8 @@ pub(crate) struct World {
     pub(crate) troubled: Mutex<BTreeSet<u8>>,
     /// Held while somebody uses the spare host.
     pub(crate) spare: Mutex<()>,
+    /// The number of downloads that the git server has begun.
+    pub(crate) fetches: AtomicU32,
     counter: AtomicU32,
 }
 
@@ -155,6 +159,7 @@ impl World {
             excused_rows: Mutex::default(),
             troubled: Mutex::default(),
             spare: Mutex::default(),
+            fetches: AtomicU32::new(0),
             counter: AtomicU32::new(1),
         }
     }

@@ -146,11 +146,7 @@ fn longest_overlap<'a>(writes: impl Iterator<Item = &'a Request>) -> Option<Dura
 pub(crate) fn jobs_ran_once(round: &Round) -> Outcome {
     let world = round.world;
     let jobs = std::mem::take(&mut world.expected.lock().jobs);
-    let may_repeat = world
-        .cluster
-        .nodes()
-        .iter()
-        .any(|host| round.may_lose_tasks_of(host.number));
+    let may_repeat = round.may_lose_tasks();
     for (name, _) in jobs.iter().filter(|(_, is_created)| *is_created && !may_repeat) {
         let tasks = world.patience.until(|| {
             let list = world

@@ -1,5 +1,6 @@
 //! Faults of a daemon. Its host and its containers go on.
 
+use std::sync::atomic::Ordering;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,8 @@ use crate::workloads::{VOLUME, Workload};
 
 /// The ledger's process is killed within this time after the end of its lease, which lasts 40 s after an orderly stop.
 const KILL_DELAY: Duration = Duration::from_secs(5);
+/// Longest wait for a download from the git server. A round may have no push.
+const FETCH_WAIT: Duration = Duration::from_secs(8);
 
 const DAEMON: Action = Action {
     place: Place::Node,
@@ -26,6 +29,15 @@ pub(crate) const FAULTS: &[Action] = &[
         name: "daemon-away",
         variants: &["killed", "stopped", "frozen"],
         run: away,
+        ..DAEMON
+    },
+    Action {
+        name: "killed-at-a-fetch",
+        variants: &["0ms", "25ms", "50ms", "100ms", "200ms", "400ms", "1000ms"],
+        workload: Some(Workload::Follow),
+        place: Place::Leader,
+        lasts: &[1, 8],
+        run: kill_at_a_fetch,
         ..DAEMON
     },
     Action {
@@ -81,6 +93,24 @@ fn away(turn: &Turn) -> Outcome {
         turn.world.start(turn.host)?;
     }
     checked
+}
+
+/// Kills the daemon a moment after it has asked the git server for a commit. Whole seconds would seldom hit a deploy.
+fn kill_at_a_fetch(turn: &Turn) -> Outcome {
+    let fetches = || turn.world.fetches.load(Ordering::Relaxed);
+    let (before, began) = (fetches(), Instant::now());
+    while fetches() == before && began.elapsed() < FETCH_WAIT {
+        sleep(Duration::from_millis(1));
+    }
+    if fetches() == before {
+        turn.note(" has fetched no commit");
+        turn.count_as("daemon-away", "killed");
+    }
+    let delay = turn.variant.trim_end_matches("ms").parse().unwrap_or(0);
+    sleep(Duration::from_millis(delay));
+    kill(turn);
+    sleep(turn.time);
+    turn.world.start(turn.host)
 }
 
 pub(super) fn kill(turn: &Turn) {

@@ -1,15 +1,22 @@
 //! Steps on the Compose project, whose folder is on the first host. Each other host has a clone of it.
 
 use crate::action::{Action, Harm, Place, Turn};
-use crate::violation::Outcome;
+use crate::violation::{Check, Outcome};
 use crate::workloads::Workload;
 use crate::world::deployed;
 
-const PROJECT: Action = Action {
+pub(super) const PROJECT: Action = Action {
     workload: Some(Workload::Project),
     place: Place::First,
     harm: Harm::Outage,
     ..Action::USUAL
+};
+
+/// A step outside the folder of the project. A release without origins would lose data in it.
+const ELSEWHERE: Action = Action {
+    place: Place::Manager,
+    needs: "up --change-origin",
+    ..PROJECT
 };
 
 pub(crate) const STEPS: &[Action] = &[
@@ -26,10 +33,29 @@ pub(crate) const STEPS: &[Action] = &[
         ..PROJECT
     },
     Action {
+        name: "project-refused",
+        variants: &["up", "down-volumes"],
+        harm: Harm::None,
+        run: refused,
+        ..ELSEWHERE
+    },
+    Action {
         name: "project-up-elsewhere",
-        place: Place::Manager,
+        commands: &["compose up"],
         run: up_elsewhere,
-        ..PROJECT
+        ..ELSEWHERE
+    },
+    Action {
+        name: "project-down-elsewhere",
+        commands: &["compose down"],
+        run: down_elsewhere,
+        ..ELSEWHERE
+    },
+    Action {
+        name: "project-source",
+        commands: &["stack source"],
+        run: source,
+        ..ELSEWHERE
     },
     Action {
         name: "project-down",
@@ -42,7 +68,7 @@ pub(crate) const STEPS: &[Action] = &[
         workload: Some(Workload::Web),
         harm: Harm::None,
         run: namesake,
-        ..PROJECT
+        ..ELSEWHERE
     },
 ];
 
@@ -104,18 +130,78 @@ fn up_again(turn: &Turn) -> Outcome {
     turn.insist(&line).map(drop)
 }
 
-/// Runs `up` in the clone of the project on any manager. It may be refused.
-fn up_elsewhere(turn: &Turn) -> Outcome {
-    if turn.host.number == turn.world.cluster.first().number {
-        turn.count_as("project-up", "release");
+/// Deploys a new version in the folder of the project, and returns it.
+pub(super) fn up_at_home(turn: &Turn) -> Outcome<String> {
+    let (world, version) = (turn.world, turn.world.fresh());
+    let line = Workload::Project.deploy(&version);
+    let outcome = turn.despite_troubles(|| world.insist(world.cluster.first(), &line));
+    let facts = deployed(Workload::Project, &version);
+    world.expected.lock().learn(&facts, outcome.is_ok());
+    outcome.map(|_| version)
+}
+
+/// A line that runs in a clone without the data: at the same path of another host, or in a second folder.
+fn in_a_clone(turn: &Turn, line: &str) -> String {
+    let cluster = &turn.world.cluster;
+    if cluster.is_manager(turn.host) && turn.host.number != cluster.first().number {
+        return format!("cd notes && {line}");
     }
+    let copy = "mkdir -p clone/notes && cp -r notes/compose.yaml notes/migrations clone/notes";
+    format!("{copy} && cd clone/notes && {line}")
+}
+
+/// A command in a clone would leave the data behind or delete it. The project keeps its processes, its version and its rows.
+fn refused(turn: &Turn) -> Outcome {
+    let line = match turn.variant {
+        "down-volumes" => "rswarm down -v",
+        _ => "VERSION=refused rswarm up",
+    };
+    turn.expect_code(&turn.attempt(&in_a_clone(turn, line))?, 1, "project");
+    Ok(())
+}
+
+/// A clone may deploy a service that has no folder, and still may not take the others.
+fn up_elsewhere(turn: &Turn) -> Outcome {
     let version = turn.world.fresh();
+    let line = format!("VERSION={version} rswarm compose up -d --no-deps app");
+    turn.insist(&in_a_clone(turn, &line))?;
+    let served = turn.insist(&format!(
+        "curl -s -m 5 {}:8007/version | grep -x {version}",
+        turn.host.address()
+    ));
+    refused(turn)?;
+    up_at_home(turn)?;
+    served.map(drop)
+}
+
+/// A clone may remove the project without its data. Only the first folder can bring it back.
+fn down_elsewhere(turn: &Turn) -> Outcome {
     forget_edits(turn);
-    turn.change(
-        &Workload::Project.deploy(&version),
-        &deployed(Workload::Project, &version),
-    )
-    .map(drop)
+    let output = turn.attempt(&in_a_clone(turn, "rswarm compose down"))?;
+    turn.expect_code(&output, 0, "project");
+    // A command that has failed must not have its effect after the next `up`.
+    if !output.ok() {
+        turn.insist(&in_a_clone(
+            turn,
+            "rswarm down || ! rswarm service inspect notes_db",
+        ))?;
+    }
+    turn.insist("! rswarm service inspect notes_db")?;
+    refused(turn)?;
+    up_at_home(turn).map(drop)
+}
+
+/// Each manager has the file and the variable of the last deploy.
+fn source(turn: &Turn) -> Outcome {
+    let version = up_at_home(turn)?;
+    let write = "rm -rf source && rswarm stack source -o source notes";
+    let has_variable = format!("grep -x 'VERSION=\"{version}\"' source/rswarm-shell.env");
+    let compared = turn.insist(&format!(
+        "{write} && cmp source/compose.yaml notes/compose.yaml && {has_variable}"
+    ));
+    compared
+        .map(drop)
+        .map_err(|cause| Check::ItTellsTheTruth.broken("wrong-source", "project", cause.detail))
 }
 
 fn down(turn: &Turn) -> Outcome {
@@ -124,11 +210,12 @@ fn down(turn: &Turn) -> Outcome {
     turn.deploy_again(Workload::Project)
 }
 
-/// Somebody tries another project in a folder that has the name of a stack, and tidies up.
+/// Somebody tries another project in a folder that has the name of a stack, and tidies up. Both commands are refused.
 fn namesake(turn: &Turn) -> Outcome {
     let project = "services: {toy: {image: \"127.0.0.1:5000/app:1\", command: [serve, toy]}}";
-    turn.attempt(&format!(
-        "mkdir -p site && cd site && echo '{project}' >compose.yaml && rswarm up"
-    ))?;
-    turn.attempt("cd site && rswarm down -v").map(drop)
+    for words in ["up", "down -v"] {
+        let line = format!("mkdir -p site && cd site && echo '{project}' >compose.yaml && rswarm {words}");
+        turn.expect_code(&turn.attempt(&line)?, 1, "site_web");
+    }
+    Ok(())
 }

@@ -1,0 +1,191 @@
+//! The commands of `rswarm compose`, typed in the folder of the project on any manager.
+
+use std::collections::BTreeSet;
+
+use super::project::{PROJECT, up_at_home};
+use crate::action::{Action, Harm, Place, Turn};
+use crate::clients::{self, Answer, Door};
+use crate::cluster::Server;
+use crate::violation::{Check, Outcome};
+use crate::workloads::IMAGE;
+
+const COMPOSE: &str = "cd notes && rswarm compose";
+/// The service with a named volume, and its published port.
+const STORE: &str = "notes_store";
+const STORE_PORT: u16 = 8006;
+
+const ANYWHERE: Action = Action {
+    place: Place::Manager,
+    needs: "compose",
+    ..PROJECT
+};
+
+pub(crate) const STEPS: &[Action] = &[
+    Action {
+        name: "compose-stop",
+        variants: &["stop", "kill", "rm"],
+        commands: &["compose stop", "compose kill", "compose rm", "compose start"],
+        run: stop,
+        ..ANYWHERE
+    },
+    Action {
+        name: "compose-restart",
+        commands: &["compose restart"],
+        run: restart,
+        ..ANYWHERE
+    },
+    Action {
+        name: "compose-create",
+        place: Place::First,
+        commands: &["compose create"],
+        run: create,
+        ..ANYWHERE
+    },
+    Action {
+        name: "compose-write",
+        variants: &["exec", "run", "cp"],
+        harm: Harm::None,
+        commands: &["compose exec", "compose run", "compose cp"],
+        run: write,
+        ..ANYWHERE
+    },
+    Action {
+        name: "compose-read",
+        harm: Harm::None,
+        commands: &[
+            "compose ps",
+            "compose logs",
+            "compose port",
+            "compose top",
+            "compose images",
+            "compose config",
+            "compose ls",
+        ],
+        run: read,
+        ..ANYWHERE
+    },
+    Action {
+        name: "compose-build",
+        harm: Harm::None,
+        commands: &["compose build"],
+        run: build,
+        ..ANYWHERE
+    },
+];
+
+fn processes(turn: &Turn, service: &str) -> BTreeSet<Server> {
+    let mut servers = turn.world.cluster.servers();
+    servers.retain(|server| server.service == service);
+    servers
+}
+
+fn is_stopped(turn: &Turn, service: &str) -> Outcome {
+    match processes(turn, service).first() {
+        Some(server) => Err(Check::SuccessHasItsEffect.broken("still-runs", service, format!("{server:?}"))),
+        None => Ok(()),
+    }
+}
+
+/// A backup may begin when the command returns, so the process is gone by then. It comes back with its rows.
+fn stop(turn: &Turn) -> Outcome {
+    let options = if turn.variant == "rm" { " -sf" } else { "" };
+    turn.insist(&format!("{COMPOSE} {}{options} store", turn.variant))?;
+    let stopped = match turn.round.troubles() {
+        0 => is_stopped(turn, STORE),
+        _ => turn.wait_until(|| is_stopped(turn, STORE)),
+    };
+    turn.insist(&format!("{COMPOSE} start store"))?;
+    stopped
+}
+
+fn restart(turn: &Turn) -> Outcome {
+    let service = "notes_front";
+    let before = processes(turn, service);
+    turn.insist(&format!("{COMPOSE} restart front"))?;
+    turn.wait_until(|| match processes(turn, service).intersection(&before).next() {
+        Some(server) => {
+            Err(Check::SuccessHasItsEffect.broken("not-restarted", service, format!("{server:?}")))
+        }
+        None => Ok(()),
+    })
+}
+
+/// A changed service stays stopped until the next `up`.
+fn create(turn: &Turn) -> Outcome {
+    let version = turn.world.fresh();
+    turn.insist(&format!(
+        "export VERSION={version}; {COMPOSE} create --no-deps app"
+    ))?;
+    let stopped = turn.wait_until(|| is_stopped(turn, "notes_app"));
+    up_at_home(turn)?;
+    stopped
+}
+
+/// Writes a file into the volume of a service, whose clients then get it.
+fn write(turn: &Turn) -> Outcome {
+    let name = format!("note{}", turn.world.fresh());
+    let line = match turn.variant {
+        "exec" => format!("{COMPOSE} exec -T store /app work /data/{name} 0"),
+        "run" => format!("{COMPOSE} run --rm --no-deps store work /data/{name} 0"),
+        _ => {
+            let back = format!("rswarm compose cp store:/data/{name} ../{name}.back");
+            format!(
+                "echo begun >{name} && {COMPOSE} cp ../{name} store:/data && {back} && cmp ../{name} ../{name}.back"
+            )
+        }
+    };
+    let output = turn.attempt(&line)?;
+    turn.expect_code(&output, 0, STORE);
+    if !output.ok() {
+        return Ok(());
+    }
+    let path = format!("/file/data/{name}");
+    turn.wait_until(
+        || match clients::get(turn.host.address(), Door::Port(STORE_PORT), &path) {
+            Answer::Body(body) if body == "begun\n" || turn.round.may_lose_tasks() => Ok(()),
+            answer => Err(Check::SuccessHasItsEffect.broken(
+                "not-written-once",
+                STORE,
+                format!("{line}: {answer:?}"),
+            )),
+        },
+    )
+}
+
+fn read(turn: &Turn) -> Outcome {
+    // The words of a command, a text, and the number of lines that have it.
+    for (words, text, count) in [
+        ("ps front", "notes_front", 2),
+        ("top front", "serve notes_front", 2),
+        ("logs store | tail -n 1", "listening", 1),
+        ("port store 8080", ":8006", 1),
+        ("images store", STORE, 1),
+        ("config --services", "migrate", 1),
+        ("ls", "notes", 1),
+    ] {
+        turn.wait_until(|| {
+            let output = turn.world.attempt(turn.desk(), &format!("{COMPOSE} {words}"))?;
+            if output.ok() && output.out.lines().filter(|line| line.contains(text)).count() == count {
+                return Ok(());
+            }
+            let detail = format!(
+                "compose {words}: expected {count} lines with {text}\n{}",
+                output.all()
+            );
+            Err(Check::ItTellsTheTruth.broken("wrong-output", "project", detail))
+        })?;
+    }
+    Ok(())
+}
+
+fn build(turn: &Turn) -> Outcome {
+    let name = format!("built{}", turn.world.fresh());
+    let project = format!("services: {{tool: {{build: ., image: \"{IMAGE}:{name}\"}}}}");
+    let files =
+        format!("echo '{project}' >compose.yaml && printf 'FROM {IMAGE}:1\\nENV MADE={name}' >Dockerfile");
+    let check = format!("rswarm image inspect {IMAGE}:{name} | grep MADE={name}");
+    turn.insist(&format!(
+        "mkdir -p tool && cd tool && {files} && rswarm compose build && {check}"
+    ))
+    .map(drop)
+}
