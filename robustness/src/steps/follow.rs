@@ -92,8 +92,8 @@ impl Pushed {
                 return Ok(revision);
             }
             let row = following(turn)?;
-            // A full disk can use up the attempts of a commit. The death of a daemon must not.
-            if may_fail && has_failed(&row, &self.commit) {
+            // A full disk can fail a commit, whose next attempt may be minutes away. The death of a daemon needs no help.
+            if may_fail && (row["State"] == "retrying" || has_failed(&row, &self.commit)) {
                 turn.attempt("rswarm follow poll -d blog")?;
             }
             let detail = format!("{} lacks its revision or its one-time run: {row}", self.commit);
