@@ -65,6 +65,17 @@ pub struct GitAccess {
 }
 
 impl GitAccess {
+    /// Reads the content of a secret: the login, and after it the certificates of a CA. Each part is optional.
+    pub fn of_secret(content: &[u8]) -> Self {
+        let text = String::from_utf8_lossy(content);
+        let (login, ca) = text.split_at(text.find("-----BEGIN CERTIFICATE-----").unwrap_or(text.len()));
+        Self {
+            secret: login.trim().into(),
+            ca: ca.to_owned(),
+            ..Self::default()
+        }
+    }
+
     fn check(&self, addresses: &[IpAddr]) -> Result<(), GitError> {
         if let Some(may_reach) = &self.may_reach
             && let Some(ip) = addresses.iter().find(|ip| !may_reach(ip.to_canonical()))

@@ -214,7 +214,10 @@ impl PollWorker {
                 .host_keys;
             access.host_keys.clone_from(&seen.host_keys);
         }
-        (question.login, question.host_keys) = (access.secret.clone(), access.host_keys.clone());
+        (question.login, question.host_keys) = (
+            credentials.login.clone().unwrap_or_default(),
+            access.host_keys.clone(),
+        );
         let answer = self.answer.insert(poller.answers.lock().of(question));
         let ask = async {
             poller
@@ -230,10 +233,9 @@ impl PollWorker {
 fn git_access(seen: &Follow, credentials: &FollowCredentials) -> GitAccess {
     let rule: AddressRule = Arc::new(is_beyond_host);
     GitAccess {
-        secret: credentials.login.clone().unwrap_or_default(),
         host_keys: seen.host_keys.clone(),
         may_reach: (!credentials.may_reach_host).then_some(rule),
-        ..GitAccess::default()
+        ..GitAccess::of_secret(credentials.login.as_deref().unwrap_or_default())
     }
 }
 

@@ -245,7 +245,7 @@ async fn a_private_certificate_needs_its_ca() {
     });
     let (address, mut access) = (format!("https://127.0.0.1:{port}/2"), token("me:s3cret"));
     assert!(!fails(&git, &address, &access, "give its CA").await);
-    access.ca = made.cert.pem();
+    access = GitAccess::of_secret(format!("me:s3cret\n{}", made.cert.pem()).as_bytes());
     reads_each_reference(&git, &folder, &address, &access).await;
 }
 

@@ -82,7 +82,7 @@ fn no_answer(error: reqwest::Error) -> GitError {
     while let Some(cause) = next {
         if let Some(rustls::Error::InvalidCertificate(_)) = cause.downcast_ref::<rustls::Error>() {
             return GitError::lasting(format!(
-                "{cause}: check the certificate of the server, or give its CA"
+                "{cause}: check the certificate of the server, or give its CA at the end of the secret"
             ));
         }
         // The source of an I/O error skips the error inside it.

@@ -10,6 +10,9 @@ use super::merge;
 use super::stand_ins::STAND_IN;
 use crate::stack::frontend::StackError;
 
+/// The beginning of a value in a file of SOPS. A source keeps such a file, and only the deploy of a commit decrypts it.
+const ENCRYPTED: &str = "ENC[AES256_GCM,";
+
 fn unknown(what: &str, name: &str) -> StackError {
     StackError::Refused(format!(
         "{what} {name}: this edit needs a file or a secret variable that the cluster does not keep: set the variable, or deploy with the command line"
@@ -37,9 +40,11 @@ fn files<const IS_SECRET: bool>(
         live.into_iter()
             .filter(|name| !changed.contains(name) && (wanted.contains(name) || !had.contains(name))),
     );
-    let lacking = edited
-        .iter()
-        .find(|file| String::from_utf8_lossy(&file.data).contains(STAND_IN));
+    let lacking = edited.iter().find(|file| {
+        [STAND_IN, ENCRYPTED]
+            .iter()
+            .any(|mark| String::from_utf8_lossy(&file.data).contains(*mark))
+    });
     lacking.map_or(Ok(()), |file| {
         Err(unknown(if IS_SECRET { "secret" } else { "config" }, &file.name))
     })
@@ -131,7 +136,9 @@ pub(super) fn apply(
         .filter(|spec| !present.contains(&spec.name) && joined.contains(&spec.name));
     stack.networks.extend(new.cloned());
     for spec in &mut stack.services {
-        if format!("{spec:?}").contains(STAND_IN) {
+        let text = format!("{spec:?}");
+        let had_encrypted = |object: &Object| matches!(object, Object::Service(is) if is.spec.name == spec.name && format!("{:?}", is.spec).contains(ENCRYPTED));
+        if text.contains(STAND_IN) || (text.contains(ENCRYPTED) && !live.iter().any(had_encrypted)) {
             return Err(unknown("service", &spec.name));
         }
         // In a request, another number asks for new tasks, and an id for one version of a file.
