@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::Reading;
 
-use crate::compose::{ComposeFile, DataSource};
+use crate::compose::ComposeFile;
 use crate::convert::{Converted, StackEnvironment, convert, validate};
 use crate::files::{Files, ReadError, Source, read_source};
 use crate::interpolate::{Vars, interpolate};
@@ -70,6 +70,8 @@ pub struct Compose {
     data_variables: BTreeMap<String, String>,
     /// Keys of the secrets that [`Compose::replace_traefik`] has added. Their files do not exist yet.
     new_secrets: Vec<String>,
+    /// The secrets of the files, also those that no active service uses.
+    declared_secrets: Vec<YamlNode>,
     warnings: Vec<Problem>,
 }
 
@@ -119,6 +121,11 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
         vars: &vars,
     };
     let mut tree = loader.merged(documents, scope, project.reading);
+    let declared_secrets = Vec::from_iter(
+        tree.entries_of("secrets")
+            .iter()
+            .map(|secret| secret.node.clone()),
+    );
     profiles::select(&mut tree, project.profiles, &loader.bases, &mut loader.report);
     without_effect(&tree, &mut loader.report);
     Ok(Compose {
@@ -129,6 +136,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
         filled: project.interpolate,
         data_variables: loader.data_variables,
         new_secrets: Vec::new(),
+        declared_secrets,
         warnings: loader.report.finish()?,
     })
 }
@@ -310,16 +318,15 @@ impl Compose {
 
     /// The names of the variables, and the absolute paths of the files, that secrets are made of.
     pub fn secret_inputs(&self, folder: &str, home: &str) -> (BTreeSet<String>, BTreeSet<String>) {
-        let (mut variables, mut files) = (BTreeSet::new(), BTreeSet::new());
-        let secrets = ComposeFile::read(&self.tree).secrets;
-        for source in secrets.iter().flat_map(|secret| &secret.sources) {
-            match source {
-                DataSource::Environment(name) => variables.insert(name.clone()),
-                DataSource::File(path) => files.insert(absolute(path, folder, home)),
-                DataSource::Content(_) => continue,
-            };
-        }
-        (variables, files)
+        let texts = |key: &'static str| {
+            self.declared_secrets
+                .iter()
+                .filter_map(move |secret| secret.text_of(key))
+        };
+        (
+            texts("environment").map(str::to_owned).collect(),
+            texts("file").map(|path| absolute(path, folder, home)).collect(),
+        )
     }
 
     /// The volumes that these files give to the stack `namespace`.

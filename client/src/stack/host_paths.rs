@@ -12,9 +12,6 @@ use super::frontend::Messages;
 use super::images::removed_services;
 use crate::calls::{CallError, Client};
 
-/// The beginning of the constraint that names the node.
-const PIN: &str = "node.id==";
-
 /// Gives a constraint to each service that only its paths place. `stored` has the specs that the stack has already.
 pub(super) async fn place<E: CallError>(
     client: &Client<E>,
@@ -26,9 +23,7 @@ pub(super) async fn place<E: CallError>(
         return Ok(());
     }
     let mut earlier = stored.to_vec();
-    if earlier.is_empty() {
-        earlier = removed_services(client, &converted.stack.namespace).await?;
-    }
+    earlier.extend(removed_services(client, &converted.stack, stored).await?);
     let nodes = client.nodes(&[]).await?;
     let hosts: BTreeMap<NodeId, String> = (nodes.iter())
         .map(|(node, _)| (node.id, node.description.hostname.clone()))
@@ -42,7 +37,7 @@ pub(super) async fn place<E: CallError>(
         match node.map(|id| hosts.get(&id)) {
             Some(None) if here.is_some() => {
                 out.warn(&format!(
-                    "service {name}: its node was removed from the cluster, so it now uses {paths:.200} of this node"
+                    "service {name}: its node was removed from the cluster, so this deploy asks for {paths:.200} of this node"
                 ));
                 node = here;
             }
@@ -57,7 +52,7 @@ pub(super) async fn place<E: CallError>(
             )),
             Some(Some(_)) | None => {}
         }
-        spec.task.placement.constraints = Vec::from_iter(node.map(|id| format!("{PIN}{id}")));
+        spec.task.placement.constraints = Vec::from_iter(node.map(|id| format!("node.id=={id}")));
     }
     Ok(())
 }
@@ -70,10 +65,7 @@ fn choose(spec: &ServiceSpec, here: Option<NodeId>, earlier: &[Arc<ServiceSpec>]
         (paths.iter()).any(|new| Path::new(new).starts_with(old) || Path::new(old).starts_with(new))
     };
     let shares = |old: &&Arc<ServiceSpec>| old.task.container.host_paths().iter().any(overlaps);
-    let pin = |old: &Arc<ServiceSpec>| {
-        (old.task.placement.constraints.iter())
-            .find_map(|text| text.strip_prefix(PIN)?.parse::<NodeId>().ok())
-    };
+    let pin = |old: &Arc<ServiceSpec>| old.task.placement.bound_node()?.parse::<NodeId>().ok();
     let own = earlier.iter().find(|old| old.name == spec.name);
     if let Some(own) = own.filter(shares) {
         // A service without a node may have its files anywhere, so it stays as it is.
@@ -99,7 +91,7 @@ mod tests {
             spec.task
                 .placement
                 .constraints
-                .extend(node.map(|id| format!("{PIN}{}", NodeId(id))));
+                .extend(node.map(|id| format!("node.id=={}", NodeId(id))));
             Arc::new(spec)
         };
         for (earlier, here, wanted) in [

@@ -1,6 +1,6 @@
 //! Finds out which image each service of a deploy runs. Nothing here changes the cluster or a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use deploy::{BuildWhen, PullPolicy, ServiceImage};
@@ -10,6 +10,7 @@ use model::spec::{ImageRef, Reading, ServiceSpec, StackSpec};
 use proto::control::stack_point::Point;
 use proto::control::{CompareStackRequest, ResolveImage, StackHistoryRequest, StackPoint};
 use proto::host::{ListImagesRequest, ResolveImageRequest};
+use proto::types::Kind;
 use tokio::time::timeout;
 
 use super::frontend::Frontend;
@@ -70,44 +71,59 @@ struct Question<'a> {
     policy: PullPolicy,
     /// The exact image that the stack runs under this name.
     running: Option<&'a str>,
-    /// Whether the stack was removed, so that it only ran this image.
+    /// Whether the service was removed, so that it only ran this image.
     is_removed: bool,
     /// Whether a newer image that was pulled under this name replaces the running one.
     takes_pulled: bool,
 }
 
-/// Returns the services that a stack had when it was removed; none if the managers do not remember it. Nodes keep no name for the images of
-/// tasks, so `down` and `up` would otherwise move a database to the newest image of its tag.
+/// Returns the last specs of the services that a project had and that are not `stored`, if the deploy creates a service. Nodes keep no name
+/// for the images of tasks, so `down` and `up` would otherwise move a database to the newest image of its tag.
 pub(super) async fn removed_services<E: CallError>(
     client: &Client<E>,
-    stack: &str,
+    stack: &StackSpec,
+    stored: &[Arc<ServiceSpec>],
 ) -> Result<Vec<Arc<ServiceSpec>>, E> {
-    let removed = client
-        .control()
-        .stack_history(StackHistoryRequest::default())
-        .await;
-    let removed = client.reply(removed).await?.revisions;
-    let Some(last) = removed.iter().find(|revision| revision.namespace == stack) else {
+    let mut known = BTreeSet::from_iter(stored.iter().map(|spec| spec.name.clone()));
+    if stack.reading != Reading::Compose || stack.services.iter().all(|spec| known.contains(&spec.name)) {
         return Ok(Vec::new());
+    }
+    let request = StackHistoryRequest {
+        namespace: stack.namespace.clone(),
+        to: None,
     };
-    let request = CompareStackRequest {
-        namespace: stack.to_owned(),
-        point: Some(StackPoint {
-            point: Some(Point::Revision(last.number)),
-        }),
-        with_present: false,
+    let history = match client.control().stack_history(request).await {
+        Err(status) if status.code() == tonic::Code::NotFound => return Ok(Vec::new()),
+        history => client.reply(history).await?,
     };
-    let compared = client
-        .reply(client.control().compare_stack(request).await)
-        .await?;
     let mut services = Vec::new();
-    for object in compared
-        .objects
-        .into_iter()
-        .filter_map(|versions| versions.before)
-    {
-        if let Object::Service(service) = object.try_into()? {
-            services.push(service.spec.clone());
+    // The last change of a missing service is its removal.
+    for revision in history.revisions.iter().rev() {
+        if revision.more_changes == 0
+            && (revision.changes.iter()).all(|c| c.kind() != Kind::Service || known.contains(&c.name))
+        {
+            continue;
+        }
+        let request = CompareStackRequest {
+            namespace: stack.namespace.clone(),
+            point: Some(StackPoint {
+                point: Some(Point::Revision(revision.number)),
+            }),
+            with_present: false,
+        };
+        let compared = client
+            .reply(client.control().compare_stack(request).await)
+            .await?;
+        for object in compared
+            .objects
+            .into_iter()
+            .filter_map(|versions| versions.before)
+        {
+            if let Object::Service(service) = object.try_into()?
+                && known.insert(service.spec.name.clone())
+            {
+                services.push(service.spec.clone());
+            }
         }
     }
     Ok(services)
@@ -123,16 +139,14 @@ pub(super) async fn look_up<F: Frontend>(
     (options, stack): (&ImageOptions, &StackSpec),
     takes_pulled: bool,
 ) -> Result<BTreeMap<usize, (PullPolicy, ResolvedImage)>, F::Error> {
-    let (is_removed, mut removed) = (stored.is_empty(), Vec::new());
-    if is_removed && stack.reading == Reading::Compose {
-        removed = removed_services(client, &stack.namespace).await?;
-    }
-    let mut by_key: BTreeMap<String, Vec<&ServiceSpec>> = BTreeMap::new();
-    for spec in stored.iter().chain(&removed) {
+    let removed = removed_services(client, stack, stored).await?;
+    // Each spec comes with whether its service was removed.
+    let mut by_key: BTreeMap<String, Vec<(bool, &ServiceSpec)>> = BTreeMap::new();
+    for (at, spec) in stored.iter().chain(&removed).enumerate() {
         by_key
             .entry(ImageRef::parse(&spec.task.container.image).key())
             .or_default()
-            .push(spec);
+            .push((at >= stored.len(), &**spec));
     }
     let mut questions: BTreeMap<Question<'_>, Vec<usize>> = BTreeMap::new();
     for (number, service, image) in asked {
@@ -140,10 +154,12 @@ pub(super) async fn look_up<F: Frontend>(
         let same = by_key
             .get(&ImageRef::parse(name).key())
             .map_or(&[][..], Vec::as_slice);
-        let own = same.iter().find(|old| old.name == service.name);
-        let running = own.or(same.first()).map(|old| old.task.container.image.as_str());
+        let nearest = (same.iter()).min_by_key(|(is_removed, old)| (*is_removed, old.name != service.name));
+        let is_removed = nearest.is_some_and(|(is_removed, _)| *is_removed);
+        let is_own = nearest.is_some_and(|(_, old)| old.name == service.name);
+        let running = nearest.map(|(_, old)| old.task.container.image.as_str());
         if let Some(policy) = options
-            .policy(image, stack.reading, own.is_some() && !is_removed)
+            .policy(image, stack.reading, is_own && !is_removed)
             .filter(|_| images::is_open(name))
         {
             let running = running.filter(|image| !images::is_open(image));

@@ -58,6 +58,27 @@ impl<'a> SourceRecorder<'a> {
         lock(&self.variables).insert(name.to_owned(), value.to_owned());
     }
 
+    /// These variables, and those from which a file makes their values, as in `KEY=${MASTER_KEY}`.
+    fn with_inputs(&self, names: &BTreeSet<String>) -> BTreeSet<String> {
+        let texts = lock(&self.texts);
+        let mut inputs: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+        for line in texts.values().flat_map(|text| text.lines()) {
+            let Some(name) = assigned(line) else { continue };
+            for rest in line.split('$').skip(1) {
+                let mut words = rest
+                    .trim_start_matches('{')
+                    .split(|c: char| c != '_' && !c.is_alphanumeric());
+                inputs.entry(name).or_default().extend(words.next());
+            }
+        }
+        let (mut all, mut open) = (BTreeSet::new(), Vec::from_iter(names.iter().map(String::as_str)));
+        while let Some(name) = open.pop() {
+            all.insert(name.to_owned());
+            open.extend(inputs.remove(name).unwrap_or_default());
+        }
+        all
+    }
+
     /// Adds the record to a source that has its folder and the absolute paths of its options. It leaves out the variables and files that
     /// secrets are made of, and the env files that set such a variable. Of a decrypted file it keeps only the encrypted text.
     pub(super) fn complete(
@@ -71,6 +92,7 @@ impl<'a> SourceRecorder<'a> {
         for path in source.compose_files.iter_mut().chain(&mut source.env_files) {
             *path = short(path);
         }
+        let secret_variables = self.with_inputs(secret_variables);
         let secret_files = BTreeSet::from_iter(secret_files.iter().map(|path| short(path)));
         let mut has_decrypted = false;
         for (path, text) in lock(&self.texts).iter() {

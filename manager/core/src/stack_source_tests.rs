@@ -121,6 +121,8 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg=./d; down 2 /a/shop y db=pg; up 2 /a/shop y db=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d web=w; up 2 /a/shop y web=w:2; up 2 /a/shop y db=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d web=w; up 1 /b/shop y web=w:2; up 1 /b/shop y db=pg=./d", data),
+        ("up 1 /a/shop x db=pg=./d web=w; down 1 /a/shop x db=pg; up 1 /a/shop x web=w; up 2 /a/shop y db=pg=./d web=w", data),
+        ("up 1 /a/shop x db=pg=rows web=w; down 1 /a/shop x db=pg; up 1 /a/shop x web=w; down-v 1 /b/shop y db=pg web=w", volumes),
         ("up 1 /a/shop x db=pg=./d; forced 2 /a/shop y db=pg=./d; up 2 /a/shop y db=pg=./d", ""),
         ("up 1 /a/shop x db=pg=./d; up 1 /moved/shop x db=pg=./d", ""),
         ("up 1 /a/shop x db=pg=./d; up 1 /a/renamed x db=pg=./d", "`name: shop`"),
@@ -192,6 +194,20 @@ fn a_source_is_stored_once_comes_back_with_a_rollback_and_outlives_its_revision(
     run(&mut sim, "down 1 /a/shop x web=a").unwrap();
     run(&mut sim, "old 1 /a/shop x web=a").unwrap();
     assert_eq!(record(&sim).source(), None);
+}
+
+#[test]
+fn a_source_counts_as_deployed_only_after_an_up_of_all_services() {
+    let mut sim = Sim::new(2);
+    run(&mut sim, "up 1 /a/shop x a=a b=b c=c").unwrap();
+    for (sent, differs, revisions) in [(1, true, 2), (2, true, 3), (3, false, 4), (3, false, 4)] {
+        let mut stack = project("1 /a/shop x a=a:2 b=b:2 c=c");
+        let kept = stack.services.drain(sent..).map(|spec| spec.name).collect();
+        stack.starts.get_or_insert_default().kept = kept;
+        up(&mut sim, stack).unwrap();
+        let seen = stacks::differs_from_source(&sim.state, record(&sim), u64::MAX);
+        assert_eq!((seen, record(&sim).history.len()), (differs, revisions), "{sent}");
+    }
 }
 
 #[test]

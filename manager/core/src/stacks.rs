@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use model::object::{
-    Key, Kind, Object, ObjectKind, REMOVED_STACK_AGE, REMOVED_STACKS_MAX, STACK_HISTORY_AGE, Service,
-    SourceRole, Stack, StackRevision,
+    Key, Kind, Object, ObjectKind, REMOVED_STACK_AGE, REMOVED_STACKS_MAX, STACK_HISTORY_AGE, Service, Stack,
+    StackRevision,
 };
 use model::policy::{NO_STACK, Policy};
 use model::spec::ServiceSpec;
@@ -40,13 +40,27 @@ pub(crate) fn last_services(state: &State, name: &str) -> Vec<Arc<ServiceSpec>> 
         .collect()
 }
 
+/// The last spec of each service that a stack has, or had within its history. After a `down`, services may come back one by one.
+pub(crate) fn remembered_services(state: &State, name: &str) -> Vec<Arc<ServiceSpec>> {
+    let history = state.stack(name).into_iter().flat_map(|stack| &stack.history);
+    let objects = history
+        .flat_map(|r| &r.before)
+        .cloned()
+        .chain(state.stack_objects(name));
+    let mut last = BTreeMap::new();
+    for service in objects.filter(|o| !o.is_one_off()).filter_map(Service::of) {
+        last.insert(service.spec.name.clone(), service.spec.clone());
+    }
+    last.into_values().collect()
+}
+
 /// Whether other commands have changed the services of a stack between the deploy of its source and the revision `number`.
 pub fn differs_from_source(state: &State, stack: &Stack, number: u64) -> bool {
     let services =
         |number| (objects_at(state, stack, number).into_values()).filter(|o| matches!(o, Object::Service(_)));
-    let is_deployed = |r: &StackRevision| r.source_role != SourceRole::Bypassed;
-    let last = (stack.history.iter()).rfind(|r| r.number <= number && (is_deployed(r) || r.source.is_some()));
-    last.is_none_or(|r| !is_deployed(r) || !differences(services(r.number), services(number)).is_empty())
+    stack
+        .deploy_of_source(number)
+        .is_none_or(|r| !differences(services(r.number), services(number)).is_empty())
 }
 
 /// Takes a revision back. Returns the objects that it had made.

@@ -106,6 +106,14 @@ impl Stack {
         self.source_at(u64::MAX)
     }
 
+    /// The last revision up to `number` whose objects were all made from the source; `None` if that source was deployed only in part.
+    pub fn deploy_of_source(&self, number: u64) -> Option<&Arc<StackRevision>> {
+        let is_deployed = |r: &StackRevision| r.source_role != SourceRole::Bypassed;
+        let last =
+            (self.history.iter()).rfind(|r| r.number <= number && (is_deployed(r) || r.source.is_some()));
+        last.filter(|r| is_deployed(r))
+    }
+
     /// The time when the stack lost its last object; `None` if it has objects.
     pub fn removed_at(&self) -> Option<Timestamp> {
         self.history.last().filter(|r| r.is_removed).map(|r| r.origin.at)
@@ -121,10 +129,12 @@ impl Stack {
 
     /// The revision to which a rollback returns: the newest one with objects before the last change that a user made.
     pub fn previous(&self) -> Option<&Arc<StackRevision>> {
-        let undone = self
-            .history
-            .iter()
-            .rposition(|r| !r.is_automatic && r.source_role != SourceRole::Reworded)?;
+        let changes_only_source = |r: &StackRevision| match r.source_role {
+            SourceRole::Bypassed => r.source.is_some() && r.changed.is_empty(),
+            SourceRole::Deployed => false,
+            SourceRole::Reworded => true,
+        };
+        let undone = (self.history.iter()).rposition(|r| !r.is_automatic && !changes_only_source(r))?;
         let undone = undone.min(self.start_of_removal().unwrap_or(undone));
         self.history[..undone].iter().rfind(|r| !r.is_removed)
     }

@@ -20,6 +20,15 @@ pub struct Placement {
     pub affinity: Vec<String>,
 }
 
+impl Placement {
+    /// The id of the only node on which the service may run, if a constraint names it as `up` does.
+    pub fn bound_node(&self) -> Option<&str> {
+        self.constraints
+            .iter()
+            .find_map(|text| text.strip_prefix("node.id=="))
+    }
+}
+
 /// How the scheduler chooses among suitable nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum PlacementStrategy {

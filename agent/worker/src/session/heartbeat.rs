@@ -91,56 +91,56 @@ pub(super) async fn run(
     loop {
         let open_at = (tracker.next_connection_at()).filter(|_| opening.is_none() && !has_failed_to_open);
         let must_send = tokio::select! {
-                    // Tasks that must not outlive their manager depend on this limit.
-                    () = wait_until(tracker.session_ends_at()) => {
-                        return Status::deadline_exceeded("the manager did not answer a heartbeat in time");
+            // Tasks that must not outlive their manager depend on this limit.
+            () = wait_until(tracker.session_ends_at()) => {
+                return Status::deadline_exceeded("the manager did not answer a heartbeat in time");
+            }
+            Some(heartbeat) = waiting.next() => {
+                match heartbeat.reply {
+                    Ok(reply) => {
+                        due = corrected(due, tracker.period(), period(reply.heartbeat_ns));
+                        tracker.answered(heartbeat.sent, period(reply.heartbeat_ns));
+                        context.contact.heard(heartbeat.sent);
+                        context.usage.set_asked(reply.measure);
+                        context.network.keys.set_all_hear(reply.all_hear);
+                        context.images.want_spares(reply.spare_images);
+                        has_failed_to_open = false;
                     }
-                    Some(heartbeat) = waiting.next() => {
-                        match heartbeat.reply {
-                            Ok(reply) => {
-                                due = corrected(due, tracker.period(), period(reply.heartbeat_ns));
-                                tracker.answered(heartbeat.sent, period(reply.heartbeat_ns));
-                                context.contact.heard(heartbeat.sent);
-                                context.usage.set_asked(reply.measure);
-                                context.network.keys.set_all_hear(reply.all_hear);
-        context.images.want_spares(reply.spare_images);
-                                has_failed_to_open = false;
-                            }
-                            // Only the second connection broke. The session needs the first one for everything else.
-                            Err(status) if heartbeat.connection > 0 && is_broken_connection(&status) => {
-                                connections.truncate(1);
-                            }
-                            Err(status) => return status,
-                        }
-                        false
+                    // Only the second connection broke. The session needs the first one for everything else.
+                    Err(status) if heartbeat.connection > 0 && is_broken_connection(&status) => {
+                        connections.truncate(1);
                     }
-                    () = wait_until(open_at) => {
-                        opening = Some(Box::pin(open(context, manager, tracker.period())));
-                        false
-                    }
-                    connection = async { match &mut opening {
-                        Some(opening) => opening.await,
-                        None => std::future::pending().await,
-                    } } => {
-                        opening = None;
-                        has_failed_to_open = connection.is_none();
-                        connections.extend(connection);
-                        !has_failed_to_open
-                    }
-                    Ok(()) = ports_in_use.changed() => {
-                        ports_changed = true;
-                        true
-                    }
-                    // The managers decide by this list whether a task may start without its volume.
-                    Ok(()) = volumes.changed() => {
-                        volume_reports = VOLUME_REPORTS;
-                        true
-                    }
-                    () = tokio::time::sleep_until(due) => {
-                        due = next(tracker.period());
-                        true
-                    }
-                };
+                    Err(status) => return status,
+                }
+                false
+            }
+            () = wait_until(open_at) => {
+                opening = Some(Box::pin(open(context, manager, tracker.period())));
+                false
+            }
+            connection = async { match &mut opening {
+                Some(opening) => opening.await,
+                None => std::future::pending().await,
+            } } => {
+                opening = None;
+                has_failed_to_open = connection.is_none();
+                connections.extend(connection);
+                !has_failed_to_open
+            }
+            Ok(()) = ports_in_use.changed() => {
+                ports_changed = true;
+                true
+            }
+            // The managers decide by this list whether a task may start without its volume.
+            Ok(()) = volumes.changed() => {
+                volume_reports = VOLUME_REPORTS;
+                true
+            }
+            () = tokio::time::sleep_until(due) => {
+                due = next(tracker.period());
+                true
+            }
+        };
         tracker.set_connections(connections.len());
         if !must_send || waiting.len() >= WAITING_MAX {
             continue;

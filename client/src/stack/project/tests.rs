@@ -109,12 +109,15 @@ fn a_project_is_found_as_compose_finds_it() {
 
 #[test]
 fn the_source_has_what_was_read_and_no_content_of_a_secret() {
-    let file = "{include: [more.yml], secrets: {a: {environment: KEY}, b: {file: key}},
+    let file =
+        "{include: [more.yml], secrets: {a: {environment: KEY}, b: {file: key}, c: {environment: IDLE}},
   services: {db: {image: 'db:$TAG', env_file: db.env, secrets: [a, b]}}}";
     let large = format!("V=1\n#{}", "x".repeat(model::spec::STACK_SOURCE_BYTES));
     for (dot_env, wanted) in [
         ("V=1", ".env compose.yaml db.env more.yml TAG"),
         ("V=1\nexport KEY=s3cret", "compose.yaml db.env more.yml TAG V"),
+        ("V=1\nKEY=${UNUSED}", "compose.yaml db.env more.yml TAG V"),
+        ("V=1\nIDLE=s3cret", "compose.yaml db.env more.yml TAG V"),
         (large.as_str(), ""),
     ] {
         let folder = tempfile::tempdir().unwrap();

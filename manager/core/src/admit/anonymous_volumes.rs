@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::{Mount, MountKind, ServiceSpec, StackSpec};
 
-use crate::stacks::last_services;
+use crate::stacks::remembered_services;
 use crate::state::State;
 
 /// Number of hexadecimal digits at the end of a stem.
@@ -38,7 +38,7 @@ pub(super) fn choose(state: &State, stack: &mut StackSpec) -> Option<String> {
     if numbers.is_empty() {
         return None;
     }
-    let last = last_services(state, &stack.namespace);
+    let last = remembered_services(state, &stack.namespace);
     let mounted: BTreeMap<&str, u64> = last.iter().flat_map(|spec| of_service(spec)).collect();
     // The volumes outlive the history of their stack. The highest number comes last, and so stays in the map.
     let stored = state.volumes().filter_map(|volume| parts(&volume.name));

@@ -58,22 +58,12 @@ pub fn deploy_stack(
     externals(state, &stack)?;
     super::stack_origin::check_deploy(state, &stack)?;
     let mut change = StackUpdate::new(state, "deploy");
-    // An edit in the console keeps the changes of other commands.
-    change.scratch.occasion.bypasses_source = stack.source.as_ref().is_some_and(|source| source.is_edited)
-        && state.stack(&stack.namespace).is_some_and(|known| {
-            (known.history.last()).is_some_and(|last| stacks::differs_from_source(state, known, last.number))
-        });
     if stack.reading == Reading::Compose {
         change
             .warnings
             .extend(super::anonymous_volumes::choose(state, &mut stack));
     }
-    // New files describe the stack only if all their services are deployed.
-    let known = state.stack(&stack.namespace).and_then(|record| record.source());
-    change.scratch.occasion.bypasses_source = stack.starts.as_ref().is_some_and(|s| !s.kept.is_empty())
-        && known
-            .zip(stack.source.as_ref())
-            .is_none_or(|(old, new)| !old.has_texts_of(new));
+    change.scratch.occasion.bypasses_source = bypasses_source(state, &stack);
     // The tasks of a removed stack hold their addresses until they end, so only their own network can have its subnets.
     let last = state.stack(&stack.namespace).and_then(|s| s.history.last());
     for object in last.into_iter().flat_map(|revision| &revision.before) {
@@ -101,6 +91,20 @@ pub fn deploy_stack(
     }
     change.deploy(stack, prune, now, ids)?;
     Ok(change.finish())
+}
+
+/// Whether a stack will differ from the source of its deploy. An edit in the console keeps the changes of other commands, and a deploy of
+/// some services keeps all others.
+fn bypasses_source(state: &State, stack: &StackSpec) -> bool {
+    let is_partial = stack
+        .starts
+        .as_ref()
+        .is_some_and(|starts| !starts.kept.is_empty());
+    let Some((record, new)) = state.stack(&stack.namespace).zip(stack.source.as_ref()) else {
+        return is_partial;
+    };
+    (is_partial && record.source().is_none_or(|old| !old.has_texts_of(new)))
+        || ((is_partial || new.is_edited) && stacks::differs_from_source(state, record, u64::MAX))
 }
 
 /// As [`deploy_stack`], for a user who did not ask for another reading.

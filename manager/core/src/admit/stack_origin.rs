@@ -9,7 +9,8 @@ use model::spec::{
 };
 
 use super::{Refusal, RefusalKind};
-use crate::stacks::last_services;
+use crate::schedule::filter;
+use crate::stacks::{last_services, remembered_services};
 use crate::state::State;
 
 /// The project in whose folder a `down` runs.
@@ -29,6 +30,8 @@ struct OriginCheck<'a> {
     name: &'a str,
     /// The services of the stack, also if it is removed.
     services: Vec<Arc<ServiceSpec>>,
+    /// Also the services that it had earlier, because their data may still exist.
+    remembered: Vec<Arc<ServiceSpec>>,
     /// Absent: the stack has no source, so only its services tell where it came from.
     known: Option<&'a StackSource>,
     here: &'a StackSource,
@@ -42,9 +45,12 @@ pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refus
     };
     let check = OriginCheck::new(state, &stack.namespace, here);
     check.renamed_folder("deployed")?;
-    let images = (stack.services.iter()).map(|s| (s.name.clone(), s.task.container.image.clone()));
+    let by_name: BTreeMap<&str, &ServiceSpec> = (stack.services.iter())
+        .map(|s| (s.one_off_of().unwrap_or(&s.name), s))
+        .collect();
     let unsent = stack.starts.iter().flat_map(|starts| &starts.kept);
-    let images = images.chain(unsent.map(|name| (name.clone(), String::new())));
+    let mut images = BTreeMap::from_iter(unsent.map(|name| (name.clone(), String::new())));
+    images.extend((by_name.iter()).map(|(name, s)| ((*name).to_owned(), s.task.container.image.clone())));
     let shares_volume = || {
         let kept = check.volumes();
         stack
@@ -55,7 +61,7 @@ pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refus
     };
     // The user of the console has chosen the stack, and reads the plan first.
     if here.origin != StackOrigin::Console
-        && check.is_namesake(&images.collect())
+        && check.is_namesake(&images)
         && (state.has_stack(check.name) || shares_volume())
     {
         return Err(check.refusal(
@@ -63,18 +69,16 @@ pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refus
             "these files have other services or images, so they seem to be another project with the same name. Give it another name with -p NAME, or add --change-origin to let it take the stack and its volumes",
         ));
     }
-    let by_name: BTreeMap<&str, &ServiceSpec> = stack
-        .services
-        .iter()
-        .map(|s| (s.one_off_of().unwrap_or(&s.name), s))
-        .collect();
     let mut added = by_name.clone();
-    for old in &check.services {
+    for old in &check.remembered {
         added.remove(old.name.as_str());
     }
-    for old in &check.services {
+    for old in &check.remembered {
         let left = match by_name.get(old.name.as_str()) {
             Some(new) => check.data_left_behind(old, new),
+            None if images.contains_key(&old.name) || check.services.iter().all(|s| s.name != old.name) => {
+                None
+            }
             // The service may have got another name.
             None => (added.values())
                 .filter(|new| repository(&new.task.container.image) == repository(&old.task.container.image))
@@ -117,10 +121,13 @@ pub fn check_down(state: &State, name: &str, project: &RemovedProject, purge: bo
 
 impl<'a> OriginCheck<'a> {
     fn new(state: &'a State, name: &'a str, here: &'a StackSource) -> Self {
+        let (last, remembered) = (last_services(state, name), remembered_services(state, name));
         Self {
             state,
             name,
-            services: last_services(state, name),
+            // A one-off job alone may have made the stack again.
+            services: if last.is_empty() { remembered.clone() } else { last },
+            remembered,
             known: state
                 .stack(name)
                 .and_then(|stack| stack.source())
@@ -153,7 +160,10 @@ impl<'a> OriginCheck<'a> {
         let has_own = paths
             .iter()
             .any(|path| Path::new(path).starts_with(&self.here.folder));
-        bound_node(spec).is_some_and(|node| !self.is_here(node) || (!paths.is_empty() && !has_own))
+        spec.task
+            .placement
+            .bound_node()
+            .is_some_and(|node| !self.is_here(node) || (!paths.is_empty() && !has_own))
     }
 
     fn has_none_of(&self, images: &BTreeMap<String, String>) -> bool {
@@ -182,7 +192,7 @@ impl<'a> OriginCheck<'a> {
     fn volumes(&self) -> BTreeSet<&str> {
         let is_running = self.state.has_stack(self.name);
         let mut names = BTreeSet::new();
-        for spec in &self.services {
+        for spec in &self.remembered {
             for mount in &spec.task.container.mounts {
                 let Some(name) = own_volume(mount) else { continue };
                 // The managers have no record of these volumes.
@@ -231,15 +241,20 @@ impl<'a> OriginCheck<'a> {
     /// Says which folder of `old` the service `new` would lack. The stack's last origin alone does not decide this, because a deploy of
     /// other services may have changed it.
     fn data_left_behind(&self, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
-        let (was_on, is_on) = (bound_node(old), bound_node(new));
-        let leaves_node = was_on.is_some()
-            && was_on != is_on
+        let (was_on, is_on) = (old.task.placement.bound_node(), new.task.placement.bound_node());
+        // Another constraint may name the same node.
+        let is_only_choice = |id: &str| {
+            let suitable = self.state.nodes().filter(|node| filter::suits(node, &new.task));
+            Vec::from_iter(suitable.map(|node| node.id.to_string())) == [id]
+        };
+        let leaves_node = was_on != is_on
+            && was_on.is_some_and(|id| !is_only_choice(id))
             && (self.is_foreign() || is_on.is_some_and(|node| self.is_here(node)));
         let own_paths = old.task.container.host_paths();
         let mut written = old.task.container.mounts.iter().filter(|mount| !mount.read_only);
         written.find_map(|mount| {
             let was = mount.node_path().filter(|path| own_paths.contains(path))?;
-            let successor = (new.task.container.mounts.iter()).find(|other| other.target == mount.target)?;
+            let successor = successor(mount, old, new)?;
             let is = successor.node_path();
             let leaves_path = (is.as_ref()).map_or(self.is_foreign(), |is| self.is_other_folder(Path::new(&was), Path::new(is)));
             (leaves_node || leaves_path).then(|| {
@@ -280,9 +295,17 @@ impl<'a> OriginCheck<'a> {
     }
 }
 
-/// The id of the only node on which a service may run.
-fn bound_node(spec: &ServiceSpec) -> Option<&str> {
-    (spec.task.placement.constraints.iter()).find_map(|text| text.strip_prefix("node.id=="))
+/// The mount of `new` that replaces one of `old`. A new version of an image may want the same folder at another target.
+fn successor<'a>(mount: &Mount, old: &ServiceSpec, new: &'a ServiceSpec) -> Option<&'a Mount> {
+    let (had, has) = (&old.task.container.mounts, &new.task.container.mounts);
+    let folder = |m: &Mount| {
+        m.node_path()
+            .and_then(|path| Path::new(&path).file_name().map(ToOwned::to_owned))
+    };
+    has.iter().find(|other| other.target == mount.target).or_else(|| {
+        (has.iter())
+            .find(|other| folder(other) == folder(mount) && had.iter().all(|m| m.target != other.target))
+    })
 }
 
 /// The last part of an image's name, which stays with another tag or registry.

@@ -133,7 +133,10 @@ pub(super) fn next(
             })
     });
     let is_same = first.is_none() && !prunes_more && (reading == stack.reading() || !after.has_stack(name));
-    if is_same && !(is_reworded && after.has_stack(name)) {
+    let completes_source = source.is_some_and(|source| !source.is_edited)
+        && !occasion.bypasses_source
+        && stack.deploy_of_source(u64::MAX).is_none();
+    if is_same && !((is_reworded || completes_source) && after.has_stack(name)) {
         return None;
     }
     let source_role = if source.is_none() || occasion.bypasses_source {
