@@ -53,7 +53,12 @@ pub fn lacks_program(exit_code: i32, output: &str) -> bool {
         let program = line.split(':').next().and_then(|path| path.rsplit('/').next());
         matches!(program, Some("sh" | "ash" | "bash" | "dash")) && line.ends_with(" not found")
     };
-    exit_code == 127 || (exit_code != 0 && !output.is_empty() && output.lines().all(is_of_shell))
+    // The dynamic loader also ends with 127, and then the image is broken.
+    let is_of_loader = ["shared librar", "symbol"]
+        .iter()
+        .any(|words| output.contains(words));
+    (exit_code == 127 && !is_of_loader)
+        || (exit_code != 0 && !output.is_empty() && output.lines().all(is_of_shell))
 }
 
 /// Tolerance for comparing timestamps, which are rounded to milliseconds.
@@ -176,6 +181,11 @@ mod tests {
     fn a_missing_program_differs_from_a_missing_page() {
         for (code, output, wanted) in [
             (127, "", true),
+            (
+                127,
+                "app: error while loading shared libraries: libssl.so.3",
+                false,
+            ),
             (1, "/bin/sh: 1: curl: not found", true),
             (1, "bash: line 1: curl: command not found", true),
             (1, "sh: curl: not found\nwget: connection refused", false),

@@ -8,11 +8,9 @@ mod list;
 mod one_off;
 mod run;
 
-use std::path::Path;
+use client::stack::ProjectOptions;
 
-use client::stack::{FoundProject, Machine, ProjectOptions};
-
-use self::deployed::{Deployed, NoMessages};
+use self::deployed::Deployed;
 use self::lifecycle::ComposeStopArgs;
 use crate::client::{Client, Fail};
 use crate::command::up::{self, DownOptions, ProjectArgs, UpOptions};
@@ -23,9 +21,9 @@ use crate::render::{self, ListArgs};
 pub(crate) struct ComposeArgs {
     #[command(flatten)]
     project: ProjectArgs,
-    /// Look for the project in this folder [default: the working folder]
-    #[arg(long, value_name = "PATH")]
-    project_directory: Option<String>,
+    /// Show what the command would change, and change nothing
+    #[arg(long)]
+    dry_run: bool,
     /// Has no effect: the output follows the terminal
     #[arg(long, hide = true, aliases = ["ansi", "parallel"], allow_negative_numbers = true)]
     progress: Vec<String>,
@@ -65,12 +63,21 @@ enum ComposeCommand {
     /// Stop services, and keep their specs and volumes
     Stop(ComposeStopArgs),
     /// Replace the containers of services, without the changes of the files
-    Restart(ComposeStopArgs),
+    Restart {
+        /// Leave the dependents alone that ask for a restart
+        #[arg(long)]
+        no_deps: bool,
+        #[command(flatten)]
+        stop: ComposeStopArgs,
+    },
     /// Send a signal to the containers of services
     Kill {
         /// Signal to send [default: stop the services, as `compose stop` does]
         #[arg(long, short)]
         signal: Option<String>,
+        /// Include the jobs of `compose run`
+        #[arg(long)]
+        remove_orphans: bool,
         /// Keys of services [default: all]
         #[arg(value_name = "SERVICE")]
         services: Vec<String>,
@@ -97,7 +104,7 @@ enum ComposeCommand {
     /// Copy files or folders between the containers of a service and this host
     #[command(
         override_usage = "rswarm compose cp [OPTIONS] SERVICE:SRC DST|-\n       rswarm compose cp [OPTIONS] SRC|- SERVICE:DST",
-        after_help = "The service must run. Paths have the same meaning as with `rswarm cp`."
+        after_help = "A stopped service has only its volumes and mounted folders. Paths have the same meaning as with `rswarm cp`."
     )]
     Cp(containers::ComposeCpArgs),
     /// Print the address at which a port of a service is published
@@ -138,43 +145,67 @@ enum ComposeCommand {
     },
 }
 
-/// Returns the compose files of the project in a folder.
-fn files_in(folder: &str, options: &ProjectOptions) -> Result<Vec<String>, Fail> {
-    let refuse = |why: &str| Fail::new(format!("--project-directory {folder}: {why}"));
-    let path = std::fs::canonicalize(folder).map_err(|e| refuse(&e.to_string()))?;
-    if let Some(first) = options.files.first() {
-        let beside = std::fs::canonicalize(Path::new(first).with_file_name("."));
-        return match beside {
-            Ok(beside) if beside == path => Ok(options.files.clone()),
-            _ => Err(refuse(
-                "the first compose file must be in this folder: put a link to it there",
-            )),
-        };
-    }
-    let mut machine = Machine::of_process()?;
-    machine.folder = path.display().to_string();
-    let search = ProjectOptions {
-        env_files: Vec::new(),
-        ..options.clone()
+/// Shows what a command would change. Returns false if the command must still run, and then changes nothing.
+async fn preview(
+    client: &Client,
+    project: &ProjectOptions,
+    command: &mut ComposeCommand,
+) -> Result<bool, Fail> {
+    use ComposeCommand as C;
+    let removes = matches!(&*command, C::Down { stop, .. } if stop.services.is_empty());
+    let (verb, keys) = match command {
+        C::Up(options) | C::Create(options) => {
+            options.deploy.preview.dry_run = true;
+            return Ok(false);
+        }
+        C::Ps(_)
+        | C::Logs(_)
+        | C::Port(_)
+        | C::Top { .. }
+        | C::Images { .. }
+        | C::Config(_)
+        | C::Ls { .. }
+        | C::Version { .. } => return Ok(false),
+        C::Down { options, stop, .. } if !options.volumes => {
+            (if removes { "remove" } else { "stop" }, &stop.services)
+        }
+        C::Stop(stop) => ("stop", &stop.services),
+        C::Start(start) => ("start", &start.services),
+        C::Restart { stop, .. } => ("restart", &stop.services),
+        C::Kill { services, .. } => ("signal", &*services),
+        C::Down { .. } | C::Exec(_) | C::Run(_) | C::Rm { .. } | C::Pull(_) | C::Build(_) | C::Cp(_) => {
+            return Err(Fail::new(
+                "nothing was done: --dry-run is for up, create, start, stop, restart, kill, and down without -v",
+            ));
+        }
     };
-    let found = FoundProject::find(&machine, &search, &NoMessages)?;
-    Ok(found
-        .files()
-        .iter()
-        .map(|file| path.join(file).display().to_string())
-        .collect())
+    let deployed = Deployed::read(client, project).await?;
+    let members = if removes {
+        deployed.choose(keys, true)?
+    } else {
+        deployed.active(keys, false)?
+    };
+    for member in members {
+        render::line(format!("Would {verb} service {}", member.service.spec.name));
+    }
+    Ok(true)
 }
 
-pub(crate) async fn run(client: &Client, args: ComposeArgs) -> Result<u8, Fail> {
+pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fail> {
     use ComposeCommand as C;
-    let mut project = args.project.options()?;
-    if let Some(folder) = &args.project_directory {
-        project.files = files_in(folder, &project)?;
+    let project = args.project.options()?;
+    if args.dry_run && preview(client, &project, &mut args.command).await? {
+        return Ok(0);
     }
     let named = project.clone();
     let deployed = Deployed::read(client, &named);
     match args.command {
-        C::Up(options) => up::up(client, project, *options).await,
+        C::Up(mut options) => match options.flags.exit_code_from.take() {
+            Some(key) if !options.deploy.preview.dry_run => {
+                run::up_until_end(client, project, *options, key).await
+            }
+            _ => up::up(client, project, *options).await,
+        },
         C::Create(mut options) => {
             options.flags.no_start = true;
             up::up(client, project, *options).await
@@ -197,9 +228,18 @@ pub(crate) async fn run(client: &Client, args: ComposeArgs) -> Result<u8, Fail> 
         C::Run(args) => run::run(client, project, *args).await,
         C::Start(args) => lifecycle::start(client, &deployed.await?, args).await,
         C::Stop(args) => lifecycle::stop(client, &deployed.await?, &args.into_keys()).await,
-        C::Restart(args) => lifecycle::restart(client, &deployed.await?, &args.into_keys()).await,
-        C::Kill { signal, services } => match signal {
-            Some(signal) => containers::signal(client, &deployed.await?, &services, &signal).await,
+        C::Restart { no_deps, stop } => {
+            lifecycle::restart(client, &deployed.await?, &stop.into_keys(), !no_deps).await
+        }
+        C::Kill {
+            signal,
+            remove_orphans,
+            services,
+        } => match signal {
+            Some(signal) => {
+                containers::signal(client, &deployed.await?, &services, &signal, remove_orphans).await
+            }
+            None if remove_orphans => lifecycle::remove(client, &deployed.await?, &services, true).await,
             None => lifecycle::stop(client, &deployed.await?, &services).await,
         },
         C::Rm {
@@ -257,6 +297,10 @@ mod tests {
             "cp server:/tmp/dump.zip .",
             "rm -fsv web",
             "create",
+            "--dry-run --project-directory . -f docker/a.yml restart --no-deps web",
+            "up -t 5 --abort-on-container-exit --exit-code-from test",
+            "kill --remove-orphans",
+            "config --hash *",
         ] {
             parsed(line);
         }

@@ -25,7 +25,7 @@ const QUEUE: usize = 4;
 With `-` as SRC, a tar archive is read from standard input and unpacked into the folder DST. With `-` as DST, an uncompressed tar archive \
 is written to standard output. If SRC ends with `/.`, the content of the folder is copied without the folder itself.
 
-Files of a container that has ended can be copied, except those in its volumes. A container that was stopped has no files any more.
+Files of a container that has ended can be copied. A task that was stopped has only its volumes and mounted folders.
 
 Unlike with Docker, symbolic links never lead a copy outside the destination folder. Device nodes are not copied into a container. Device \
 nodes and set-user-ID bits are copied out of a container only with --archive."
@@ -52,11 +52,11 @@ pub(crate) struct Args {
 }
 
 impl Args {
-    /// The name before the colon, and whether it is that of the destination. Absent unless exactly one side has a name.
-    pub(super) fn container(&self) -> Option<(&str, bool)> {
+    /// The name before the colon, the path, and whether they are those of the destination. Absent unless exactly one side has a name.
+    pub(super) fn container(&self) -> Option<(&str, &str, bool)> {
         match (parse_side(&self.source), parse_side(&self.destination)) {
-            (Side::Container(name, _), Side::Local(_) | Side::Stream) => Some((name, false)),
-            (Side::Local(_) | Side::Stream, Side::Container(name, _)) => Some((name, true)),
+            (Side::Container(name, path), Side::Local(_) | Side::Stream) => Some((name, path, false)),
+            (Side::Local(_) | Side::Stream, Side::Container(name, path)) => Some((name, path, true)),
             _ => None,
         }
     }

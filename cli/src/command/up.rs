@@ -20,13 +20,22 @@ pub(super) struct ProjectArgs {
     /// Name of the stack [default: COMPOSE_PROJECT_NAME, else `name` in the file, else the name of its folder]
     #[arg(long, short, value_name = "NAME")]
     project_name: Option<String>,
+    /// Take relative paths, `.env` and the default name from this folder [default: that of the first file]
+    #[arg(long, value_name = "PATH")]
+    project_directory: Option<String>,
     #[command(flatten)]
     variables: VariableArgs,
 }
 
 impl ProjectArgs {
     pub(super) fn options(&self) -> Result<ProjectOptions, Fail> {
-        (self.variables).project(Reading::Compose, &self.file, self.project_name.as_deref())
+        if let Some(folder) = &self.project_directory {
+            std::fs::read_dir(folder).map_err(|e| Fail::new(format!("--project-directory {folder}: {e}")))?;
+        }
+        Ok(ProjectOptions {
+            folder: self.project_directory.clone(),
+            ..(self.variables).project(Reading::Compose, &self.file, self.project_name.as_deref())?
+        })
     }
 }
 
@@ -51,7 +60,7 @@ pub(crate) struct UpArgs {
 #[command(mut_arg("detach", |arg| arg.help("Exit when the containers have started, without waiting for their health")))]
 pub(super) struct UpOptions {
     #[command(flatten)]
-    deploy: DeployArgs,
+    pub(super) deploy: DeployArgs,
     #[command(flatten)]
     pub(super) flags: UpFlags,
 }

@@ -47,18 +47,25 @@ pub(crate) struct UpFlags {
     /// Refused: the command shows no logs
     #[arg(long, hide = true)]
     attach_dependencies: bool,
-    /// Refused: the command ends when the services run
+    /// Refused without --exit-code-from
     #[arg(long, hide = true, alias = "abort-on-container-failure")]
-    abort_on_container_exit: bool,
-    /// Refused: the command ends when the services run
-    #[arg(long, hide = true, value_name = "SERVICE")]
-    exit_code_from: Option<String>,
+    pub(crate) abort_on_container_exit: bool,
+    /// Run this service once, show its output, stop the others, and end with its exit code (only `compose up`)
+    #[arg(long, value_name = "SERVICE", conflicts_with_all = ["no_recreate", "no_start", "detach", "check_index", "timeout"])]
+    pub(crate) exit_code_from: Option<String>,
     /// Refused: the command ends when the services run
     #[arg(long, short, hide = true)]
     watch: bool,
-    /// Refused: the files give the time for a stop
+    /// Has no effect: the files give the time for a stop
     #[arg(long, short = 't', hide = true, value_name = "SECONDS")]
     stop_timeout: Option<u64>,
+}
+
+/// Says that the `-t` of Compose has no effect, if it is given.
+pub(super) fn warn_of_stop_timeout(seconds: Option<u64>) {
+    if seconds.is_some() {
+        crate::render::warn("-t has no effect: each service has the stop_grace_period of its file");
+    }
 }
 
 fn parse_scale(text: &str) -> Result<(String, u32), String> {
@@ -74,21 +81,18 @@ impl UpFlags {
         let refused = [
             (
                 self.abort_on_container_exit || self.exit_code_from.is_some(),
-                "up ends when the services run, so it has no --exit-code-from and no --abort-on-container-exit or -failure: `rswarm compose run --rm SERVICE` ends with the exit code of a service",
+                "this command does not wait for the end of a service: `rswarm compose up --exit-code-from SERVICE` does",
             ),
             (
                 self.attach_dependencies || !self.attach.is_empty(),
                 "up shows no logs, so it attaches to no service: run `rswarm compose logs -f` after it",
             ),
             (self.watch, "up does not watch files: run it again after an edit"),
-            (
-                self.stop_timeout.is_some(),
-                "up has no -t: write stop_grace_period in the file, or limit the wait with --wait-timeout",
-            ),
         ];
         if let Some((_, text)) = refused.into_iter().find(|(is_given, _)| *is_given) {
             return Err(Fail::new(text));
         }
+        warn_of_stop_timeout(self.stop_timeout);
         let selection = ServiceSelection {
             keys: self.services,
             no_deps: self.no_deps,

@@ -187,6 +187,7 @@ impl OpenedStack {
                 self.reading
             },
             files: source.compose_files.clone(),
+            folder: Some(source.folder.clone()),
             standard_input: source
                 .files
                 .get(STANDARD_INPUT)

@@ -38,6 +38,8 @@ pub struct ProjectOptions {
     pub reading: Reading,
     /// Compose files; later ones win. Empty: they are searched for.
     pub files: Vec<String>,
+    /// The folder for relative paths, `.env` and the search for files; absent: that of the first file.
+    pub folder: Option<String>,
     /// The content of the file [`STANDARD_INPUT`].
     pub standard_input: Vec<u8>,
     /// Name of the stack; absent: that of the project.
@@ -59,7 +61,7 @@ pub struct FoundProject<'a> {
     machine: &'a Machine,
     options: &'a ProjectOptions,
     files: Vec<String>,
-    /// The absolute folder of the first file.
+    /// The absolute folder of the project.
     folder: String,
     /// The variables of the env files, and the name of the project.
     variables: BTreeMap<String, String>,
@@ -95,18 +97,23 @@ impl<'a> FoundProject<'a> {
         }
         let wants_default = options.env_files.is_empty();
         let is_searched = found.files.is_empty();
+        let start = options.folder.as_deref().unwrap_or_default();
         if is_searched {
-            // The `.env` of the working folder may name the files.
-            if wants_default && machine.has_file(".env") {
-                found.variables = found.read_env_file(".env", out)?;
-                found.env_files.push(".env".into());
+            // The `.env` of the folder where the search starts may name the files.
+            let dot_env = Path::new(start).join(".env").display().to_string();
+            if wants_default && machine.has_file(&dot_env) {
+                found.variables = found.read_env_file(&dot_env, out)?;
+                found.env_files.push(dot_env);
             }
-            found.files = found.search(out)?;
+            found.files = found.search(start, out)?;
         }
-        let beside = Path::new(&found.files[0]).with_file_name("");
+        let beside = match &options.folder {
+            Some(folder) => Path::new(folder).to_owned(),
+            None => Path::new(&found.files[0]).with_file_name(""),
+        };
         found.folder = machine.path(&beside.display().to_string());
         let dot_env = beside.join(".env").display().to_string();
-        let is_read = is_searched && found.folder == machine.folder;
+        let is_read = is_searched && found.folder == machine.path(start);
         if wants_default && !is_read && machine.has_file(&dot_env) {
             match options.reading {
                 Reading::Swarm => out.note(&format!(
@@ -182,14 +189,17 @@ impl<'a> FoundProject<'a> {
     }
 
     /// Returns the files of `COMPOSE_FILE`, else those of the nearest folder that has one.
-    fn search(&self, out: &impl Messages) -> Result<Vec<String>, StackError> {
+    fn search(&self, start: &str, out: &impl Messages) -> Result<Vec<String>, StackError> {
         let setting = |name| self.variable(name).filter(|value| !value.is_empty());
         if let Some(list) = setting("COMPOSE_FILE") {
             let separator = setting("COMPOSE_PATH_SEPARATOR").unwrap_or_else(|| ":".into());
             return Ok(list.split(&separator).map(str::to_owned).collect());
         }
-        for (height, folder) in Path::new(&self.machine.folder).ancestors().enumerate() {
-            let folder = if height == 0 { Path::new("") } else { folder };
+        let lowest = self.machine.path(start);
+        // With a mistyped folder, the files above it would run without their data.
+        let heights = if start.is_empty() { usize::MAX } else { 1 };
+        for (height, folder) in Path::new(&lowest).ancestors().take(heights).enumerate() {
+            let folder = if height == 0 { Path::new(start) } else { folder };
             let first = |names: [&str; 4]| {
                 let paths = names.iter().map(|name| folder.join(name).display().to_string());
                 let mut found = paths.filter(|path| self.machine.has_file(path));
@@ -214,14 +224,13 @@ impl<'a> FoundProject<'a> {
             }
         }
         Err(StackError::Refused(format!(
-            "there is no compose.yaml or docker-compose.yml in {} or a folder above it: change to the folder of a project, or name its file",
-            self.machine.folder
+            "there is no compose.yaml or docker-compose.yml in {lowest}{}: change to the folder of a project, or name its file",
+            if start.is_empty() {
+                " or a folder above it"
+            } else {
+                ""
+            }
         )))
-    }
-
-    /// The compose files, as paths from the working folder.
-    pub fn files(&self) -> &[String] {
-        &self.files
     }
 
     /// The name that the command or a variable gives to the stack; absent: the files decide.

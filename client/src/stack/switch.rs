@@ -85,6 +85,15 @@ pub async fn start<E: CallError>(client: &Client<E>, services: &[String]) -> Res
 ///
 /// # Errors
 /// The manager refuses.
-pub async fn restart<E: CallError>(client: &Client<E>, services: &[String]) -> Result<Vec<String>, E> {
-    switch(client, services, Switch::Restart).await
+pub async fn restart<E: CallError>(
+    client: &Client<E>,
+    services: &[String],
+    with_dependents: bool,
+) -> Result<Vec<String>, E> {
+    let how = if with_dependents {
+        Switch::Restart
+    } else {
+        Switch::RestartAlone
+    };
+    switch(client, services, how).await
 }

@@ -491,3 +491,25 @@ fn only_serving_nodes_get_keys_and_the_node_of_a_task_gets_its_policy() {
     let updated = admit::update_service(&sim.state, "web", None, spec, sim.now).unwrap();
     assert!(updated.warnings.concat().contains("does not exist any more"));
 }
+
+#[test]
+fn allow_from_lets_in_a_one_off_job_only_from_the_stack_of_its_service() {
+    use model::spec::{ONE_OFF_LABEL, RestartCondition, STACK_LABEL, ServiceMode};
+    for (stack, wanted) in [("shop", 2), ("blog", 1)] {
+        let mut sim = Sim::new(1);
+        let [web, mut db, mut job] =
+            [("web", "shop"), ("db", "shop"), ("job", stack)].map(|(name, stack)| ServiceSpec {
+                labels: [(STACK_LABEL.to_owned(), stack.to_owned())].into(),
+                ..routed(name, &[])
+            });
+        db.allow_from = Some(vec!["web".into()]);
+        job.labels.insert(ONE_OFF_LABEL.into(), "web".into());
+        (job.mode, job.task.restart.condition) = (ServiceMode::GlobalJob, RestartCondition::None);
+        (job.update, job.rollback) = Default::default();
+        for spec in [web, db, job] {
+            sim.create(spec);
+        }
+        let allowed = access(&told(&sim, 1), "db").unwrap().allow_from;
+        assert_eq!(allowed.map(|ids| ids.len()), Some(wanted), "{stack}");
+    }
+}

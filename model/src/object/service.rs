@@ -200,6 +200,11 @@ impl Service {
             .is_some_and(|u| !matches!(u.state, UpdateState::Completed | UpdateState::RollbackCompleted))
     }
 
+    /// Whether the rollout waits for a user. A new one would spread a spec that has failed, or that waits for a promotion.
+    pub fn rollout_waits(&self) -> bool {
+        self.is_between_specs() && !self.update.as_ref().is_some_and(|u| u.state.is_active())
+    }
+
     /// Whether a task runs the current spec of the service.
     ///
     /// Specs are compared by content, not by number. So a rollback does not replace tasks that still run the earlier

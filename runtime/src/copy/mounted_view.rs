@@ -24,6 +24,8 @@ pub(super) struct MountedView<'a> {
     /// Whether the copy writes. Otherwise all files are read-only.
     pub(super) write: bool,
     pub(super) is_root_read_only: bool,
+    /// Whether the container still has its own files. Otherwise its root is empty.
+    pub(super) has_files: bool,
 }
 
 impl MountedView<'_> {
@@ -51,6 +53,9 @@ impl MountedView<'_> {
     }
 
     fn root(&self) -> Result<OwnedFd, String> {
+        if !self.has_files {
+            return file_system("tmpfs", &[], MountAttrFlags::empty());
+        }
         let what = "mount the image layers";
         let (changes, work) = (state_dir::changes_folder(self.dir), self.dir.join("work"));
         if self.write && self.layers.is_empty() {

@@ -63,7 +63,8 @@ impl Runtime {
     }
 
     /// Like [`Self::tree`], but a container that does not run gets these mounts for the time of the copy. Its file systems in memory
-    /// are empty and read-only. Keep the returned value until a copy into the container has ended.
+    /// are empty and read-only. Keep the returned value until a copy into the container has ended. A container whose files were
+    /// removed has only its mounts.
     ///
     /// # Errors
     /// [`CopyError::Container`] if the container does not exist, its files were removed, or a mount fails.
@@ -85,7 +86,8 @@ impl Runtime {
         let none = || failed("no such container exists".into());
         let identity = state_dir::identity(&dir).map_err(|damage| failed(damage.to_string()))?;
         let identity = identity.ok_or_else(none)?;
-        if !state_dir::changes_folder(&dir).exists() {
+        let has_files = state_dir::changes_folder(&dir).exists();
+        if !has_files && mounts.is_empty() {
             return Err(failed(
                 "the files were deleted after the container had ended".into(),
             ));
@@ -109,7 +111,8 @@ impl Runtime {
                 layers: &identity.layers,
                 mounts,
                 write,
-                is_root_read_only,
+                is_root_read_only: is_root_read_only || !has_files,
+                has_files,
             };
             view.open()
         };

@@ -162,7 +162,7 @@ impl HostContainers {
             mounted.map_err(|e| failed(chain(e)))?;
             lent.names.push(name.clone());
             // The start fills only an empty volume, so the files of the image must arrive before those of the copy.
-            if wanted.is_filled && (write || is_new) {
+            if wanted.is_filled && (write || is_new) && context.runtime.changes(id).exists() {
                 let fill = |folder: &std::path::Path| {
                     context
                         .runtime

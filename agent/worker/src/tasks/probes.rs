@@ -109,16 +109,18 @@ async fn run(
     mut counter: ProbeCounter,
     verdict: watch::Sender<ProbeVerdict>,
 ) {
+    // A probe that times out says nothing new about its program. A program that has once passed was in the image.
+    let (mut lacks_program, mut has_passed) = (false, false);
     loop {
         tokio::time::sleep(counter.pause(boottime())).await;
         let (limit, started_ms, began) = (counter.timeout(), now().0, boottime());
         let check = counter.check();
-        let mut lacks_program = false;
         let asked = match &check.net {
             None => execute(&context, &target.container, &check.test, limit)
                 .await
                 .map(|(code, said)| {
-                    lacks_program = agent_core::health::lacks_program(code, &said);
+                    has_passed |= code == 0;
+                    lacks_program = !has_passed && agent_core::health::lacks_program(code, &said);
                     if code == 0 { Ok(said) } else { Err(said) }
                 }),
             // Dropping a slow probe also ends its connection.

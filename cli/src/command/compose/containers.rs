@@ -1,9 +1,12 @@
 //! `compose exec`, `cp`, `logs`, `port`, `top` and `kill`, which reach the containers of services on any node.
 
 use std::io::IsTerminal;
+use std::path::Path;
 
 use client::logs::Subject;
 use model::object::Task;
+use model::spec::{Mount, MountKind};
+use model::task_state::{DesiredState, TaskState};
 use proto::host::change_container_request::Change;
 
 use super::deployed::Deployed;
@@ -11,7 +14,7 @@ use super::list::published;
 use crate::client::{Client, Fail};
 use crate::command::container::{change::change, ports};
 use crate::command::{cp, exec, logs, top};
-use crate::locate::{Located, locate};
+use crate::locate::{Located, has_process, locate};
 use crate::prefix::LinePrefixes;
 use crate::render;
 
@@ -66,16 +69,45 @@ pub(super) async fn exec(client: &Client, project: &Deployed, mut args: ComposeE
 pub(super) struct ComposeCpArgs {
     #[command(flatten)]
     copy: cp::Args,
-    /// Use this replica [default: copy to all that run, and from the first]
+    /// Include the containers of `compose run`
+    #[arg(long)]
+    all: bool,
+    /// Use this replica [default: copy to all, and from the first]
     #[arg(long, value_name = "NUMBER")]
     index: Option<u32>,
 }
 
+/// Whether a path of an ended task is in a mount that the next task has too.
+fn is_kept(path: &str, ended: &[Mount], next: &[Mount]) -> bool {
+    let path = Path::new("/").join(path);
+    let around = next.iter().filter(|mount| path.starts_with(&mount.target));
+    let nearest = around.max_by_key(|mount| mount.target.len());
+    nearest.is_some_and(|mount| !matches!(mount.kind, MountKind::Tmpfs(_)) && ended.contains(mount))
+}
+
 pub(super) async fn cp(client: &Client, project: &Deployed, args: ComposeCpArgs) -> Result<u8, Fail> {
-    let (key, is_destination) = (args.copy.container()).ok_or_else(|| {
+    let (key, path, is_destination) = (args.copy.container()).ok_or_else(|| {
         Fail::new("write exactly one side of the copy as SERVICE:PATH, such as web:/etc/hosts")
     })?;
-    let mut tasks = project.some_running(client, key, args.index).await?;
+    let mut tasks = Vec::new();
+    for member in project.choose(&[key.to_owned()], args.all)? {
+        let next = &member.service.spec.task.container.mounts;
+        for task in member.tasks(client, args.index).await? {
+            let has_files = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
+            let has_path = has_process(&task)
+                || (has_files && !is_destination)
+                || is_kept(path, &task.spec.container.mounts, next);
+            if has_path && task.desired != DesiredState::Remove {
+                tasks.push(task);
+            }
+        }
+    }
+    if tasks.is_empty() {
+        return Err(Fail::new(format!(
+            "service \"{key}\" has no such container that runs, and no ended one with {path} in a volume or mounted folder: start it with `rswarm compose up -d {key}`"
+        )));
+    }
+    tasks.sort_by_key(|task| !has_process(task));
     if !is_destination {
         tasks.truncate(1);
     } else if tasks.len() > 1 && args.copy.reads_input() {
@@ -174,10 +206,38 @@ pub(super) async fn signal(
     project: &Deployed,
     keys: &[String],
     signal: &str,
+    one_offs: bool,
 ) -> Result<u8, Fail> {
-    for task in project.running(client, keys, None).await? {
-        let mut located = container_of(client, &task).await?;
+    let mut tasks = Vec::new();
+    for member in project.active(keys, one_offs)? {
+        tasks.extend(member.tasks(client, None).await?);
+    }
+    for task in tasks.iter().filter(|task| has_process(task)) {
+        let mut located = container_of(client, task).await?;
         change(&mut located.host, &located.container, Change::Kill(signal.into())).await?;
     }
     Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_to_a_stopped_service_must_reach_its_next_task() {
+        let mounts =
+            |name: &str| [deploy::grammar::parse_mount(&format!("source={name},target=/data")).unwrap()];
+        for (path, next, wanted) in [
+            ("/data/dump", "old", true),
+            ("data", "old", true),
+            ("/database", "old", false),
+            ("/data", "new", false),
+        ] {
+            assert_eq!(
+                is_kept(path, &mounts("old"), &mounts(next)),
+                wanted,
+                "{path} {next}"
+            );
+        }
+    }
 }

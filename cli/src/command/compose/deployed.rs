@@ -17,6 +17,13 @@ impl Messages for NoMessages {
     fn warn(&self, _: &str) {}
 }
 
+/// The keys of the services in the active profiles.
+pub(super) fn active_keys(options: &ProjectOptions) -> Result<Vec<String>, Fail> {
+    let machine = Machine::of_process()?;
+    let project = FoundProject::find(&machine, options, &NoMessages)?.load()?;
+    Ok(project.compose.service_names())
+}
+
 /// A service of a project, or a job of `compose run`.
 pub(super) struct Member {
     /// The key of the service in the files.
@@ -51,6 +58,8 @@ pub(super) struct Deployed {
     pub(super) name: String,
     /// The keys of the files, in all profiles; none without files.
     pub(super) keys: Vec<String>,
+    /// The keys whose profiles are not active.
+    inactive: Vec<String>,
     members: Vec<Member>,
 }
 
@@ -83,7 +92,21 @@ impl Deployed {
             members.push(Member { key, service });
         }
         members.sort_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
-        Ok(Self { name, keys, members })
+        let active = active_keys(options).unwrap_or_else(|_| keys.clone());
+        let inactive = keys.iter().filter(|key| !active.contains(key)).cloned().collect();
+        Ok(Self {
+            name,
+            keys,
+            inactive,
+            members,
+        })
+    }
+
+    /// As [`Self::choose`], but a service of an inactive profile must be named. It may restore a backup each time that it starts.
+    pub(super) fn active(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
+        let mut members = self.choose(keys, one_offs)?;
+        members.retain(|member| !keys.is_empty() || !self.inactive.contains(&member.key));
+        Ok(members)
     }
 
     /// Returns the services with these keys, or all without keys. With `one_offs`, also their jobs of `compose run`.

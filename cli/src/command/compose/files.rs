@@ -1,15 +1,23 @@
 //! `compose config`, `pull` and `build`, which read the files and change no service.
 
+use std::collections::BTreeSet;
+
 use client::stack::{self, FoundProject, Machine, ProjectOptions, PullOptions};
 use deploy::Converted;
+use serde_json::Value;
 
 use crate::caller::Caller;
 use crate::client::{Client, Fail};
+use crate::command::registry::{self, TransferOutput};
 use crate::command::stack::terminal::Terminal;
 use crate::contexts::Contexts;
 use crate::render;
 
-fn convert(mut options: ProjectOptions, keys: &[String], with_dependencies: bool) -> Result<Converted, Fail> {
+pub(super) fn convert(
+    mut options: ProjectOptions,
+    keys: &[String],
+    with_dependencies: bool,
+) -> Result<Converted, Fail> {
     (options.selection.keys, options.selection.no_deps) = (keys.to_vec(), !with_dependencies);
     let (machine, out) = (Machine::of_process()?, Terminal::default());
     let mut project = FoundProject::find(&machine, &options, &out)?.load()?;
@@ -77,6 +85,9 @@ pub(super) struct ComposeBuildArgs {
     /// Pull newer versions of the base images
     #[arg(long)]
     pull: bool,
+    /// Push the images whose names have a registry or an account
+    #[arg(long)]
+    push: bool,
     /// Give the builds an SSH agent or key (repeatable)
     #[arg(long, value_name = "default|ID=PATH")]
     ssh: Vec<String>,
@@ -110,11 +121,23 @@ pub(super) async fn build(
         build.no_cache |= args.no_cache;
         build.pull |= args.pull;
     };
-    if stack::build(client, &Terminal { quiet: args.quiet }, project, edit)
-        .await?
-        .is_empty()
-    {
+    let names = stack::build(client, &Terminal { quiet: args.quiet }, project, edit).await?;
+    if names.is_empty() {
         render::warn("no service has an image to build");
+    }
+    for name in names.iter().filter(|_| args.push) {
+        if name.contains('/') {
+            let output = if args.quiet {
+                TransferOutput::None
+            } else {
+                TransferOutput::Stderr
+            };
+            registry::push_image(client, name, output).await?;
+        } else {
+            render::warn(&format!(
+                "{name} is not pushed: give its service an `image` with a registry or an account"
+            ));
+        }
     }
     Ok(0)
 }
@@ -145,22 +168,46 @@ pub(super) struct ComposeConfigArgs {
     /// Print only the names of the images
     #[arg(long)]
     images: bool,
+    /// Print only the names of the profiles
+    #[arg(long)]
+    profiles: bool,
+    /// Print only a hash of the settings of these services, or with * of all
+    #[arg(long, value_name = "SERVICE,...", value_delimiter = ',')]
+    hash: Vec<String>,
     /// Print only these services and their dependencies [default: all]
     #[arg(value_name = "SERVICE")]
     keys: Vec<String>,
 }
 
+/// Returns a line with the key and the hash of each service that is `asked` for.
+fn hashes(services: &Value, asked: &[String]) -> String {
+    let all = services.as_object().into_iter().flatten();
+    let chosen = all.filter(|(key, _)| asked.iter().any(|name| name == "*" || name == *key));
+    let lines = chosen.map(|(key, service)| {
+        let digest = ring::digest::digest(&ring::digest::SHA256, service.to_string().as_bytes());
+        let digits = Vec::from_iter(digest.as_ref().iter().map(|byte| format!("{byte:02x}")));
+        format!("{key} {}\n", digits.concat())
+    });
+    Vec::from_iter(lines).concat()
+}
+
 pub(super) fn config(mut options: ProjectOptions, args: ComposeConfigArgs) -> Result<u8, Fail> {
     (options.skip_interpolation, options.selection.keys) = (args.no_interpolate, args.keys);
+    options
+        .selection
+        .keys
+        .extend(args.hash.iter().filter(|key| *key != "*").cloned());
+    options.profiles.extend(args.profiles.then(|| "*".to_owned()));
+    let converts = !args.no_interpolate && !args.profiles;
     let (machine, out) = (Machine::of_process()?, Terminal::default());
     let mut project = FoundProject::find(&machine, &options, &out)?.load()?;
     let mut specs = Vec::new();
-    if !args.no_interpolate {
+    if converts {
         specs = stack::chosen_services(&mut project, &out)?.stack.services;
     }
     let name = project.name.clone();
     let mut file = project.into_json();
-    if let Some(services) = file["services"].as_object_mut().filter(|_| !args.no_interpolate) {
+    if let Some(services) = file["services"].as_object_mut().filter(|_| converts) {
         services.retain(|key, _| {
             specs
                 .iter()
@@ -177,6 +224,13 @@ pub(super) fn config(mut options: ProjectOptions, args: ComposeConfigArgs) -> Re
         (file[kind].as_object().into_iter().flatten())
             .map(|(key, _)| key.clone() + "\n")
             .collect()
+    } else if args.profiles {
+        let services = file["services"].as_object().into_iter().flatten();
+        let lists = services.filter_map(|(_, service)| service["profiles"].as_array());
+        let names = BTreeSet::from_iter(lists.flatten().filter_map(Value::as_str));
+        names.into_iter().flat_map(|name| [name, "\n"]).collect()
+    } else if !args.hash.is_empty() {
+        hashes(&file["services"], &args.hash)
     } else if args.images {
         specs
             .into_iter()

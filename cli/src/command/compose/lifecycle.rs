@@ -18,15 +18,13 @@ pub(super) struct ComposeStopArgs {
     timeout: Option<u64>,
     /// Keys of services [default: all]
     #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
+    pub(super) services: Vec<String>,
 }
 
 impl ComposeStopArgs {
     /// Returns the keys, and warns about a timeout.
     pub(super) fn into_keys(self) -> Vec<String> {
-        if self.timeout.is_some() {
-            render::warn("--timeout has no effect: each service has the stop_grace_period of its file");
-        }
+        crate::command::up_flags::warn_of_stop_timeout(self.timeout);
         self.services
     }
 }
@@ -41,7 +39,7 @@ pub(super) struct ComposeStartArgs {
     wait_timeout: Option<u64>,
     /// Keys of services [default: all]
     #[arg(value_name = "SERVICE")]
-    services: Vec<String>,
+    pub(super) services: Vec<String>,
 }
 
 fn names(members: &[&Member]) -> Vec<String> {
@@ -56,13 +54,13 @@ fn warn(warnings: &[String]) {
 }
 
 pub(super) async fn stop(client: &Client, project: &Deployed, keys: &[String]) -> Result<u8, Fail> {
-    warn(&stack::stop(client, &names(&project.choose(keys, false)?)).await?);
+    warn(&stack::stop(client, &names(&project.active(keys, false)?)).await?);
     Ok(0)
 }
 
 /// Returns the services with these keys, which must be deployed.
 fn existing<'a>(project: &'a Deployed, keys: &[String]) -> Result<Vec<&'a Member>, Fail> {
-    let members = project.choose(keys, false)?;
+    let members = project.active(keys, false)?;
     let missing = match keys
         .iter()
         .find(|key| members.iter().all(|member| member.key != **key))
@@ -99,9 +97,14 @@ pub(super) async fn start(client: &Client, project: &Deployed, args: ComposeStar
     wait(client, &members, limit, on_crashes).await
 }
 
-pub(super) async fn restart(client: &Client, project: &Deployed, keys: &[String]) -> Result<u8, Fail> {
+pub(super) async fn restart(
+    client: &Client,
+    project: &Deployed,
+    keys: &[String],
+    with_dependents: bool,
+) -> Result<u8, Fail> {
     let members = existing(project, keys)?;
-    warn(&stack::restart(client, &names(&members)).await?);
+    warn(&stack::restart(client, &names(&members), with_dependents).await?);
     wait(client, &members, None, OnCrashes::GiveUpUnlessStarted).await
 }
 

@@ -1,6 +1,7 @@
 //! `compose ps`, `images` and `ls`, with the fields of Compose.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::time::Duration;
 
 use client::time;
@@ -8,6 +9,7 @@ use futures::{StreamExt, stream};
 use model::object::{Service, Task};
 use model::spec::{ImageRef, PortSpec, PublishMode, STACK_LABEL};
 use model::task_state::TaskState;
+use proto::control::GetStackSourceRequest;
 use proto::host::{Container, ContainerRequest};
 use serde_json::{Value, json};
 
@@ -194,6 +196,26 @@ pub(super) async fn images(
     print_array(&Vec::from_iter(images), &columns, list)
 }
 
+/// The paths of the compose files of a stack; absent if it has no source, or the user may not read it.
+async fn config_files(client: &Client, stack: &str) -> Option<String> {
+    let request = GetStackSourceRequest {
+        namespace: stack.to_owned(),
+        point: None,
+    };
+    let source = client
+        .control()
+        .get_stack_source(request)
+        .await
+        .ok()?
+        .into_inner()
+        .source?;
+    let paths = source
+        .compose_files
+        .iter()
+        .map(|file| Path::new(&source.folder).join(file).display().to_string());
+    Some(Vec::from_iter(paths).join(","))
+}
+
 pub(super) async fn ls(client: &Client, all: bool, list: &ListArgs) -> Result<u8, Fail> {
     let parts = filter_values(list, "name")?;
     let mut stacks: BTreeMap<String, BTreeMap<&str, u64>> = BTreeMap::new();
@@ -206,13 +228,19 @@ pub(super) async fn ls(client: &Client, all: bool, list: &ListArgs) -> Result<u8
             *stacks.entry(name.clone()).or_default().entry(state).or_default() += status.running.max(1);
         }
     }
-    let rows = stacks.iter().map(|(name, states)| {
+    let mut rows = Vec::new();
+    for (name, states) in &stacks {
+        let files = config_files(client, name).await.unwrap_or_default();
         let states = Vec::from_iter(states.iter().map(|(state, count)| format!("{state}({count})")));
-        json!({"ID": name, "Name": name, "Status": states.join(", ")})
-    });
+        rows.push(json!({"ID": name, "Name": name, "Status": states.join(", "), "ConfigFiles": files}));
+    }
     print_array(
-        &Vec::from_iter(rows),
-        &[("NAME", "Name"), ("STATUS", "Status")],
+        &rows,
+        &[
+            ("NAME", "Name"),
+            ("STATUS", "Status"),
+            ("CONFIG FILES", "ConfigFiles"),
+        ],
         list,
     )
 }

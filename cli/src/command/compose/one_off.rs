@@ -126,6 +126,14 @@ pub(super) fn job(
 }
 
 impl OneOffFlags {
+    /// The options of a job that other services reach by the names of its service.
+    pub(super) fn with_aliases() -> Self {
+        Self {
+            use_aliases: true,
+            ..Self::default()
+        }
+    }
+
     /// Gives a job its command and these options.
     pub(super) fn apply(
         &self,

@@ -12,12 +12,14 @@ use proto::control::{Change, StackChange};
 use proto::types::Kind;
 
 use super::containers::{is_at_terminal, on_by_default};
-use super::deployed::NoMessages;
+use super::deployed::{NoMessages, active_keys};
+use super::files;
 use super::one_off::{self, OneOffFlags, Surroundings};
 use crate::client::{Client, Fail};
 use crate::command::container::attached::Attachment;
 use crate::command::container::job::{self, Follow};
 use crate::command::stack::args::{ChangeArgs, DeployMode};
+use crate::command::up::UpOptions;
 use crate::locate::running_tasks;
 use crate::process_streams::View;
 use crate::progress::{self, OnCrashes, ProgressOutput, Target, last_rollout};
@@ -98,7 +100,8 @@ pub(super) async fn run(
         )));
     }
     let key = args.words.remove(0);
-    (options.selection.keys, options.selection.no_deps) = (vec![key.clone()], args.no_deps);
+    options.selection.keys.push(key.clone());
+    options.selection.no_deps = args.no_deps;
     args.change.start = Start::All;
     let mode = DeployMode {
         quiet: args.quiet > 0,
@@ -156,6 +159,49 @@ pub(super) async fn run(
         }
     };
     job::follow(client, (id, &name), start, how).await
+}
+
+/// Runs `up --exit-code-from`. The service `key` runs as a job, so that no restart hides its failure.
+pub(super) async fn up_until_end(
+    client: &Client,
+    mut options: ProjectOptions,
+    mut up: UpOptions,
+    key: String,
+) -> Result<u8, Fail> {
+    up.flags.abort_on_container_exit = false;
+    options.selection = up.flags.choices()?.0;
+    if options.selection.keys.is_empty() {
+        options.selection.keys = active_keys(&options)?;
+    }
+    options.selection.keys.push(key.clone());
+    let no_deps = options.selection.no_deps;
+    let chosen = files::convert(options.clone(), &options.selection.keys, !no_deps)?.stack;
+    let own = deploy::service_name(&chosen.namespace, &key);
+    let others = Vec::from_iter(
+        chosen
+            .services
+            .into_iter()
+            .map(|spec| spec.name)
+            .filter(|name| *name != own),
+    );
+    let args = ComposeRunArgs {
+        rm: true,
+        detach: false,
+        no_deps,
+        name: None,
+        interactive: false,
+        tty: false,
+        no_tty: true,
+        quiet: up.deploy.waiting.quiet.into(),
+        flags: OneOffFlags::with_aliases(),
+        change: up.deploy.change,
+        words: vec![key],
+    };
+    let code = run(client, options, args).await?;
+    for warning in stack::stop(client, &others).await? {
+        render::warn(&warning);
+    }
+    Ok(code)
 }
 
 /// Fails if a dependency fails, because the job would wait for it without end.

@@ -96,6 +96,13 @@ pub(crate) async fn follow(
         leave();
         return Ok(0);
     }
+    // The command may still run, and a removal would cut a migration short.
+    if let Some(Err(error)) = &ended {
+        return Err(Fail::new(format!(
+            "the end of {name} is not known: {}. `rswarm service ps {name}` shows it, and `rswarm service rm {name}` removes the job",
+            error.message
+        )));
+    }
     if how.remove
         && let Err(error) = remove(client, id).await
     {

@@ -16,7 +16,7 @@ pub(crate) struct DeployArgs {
     #[command(flatten)]
     pub(crate) change: ChangeArgs,
     #[command(flatten)]
-    preview: PreviewArgs,
+    pub(crate) preview: PreviewArgs,
     #[command(flatten)]
     pub(crate) waiting: Wait,
     /// Wait until all services have converged, also with --detach

@@ -153,6 +153,14 @@ fn command(name: &str, reading: Reading, source: &StackSource) -> String {
         Reading::Swarm => ("rswarm stack deploy", "-c"),
     };
     let mut words = vec![format!("{start} {name}")];
+    if reading == Reading::Compose
+        && source
+            .compose_files
+            .first()
+            .is_some_and(|file| file.contains('/'))
+    {
+        words.push("--project-directory .".into());
+    }
     for (flag, names) in [
         (file_flag, &source.compose_files),
         ("--env-file", &source.env_files),

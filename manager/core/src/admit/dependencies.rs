@@ -87,8 +87,7 @@ pub(super) fn restart_dependents(
             if !asks || has_new_spec(scratch, id) || service.spec.schedule.is_some() {
                 continue;
             }
-            // A new rollout would spread a spec that has failed, or that waits for a promotion.
-            if service.is_between_specs() && !service.update.as_ref().is_some_and(|u| u.state.is_active()) {
+            if service.rollout_waits() {
                 warnings.push(format!(
                     "service {0} is not restarted after {name}, because its rollout waits for you: see rswarm service inspect --pretty {0}",
                     service.spec.name

@@ -18,6 +18,8 @@ pub enum Switch {
     Stop,
     /// Replaces running tasks by a rollout; else as `Start`.
     Restart,
+    /// As `Restart`, without the dependents that ask for a restart.
+    RestartAlone,
 }
 
 /// Stops, starts or restarts services in one transaction.
@@ -37,9 +39,10 @@ pub fn switch_services(
         let id = found.id;
         match switch {
             Switch::Stop => stop(&mut scratch, id, now)?,
-            Switch::Restart if !found.is_stopped && state.tasks_of_service(id).any(|t| t.is_live()) => {
-                // A new rollout would spread a spec that has failed, or that waits for a promotion.
-                if found.is_between_specs() && !is_rolling(found) {
+            Switch::Restart | Switch::RestartAlone
+                if !found.is_stopped && state.tasks_of_service(id).any(|t| t.is_live()) =>
+            {
+                if found.rollout_waits() {
                     let name = &found.spec.name;
                     let text = format!(
                         "service {name} is not restarted, because its rollout waits for you: see rswarm service inspect --pretty {name}"
@@ -50,13 +53,15 @@ pub fn switch_services(
                 spec.task.force_update = spec.task.force_update.wrapping_add(1);
                 service::change(&mut scratch, id, spec, now, &mut Vec::new())?;
             }
-            Switch::Start | Switch::Restart => start(&mut scratch, id, now)?,
+            Switch::Start | Switch::Restart | Switch::RestartAlone => start(&mut scratch, id, now)?,
         }
         ids.push(id);
     }
     ids.iter()
         .try_for_each(|id| check_dependencies(state, &scratch, *id))?;
-    dependencies::restart_dependents(state, &mut scratch, ids.clone(), now, &mut warnings)?;
+    if switch != Switch::RestartAlone {
+        dependencies::restart_dependents(state, &mut scratch, ids.clone(), now, &mut warnings)?;
+    }
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, ids.into_iter().map(Key::Service).collect())
@@ -70,10 +75,6 @@ fn require_level(state: &State) -> Result<(), Refusal> {
         "the stop or start of a service",
         "forget it",
     )
-}
-
-fn is_rolling(service: &Service) -> bool {
-    service.update.as_ref().is_some_and(|u| u.state.is_active())
 }
 
 /// Stops a service, and ends the active runs of a job.
@@ -106,7 +107,10 @@ pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Res
         }
     }
     // No task is left to replace, and a rollout would start the earlier spec first.
-    if found.is_stopped && is_rolling(&found) && !scratch.tasks_of_service(id).any(|t| t.is_live()) {
+    if found.is_stopped
+        && update.as_ref().is_some_and(|u| u.state.is_active())
+        && !scratch.tasks_of_service(id).any(|t| t.is_live())
+    {
         update = None;
     }
     // The deadline of waiting canaries begins again.

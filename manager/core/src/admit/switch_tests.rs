@@ -120,3 +120,19 @@ fn the_same_up_tries_a_failed_rollout_again() {
         (Some(UpdateState::Paused), vec!["v1"])
     );
 }
+
+#[test]
+fn a_restart_can_leave_the_dependents_alone() {
+    let (mut sim, mut front) = (sim(), spec("v1", 1));
+    front.name = "front".into();
+    front.task.depends_on.push(Dependency {
+        service: "web".into(),
+        restart: true,
+        ..Dependency::default()
+    });
+    up(&mut sim, &[spec("v1", 1), front]);
+    for (how, tasks) in [(Switch::RestartAlone, 1), (Switch::Restart, 2)] {
+        switch(&mut sim, how);
+        assert_eq!(sim.tasks("front").len(), tasks, "{how:?}");
+    }
+}

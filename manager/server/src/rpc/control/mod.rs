@@ -471,6 +471,7 @@ impl Control for ControlRpc {
             wire::Switch::Start => admit::Switch::Start,
             wire::Switch::Stop => admit::Switch::Stop,
             wire::Switch::Restart => admit::Switch::Restart,
+            wire::Switch::RestartAlone => admit::Switch::RestartAlone,
         };
         let names = request.into_inner().references;
         let written = self.write(id, move |state, now, _| {
