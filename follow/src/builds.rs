@@ -40,6 +40,8 @@ pub(crate) struct CommitFrontend<'a> {
     pub(crate) access: GitAccess,
     pub(crate) build_slots: &'a Semaphore,
     pub(crate) built: RefCell<CommitImages>,
+    /// They may quote a decrypted file, so the log does not get them.
+    pub(crate) warnings: RefCell<Vec<String>>,
 }
 
 /// The images that a deploy has built or kept so far.
@@ -237,7 +239,7 @@ impl Messages for CommitFrontend<'_> {
     fn note(&self, _: &str) {}
 
     fn warn(&self, text: &str) {
-        tracing::info!("{}: warning: {:?}", self.seen.subject(), format!("{text:.500}"));
+        self.warnings.borrow_mut().push(text.to_owned());
     }
 }
 

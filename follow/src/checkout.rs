@@ -183,7 +183,7 @@ impl Files for Checkout {
         if let Some(file) = sops::SopsFile::recognise(&bytes) {
             let identity = self
                 .identity
-                .ok_or_else(|| refusal(&inner, "is encrypted, and the stack has no key"))?;
+                .ok_or_else(|| refusal(&inner, "is encrypted, but not for this stack: add the age recipient that `rswarm follow recipient` prints"))?;
             bytes = file
                 .decrypt(&inner, &identity)
                 .map_err(|error| ReadError::Other(error.to_string()))?;

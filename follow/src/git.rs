@@ -43,14 +43,6 @@ const CAUSE_MAX: usize = 600;
 /// Says whether a connection may go to an address.
 pub type AddressRule = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 
-/// Whether an address is not one that only this host reaches, such as loopback or a metadata service.
-pub fn is_beyond_host(address: IpAddr) -> bool {
-    match address.to_canonical() {
-        IpAddr::V4(ip) => !(ip.is_loopback() || ip.is_link_local() || ip.octets()[0] == 0),
-        IpAddr::V6(ip) => !(ip.is_loopback() || ip.is_unicast_link_local() || ip.is_unspecified()),
-    }
-}
-
 /// The means to reach a repository.
 #[derive(Clone, Default)]
 pub struct GitAccess {

@@ -9,6 +9,7 @@ use std::time::Duration;
 use client::calls::{Client, Services};
 use manager_server::{FollowCredentials, Follower};
 use model::object::{Follow, FollowReport, FollowedRepository};
+use model::policy::is_beyond_host;
 use model::spec::ImageRef;
 use parking_lot::Mutex;
 use prost::Message;
@@ -19,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::answers::{SharedAnswer, SharedAnswers, VersionQuestion};
 use crate::builds::CommitFrontend;
-use crate::git::{AddressRule, Git, GitAccess, is_beyond_host};
+use crate::git::{AddressRule, Git, GitAccess};
 use crate::pace::{self, PollEnd, PollPace};
 use crate::setback::Setback;
 use crate::up;
@@ -30,6 +31,8 @@ const DEPLOYS_MAX: usize = 16;
 const BUILDS_MAX: usize = 4;
 /// Pause before the next attempt to empty the folder of checkouts. The `git` of a killed daemon may still write there.
 const FOLDER_RETRY: Duration = Duration::from_secs(10);
+/// Shortest time from the start of a poll to one for a webhook. All webhooks of that time share one poll.
+const WEBHOOK_GAP: Duration = Duration::from_secs(1);
 
 /// What all workers share.
 struct Poller {
@@ -117,6 +120,10 @@ impl PollWorker {
         let (began, mut due) = (self.poller.began, Instant::now());
         loop {
             requests.mark_unchanged();
+            let (push, earliest) = (
+                self.poller.follower.next_push(&order),
+                Instant::now() + WEBHOOK_GAP,
+            );
             let end = match self.poller.follower.current(order.is_service(), &order.name) {
                 Some(seen) => {
                     // The push that a request announces may be younger than the due time.
@@ -129,6 +136,10 @@ impl PollWorker {
             due = began + self.pace.next(&order, end, began.elapsed());
             tokio::select! {
                 () = tokio::time::sleep_until(due) => {}
+                () = push => {
+                    tokio::time::sleep_until(earliest).await;
+                    due = Instant::now();
+                }
                 Ok(()) = requests.changed() => due = Instant::now(),
             }
         }
@@ -313,7 +324,19 @@ impl Poller {
             },
             build_slots: &self.build_slots,
             built: RefCell::default(),
+            warnings: RefCell::default(),
         };
-        up::deploy(&self.client(&credentials), &frontend, repository, commit).await
+        let deployed = up::deploy(&self.client(&credentials), &frontend, repository, commit).await;
+        // A warning, such as one about a missing variable, often explains the failure.
+        deployed.map_err(|mut error| {
+            error.cause.extend(
+                frontend
+                    .warnings
+                    .take()
+                    .iter()
+                    .map(|text| format!("\nwarning: {text}")),
+            );
+            error
+        })
     }
 }

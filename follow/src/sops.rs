@@ -7,8 +7,6 @@ mod tree;
 
 use std::path::Path;
 
-pub use age::recipient;
-
 /// The beginning of an encrypted value.
 const MARK: &str = "ENC[AES256_GCM,data:";
 

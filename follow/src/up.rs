@@ -1,9 +1,7 @@
 //! Does for a checkout what `rswarm up` does for a folder.
 
 use client::calls::Client;
-use client::stack::{
-    DeployOptions, FoundProject, ImageOptions, Machine, Messages, ProjectOptions, Start, prepare,
-};
+use client::stack::{DeployOptions, FoundProject, ImageOptions, Machine, ProjectOptions, Start, prepare};
 use model::object::{Follow, FollowedRepository};
 use model::spec::{Reading, StackOrigin};
 use proto::control::plan_stack_request::Subject;
@@ -60,7 +58,7 @@ pub(crate) async fn deploy(
         start: Start::All,
         // Only the plans get this value. For the deploy, the manager takes it from the record.
         change_reading: true,
-        change_origin: repository.take_over && seen.deployed.is_empty(),
+        change_origin: seen.takes_over(),
         ..DeployOptions::default()
     };
     let request = prepare(client, frontend, &mut project, &options).await?;
@@ -71,12 +69,12 @@ pub(crate) async fn deploy(
     }
     let seen = Follow {
         builds: frontend.built.take().by_inputs,
+        warnings: frontend.warnings.clone().into_inner(),
         ..seen.clone()
     };
     crash::point("follow.before_deploy");
-    let reply = frontend.follower.deploy(&seen, commit, request).await?;
+    frontend.follower.deploy(&seen, commit, request).await?;
     crash::point("follow.after_deploy");
-    reply.warnings.iter().for_each(|text| frontend.warn(text));
     Ok(())
 }
 

@@ -57,7 +57,7 @@ async fn receive(
     let request = SteerFollowRequest {
         name,
         is_service: false,
-        verb: FollowVerb::Poll.into(),
+        verb: FollowVerb::Pushed.into(),
     };
     let client = Client::<Setback>::inside(services, Some(user));
     client.follows().steer_follow(request).await.map_err(|_| failed)?;

@@ -1,6 +1,15 @@
 //! The exceptions that let users of a stack reach beyond it.
 
 use std::fmt;
+use std::net::IpAddr;
+
+/// Whether an address is not one that only its host reaches, such as loopback or a metadata service.
+pub fn is_beyond_host(address: IpAddr) -> bool {
+    match address.to_canonical() {
+        IpAddr::V4(ip) => !(ip.is_loopback() || ip.is_link_local() || ip.octets()[0] == 0),
+        IpAddr::V6(ip) => !(ip.is_loopback() || ip.is_unicast_link_local() || ip.is_unspecified()),
+    }
+}
 
 /// What the services of one stack may do that could harm hosts or other stacks. A stack without a policy has no exception.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -123,6 +123,7 @@ pub(crate) fn origin(
                 format!("the repository cannot be read: {}", follow.poll_error),
             ));
         }
+        troubles.extend(follow.warnings.iter().map(|text| (Tone::Warn, text.clone())));
         if !failed.is_empty() {
             troubles.push((
                 Tone::Bad,

@@ -187,7 +187,7 @@ async fn http_polls_keep_their_connection_and_failures_say_whether_they_pass() {
         )
         .await
     );
-    access.may_reach = Some(Arc::new(is_beyond_host));
+    access.may_reach = Some(Arc::new(model::policy::is_beyond_host));
     for host in ["127.0.0.1", "2130706433", "[::ffff:127.0.0.1]", "localhost"] {
         assert!(
             !fails(

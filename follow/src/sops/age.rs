@@ -4,7 +4,6 @@ use age_core::format::{FILE_KEY_BYTES, read};
 use age_core::primitives::{aead_decrypt, hkdf};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
-use bech32::{Bech32, Hrp};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 use ring::hmac;
 use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
@@ -13,12 +12,6 @@ use x25519_dalek::{X25519_BASEPOINT_BYTES, x25519};
 const ONLY_CHUNK: [u8; 12] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 /// Length of the header's MAC in base64.
 const MAC_LENGTH: usize = 43;
-
-/// Returns the public key of an identity: `age1…`.
-pub fn recipient(identity: &[u8; 32]) -> String {
-    let public = x25519(*identity, X25519_BASEPOINT_BYTES);
-    bech32::encode::<Bech32>(Hrp::parse_unchecked("age"), &public).expect("32 bytes are short enough")
-}
 
 /// Decrypts an armored file. Returns `None` if it is damaged, or for another identity.
 pub(super) fn open(armored: &str, identity: &[u8; 32]) -> Option<Vec<u8>> {

@@ -51,7 +51,7 @@ fn open<'a>(key: &DataKey, value: &'a str, context: &str) -> Option<(Vec<u8>, &'
 
 impl ValueCipher {
     pub(super) fn new(metadata: &SopsMetadata<'_>, identity: &[u8; 32]) -> Result<Self, SopsError> {
-        let own = age::recipient(identity);
+        let own = manager_server::age_recipient(identity);
         let found = metadata.keys.iter().find(|(recipient, _)| *recipient == own);
         let (_, sealed) = found.ok_or(SopsError::OtherRecipient(own))?;
         let key =

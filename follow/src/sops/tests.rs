@@ -53,7 +53,7 @@ fn a_file_for_another_stack_names_the_recipient_to_add() {
             .decrypt(Path::new(name), &[8; 32]);
         assert_eq!(
             result,
-            Err(SopsError::OtherRecipient(recipient(&[8; 32]))),
+            Err(SopsError::OtherRecipient(manager_server::age_recipient(&[8; 32]))),
             "{name}"
         );
     }

@@ -1,5 +1,6 @@
 //! The age keys of stacks. Each stack name has its own, so that no team decrypts the files of another by following its repository.
 
+use bech32::{Bech32, Hrp};
 use manager_core::State;
 use ring::hmac;
 
@@ -13,35 +14,9 @@ pub(crate) fn identity(state: &State, stack: &str) -> Option<[u8; 32]> {
 }
 
 /// The public key of an identity as age writes it: in Bech32 (BIP 173), with the prefix `age`.
-pub(crate) fn recipient(identity: [u8; 32]) -> String {
-    const DIGITS: &[u8; 32] = b"qpzry9x8gf2tvdw0s3jn54khce6mua7l";
-    const GENERATOR: [usize; 5] = [0x3b6a_57b2, 0x2650_8e6d, 0x1ea1_19fa, 0x3d42_33dd, 0x2a14_62b3];
-    /// The high bits of the letters of `age`, a zero, and their low bits.
-    const PREFIX: [usize; 7] = [3, 3, 3, 0, 1, 7, 5];
-    let public = x25519_dalek::x25519(identity, x25519_dalek::X25519_BASEPOINT_BYTES);
-    let bit = |at: usize| {
-        public
-            .get(at / 8)
-            .map_or(0, |byte| usize::from((byte >> (7 - at % 8)) & 1))
-    };
-    let mut digits: Vec<usize> = (0..52)
-        .map(|n| (0..5).fold(0, |digit, at| (digit << 1) | bit(5 * n + at)))
-        .collect();
-    let sum = PREFIX
-        .iter()
-        .chain(&digits)
-        .chain(&[0; 6])
-        .fold(1, |sum: usize, digit| {
-            let terms = (0..5_usize).filter(|at| (sum >> (25 + at)) & 1 == 1);
-            terms.fold(((sum & 0x1ff_ffff) << 5) ^ digit, |next: usize, at| {
-                next ^ GENERATOR[at]
-            })
-        });
-    digits.extend((0..6_usize).rev().map(|at| ((sum ^ 1) >> (5 * at)) & 31));
-    "age1"
-        .chars()
-        .chain(digits.into_iter().map(|digit| char::from(DIGITS[digit])))
-        .collect()
+pub fn recipient(identity: &[u8; 32]) -> String {
+    let public = x25519_dalek::x25519(*identity, x25519_dalek::X25519_BASEPOINT_BYTES);
+    bech32::encode::<Bech32>(Hrp::parse_unchecked("age"), &public).expect("32 bytes are short enough")
 }
 
 #[cfg(test)]
@@ -49,7 +24,7 @@ mod tests {
     #[test]
     fn a_recipient_is_written_as_age_does() {
         assert_eq!(
-            super::recipient([0x42; 32]),
+            super::recipient(&[0x42; 32]),
             "age1zvkyg2lqzraa2lnjvqej32nkuu0ues2s82hzrye869xeexvn73equnujwj"
         );
     }

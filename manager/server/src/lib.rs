@@ -48,6 +48,7 @@ mod restart_counts;
 mod route_certificates;
 mod timings;
 
+pub use age_keys::recipient as age_recipient;
 pub use ca::{CaError, TokenError};
 pub use leader::write_queue::WriteError;
 pub use manager_core::events::ClusterEvent;

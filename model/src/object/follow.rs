@@ -39,6 +39,8 @@ pub struct Follow {
     pub deployed_at: Option<Timestamp>,
     /// The IDs of the images that were built for that version, by the digests of their inputs.
     pub builds: Labels,
+    /// The warnings of that deploy. They can quote the files.
+    pub warnings: Vec<String>,
     /// The newest version, if it could not be deployed.
     pub failure: Option<FollowFailure>,
     /// Why the polls fail; empty: the last one got an answer.
@@ -129,6 +131,11 @@ impl Follow {
             && version != self.deployed
             && version != self.image
             && (!is_given_up || self.is_asked())
+    }
+
+    /// Whether the next deploy may replace a stack of another origin or reading.
+    pub fn takes_over(&self) -> bool {
+        self.deployed.is_empty() && self.repository.as_ref().is_some_and(|r| r.take_over)
     }
 
     /// `stack NAME` or `service NAME`.

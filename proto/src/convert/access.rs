@@ -18,7 +18,7 @@ checked_messages! {
     r: AuditRecord, w::AuditRecord { actor, action, objects, refusal; at: at_ms };
     a: Actor, w::Actor { name, token, address };
     f: m::Follow, w::Follow {
-        name, stack, repository, image, owner, host_keys, paused, deployed, failure, poll_error, asked, answered, builds;
+        name, stack, repository, image, owner, host_keys, paused, deployed, failure, poll_error, asked, answered, builds, warnings;
         interval: interval_ns, deployed_at: deployed_at_ms
     };
 }

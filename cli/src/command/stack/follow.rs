@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use client::stack::label;
 use client::time;
+use model::Timestamp;
 use model::object::{Follow, FollowedRepository};
 use model::spec::Reading;
 use model::units::{format_duration, parse_duration};
@@ -42,7 +43,7 @@ pub(crate) struct FollowArgs {
     /// Time between two polls
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "1m")]
     interval: Duration,
-    /// Log in with this secret: a private ssh key, or TOKEN or USER:TOKEN for HTTP
+    /// Log in with this secret: a private ssh key, or TOKEN or USER:TOKEN for HTTP; the certificate of a private CA may follow
     #[arg(long, value_name = "NAME")]
     secret: Option<String>,
     /// Trust the keys of the ssh server in this file of this machine [default: those of the first contact]
@@ -141,6 +142,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 ("FOLLOWS", "Source"),
                 ("VERSION", "Version"),
                 ("DEPLOYED", "Deployed"),
+                ("UNTIL", "Until"),
                 ("STATE", "State"),
                 ("CAUSE", "Cause"),
             ];
@@ -155,7 +157,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             )?;
         }
         Command::Inspect { format, of } => {
-            render::formatted(&[row(&one(client, &of).await?, true)], format.as_deref())?
+            render::formatted(&[row(&one(client, &of).await?, true)], format.as_deref())?;
         }
         Command::Poll { of, wait } => return poll(client, &of, FollowVerb::Poll, wait).await,
         Command::Resume { of, wait } => return poll(client, &of, FollowVerb::Resume, wait).await,
@@ -238,12 +240,12 @@ async fn steer(client: &Client, of: &FollowName, verb: FollowVerb) -> Result<(),
 }
 
 async fn poll(client: &Client, of: &FollowName, verb: FollowVerb, wait: Wait) -> Result<u8, Fail> {
-    let (known, _) = one(client, of).await?;
+    let (known, ..) = one(client, of).await?;
     ask_and_wait(client, of, &known.deployed, steer(client, of, verb), wait).await
 }
 
-/// A record, and its services that have failed.
-type Listed = (Follow, Vec<String>);
+/// A record, its services that have failed, and the end of its token.
+type Listed = (Follow, Vec<String>, Option<Timestamp>);
 
 async fn read(client: &Client, of: &FollowName) -> Result<Vec<Listed>, Fail> {
     let request = ListFollowsRequest {
@@ -256,6 +258,7 @@ async fn read(client: &Client, of: &FollowName) -> Result<Vec<Listed>, Fail> {
         all.push((
             Follow::try_from(listed.follow.unwrap_or_default())?,
             listed.failed_services,
+            (listed.rights_end_ms != 0).then_some(Timestamp(listed.rights_end_ms)),
         ));
     }
     Ok(all)
@@ -271,7 +274,7 @@ async fn answer(client: &Client, of: &FollowName) -> Result<Follow, Fail> {
     let (mut asked, mut heard) = (None, Instant::now());
     loop {
         match one(client, of).await {
-            Ok((record, _)) => {
+            Ok((record, ..)) => {
                 if record.answered >= *asked.get_or_insert(record.asked) || !record.paused.is_empty() {
                     return Ok(record);
                 }
@@ -325,10 +328,11 @@ async fn ask_and_wait(
             })
         )));
     }
-    if record.deployed == known {
+    if record.deployed == known || record.deployed.is_empty() {
         render::line(format!("{} has nothing new", record.source()));
         return Ok(0);
     }
+    record.warnings.iter().for_each(|text| render::warn(text));
     render::line(format!(
         "Deployed {} of {}",
         short(&record.deployed),
@@ -395,7 +399,7 @@ fn state_of(record: &Follow, failed_services: &[String]) -> (&'static str, Strin
     }
 }
 
-fn row((record, failed_services): &Listed, is_whole: bool) -> Value {
+fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
     let (state, cause) = state_of(record, failed_services);
     let options = record.repository.as_ref().map(|r| {
         json!({
@@ -409,6 +413,8 @@ fn row((record, failed_services): &Listed, is_whole: bool) -> Value {
         "Source": record.source(),
         "Interval": format_duration(record.interval),
         "RightsOf": record.owner.name,
+        "Until": end.map(Timestamp::rfc3339).unwrap_or_default(),
+        "Warnings": record.warnings,
         "Version": if is_whole { record.deployed.clone() } else { short(&record.deployed) },
         "Deployed": record.deployed_at.map(|at| time::ago(at.0)),
         "State": state,

@@ -10,14 +10,14 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::access::Role;
+use model::access::{Rights, Role};
 use model::object::{
     Access, AccessEntry, Confidential, FOLLOW_IMAGE_LABEL, Follow, FollowedRepository, Key, Object,
     ObjectKind, Service, UpdateState,
 };
 use model::policy::PolicySetting;
 use model::spec::{ImageRef, check_name};
-use model::{AccessId, Level};
+use model::{AccessId, Level, Timestamp};
 
 use super::policy::{allows, is_confined};
 use super::visible::Sight;
@@ -34,11 +34,16 @@ const STACKS_MAX: usize = 1_000;
 /// Maximum size of all settings of a record, in bytes. Each result writes the whole record.
 const SETTINGS_MAX: usize = 64 << 10;
 
+/// Time before the end of a token from which `info` warns of it.
+const WARNING_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
+
 /// A command for a following.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FollowOrder {
     /// Poll now, and try a failed version again.
     Poll,
+    /// Check that a webhook may wake the loop. Nothing is stored, because a new leader polls anyway.
+    Pushed,
     /// Deploy nothing.
     Pause,
     /// End a pause. The rights stay those of the owner, or an administrator would lend theirs to the repository of a team.
@@ -250,14 +255,65 @@ fn check_repository(repository: &FollowedRepository, host_keys: &str) -> Result<
         .map_or(Ok(()), |(_, why)| Err(why))
 }
 
+/// The rights with which a following polls and deploys now.
+///
+/// # Errors
+/// [`Refusal`] if the token of its owner has ended, and in a drill, whose deploys would run the migrations of production.
+pub fn rights_of(state: &State, follow: &Follow, now: Timestamp) -> Result<Rights, Refusal> {
+    if state.is_drill() {
+        return Err(Refusal::not_now(
+            "this cluster was restored and the original may still run: if this is no drill, run `rswarm swarm update --successor`".into(),
+        ));
+    }
+    let Some(token) = follow.owner.token else {
+        return Ok(Rights::everywhere(Role::Admin));
+    };
+    let rights = super::rights(state, token, now).ok();
+    let rights = rights.filter(|rights| rights.has(Role::Deploy, follow.stack.as_deref()));
+    rights.ok_or_else(|| {
+        Refusal::forbidden(format!(
+            "the token of {}, with whose rights {} follows, has ended or lacks the role deploy: with a valid token, {}",
+            follow.owner.name,
+            follow.subject(),
+            renewal(follow)
+        ))
+    })
+}
+
+/// The way to give a following the rights of another token.
+fn renewal(follow: &Follow) -> &'static str {
+    if follow.is_service() {
+        "set another image or another --follow-image"
+    } else {
+        "run `rswarm stack follow` again"
+    }
+}
+
+/// The time at which the token of the owner expires; absent: there is no token.
+pub fn rights_end(state: &State, follow: &Follow) -> Option<Timestamp> {
+    Some(state.token(follow.owner.token?)?.expires_at)
+}
+
+/// The warning of `info` about followings whose rights end. It has no names, because every user reads it.
+pub fn advice(state: &State, now: Timestamp) -> Option<String> {
+    let mut ending = all(state);
+    ending.retain(|follow| follow.paused.is_empty() && rights_of(state, follow, now + WARNING_TIME).is_err());
+    (!ending.is_empty()).then(|| {
+        format!(
+            "{} of the stacks and services that follow get no more deploys, now or within 7 days: see UNTIL and CAUSE in `rswarm follow ls`",
+            ending.len()
+        )
+    })
+}
+
 /// Tells the owner of a record when their rights end.
 fn warn_of_end(state: &State, admitted: &mut Admitted, follow: &Follow) {
-    let token = follow.owner.token.and_then(|id| state.token(id));
-    admitted.warnings.extend(token.map(|token| {
+    admitted.warnings.extend(rights_end(state, follow).map(|end| {
         format!(
-            "{} follows with the rights of your token, so only until {}",
+            "{} follows with the rights of your token, so only until {}, or until you log out: with a token that lasts longer, {}",
             follow.subject(),
-            token.expires_at.rfc3339()
+            end.rfc3339(),
+            renewal(follow)
         )
     }));
 }
@@ -318,11 +374,12 @@ pub fn steer(
 ) -> Result<Admitted, Refusal> {
     let (mut follow, mut admitted) = (find(sight, is_service, name)?, Admitted::default());
     let role = match order {
-        FollowOrder::Poll | FollowOrder::Pause => Role::Operate,
+        FollowOrder::Poll | FollowOrder::Pushed | FollowOrder::Pause => Role::Operate,
         FollowOrder::Resume | FollowOrder::End => Role::Deploy,
     };
     sight.require(role, follow.stack.as_deref())?;
     match order {
+        FollowOrder::Pushed => return Ok(admitted),
         FollowOrder::Poll if !follow.paused.is_empty() => {
             return Err(Refusal::not_now(pause_notice(&follow)));
         }

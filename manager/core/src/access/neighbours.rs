@@ -62,13 +62,8 @@ pub(super) fn is_of_host(registry: &str) -> bool {
         .unwrap_or_default()
         .trim_end_matches('.')
         .to_ascii_lowercase();
-    match host.parse::<IpAddr>().map(|address| address.to_canonical()) {
-        Ok(IpAddr::V4(address)) => {
-            address.is_loopback() || address.is_link_local() || address.octets()[0] == 0
-        }
-        Ok(IpAddr::V6(address)) => {
-            address.is_loopback() || address.is_unicast_link_local() || address.is_unspecified()
-        }
+    match host.parse::<IpAddr>() {
+        Ok(address) => !model::policy::is_beyond_host(address),
         // A name that ends with a number is another spelling of an address.
         Err(_) => (host.rsplit('.').next())
             .is_some_and(|last| last == "localhost" || last.starts_with(|c: char| c.is_ascii_digit())),

@@ -520,7 +520,8 @@ impl<'a> StackUpdate<'a> {
             let is_kept = matches!(key, Key::Service(_))
                 || object.is_earlier()
                 || given.contains(&key)
-                || external.contains(&key);
+                || external.contains(&key)
+                || (matches!(key, Key::Secret(_)) && self.state.is_secret_of_follow(object.name()));
             let is_of_project = !matches!(key, Key::Network(_))
                 && (object.heading()).is_some_and(|h| h.labels.contains_key(PROJECT_FILE_LABEL));
             if is_kept || !(prune || is_of_project || waiting.contains(&key)) {

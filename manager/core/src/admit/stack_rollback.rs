@@ -112,6 +112,10 @@ pub fn rollback_stack(
             change.restore_network(network);
             stack.networks.push(network.spec.clone());
         } else if let Object::Secret(secret) = object {
+            // An earlier key may have been withdrawn.
+            if state.is_secret_of_follow(object.name()) {
+                continue;
+            }
             stack.secrets.push((*secret.spec).clone());
         } else if let Object::Config(config) = object {
             stack.configs.push((*config.spec).clone());

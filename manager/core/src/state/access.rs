@@ -149,6 +149,12 @@ impl State {
     pub fn follows(&self) -> impl Iterator<Item = &Follow> {
         (self.access.others.values()).filter_map(|record| record.entry.follow())
     }
+    /// Whether a following needs this secret for its repository or its webhooks.
+    pub(crate) fn is_secret_of_follow(&self, name: &str) -> bool {
+        let mut repositories = self.follows().filter_map(|follow| follow.repository.as_ref());
+        repositories.any(|r| r.secret == name || r.webhook_secret == name)
+            && self.named(Kind::Secret, name).is_some()
+    }
     /// The secret of the age identities.
     pub fn age_seed(&self) -> Option<&Confidential> {
         entry!(AgeSeed, self.access.others.get(&AGE_SEED_ID)?)

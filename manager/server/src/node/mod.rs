@@ -27,7 +27,7 @@ use model::object::NodeRole;
 use model::{Level, NodeId};
 use parking_lot::Mutex;
 use proto::identity::{Credentials, IdentityError, Keychain};
-use tokio::sync::watch;
+use tokio::sync::{broadcast, watch};
 use tokio::task::JoinSet;
 
 use crate::ca::{self, CaError};
@@ -168,6 +168,8 @@ pub(crate) struct ManagerInner {
     pub(crate) user_port_problem: Mutex<Option<String>>,
     /// The tokens whose use the leader has not been told yet.
     pub(crate) used_tokens: Mutex<BTreeSet<model::AccessId>>,
+    /// The names of stacks for which a webhook has come. A reader that misses some takes them for its own.
+    pub(crate) pushes: broadcast::Sender<String>,
 }
 
 /// Keys that a locked manager must decrypt before it can start.
@@ -212,6 +214,7 @@ impl Manager {
                 keychain,
                 config,
                 cluster: ArcSwapOption::empty(),
+                pushes: broadcast::Sender::new(256),
                 change: tokio::sync::Mutex::new(()),
                 membership: watch::Sender::default(),
                 raft_id: watch::Sender::new(0),

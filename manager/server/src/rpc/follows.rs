@@ -16,6 +16,7 @@ use super::RpcResult;
 use super::status::refused;
 use super::writes::RequestOrigin;
 use crate::age_keys;
+use crate::clock::wall_clock;
 use crate::node::Manager;
 use crate::random::random_bytes;
 
@@ -24,7 +25,12 @@ pub(crate) struct FollowsRpc(pub(crate) Manager);
 
 fn listed(sight: Sight<'_>, mut record: Follow) -> wire::ListedFollow {
     record.owner.address = None;
+    // The stored cause may be an older one, and the next poll may be days away.
+    if let Err(refusal) = follow::rights_of(sight.state, &record, wall_clock()) {
+        record.poll_error = refusal.to_string();
+    }
     if !sight.rights.has(Role::Deploy, record.stack.as_deref()) {
+        record.warnings.clear();
         // A cause can quote the files and their variables.
         let values = record
             .repository
@@ -36,6 +42,7 @@ fn listed(sight: Sight<'_>, mut record: Follow) -> wire::ListedFollow {
     }
     wire::ListedFollow {
         failed_services: follow::failed_services(sight.state, &record),
+        rights_end_ms: follow::rights_end(sight.state, &record).map_or(0, |end| end.0),
         follow: Some((&record).into()),
     }
 }
@@ -73,7 +80,9 @@ impl Follows for FollowsRpc {
             wire::FollowVerb::Pause => FollowOrder::Pause,
             wire::FollowVerb::Resume => FollowOrder::Resume,
             wire::FollowVerb::End => FollowOrder::End,
+            wire::FollowVerb::Pushed => FollowOrder::Pushed,
         };
+        let pushed = (order == FollowOrder::Pushed && !request.is_service).then(|| request.name.clone());
         let (rights, by) = (origin.rights.clone(), origin.actor.name.clone());
         let written = self.0.write(origin, move |state, _, _| {
             follow::steer(
@@ -84,6 +93,10 @@ impl Follows for FollowsRpc {
             )
         });
         let (admitted, version) = written.await?;
+        if let Some(stack) = pushed {
+            // A worker that does not listen yet begins with a poll.
+            _ = self.0.shared.pushes.send(stack);
+        }
         let warnings = admitted.warnings;
         Ok(Response::new(wire::UpdateReply { version, warnings }))
     }
@@ -131,7 +144,7 @@ impl Follows for FollowsRpc {
         let identity = age_keys::identity(&state, &stack)
             .ok_or_else(|| Status::unavailable("the key is not stored yet: try again"))?;
         Ok(Response::new(wire::AgeRecipientReply {
-            recipient: age_keys::recipient(identity),
+            recipient: age_keys::recipient(&identity),
         }))
     }
 }

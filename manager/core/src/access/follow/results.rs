@@ -10,6 +10,8 @@ use crate::state::{Kind, State};
 
 /// Maximum length of a stored cause, in characters. Servers and builds write texts of any length.
 const CAUSE_MAX: usize = 4_000;
+/// Maximum number of stored warnings. Each has at most 500 characters.
+const WARNINGS_MAX: usize = 20;
 
 /// The present record, if no command and no other deploy has overtaken the poll.
 fn still(state: &State, seen: &Follow) -> Option<Follow> {
@@ -21,7 +23,7 @@ fn still(state: &State, seen: &Follow) -> Option<Follow> {
 }
 
 /// Decides about the deploy of a version, and marks the version as deployed in the same transaction. So no leader repeats it.
-/// `seen` has the builds of this version.
+/// `seen` has the builds of this version, and the warnings about its files.
 ///
 /// # Errors
 /// [`RefusalKind::Conflict`] if the record has changed, is paused or has this version; else the refusal of `deploy`.
@@ -42,6 +44,9 @@ pub fn deploy_once(
     let mut admitted = deploy()?;
     (follow.deployed, follow.deployed_at) = (version.to_owned(), Some(now));
     follow.builds.clone_from(&seen.builds);
+    let of_files = seen.warnings.iter().filter(|_| !seen.is_service());
+    let warnings = admitted.warnings.iter().chain(of_files).take(WARNINGS_MAX);
+    follow.warnings = warnings.map(|text| format!("{text:.500}")).collect();
     (follow.failure, follow.poll_error) = (None, String::new());
     follow.answered = follow.answered.max(seen.asked);
     put(state, &mut admitted, follow);
@@ -86,6 +91,10 @@ pub fn report(state: &State, seen: &Follow, report: &FollowReport) -> Admitted {
         FollowReport::Unchanged(version) => {
             follow.poll_error.clear();
             follow.failure.take_if(|failure| failure.version != *version);
+            // A user has set the newest image by hand, and the tag may return to the one before.
+            if *version == old.image && *version != old.deployed {
+                follow.deployed.clear();
+            }
         }
         // The text may differ at each poll, and must not fill the log.
         FollowReport::PollFailed(_) if !old.poll_error.is_empty() && follow.answered == old.answered => {}

@@ -1,9 +1,8 @@
 //! Followings: each version once, failures, pauses and rights.
 
-use model::access::Rights;
 use model::audit::Actor;
 use model::object::{FOLLOW_ATTEMPTS_MAX, FollowReport, set_follow_image};
-use model::spec::{ImageId, SecretSpec, StackSpec};
+use model::spec::{ImageId, STACK_LABEL, SecretSpec, StackSpec};
 
 use super::*;
 use crate::access::decide_as;
@@ -128,6 +127,8 @@ fn failures_are_bounded_and_polls_without_news_write_nothing() {
         assert_eq!(reports(&mut sim, &result), is_news, "{result:?}");
         assert!(!shop(&sim).wants("a") && shop(&sim).wants("b"));
     }
+    let before = shop(&sim);
+    assert!(orders(&mut sim, "operate:shop", FollowOrder::Pushed) && shop(&sim) == before);
     assert!(orders(&mut sim, "operate:shop", FollowOrder::Poll) && shop(&sim).wants("a"));
 }
 
@@ -183,4 +184,50 @@ fn a_service_follows_only_its_tag_and_pauses_at_a_rollback() {
     assert!(written(&mut sim, back, true) && !all(&sim.state)[0].paused.is_empty());
     let removal = admit::remove_services(&sim.state, &["web".into()]);
     assert!(written(&mut sim, removal, false) && sim.state.follows().next().is_none());
+}
+
+#[test]
+fn a_branch_can_return_to_an_earlier_commit_and_each_deploy_has_its_warnings() {
+    let mut sim = following();
+    for (commit, warnings) in [("a", 99), ("b", 1), ("a", 0)] {
+        let mut seen = shop(&sim);
+        seen.warnings = vec!["ignored".into(); warnings];
+        assert!(seen.wants(commit) && deploys(&mut sim, &seen, commit));
+        let kept = shop(&sim).warnings;
+        assert!(kept.len() <= 20 && kept.iter().any(|text| text == "ignored") == (warnings > 0));
+    }
+}
+
+#[test]
+fn a_rollback_keeps_the_key_of_the_repository() {
+    let mut sim = following();
+    let seen = shop(&sim);
+    assert!(deploys(&mut sim, &seen, "a"));
+    let key = SecretSpec {
+        name: "shop_git".into(),
+        data: "k".into(),
+        labels: [(STACK_LABEL.to_owned(), "shop".to_owned())].into(),
+        ..SecretSpec::default()
+    };
+    let created = admit::create_file(&sim.state, key, sim.now, &mut sim.ids);
+    sim.admit(created);
+    let begun = begin(&sim, "admin", "https://git.test/shop", "shop_git");
+    sim.admit(begun);
+    let first = Some(model::object::StackPoint::Revision(1));
+    let back = admit::rollback_stack(&sim.state, "shop", first, sim.now, &mut sim.ids);
+    assert!(written(&mut sim, back, true) && sim.state.named(Kind::Secret, "shop_git").is_some());
+}
+
+#[test]
+fn nothing_follows_without_its_token_or_in_a_drill() {
+    let mut sim = following();
+    let mut record = shop(&sim);
+    record.owner.token = Some(AccessId(99));
+    assert!(rights_of(&sim.state, &record, sim.now).is_err() && advice(&sim.state, sim.now).is_none());
+    let mut cluster = (**sim.state.cluster().unwrap()).clone();
+    cluster.is_drill = true;
+    let mut scratch = crate::state::Scratch::new(&sim.state);
+    scratch.put(Object::Cluster(Arc::new(cluster)));
+    sim.commit(scratch.into_txn());
+    assert!(rights_of(&sim.state, &shop(&sim), sim.now).is_err() && advice(&sim.state, sim.now).is_some());
 }

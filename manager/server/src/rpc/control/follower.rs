@@ -10,10 +10,10 @@
 
 use std::net::Ipv4Addr;
 
-use manager_core::access::{self, Sight, follow};
+use manager_core::access::{Sight, follow};
 use manager_core::{Change, Kind, Refusal, State};
 use model::Level;
-use model::access::{Rights, Role};
+use model::access::Rights;
 use model::object::{AccessEntry, FOLLOW_IMAGE_LABEL, Follow, FollowReport, Object};
 use proto::authz::{self, User};
 use proto::control::{DeployStackReply, DeployStackRequest};
@@ -53,18 +53,7 @@ impl Manager {
 }
 
 fn rights_of(state: &State, record: &Follow) -> Result<Rights, Status> {
-    let Some(token) = record.owner.token else {
-        return Ok(Rights::everywhere(Role::Admin));
-    };
-    let rights = access::rights(state, token, wall_clock()).ok();
-    rights.filter(|rights| rights.has(Role::Deploy, record.stack.as_deref())).ok_or_else(|| {
-        let way = if record.is_service() { "set another image or another --follow-image" } else { "run `rswarm stack follow` again" };
-        Status::permission_denied(format!(
-            "the token of {}, with whose rights {} follows, has ended or lacks the role deploy: with a valid token, {way}",
-            record.owner.name,
-            record.subject()
-        ))
-    })
+    follow::rights_of(state, record, wall_clock()).map_err(|refusal| refused(&refusal))
 }
 
 fn concerns_follows(event: &LogEvent) -> bool {
@@ -121,6 +110,13 @@ impl Follower {
                 };
             }
         }
+    }
+
+    /// Returns a future that ends when a webhook has come for a stack after this call.
+    pub fn next_push(&self, record: &Follow) -> impl Future<Output = ()> + Send + use<> {
+        let mut pushes = self.0.shared.pushes.subscribe();
+        let stack = (!record.is_service()).then(|| record.name.clone());
+        async move { while pushes.recv().await.is_ok_and(|name| Some(name) != stack) {} }
     }
 
     /// The present form of a record, also if it is paused. It has the results of all calls of this handle that have returned.
@@ -255,21 +251,15 @@ fn complete(state: &State, seen: &Follow, request: &mut DeployStackRequest) -> R
         .stack
         .as_mut()
         .filter(|stack| stack.namespace == seen.name);
-    let (Some(stack), Some(repository)) = (stack, &seen.repository) else {
+    let Some(stack) = stack.filter(|_| !seen.is_service()) else {
         return Err(Refusal::invalid(format!(
             "the deploy is not one of {}",
             seen.subject()
         )));
     };
-    // No deploy prunes an external secret.
-    for name in [&repository.secret, &repository.webhook_secret] {
-        if state.named(Kind::Secret, name).is_some() && stack.secrets.iter().all(|own| own.name != *name) {
-            stack.external_secrets.push(name.clone());
-        }
-    }
     // The secret with the key of the repository may be all that the stack has so far.
     let is_new = (state.stack_objects(&seen.name)).all(|object| matches!(object, Object::Secret(_)));
-    let takes_over = repository.take_over && seen.deployed.is_empty();
+    let takes_over = seen.takes_over();
     stack.changes_origin = takes_over;
     request.change_reading = is_new || takes_over;
     Ok(())
