@@ -1,6 +1,8 @@
 // Keeps the draft of the deploy page in its tab, so that it survives the end of a login. Every page loads this script.
 
 const KEY = "rswarm-draft";
+/** All tabs share the time of the last logout under this key. */
+const LOGOUT_KEY = "rswarm-logout";
 /** A draft is dropped this many milliseconds after its last change. */
 const AGE_MAX = 24 * 3600 * 1000;
 /** Empty: the page does not know its visitor. */
@@ -25,10 +27,14 @@ export function keep(draft) {
 /** @returns {Draft | null} */
 function read() {
   try {
+    if (!owner && location.pathname === "/logout") {
+      keep(null);
+      localStorage.setItem(LOGOUT_KEY, String(Date.now()));
+    }
     const { draft, owner: author, at } = JSON.parse(sessionStorage.getItem(KEY) ?? "");
     // Only a deploy that has succeeded leads to the page of its stack.
     const isDeployed = draft.isApplied && location.pathname.startsWith("/stacks/");
-    const isLoggedOut = !owner && location.pathname === "/logout";
+    const isLoggedOut = at <= Number(localStorage.getItem(LOGOUT_KEY));
     if (isDeployed || isLoggedOut || Date.now() - at > AGE_MAX || (owner && owner !== author)) keep(null);
     else if (owner) return draft;
   } catch {
@@ -36,6 +42,8 @@ function read() {
   }
   return null;
 }
+
+window.addEventListener("storage", (event) => event.key === LOGOUT_KEY && keep(null));
 
 /** The visitor's draft at the time when the page was loaded. */
 export const kept = read();

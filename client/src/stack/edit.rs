@@ -9,7 +9,7 @@ mod tests;
 use std::sync::Arc;
 
 use deploy::export::{SwarmSpecs, divide, stack_file};
-use deploy::{Converted, ProjectNode, ServiceImage};
+use deploy::{Converted, ProjectNode};
 use model::object::Object;
 use model::spec::{ImageRef, Reading, Route, ServiceSpec, StackOrigin, StackSource, Starts};
 use proto::control::{DeployStackRequest, GetStackSourceRequest, StackHistoryRequest};
@@ -20,6 +20,7 @@ use super::images::ImageOptions;
 use super::machine::Machine;
 use super::prepare::{Deploy, DeployOptions, check, check_level};
 use super::project::{FoundProject, ProjectOptions, STANDARD_INPUT};
+use super::selection::ServiceSelection;
 use super::{host_paths, node_volumes};
 use crate::calls::{CallError, Client};
 use stand_ins::{STAND_IN, SourceFiles, StandIns};
@@ -163,10 +164,12 @@ impl OpenedStack {
         };
     }
 
+    /// The services with the keys `named` count whatever their profiles.
     fn convert_one(
         &self,
         source: &StackSource,
         files: SourceFiles,
+        named: &[String],
         out: &impl Messages,
     ) -> Result<ConvertedSource, StackError> {
         let omitted = source
@@ -197,6 +200,10 @@ impl OpenedStack {
             name: Some(self.name.clone()),
             env_files: source.env_files.clone(),
             profiles: source.profiles.clone(),
+            selection: ServiceSelection {
+                keys: named.to_vec(),
+                ..ServiceSelection::default()
+            },
             ..ProjectOptions::default()
         };
         let node = match source.origin {
@@ -241,10 +248,34 @@ impl OpenedStack {
         let stand_ins = StandIns::default();
         let files =
             |source: &StackSource, invents| SourceFiles::new(source, &self.live, stand_ins.clone(), invents);
-        let opened = self.convert_one(&self.source, files(&self.source, true), &NoMessages).map_err(|why| {
-            StackError::Refused(format!("stack {} cannot be edited without its folder, so deploy it with the command line:\n{why}", self.name))
+        let open =
+            |named: &[String]| self.convert_one(&self.source, files(&self.source, true), named, &NoMessages);
+        let mut opened = open(&[]).map_err(|why| {
+            StackError::Refused(format!(
+                "stack {} cannot be edited without its folder, so deploy it with the command line:\n{why}",
+                self.name
+            ))
         })?;
-        Ok([opened, self.convert_one(edited, files(edited, false), out)?])
+        // `up SERVICE` also starts a service whose profile is not active.
+        let (active, prefix) = (opened.compose.service_names(), format!("{}_", self.name));
+        let mut named = Vec::from_iter(
+            self.services()
+                .iter()
+                .filter_map(|spec| spec.name.strip_prefix(&prefix).map(str::to_owned)),
+        );
+        named.retain(|key| !active.contains(key));
+        if !named.is_empty() {
+            match open(&named) {
+                Ok(all) => opened = all,
+                Err(why) => {
+                    out.warn(&format!("this edit cannot change {}: {why}", named.join(", ")));
+                    named.clear();
+                }
+            }
+        }
+        let edited = self.convert_one(edited, files(edited, false), &named, out)?;
+        change::check_builds(&opened.converted, &edited.converted)?;
+        Ok([opened, edited])
     }
 
     /// Returns the request that deploys the difference between [`Self::source`] and `edited`. It builds and pulls nothing.
@@ -275,15 +306,18 @@ impl OpenedStack {
         };
         check_level(&client.info().await?, &stack, &options)?;
         client.write_jobs_for_leader(&mut stack.services).await;
-        let inputs = |image: &ServiceImage| image.build.as_ref().map(|build| build.inputs.clone());
-        for image in is.images.iter().filter(|image| image.build.is_some()) {
-            if !was
-                .images
-                .iter()
-                .any(|old| old.service == image.service && inputs(old) == inputs(image))
+        for object in &self.live {
+            if let Object::Service(service) = object
+                && service.is_stopped
             {
-                frontend.warn(&format!("service {}: an edit builds nothing, so its new `build` has no effect: run `rswarm up --build` in the project's folder", image.service));
+                frontend.warn(&format!(
+                    "service {} is stopped, and an edit does not start it",
+                    service.spec.name
+                ));
             }
+        }
+        if self.is_changed {
+            frontend.warn("commands have changed the services since these files were deployed, and each such setting stays unless the plan lists it");
         }
         // Only services with another image or other mounts go through the lookups, so a tag that has moved changes nothing.
         let (mut settled, mut images, mut image_mounts) = (Vec::new(), Vec::new(), Vec::new());

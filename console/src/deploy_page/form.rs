@@ -44,7 +44,7 @@ pub(super) fn editor(draft: &StackDraft, is_sent: bool) -> Markup {
             label for="deploy-file" { "Stack file " span.muted { (draft.path.as_deref().unwrap_or(FILE)) } }
             .deploy-editor {
                 #deploy-numbers aria-hidden="true" {}
-                textarea #deploy-file name="file" rows="18" wrap="off" required autocapitalize="off" spellcheck="false" placeholder=(EXAMPLE) {
+                textarea #deploy-file name="file" rows="18" wrap="off" required autocomplete="off" autocapitalize="off" spellcheck="false" placeholder=(EXAMPLE) {
                     (text(&draft.texts.file))
                 }
             }

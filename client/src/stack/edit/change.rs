@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use deploy::{BuildWhen, Converted};
 use model::object::Object;
 use model::spec::{FileSpec, NetworkSpec, ServiceSpec, StackSpec};
 use model::{ConfigId, SecretId};
@@ -58,6 +59,50 @@ fn network<'a>(stack: &'a StackSpec, name: &str) -> Option<&'a NetworkSpec> {
     stack.networks.iter().find(|spec| spec.name == name)
 }
 
+/// Merges a service, unless the edit would not have its effect.
+fn merged(opened: &ServiceSpec, edited: &ServiceSpec, live: &ServiceSpec) -> Result<ServiceSpec, StackError> {
+    // The names that an omitted file has set are unknown, so they cannot be removed.
+    let omitted_files = |spec: &ServiceSpec| {
+        let container = &spec.task.container;
+        let all = container.env.iter().chain(container.labels.keys());
+        Vec::from_iter(all.filter(|name| name.starts_with(STAND_IN)).cloned())
+    };
+    if omitted_files(opened) != omitted_files(edited) {
+        return Err(unknown("service", &live.name));
+    }
+    match merge::conflict([opened, edited, live]) {
+        Some((written, running)) => Err(StackError::Refused(format!(
+            "service {} has {running} in place of {written}, which this edit changes: first write the present value into the text and save it, or deploy with the command line",
+            live.name
+        ))),
+        None => Ok(merge::service(opened, edited, live)),
+    }
+}
+
+/// Refuses another `build` for an image that stays, because an edit builds nothing.
+pub(super) fn check_builds(opened: &Converted, edited: &Converted) -> Result<(), StackError> {
+    for image in &edited.images {
+        let name = &image.service;
+        let [was, is] =
+            [opened, edited].map(|side| service(&side.stack, name).map(|spec| &spec.task.container.image));
+        let old = opened
+            .images
+            .iter()
+            .find(|old| old.service == *name)
+            .and_then(|old| old.build.as_ref());
+        if let Some(build) = &image.build
+            && build.when != BuildWhen::Never
+            && was == is
+            && old.is_none_or(|old| old.inputs != build.inputs)
+        {
+            return Err(StackError::Refused(format!(
+                "service {name}: this edit changes its `build`, and the console builds nothing: run `rswarm up --build` in the project's folder"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// The result names each object that stays, so a deploy that prunes removes only what the edit has removed.
 pub(super) fn apply(
     opened: &StackSpec,
@@ -87,7 +132,7 @@ pub(super) fn apply(
                 stack
                     .services
                     .extend(match (service(opened, name), service(edited, name)) {
-                        (Some(was), Some(wanted)) => Some(merge::service(was, wanted, &is.spec)),
+                        (Some(was), Some(wanted)) => Some(merged(was, wanted, &is.spec)?),
                         (Some(_), None) => None,
                         (None, wanted) => Some(wanted.unwrap_or(&*is.spec).clone()),
                     })

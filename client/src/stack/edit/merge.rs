@@ -81,8 +81,39 @@ lists! {
     fn configs: ConfigRef, |c| c.target.name.trim_start_matches('/').to_owned(), whole;
     fn attachments: NetworkAttachment, |n| n.name.clone(), attachment;
     fn dependencies: Dependency, |d| d.service.clone(), whole;
-    fn ports: PortSpec, |p| format!("{}:{}/{}", p.published, p.target, p.protocol.as_str()), port;
-    fn routes: Route, |r| format!("{} {} {}", r.host, r.path, r.exact), route;
+    fn ports: PortSpec, port_key, port;
+    fn routes: Route, route_key, route;
+}
+
+fn port_key(port: &PortSpec) -> String {
+    format!("{}:{}/{}", port.published, port.target, port.protocol.as_str())
+}
+
+fn route_key(route: &Route) -> String {
+    format!(
+        "{}{}{}",
+        route.host,
+        route.path,
+        if route.exact { " (exact)" } else { "" }
+    )
+}
+
+/// Finds an item that the edit changes or deletes although a command has replaced it, and its replacement. A merge would keep the replacement.
+pub(super) fn conflict(specs: [&ServiceSpec; 3]) -> Option<(String, String)> {
+    let lists = [
+        specs.map(|s| Vec::from_iter(s.endpoint.ports.iter().map(port_key))),
+        specs.map(|s| Vec::from_iter(s.routes.iter().map(route_key))),
+        specs.map(|s| Vec::from_iter(s.task.networks.iter().map(|n| n.name.clone()))),
+        specs.map(|s| s.task.placement.constraints.clone()),
+    ];
+    lists.iter().find_map(|[opened, edited, live]| {
+        let only_in = |own: &[String], other: &[String]| {
+            own.iter()
+                .find(|&key| !edited.contains(key) && !other.contains(key))
+                .cloned()
+        };
+        only_in(opened, live).zip(only_in(live, opened))
+    })
 }
 
 fn attachment(

@@ -27,11 +27,12 @@ pub(super) struct SourceFiles {
 impl SourceFiles {
     pub(super) fn new(source: &StackSource, live: &[Object], stand_ins: StandIns, invents: bool) -> Self {
         let folder = Path::new(&source.folder);
-        // An omitted env file sets a variable, so that no new service gets it as an empty file.
+        // An omitted env file sets a variable of its own, which shows the services that get or lose the file.
         let omitted = source
             .omitted
             .iter()
-            .map(|path| (path.clone(), format!("{STAND_IN}={path:?}\n")));
+            .enumerate()
+            .map(|(number, path)| (path.clone(), format!("{STAND_IN}_{number}=1\n")));
         let texts = omitted
             .chain(source.files.clone())
             .map(|(path, text)| (folder.join(path), text));

@@ -188,3 +188,36 @@ fn unknown_content_is_never_deployed() {
         assert!(edit(&deployed(), from, to).is_err(), "{to}");
     }
 }
+
+/// The stack, with a file that differs from the services.
+fn with_text(from: &str, to: &str) -> OpenedStack {
+    let mut stack = deployed();
+    stack
+        .source
+        .files
+        .insert("compose.yaml".into(), FILE.replace(from, to));
+    stack
+}
+
+#[test]
+fn an_edit_that_would_lack_its_effect_is_refused() {
+    let mut stack = with_text("8080", "7070");
+    stack.source.omitted.push("absent.env".into());
+    for (from, to, wanted) in [
+        ("env_file:", "# env_file:", "does not keep"),
+        ("build: .", "build: {context: ., target: test}", "builds nothing"),
+        ("7070", "9090", "in place of 7070"),
+        ("ports:", "# ports:", "in place of 7070"),
+    ] {
+        let said = edit(&stack, from, to).unwrap_err().to_string();
+        assert!(said.contains(wanted), "{to}: {said}");
+    }
+    edit(&stack, "7070", "8080").unwrap();
+}
+
+#[test]
+fn a_running_service_of_an_inactive_profile_is_edited() {
+    let stack = with_text("build: .", "build: .\n    profiles: [debug]");
+    let (made, _) = edit(&stack, "A: one", "A: two").unwrap();
+    assert_eq!(made.services[0].task.container.env[0], "A=two");
+}
