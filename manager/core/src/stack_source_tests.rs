@@ -136,6 +136,11 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg=rows; down-v 1 /moved/shop x db=pg", ""),
         ("up 1 /a/shop x db=pg=rows; down-v 1 /b/shop y db=pg", volumes),
         ("up 1 /a/shop x db=pg=rows; down 1 /b/shop y db=pg; down-v 1 /b/shop y db=pg", volumes),
+        ("up 1 /a/shop x db=pg=rows; up 2 /b/shop y db=pg:2=rows; up 2 /b/shop y db=pg:3=rows; down-v 2 /b/shop y db=pg", volumes),
+        ("up 1 /a/shop x db=pg=rows; up 2 /b/shop y db=pg:2=rows; down-v 1 /a/shop x db=pg", ""),
+        ("up 1 /a/shop x db=pg=rows; up 2 /b/shop y db=pg:2=rows; forced 2 /b/shop y db=pg:2=rows; down-v 2 /b/shop y db=pg", ""),
+        ("up 1 /a/shop x db=pg=rows; up 2 /b/shop y db=pg:2=rows; up 1 /a/renamed x db=pg=rows", "`name: shop`"),
+        ("up 1 /a/shop x db=pg=rows; down 1 /b/shop y db=pg; up 1 /b/shop y db=pg=rows; down-v 1 /b/shop y db=pg", volumes),
         ("old 1 /a/shop x db=pg=rows web=w=./d; down-v 1 /b/shop y db=pg", volumes),
     ];
     for (lines, wanted) in rows {

@@ -38,6 +38,17 @@ pub enum StackOrigin {
     },
 }
 
+/// The place from which a stack got its volumes. The fields are those of [`StackSource`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DataOrigin {
+    /// The place of the files.
+    pub origin: StackOrigin,
+    /// Their folder.
+    pub folder: String,
+    /// The mark of that folder.
+    pub folder_id: String,
+}
+
 /// What a deploy has read. Paths inside `folder` are relative to it, others are absolute, and `-` is standard input. Files and variables
 /// are as secret as the variables of a spec.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -66,6 +77,8 @@ pub struct StackSource {
     pub is_too_large: bool,
     /// Whether the console has changed the texts. The project still belongs to its origin and its folder.
     pub is_edited: bool,
+    /// The place that may delete the stack's volumes; absent: that of this source. Only the managers set it.
+    pub data_origin: Option<DataOrigin>,
 }
 
 impl StackSource {
@@ -93,7 +106,26 @@ impl StackSource {
             .chain([&self.folder, &self.folder_id, &self.home]))
         .chain(lists.into_iter().flatten())
         .chain(pairs.flat_map(|(name, text)| [name, text]));
-        64 + texts.map(|text| text.len() + 8).sum::<usize>()
+        let of_data = self
+            .data_origin
+            .as_ref()
+            .map_or(0, |_| self.place_of_data().bytes());
+        64 + of_data + texts.map(|text| text.len() + 8).sum::<usize>()
+    }
+
+    /// The place that may delete the stack's volumes, as a source without texts.
+    #[must_use]
+    pub fn place_of_data(&self) -> Self {
+        let (origin, folder, folder_id) = match &self.data_origin {
+            Some(first) => (&first.origin, &first.folder, &first.folder_id),
+            None => (&self.origin, &self.folder, &self.folder_id),
+        };
+        Self {
+            origin: origin.clone(),
+            folder: folder.clone(),
+            folder_id: folder_id.clone(),
+            ..Self::default()
+        }
     }
 
     /// What is kept of a source that is too large: its origin and its folder.

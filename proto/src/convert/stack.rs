@@ -2,7 +2,7 @@
 
 use model::Timestamp;
 use model::object as m;
-use model::spec::{StackOrigin, StackSource};
+use model::spec::{DataOrigin, StackOrigin, StackSource};
 
 use super::need;
 use super::table::Field;
@@ -23,8 +23,10 @@ enums! {
 
 messages! {
     s: StackSource, w::StackSource {
-        origin, folder, folder_id, home, compose_files, env_files, profiles, files, variables, omitted, is_too_large, is_edited
+        origin, folder, folder_id, home, compose_files, env_files, profiles, files, variables, omitted, is_too_large, is_edited,
+        data_origin
     };
+    d: DataOrigin, w::DataOrigin { origin, folder, folder_id };
 }
 
 values! {

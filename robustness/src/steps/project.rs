@@ -156,11 +156,21 @@ fn refused(turn: &Turn) -> Outcome {
         "down-volumes" => "rswarm down -v",
         _ => "VERSION=refused rswarm up",
     };
-    turn.expect_code(&turn.attempt(&in_a_clone(turn, line))?, 1, "project");
+    expect_refusal(turn, &in_a_clone(turn, line), "project")
+}
+
+/// Any other failure has the same exit code, so the command must also name the option that overrides the refusal.
+fn expect_refusal(turn: &Turn, line: &str, subject: &str) -> Outcome {
+    let output = turn.attempt(line)?;
+    turn.expect_code(&output, 1, subject);
+    if output.code == Some(1) && turn.round.troubles() == 0 && !output.all().contains("--change-origin") {
+        let violation = Check::ItTellsTheTruth.broken("wrong-refusal", subject, output.all());
+        turn.round.noticed.lock().push(violation);
+    }
     Ok(())
 }
 
-/// A clone may deploy a service that has no folder, and still may not take the others.
+/// A clone may deploy a service that has no folder, and still may not take the others or delete their volumes.
 fn up_elsewhere(turn: &Turn) -> Outcome {
     let version = turn.world.fresh();
     let line = format!("VERSION={version} rswarm compose up -d --no-deps app");
@@ -170,6 +180,7 @@ fn up_elsewhere(turn: &Turn) -> Outcome {
         turn.host.address()
     ));
     refused(turn)?;
+    expect_refusal(turn, &in_a_clone(turn, "rswarm down -v"), "project")?;
     up_at_home(turn)?;
     served.map(drop)
 }
@@ -215,7 +226,7 @@ fn namesake(turn: &Turn) -> Outcome {
     let project = "services: {toy: {image: \"127.0.0.1:5000/app:1\", command: [serve, toy]}}";
     for words in ["up", "down -v"] {
         let line = format!("mkdir -p site && cd site && echo '{project}' >compose.yaml && rswarm {words}");
-        turn.expect_code(&turn.attempt(&line)?, 1, "site_web");
+        expect_refusal(turn, &line, "site_web")?;
     }
     Ok(())
 }

@@ -57,6 +57,7 @@ pub fn deploy_stack(
     }
     externals(state, &stack)?;
     super::stack_origin::check_deploy(state, &stack)?;
+    super::stack_origin::keep_data_origin(state, &mut stack);
     let mut change = StackUpdate::new(state, "deploy");
     if stack.reading == Reading::Compose {
         change

@@ -5,7 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use model::spec::{
-    ImageRef, Mount, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrigin, StackSource, StackSpec,
+    DataOrigin, ImageRef, Mount, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrigin, StackSource,
+    StackSpec,
 };
 
 use super::{Refusal, RefusalKind};
@@ -91,6 +92,24 @@ pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refus
     Ok(())
 }
 
+/// Lets the volumes of a stack keep their origin, so that an `up` in a clone does not allow a `down -v` there. A followed repository takes
+/// them over, because no folder describes the stack from then on.
+pub(super) fn keep_data_origin(state: &State, stack: &mut StackSpec) {
+    let Some(here) = stack.source.as_mut().map(Arc::make_mut) else {
+        return;
+    };
+    let takes_over = stack.changes_origin || matches!(here.origin, StackOrigin::Commit { .. });
+    let check = OriginCheck::new(state, &stack.namespace, here);
+    let first = check
+        .other_data_origin()
+        .filter(|_| !takes_over && !check.volumes().is_empty());
+    here.data_origin = first.map(|first| DataOrigin {
+        origin: first.origin,
+        folder: first.folder,
+        folder_id: first.folder_id,
+    });
+}
+
 /// Checks that a `down` in the folder of `project` may remove the stack `name`.
 ///
 /// # Errors
@@ -106,13 +125,13 @@ pub fn check_down(state: &State, name: &str, project: &RemovedProject, purge: bo
     let is_namesake =
         check.is_namesake(&project.images) || (is_of_swarm && check.has_none_of(&project.images));
     let is_elsewhere = match check.known {
-        Some(_) => check.is_foreign(),
+        Some(_) => check.other_data_origin().is_some(),
         None => is_of_swarm || (check.services.iter()).any(|spec| check.is_bound_elsewhere(spec)),
     };
     let why = if is_namesake && (state.has_stack(name) || deletes_data || purge) {
         "these files have other services or images, so they seem to be another project with the same name. Add --change-origin if you mean that stack"
     } else if is_elsewhere && deletes_data {
-        "-v would delete its data, and it was not deployed from this folder. Run the command where it was deployed, leave out -v, or add --change-origin"
+        "-v would delete its data, and it was not created from this folder. Run the command where it was created, leave out -v, or add --change-origin"
     } else {
         return Ok(());
     };
@@ -137,7 +156,14 @@ impl<'a> OriginCheck<'a> {
     }
 
     fn refusal(&self, verb: &str, why: &str) -> Refusal {
-        let from = self.known.map(|source| format!(" (from {})", source.place()));
+        let from = self.known.map(|source| match source.data_origin {
+            Some(_) => format!(
+                " (from {}, last deployed from {})",
+                source.place_of_data().place(),
+                source.place()
+            ),
+            None => format!(" (from {})", source.place()),
+        });
         let text = format!(
             "stack {}{} was not {verb}: {why}",
             self.name,
@@ -148,6 +174,13 @@ impl<'a> OriginCheck<'a> {
 
     fn is_foreign(&self) -> bool {
         self.known.is_some_and(|known| !known.has_place_of(self.here))
+    }
+
+    /// The origin of the stack's volumes, unless the command runs there.
+    fn other_data_origin(&self) -> Option<StackSource> {
+        self.known
+            .map(StackSource::place_of_data)
+            .filter(|first| !first.has_place_of(self.here))
     }
 
     fn is_here(&self, node: &str) -> bool {
@@ -215,13 +248,16 @@ impl<'a> OriginCheck<'a> {
             return Ok(());
         }
         for stack in self.state.stacks() {
-            if let Some(source) = stack.source()
+            let mut places = stack
+                .source()
+                .into_iter()
+                .flat_map(|last| [last.without_texts(), last.place_of_data()]);
+            if let Some(source) = places.find(|place| place.has_place_of(self.here))
                 && matches!(
                     source.origin,
                     StackOrigin::Node { .. } | StackOrigin::Outside { .. }
                 )
                 && stack.reading() == Reading::Compose
-                && source.has_place_of(self.here)
                 && Path::new(&source.folder).file_name() != Path::new(&self.here.folder).file_name()
                 && (stack.removed_at().is_none()
                     || !OriginCheck::new(self.state, &stack.name, self.here)
