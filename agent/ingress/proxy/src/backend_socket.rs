@@ -1,12 +1,15 @@
 //! The socket of a connection to a backend.
 
 use std::io::{self, ErrorKind, IoSlice};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
+
+use crate::outbox::MessageSocket;
 
 /// A connection to a backend, with or without TLS.
 pub(crate) enum BackendStream {
@@ -36,6 +39,15 @@ pub(crate) fn ending_like_tcp(read: io::Result<()>) -> io::Result<()> {
     match read {
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => Ok(()),
         read => read,
+    }
+}
+
+impl MessageSocket for BackendStream {
+    fn plain(&self) -> Option<BorrowedFd<'_>> {
+        match self {
+            Self::Plain(socket) => Some(socket.as_fd()),
+            Self::Tls(_) => None,
+        }
     }
 }
 

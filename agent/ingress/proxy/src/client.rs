@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 use std::io::{self, IoSlice};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use tokio_rustls::server::TlsStream;
 
 use crate::admission::ConnectionPermit;
 use crate::clock::{self, Alarm};
+use crate::outbox::MessageSocket;
 use crate::settings::MAX_CLIENT_STREAMS;
 use crate::short_writes::JoiningSocket;
 use crate::worker::ProxyWorker;
@@ -203,7 +204,7 @@ impl ClientState {
 }
 
 /// A TCP connection, with or without TLS.
-pub(crate) trait Transport: AsyncRead + AsyncWrite + Send + Unpin {
+pub(crate) trait Transport: AsyncRead + MessageSocket + Send {
     fn tcp(&mut self) -> &mut TcpStream;
 
     /// Lets the runtime of this thread watch the socket. After an error, the previous runtime goes on with that.
@@ -232,6 +233,24 @@ pub(crate) struct ClientSocket {
     /// Bytes that were taken from the transport too early.
     pub(crate) unread: Bytes,
     pub(crate) client: Rc<ClientState>,
+}
+
+impl MessageSocket for TlsStream<JoiningSocket> {}
+
+impl MessageSocket for JoiningSocket {
+    fn plain(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.0.as_fd())
+    }
+}
+
+impl MessageSocket for ClientSocket {
+    fn plain(&self) -> Option<BorrowedFd<'_>> {
+        self.transport.plain()
+    }
+
+    fn note_sent(&self) {
+        self.client.latest_progress.set(clock::roughly_now());
+    }
 }
 
 impl AsyncRead for ClientSocket {

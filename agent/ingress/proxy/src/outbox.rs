@@ -6,10 +6,13 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice};
+use std::os::fd::BorrowedFd;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker, ready};
 
+use rustix::io::Errno;
+use rustix::net::SendFlags;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The most bytes that one socket holds. Longer writes are not copied.
@@ -24,10 +27,21 @@ pub(crate) enum MessagePeer {
     Client,
 }
 
+/// A socket that takes messages from the outbox.
+pub(crate) trait MessageSocket: AsyncWrite + Unpin {
+    /// Returns the descriptor, if it takes the bytes as they are.
+    fn plain(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
+
+    /// Notes that bytes went straight to that descriptor.
+    fn note_sent(&self) {}
+}
+
 struct HeldMessage {
     peer: MessagePeer,
     writer: Waker,
-    state: Rc<RefCell<HeldWrites<dyn AsyncWrite + Unpin>>>,
+    state: Rc<RefCell<HeldWrites<dyn MessageSocket>>>,
 }
 
 #[derive(Default)]
@@ -58,6 +72,20 @@ pub(crate) fn send_all() {
         outbox.messages.sort_by_key(|message| message.peer);
         for message in outbox.messages.drain(..) {
             let state = &mut *message.state.borrow_mut();
+            // Returns are slow after a system call, so it is made here and not below the layers of the socket.
+            if !state.held.is_empty()
+                && state.failure.is_none()
+                && let Some(socket) = state.socket.plain()
+            {
+                match rustix::net::send(socket, &state.held, SendFlags::NOSIGNAL) {
+                    Ok(length) => {
+                        state.held.drain(..length);
+                        state.socket.note_sent();
+                    }
+                    Err(Errno::AGAIN) => {}
+                    Err(error) => state.failure = Some(error.kind()),
+                }
+            }
             match state.poll_flush(&mut Context::from_waker(&message.writer)) {
                 Poll::Ready(Ok(())) => outbox.spare.push(std::mem::take(&mut state.held)),
                 Poll::Ready(Err(_)) | Poll::Pending => message.writer.wake(),
@@ -151,7 +179,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for OutboxSocket<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin + 'static> AsyncWrite for OutboxSocket<S> {
+impl<S: MessageSocket + 'static> AsyncWrite for OutboxSocket<S> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, data: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(cx, &[IoSlice::new(data)])
     }
@@ -209,14 +237,19 @@ impl<S: AsyncWrite + Unpin + 'static> AsyncWrite for OutboxSocket<S> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::AsFd;
     use std::sync::Arc;
     use std::sync::atomic::AtomicBool;
     use std::sync::atomic::Ordering::Relaxed;
     use std::task::Wake;
 
-    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
+    use tokio::net::UnixStream;
 
     use super::*;
+
+    impl MessageSocket for DuplexStream {}
+    impl MessageSocket for Vec<u8> {}
 
     struct WakeFlag(AtomicBool);
 
@@ -259,6 +292,34 @@ mod tests {
         let mut got = Vec::new();
         tokio::try_join!(write, far.read_to_end(&mut got)).unwrap();
         assert!(got == parts.concat());
+    }
+
+    impl MessageSocket for UnixStream {
+        fn plain(&self) -> Option<BorrowedFd<'_>> {
+            Some(self.as_fd())
+        }
+    }
+
+    #[tokio::test]
+    async fn a_plain_socket_loses_no_byte_when_it_is_full_and_no_error_when_it_is_closed() {
+        let (near, mut far) = UnixStream::pair().unwrap();
+        rustix::net::sockopt::set_socket_send_buffer_size(&near, 1).unwrap();
+        let mut socket = OutboxSocket::new(near, MessagePeer::Client);
+        let sent: Vec<u8> = (0..251).cycle().take(20 * MAX_HELD).collect();
+        let write = async {
+            for part in sent.chunks(MAX_HELD) {
+                socket.write_all(part).await?;
+                send_all();
+            }
+            socket.flush().await
+        };
+        let mut got = vec![0; sent.len()];
+        tokio::try_join!(write, far.read_exact(&mut got)).unwrap();
+        assert!(got == sent);
+        drop(far);
+        socket.write_all(b"a").await.unwrap();
+        send_all();
+        assert_eq!(socket.flush().await.unwrap_err().kind(), ErrorKind::BrokenPipe);
     }
 
     #[tokio::test]
