@@ -23,7 +23,6 @@ mod proxy_protocol;
 mod rate;
 mod retry;
 mod rules;
-mod spread;
 pub mod sticky;
 mod table;
 mod users;
@@ -47,7 +46,6 @@ pub use proxy_protocol::{ProxiedEnds, ProxyHeader};
 pub use rate::RateLimiter;
 pub use retry::{AfterFailure, AttemptFailure, MAX_ATTEMPTS, RetryBudget, after_failure, is_repeatable};
 pub use rules::{ProxyCors, ProxyPage, ProxyRate, ProxyRules};
-pub use spread::{ConnectionSeat, WorkerSample, WorkerSpread};
 pub use table::{
     BackendTls, OtherHandshake, PemCertificate, Pool, PoolBackend, ProxyLogin, ProxyRoute, SHARE_SCALE,
     Table, TableChange, TableOptions, TcpMode, diff,

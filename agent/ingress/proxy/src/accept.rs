@@ -73,7 +73,7 @@ fn hand_over(
     };
     let chosen = permit.worker;
     let start = move |worker: &Rc<ProxyWorker>, socket| {
-        let client = ClientState::new(worker.clone(), sender, Arc::new(permit));
+        let client = ClientState::new(worker.clone(), sender, permit);
         if is_balancer {
             tokio::task::spawn_local(serve_balanced(socket, is_tls, client));
         } else {
@@ -111,7 +111,7 @@ async fn serve_balanced(mut socket: TcpStream, is_tls: bool, mut client: ClientS
         else {
             return;
         };
-        client.permit = Arc::new(permit);
+        client.permit = permit;
     }
     connection::serve(socket, is_tls, ends.map(|ends| ends.server), client).await;
 }

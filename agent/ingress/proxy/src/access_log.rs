@@ -1,4 +1,4 @@
-//! The latest requests of one worker's connections. A new line replaces the oldest one, so no request waits for a slow reader.
+//! The latest requests of one worker. A new line replaces the oldest one, so no request waits for a reader.
 
 use std::collections::VecDeque;
 

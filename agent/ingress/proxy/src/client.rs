@@ -5,16 +5,13 @@ use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use ingress_core::ConnectionSeat;
 use ingress_core::headers::RequestSender;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use crate::admission::ConnectionPermit;
@@ -33,12 +30,7 @@ const MIN_PROGRESS: usize = 64;
 pub(crate) struct ClientState {
     pub(crate) worker: Rc<ProxyWorker>,
     pub(crate) sender: RequestSender,
-    pub(crate) permit: Arc<ConnectionPermit>,
-    pub(crate) seat: Cell<ConnectionSeat>,
-    /// Whether the proxy has announced its last answer. The rest of an upload may follow, which is no request.
-    pub(crate) is_ending: Cell<bool>,
-    /// Each request sets this.
-    pub(crate) has_begun: Cell<bool>,
+    pub(crate) permit: ConnectionPermit,
     pub(crate) is_http2: Cell<bool>,
     alarm: Alarm,
     requests: Cell<u32>,
@@ -54,12 +46,9 @@ pub(crate) struct ClientState {
 }
 
 impl ClientState {
-    pub(crate) fn new(worker: Rc<ProxyWorker>, sender: RequestSender, permit: Arc<ConnectionPermit>) -> Self {
+    pub(crate) fn new(worker: Rc<ProxyWorker>, sender: RequestSender, permit: ConnectionPermit) -> Self {
         let (alarm, now) = (Alarm::new(), clock::now());
         Self {
-            seat: Cell::new(ConnectionSeat::new(permit.worker, worker.random())),
-            is_ending: Cell::new(false),
-            has_begun: Cell::new(false),
             worker,
             sender,
             permit,
@@ -75,33 +64,9 @@ impl ClientState {
         }
     }
 
-    /// Returns the worker to which a connection of HTTP/1.1 should move now.
-    pub(crate) fn better_worker(&self) -> Option<usize> {
-        let wanted = self.seat.get().worker(self.worker.process.width.load(Relaxed));
-        let stays = wanted == self.worker.number
-            || self.has_requests()
-            || self.head_since.get().is_some()
-            || self.is_write_blocked.get()
-            || self.is_ending.get();
-        (!stays).then_some(wanted)
-    }
-
-    /// Returns a function that makes the state of this idle connection on another worker.
-    pub(crate) fn pack(&self) -> impl FnOnce(Rc<ProxyWorker>) -> Self + Send + use<> {
-        let (sender, permit) = (self.sender.clone(), self.permit.clone());
-        let (seat, latest_progress) = (self.seat.clone(), self.latest_progress.clone());
-        |worker| Self {
-            seat,
-            latest_progress,
-            head_since: Cell::new(None),
-            ..Self::new(worker, sender, permit)
-        }
-    }
-
     /// Counts a request, and returns whether the address of the client stays within its bound.
     pub(crate) fn begin_request(&self) -> bool {
         self.requests.update(|count| count + 1);
-        self.has_begun.set(true);
         self.head_since.set(None);
         self.permit.load.requests.fetch_add(1, Relaxed) < self.permit.limit
     }
@@ -204,28 +169,9 @@ impl ClientState {
 }
 
 /// A TCP connection, with or without TLS.
-pub(crate) trait Transport: AsyncRead + MessageSocket + Send {
-    fn tcp(&mut self) -> &mut TcpStream;
+pub(crate) trait Transport: AsyncRead + MessageSocket {}
 
-    /// Lets the runtime of this thread watch the socket. After an error, the previous runtime goes on with that.
-    fn watch_here(&mut self) -> io::Result<()> {
-        let copy = self.tcp().as_fd().try_clone_to_owned()?;
-        *self.tcp() = TcpStream::from_std(copy.into())?;
-        Ok(())
-    }
-}
-
-impl Transport for JoiningSocket {
-    fn tcp(&mut self) -> &mut TcpStream {
-        &mut self.0
-    }
-}
-
-impl Transport for TlsStream<JoiningSocket> {
-    fn tcp(&mut self) -> &mut TcpStream {
-        self.get_mut().0.tcp()
-    }
-}
+impl<T: AsyncRead + MessageSocket> Transport for T {}
 
 /// The socket of a client. It tells the [`ClientState`] about all data.
 pub(crate) struct ClientSocket {

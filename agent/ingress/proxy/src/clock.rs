@@ -10,9 +10,6 @@ use std::sync::LazyLock;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use ingress_core::WorkerSample;
-use rustix::time::{ClockId, clock_gettime};
-
 /// The time between two looks at the deadlines.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
@@ -107,9 +104,8 @@ pub(crate) fn wake_all() {
     wake_until(Duration::MAX);
 }
 
-/// Wakes the tasks whose deadlines have passed. It never returns. `report` gets the load of this thread in each tick.
-pub(crate) async fn ring_alarms(report: impl Fn(WorkerSample)) {
-    let cpu_time = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+/// Wakes the tasks whose deadlines have passed. It never returns.
+pub(crate) async fn ring_alarms() {
     loop {
         poll_fn(|cx| {
             ALARMS.with_borrow_mut(|alarms| {
@@ -124,16 +120,8 @@ pub(crate) async fn ring_alarms(report: impl Fn(WorkerSample)) {
             })
         })
         .await;
-        let (start, used) = (now(), cpu_time());
-        LATEST_TICK.set(start);
-        wake_until(start);
+        LATEST_TICK.set(now());
+        wake_until(LATEST_TICK.get());
         tokio::time::sleep(TICK).await;
-        let (at, used) = (now(), cpu_time().saturating_sub(used));
-        let passed = at.saturating_sub(start).max(TICK);
-        report(WorkerSample {
-            at,
-            percent: usize::try_from(100 * used.as_micros() / passed.as_micros()).unwrap_or(100),
-            lag: passed.saturating_sub(TICK),
-        });
     }
 }

@@ -28,7 +28,7 @@ use crate::request::{self, SwitchedRequest};
 use crate::settings::{MAX_BUFFER, MAX_HEAD};
 use crate::short_writes::JoiningSocket;
 use crate::upload::RequestBody;
-use crate::worker::{LiveRoute, ProxyWorker};
+use crate::worker::LiveRoute;
 use crate::{tcp, tls};
 
 /// The first bytes of HTTP/2. No request of HTTP/1.1 begins with them.
@@ -76,10 +76,6 @@ pub(crate) async fn serve(socket: TcpStream, is_tls: bool, server: Option<IpAddr
         }
         Some(Err(_)) | None => return,
     };
-    serve_http(socket, client).await;
-}
-
-async fn serve_http(socket: ClientSocket, client: Rc<ClientState>) {
     let requests = Requests {
         client: client.clone(),
         switched: Rc::default(),
@@ -148,7 +144,7 @@ async fn open_tls(
     }))
 }
 
-/// Returns the socket after the last answer, unless the client has used up its time or another worker goes on.
+/// Returns the socket after the last answer, unless the client has used up its time.
 async fn serve_http1(socket: ClientSocket, requests: Requests, client: &ClientState) -> Option<ClientSocket> {
     let mut builder = http1::Builder::new();
     builder
@@ -157,21 +153,10 @@ async fn serve_http1(socket: ClientSocket, requests: Requests, client: &ClientSt
         .max_buf_size(MAX_BUFFER);
     let socket = OutboxSocket::new(socket, MessagePeer::Client);
     let mut connection = builder.serve_connection(TokioIo::new(socket), requests);
-    let mut next_worker = None;
-    let serving = poll_fn(|cx| {
-        let polled = connection.poll_without_shutdown(cx);
-        if polled.is_ready() || client.better_worker().is_none() {
-            return polled;
-        }
-        // hyper may have paused with unsent bytes. After a whole turn without a request, it only waits for the next head.
-        client.has_begun.set(false);
-        let polled = connection.poll_without_shutdown(cx);
-        if polled.is_pending() && !client.has_begun.get() {
-            next_worker = client.better_worker();
-        }
-        next_worker.map_or(polled, |_| Poll::Ready(Ok(())))
-    });
-    let ended = until(serving, |cx| client.is_overdue(cx)).await?;
+    let ended = until(poll_fn(|cx| connection.poll_without_shutdown(cx)), |cx| {
+        client.is_overdue(cx)
+    })
+    .await?;
     // After a broken body, an orderly close could look like the end of the answer.
     if ended.is_err_and(|error| !error.is_parse()) {
         return None;
@@ -179,38 +164,10 @@ async fn serve_http1(socket: ClientSocket, requests: Requests, client: &ClientSt
     let parts = connection.into_parts();
     let sent = until(parts.io.into_inner().into_inner(), |cx| client.is_overdue(cx));
     let socket = Box::pin(sent).await?.ok()?;
-    // The copy frees hyper's buffer.
-    let unread = [parts.read_buf, socket.unread].concat().into();
-    let socket = ClientSocket { unread, ..socket };
-    let Some(number) = next_worker else {
-        return Some(socket);
-    };
-    move_to(number, socket);
-    None
-}
-
-/// Gives a connection of HTTP/1.1 to another worker, between two requests.
-fn move_to(number: usize, socket: ClientSocket) {
-    let ClientSocket {
-        mut transport,
-        unread,
-        client,
-    } = socket;
-    let unpack = client.pack();
-    let job = move |worker: &Rc<ProxyWorker>| {
-        transport.watch_here().ok();
-        let client = Rc::new(unpack(worker.clone()));
-        let socket = ClientSocket {
-            transport,
-            unread,
-            client: client.clone(),
-        };
-        tokio::task::spawn_local(serve_http(socket, client));
-    };
-    // A queue is gone only while the process ends.
-    if let Some(queue) = client.worker.process.queues[number].upgrade() {
-        queue.send(Box::new(job)).ok();
-    }
+    Some(ClientSocket {
+        unread: parts.read_buf,
+        ..socket
+    })
 }
 
 async fn serve_http2(socket: ClientSocket, requests: Requests, client: &ClientState) {

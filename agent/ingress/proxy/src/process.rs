@@ -9,10 +9,10 @@ use std::net::TcpListener;
 use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::{Acquire, Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use ingress_core::{AccessPage, Counters, MachineState, TableChange, WorkerSpread};
+use ingress_core::{AccessPage, Counters, MachineState, TableChange};
 use rustix::process::{Resource, getrlimit};
 use serde::Serialize;
 use tokio::net::{UnixListener, UnixStream};
@@ -50,7 +50,6 @@ pub fn serve(
     } = settings;
     let (workers, certificates) = (workers.max(1), Arc::new(tls::CertificateStore::default()));
     limits.fit_to_descriptors(getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX));
-    let (queues, jobs): (Vec<_>, Vec<_>) = (0..workers).map(|_| mpsc::unbounded_channel()).unzip();
     let state = Arc::new(ProcessState {
         limits,
         tls: tls::ProxyTls::new(certificates.clone()).map_err(io::Error::other)?,
@@ -60,11 +59,7 @@ pub fn serve(
         waiting: watch::Sender::default(),
         sticky_errors: Default::default(),
         password_threads: Arc::new(Semaphore::new(workers.div_ceil(2))),
-        access_logs: (0..workers).map(|_| Default::default()).collect(),
         next_log_line: 0.into(),
-        spread: WorkerSpread::new(workers).into(),
-        width: 1.into(),
-        queues: queues.iter().map(mpsc::UnboundedSender::downgrade).collect(),
     });
     let plain = listeners.http.into_iter().map(|socket| (Arc::new(socket), false));
     let listeners: Vec<_> = plain
@@ -74,14 +69,15 @@ pub fn serve(
         .iter()
         .try_for_each(|(socket, _)| socket.set_nonblocking(true))?;
     control.set_nonblocking(true)?;
-    let mut threads = Vec::new();
-    for (number, jobs) in jobs.into_iter().enumerate() {
-        let state = state.clone();
+    let (mut queues, mut threads) = (Vec::new(), Vec::new());
+    for number in 0..workers {
+        let ((queue, jobs), state) = (mpsc::unbounded_channel(), state.clone());
         threads.push(
             std::thread::Builder::new()
                 .name(format!("worker-{number}"))
-                .spawn(move || ProxyWorker::run(number, state, jobs))?,
+                .spawn(|| ProxyWorker::run(state, jobs))?,
         );
+        queues.push(queue);
     }
     let process = Rc::new(ProxyProcess {
         build,
@@ -367,10 +363,10 @@ impl ProxyProcess {
     }
 
     async fn access_log(&self, from: u64) -> AccessPage {
-        // A line gets its number under the lock of its ring, so no line below this number is missed.
-        let next = self.state.next_log_line.load(Acquire);
+        // Each worker has written all of its lines below this number before it runs the next job.
+        let next = self.state.next_log_line.load(Relaxed);
         let mut lines = self
-            .on_workers(move |worker| worker.process.access_logs[worker.number].lock().lines(from..next))
+            .on_workers(move |worker| worker.access_log.borrow().lines(from..next))
             .await
             .concat();
         lines.sort_by_key(|line| line.number);

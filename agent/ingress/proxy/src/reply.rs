@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::atomic::Ordering::Release;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime};
 
@@ -67,9 +67,9 @@ impl RequestRecord {
 
     fn log(&self, status: u16, duration: Duration) {
         let worker = &self.client.worker;
-        let mut log = worker.process.access_logs[self.client.permit.worker].lock();
+        let mut log = worker.access_log.borrow_mut();
         let line = log.next_line();
-        line.number = worker.process.next_log_line.fetch_add(1, Release);
+        line.number = worker.process.next_log_line.fetch_add(1, Relaxed);
         line.unix_micros = SystemTime::UNIX_EPOCH.elapsed().map_or(0, micros);
         (line.client, line.status, line.bytes) = (self.origin, status, self.bytes);
         (line.duration, line.attempts) = (duration, self.delivery.attempts);
@@ -102,7 +102,6 @@ impl Drop for RequestRecord {
     fn drop(&mut self) {
         let (now, status) = (clock::now(), self.status.map_or(HUNG_UP, u16::from));
         self.client.end_request(self.status.is_none(), now);
-        self.client.seat.update(|seat| seat.after_answer(self.bytes));
         if self.is_health_check {
             return;
         }

@@ -65,7 +65,6 @@ pub(crate) async fn answer(
             let is_last = record.client.worker.retired_at.get().is_some()
                 || upload.is_some_and(|upload| !upload.is_complete.get());
             if is_last && !record.client.is_http2.get() {
-                record.client.is_ending.set(true);
                 head.headers.insert(CONNECTION, HeaderValue::from_static("close"));
             }
             ReplyBody::new(content, Some(record))

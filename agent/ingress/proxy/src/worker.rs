@@ -7,16 +7,15 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use http::{HeaderName, HeaderValue, StatusCode, Uri};
 use ingress_core::{
     Counters, HeaderRuleError, MachineState, Pool, ProxyLogin, ProxyRoute, RouteCounters, TableOptions,
-    WorkerSpread, evades, find_host, longest_match, parse_users, refuse_shared,
+    evades, find_host, longest_match, parse_users, refuse_shared,
 };
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use rustls::RootCertStore;
 use tokio::sync::{Semaphore, mpsc, watch};
 
@@ -47,14 +46,7 @@ pub(crate) struct ProcessState {
     pub(crate) waiting: watch::Sender<BTreeMap<String, usize>>,
     pub(crate) sticky_errors: StickyErrors,
     pub(crate) password_threads: Arc<Semaphore>,
-    /// One ring for each worker. A moved connection keeps the ring of its home, so gathered load still has the room of all rings.
-    pub(crate) access_logs: Vec<Mutex<AccessRing>>,
     pub(crate) next_log_line: AtomicU64,
-    pub(crate) spread: Mutex<WorkerSpread>,
-    /// The latest result of `spread`. All workers read the same one, so that none sends a connection back.
-    pub(crate) width: AtomicUsize,
-    /// The queues of the workers. These senders keep no worker alive.
-    pub(crate) queues: Vec<mpsc::WeakUnboundedSender<WorkerJob>>,
 }
 
 /// A route in the form that requests need.
@@ -150,7 +142,6 @@ pub(crate) struct LiveRoute {
 }
 
 pub(crate) struct ProxyWorker {
-    pub(crate) number: usize,
     pub(crate) process: Arc<ProcessState>,
     hosts: RefCell<HashMap<String, Vec<Rc<LiveRoute>>>>,
     pools: RefCell<HashMap<String, Rc<LivePool>>>,
@@ -159,6 +150,7 @@ pub(crate) struct ProxyWorker {
     pub(crate) options: RefCell<TableOptions>,
     pub(crate) has_tcp_routes: Cell<bool>,
     pub(crate) used_backends: UsedBackends,
+    pub(crate) access_log: RefCell<AccessRing>,
     pub(crate) unrouted: Cell<u64>,
     pub(crate) retired_at: Cell<Option<Duration>>,
     /// Until this time, idle connections make room for new clients.
@@ -168,7 +160,6 @@ pub(crate) struct ProxyWorker {
 impl ProxyWorker {
     /// Runs a worker on this thread, until the last sender of jobs is dropped.
     pub(crate) fn run(
-        number: usize,
         process: Arc<ProcessState>,
         mut jobs: mpsc::UnboundedReceiver<WorkerJob>,
     ) -> io::Result<()> {
@@ -176,8 +167,7 @@ impl ProxyWorker {
             .enable_all()
             .build_local(Default::default())?;
         let worker = Rc::new(Self {
-            number,
-            process: process.clone(),
+            process,
             hosts: RefCell::default(),
             pools: RefCell::default(),
             machines: RefCell::default(),
@@ -185,14 +175,12 @@ impl ProxyWorker {
             options: RefCell::default(),
             has_tcp_routes: Cell::new(false),
             used_backends: UsedBackends::default(),
+            access_log: RefCell::default(),
             unrouted: Cell::new(0),
             retired_at: Cell::new(None),
             crowded_until: Cell::default(),
         });
-        runtime.spawn_local(clock::ring_alarms(move |sample| {
-            let mut spread = process.spread.lock();
-            process.width.store(spread.report(number, sample), Relaxed);
-        }));
+        runtime.spawn_local(clock::ring_alarms());
         runtime.spawn_local(outbox::keep_sending());
         runtime.block_on(async {
             let mut cleaning = tokio::time::interval(CLEANING_INTERVAL);

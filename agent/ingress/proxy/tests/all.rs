@@ -11,7 +11,6 @@ mod counters;
 mod error_pages;
 mod framing;
 mod logins;
-mod moves;
 mod paths;
 mod protocols;
 mod retries;
