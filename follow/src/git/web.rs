@@ -116,7 +116,7 @@ async fn send(mut request: RequestBuilder, access: &GitAccess) -> Result<Respons
     let advice = match status.as_u16() {
         200 if header("content-type").starts_with("application/x-git-upload-pack-") => return Ok(response),
         408 | 429 | 500.. => return Err(GitError::passing(format!("the server answers {status}"))),
-        300..400 => format!(
+        300..=399 => format!(
             "it redirects to {}; follow that address if you trust it",
             header("location").split("/info/refs").next().unwrap_or_default()
         ),

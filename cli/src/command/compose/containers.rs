@@ -38,6 +38,7 @@ async fn container_of(client: &Client, task: &Task) -> Result<Located, Fail> {
 }
 
 #[derive(clap::Args)]
+#[allow(clippy::duplicated_attributes, reason = "two arguments get the same change")]
 #[command(mut_arg("interactive", on_by_default), mut_arg("tty", on_by_default))]
 pub(super) struct ComposeExecArgs {
     #[command(flatten)]

@@ -29,6 +29,7 @@ use crate::render;
 const PLACEMENT_LIMIT: Duration = Duration::from_secs(60);
 
 #[derive(clap::Args)]
+#[allow(clippy::duplicated_attributes, reason = "two arguments get the same change")]
 #[command(mut_arg("interactive", on_by_default), mut_arg("tty", on_by_default))]
 #[command(mut_arg("force_recreate", |flag| flag.hide(true)))]
 pub(super) struct ComposeRunArgs {
