@@ -53,8 +53,16 @@ pub(crate) fn reconcile(
         return remove_all(scratch, id, now, ids);
     };
     let mut wake = Wake::default();
+    match job::removal_time(scratch, &service) {
+        Some(at) if at <= now => {
+            scratch.delete(model::object::Key::Service(id));
+            return remove_all(scratch, id, now, ids);
+        }
+        Some(at) => wake.at(at),
+        None => {}
+    }
     if service.is_stopped {
-        return stop_all(scratch, id, now);
+        return stop_all(scratch, id, now).into_iter().chain(wake.at).min();
     }
     let is_shut_out = leave::for_handover(scratch, &service, now, ids);
     let handing_over = leave::enforce(scratch, &service, now, &mut wake);

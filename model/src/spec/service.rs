@@ -9,6 +9,8 @@ use super::{
 
 /// Label of a job that runs one command beside a service of its stack. The value is the name of that service.
 pub const ONE_OFF_LABEL: &str = "rswarm.one-off";
+/// Label of such a job that the cluster removes after its end.
+pub const ONE_OFF_REMOVE_LABEL: &str = "rswarm.one-off.remove";
 
 /// A service as the user wants it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -58,6 +60,11 @@ impl ServiceSpec {
         runs_once
             .then(|| self.labels.get(ONE_OFF_LABEL))?
             .map(String::as_str)
+    }
+
+    /// Whether the cluster removes this job after its end.
+    pub fn is_removed_at_end(&self) -> bool {
+        self.one_off_of().is_some() && self.labels.contains_key(ONE_OFF_REMOVE_LABEL)
     }
 
     /// Writes the unused rollout settings of a job as the builds of `level` do, because earlier releases refuse any other form.

@@ -2,8 +2,8 @@
 
 use model::object::{Service, Task};
 use model::spec::{
-    ATTACHED_LABEL, ContainerSpec, Healthcheck, LogDriver, MountKind, ONE_OFF_LABEL, RestartCondition,
-    ServiceMode, ServiceSpec,
+    ATTACHED_LABEL, ContainerSpec, Healthcheck, LogDriver, MountKind, ONE_OFF_LABEL, ONE_OFF_REMOVE_LABEL,
+    RestartCondition, ServiceMode, ServiceSpec,
 };
 use model::{ServiceId, template};
 
@@ -113,7 +113,13 @@ pub(super) fn job(
         .extend(node.map(|node| format!("node.id=={node}")));
     ServiceSpec {
         name,
-        labels: [(ONE_OFF_LABEL.to_owned(), service.name.clone())].into(),
+        labels: [(ONE_OFF_LABEL.to_owned(), service.name.clone())]
+            .into_iter()
+            .chain(
+                how.remove
+                    .then(|| (ONE_OFF_REMOVE_LABEL.to_owned(), "true".to_owned())),
+            )
+            .collect(),
         mode: ServiceMode::ReplicatedJob {
             completions: 1,
             max_concurrent: 1,

@@ -159,7 +159,7 @@ pub(super) async fn run(
             Err(error) = watch_dependencies(client, &others, &known) => Err(error),
         }
     };
-    job::follow(client, (id, &name), start, how).await
+    job::follow(client, (id, &spec), start, how).await
 }
 
 /// Runs `up --exit-code-from`. The service `key` runs as a job, so that no restart hides its failure.

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use model::NodeId;
 use model::object::{Object, Task};
-use model::spec::NetworkAttachment;
+use model::spec::{NetworkAttachment, ServiceSpec};
 use model::task_state::TaskState;
 use proto::control::{GetInfoRequest, RemoveRequest, WatchRequest};
 use proto::host::ContainerConfig;
@@ -47,17 +47,17 @@ pub(super) async fn run(
     let id = create(client, &spec, false).await?;
     follow(
         client,
-        (&id, &spec.name),
+        (&id, &spec),
         wait_for_start(client, &id, Duration::ZERO),
         how,
     )
     .await
 }
 
-/// Shows the output of a new job, given by its ID and name, from its `start` until its end. Returns the exit code.
+/// Shows the output of a new job, given by its ID and spec, from its `start` until its end. Returns the exit code.
 pub(crate) async fn follow(
     client: &Client,
-    (id, name): (&str, &str),
+    (id, spec): (&str, &ServiceSpec),
     start: impl Future<Output = Result<Task, Fail>>,
     how: Follow,
 ) -> Result<u8, Fail> {
@@ -75,8 +75,9 @@ pub(crate) async fn follow(
             return Err(error);
         }
     };
+    let name = &spec.name;
     let leave = || {
-        if how.remove {
+        if how.remove && !spec.is_removed_at_end() {
             render::warn(&format!(
                 "--rm has no effect on a job that runs in the background: `rswarm service rm {name}` removes it"
             ));

@@ -22,6 +22,19 @@ use super::{
 use crate::calendar::CalendarOffset;
 use crate::state::{Scratch, State};
 
+/// Time for which a client can still read the output and the exit code of a job that is removed after its end.
+const REMOVAL_DELAY: std::time::Duration = std::time::Duration::from_secs(5 * 60);
+
+/// The time at which the cluster removes a job; `None` if it stays, or if its command may still run.
+pub(super) fn removal_time(state: &State, service: &Service) -> Option<Timestamp> {
+    let ended_at = service.job.as_ref()?.runs.last()?.ended_at?;
+    let goes = service.spec.is_removed_at_end()
+        && state
+            .tasks_of_service(service.id)
+            .all(|t| t.status.state.is_terminal());
+    goes.then_some(ended_at + REMOVAL_DELAY)
+}
+
 /// The first status of a new job. Without a schedule, a run starts at once; otherwise the status contains the time of
 /// the first run. Returns `None` if the service is not a job.
 ///

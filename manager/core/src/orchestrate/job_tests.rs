@@ -611,3 +611,25 @@ fn a_global_job_is_complete_only_after_it_ran_on_all_nodes() {
     run(&mut lost, 10);
     assert_eq!((last(&lost).state, last(&lost).failed), (RunState::Failed, 2));
 }
+
+#[test]
+fn the_cluster_removes_an_ended_one_off_job_that_asks_for_it() {
+    use model::spec::{ONE_OFF_LABEL, ONE_OFF_REMOVE_LABEL};
+    for (image, label, left) in [
+        ("exit", ONE_OFF_REMOVE_LABEL, 0),
+        ("a", ONE_OFF_REMOVE_LABEL, 1),
+        ("exit", "other", 1),
+    ] {
+        let (mut sim, mut spec) = (sim(1), job(image, 1, 1));
+        spec.labels
+            .extend([ONE_OFF_LABEL, label].map(|key| (key.to_owned(), "db".to_owned())));
+        sim.create(spec);
+        assert_eq!(sim.tasks("web").len(), 1);
+        sim.run(REMOVAL_DELAY.as_secs());
+        assert_eq!(
+            (sim.state.services().count(), sim.tasks("web").len()),
+            (left, left),
+            "{image} {label}"
+        );
+    }
+}
