@@ -7,9 +7,9 @@ use model::Timestamp;
 use model::object::{AcmeAccount, Certificate, Issuers, Secret, SignedChain};
 
 use super::choice::ChainChoice;
-use super::outcome::{CertificateOutcome, current, generation};
+use super::outcome::{CertificateOutcome, FailureCause, current, generation};
 use super::sources::{CertificateSources, automatic_names};
-use super::step::{AcmeCall, AcmeStep, LeaderClocks, LeaderFacts, back_off, next};
+use super::step::{AcmeCall, AcmeStep, LeaderClocks, LeaderFacts, back_off, next, refused};
 use crate::state::State;
 
 /// Maximum number of calls of the authority at the same time, and of orders in progress.
@@ -17,6 +17,10 @@ pub(super) const CALLS_MAX: usize = 8;
 /// Maximum number of orders and questions about renewals that begin within [`PACE_WINDOW`].
 pub(super) const PACE_MAX: usize = 60;
 const PACE_WINDOW: Duration = Duration::from_secs(60);
+/// Number of orders without a certificate within [`FRUITLESS_WINDOW`] from which the new names of a stack wait. All stacks share
+/// the limits of the authority.
+pub(super) const FRUITLESS_MAX: usize = 20;
+const FRUITLESS_WINDOW: Duration = Duration::from_secs(3600);
 /// Maximum number of steps in a plan that need no ACME authority. They fit into one entry of the log.
 pub(super) const LOCAL_STEPS_MAX: usize = 200;
 /// Time between two questions about a renewal if the authority names none (RFC 9773).
@@ -64,6 +68,10 @@ pub struct CertificatePlanner {
     ask_at: BTreeMap<String, Timestamp>,
     /// The times at which recent calls began that count for [`PACE_MAX`].
     begun: Vec<Timestamp>,
+    /// The stack of each host name.
+    stacks: BTreeMap<String, String>,
+    /// Stack, name and time of the orders that count for [`FRUITLESS_MAX`]. An order counts from its beginning, as it may be abandoned.
+    fruitless: Vec<(String, String, Timestamp)>,
 }
 
 impl CertificatePlanner {
@@ -76,6 +84,8 @@ impl CertificatePlanner {
             is_registering: false,
             ask_at: BTreeMap::new(),
             begun: Vec::new(),
+            stacks: BTreeMap::new(),
+            fruitless: Vec::new(),
         };
         planner.read_routes(state);
         planner
@@ -84,6 +94,30 @@ impl CertificatePlanner {
     /// Collects the names that need a certificate. Call this after the routes or the level have changed.
     pub fn read_routes(&mut self, state: &State) {
         self.sources.automatic = automatic_names(state);
+        self.stacks.clear();
+        for service in state.services() {
+            let Some(stack) = &service.owner else { continue };
+            let routes = service.spec.effective_routes();
+            self.stacks
+                .extend(routes.iter().map(|route| (route.host.clone(), stack.clone())));
+        }
+    }
+
+    /// Refuses the first certificate of a name whose stack has too many orders without success.
+    fn within_share(&self, state: &State, certificate: &Certificate, step: AcmeStep) -> AcmeStep {
+        if matches!(step, AcmeStep::Call(AcmeCall::Order { .. }))
+            && certificate.chains().all(|signed| signed.is_of_cluster())
+            && let Some(stack) = self.stacks.get(&certificate.name)
+            && self.fruitless.iter().filter(|(of, ..)| of == stack).count() >= FRUITLESS_MAX
+        {
+            return refused(
+                state,
+                format!(
+                    "the order waits, because {FRUITLESS_MAX} orders of stack {stack} have failed within an hour: correct or remove its failing routes"
+                ),
+            );
+        }
+        step
     }
 
     /// Collects the certificates in the secrets of routes. Call this before the first plan, and after the routes, the secrets or the
@@ -100,6 +134,8 @@ impl CertificatePlanner {
         clocks: LeaderClocks,
     ) -> CertificatePlan {
         let mut plan = CertificatePlan::default();
+        self.fruitless
+            .retain(|(.., at)| (*at..*at + FRUITLESS_WINDOW).contains(&clocks.wall));
         self.plan_account(state, clocks.wall, &mut plan);
         let (mut calls, mut missing) = (Vec::new(), self.sources.names());
         for certificate in state.certificates() {
@@ -121,7 +157,7 @@ impl CertificatePlanner {
             if self.calling.contains_key(&certificate.name) {
                 continue;
             }
-            match next(state, certificate, facts, clocks) {
+            match self.within_share(state, certificate, next(state, certificate, facts, clocks)) {
                 AcmeStep::Wait(at) => plan.wake_at(at),
                 AcmeStep::Call(call) => calls.push((&**certificate, call)),
                 step @ (AcmeStep::Sign | AcmeStep::Record(_)) => {
@@ -199,6 +235,10 @@ impl CertificatePlanner {
             }
             self.begun.extend(is_first.then_some(now));
             open += usize::from(is_first);
+            if let (AcmeCall::Order { .. }, Some(stack)) = (&call, self.stacks.get(&certificate.name)) {
+                self.fruitless
+                    .push((stack.clone(), certificate.name.clone(), now));
+            }
             self.calling.insert(certificate.name.clone(), generation(state));
             plan.steps.push((certificate.name.clone(), AcmeStep::Call(call)));
         }
@@ -206,7 +246,14 @@ impl CertificatePlanner {
 
     /// Takes note that a step has ended. The next plan must see the state with its outcome.
     pub fn finished(&mut self, name: &str, outcome: &CertificateOutcome, now: Timestamp) {
-        self.calling.remove(name);
+        let is_excused = matches!(outcome, CertificateOutcome::Issued { .. })
+            || matches!(outcome, CertificateOutcome::Failed(failure) if failure.cause != FailureCause::Refused);
+        if self.calling.remove(name).is_some()
+            && is_excused
+            && let Some(at) = self.fruitless.iter().rposition(|(_, of, _)| of == name)
+        {
+            self.fruitless.remove(at);
+        }
         if let CertificateOutcome::RenewalWindow { ask_after, .. } = outcome {
             let wait = ask_after.unwrap_or(ASK_EVERY).clamp(ASK_EVERY_MIN, ASK_EVERY_MAX);
             self.ask_at.insert(name.to_owned(), now + wait);

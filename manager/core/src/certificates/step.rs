@@ -178,7 +178,7 @@ fn renewal(
     }
 }
 
-fn refused(state: &State, message: String) -> AcmeStep {
+pub(super) fn refused(state: &State, message: String) -> AcmeStep {
     AcmeStep::Record(CertificateOutcome::Failed(AttemptFailure {
         cause: FailureCause::Refused,
         message,

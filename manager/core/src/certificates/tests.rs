@@ -14,7 +14,7 @@ use model::spec::{Route, ServiceSpec};
 use model::{Level, Timestamp};
 
 use super::dns_job::JOB_TIME_MAX;
-use super::planner::{CALLS_MAX, LOCAL_STEPS_MAX, PACE_MAX};
+use super::planner::{CALLS_MAX, FRUITLESS_MAX, LOCAL_STEPS_MAX, PACE_MAX};
 use super::step::{CONFIRMATION_WAIT_MAX, ORDER_AGE_MAX, UNUSED_AGE_MAX};
 use super::*;
 use crate::orchestrate_tests::{Sim, spec};
@@ -666,6 +666,40 @@ fn many_names_flood_neither_the_log_nor_the_authority() {
     assert_eq!(orders(world.now()), PACE_MAX - CALLS_MAX);
     assert_eq!(world.plan().wake, Some(world.wall + MINUTE));
     assert_eq!(orders(world.after(MINUTE)), PACE_MAX);
+}
+
+#[test]
+fn a_stack_whose_new_names_keep_failing_waits_alone() {
+    let mut world = World::with_acme(&[]);
+    let order = |world: &mut World, stack: &str, number: usize| {
+        let mut service = spec("a", 0);
+        service.name = format!("{stack}_web");
+        let host = format!("{stack}{number}.example.com");
+        service.routes = vec![Route {
+            host,
+            port: 80,
+            ..Route::default()
+        }];
+        let stack = model::spec::StackSpec {
+            namespace: stack.into(),
+            services: vec![service],
+            ..Default::default()
+        };
+        let sim = &mut world.sim;
+        let made = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        sim.admit(made);
+        world.planner.read_routes(&world.sim.state);
+        world.now().contains("Order")
+    };
+    assert!((0..=FRUITLESS_MAX).all(|n| order(&mut world, "good", n)));
+    world.failing = Some(("Validate", FailureCause::Refused));
+    assert!((0..FRUITLESS_MAX).all(|n| order(&mut world, "bad", n)));
+    world.failing = None;
+    assert!(!order(&mut world, "bad", 99));
+    assert!(world.status("bad99.example.com").error.contains("stack bad"));
+    assert!(order(&mut world, "good", 99));
+    world.after(60 * MINUTE);
+    assert_eq!(world.issues("bad99.example.com"), 1);
 }
 
 #[test]
