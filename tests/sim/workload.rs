@@ -5,7 +5,7 @@ use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_core::admit::Steer;
+use manager_core::admit::{Steer, Switch};
 use manager_core::{Action, Admitted, Refusal, RefusalKind, admit};
 use model::NanoCpus;
 use model::object::{Availability, Drain, Node, NodeState, Object, Service, StackPoint, Task, UpdateState};
@@ -13,7 +13,7 @@ use model::spec::{
     Concurrency, Dependency, DependencyCondition, FailureAction, FileTarget, Healthcheck, Mount, MountKind,
     NetProbe, NetworkAttachment, NetworkSpec, OnDisconnect, Placement, PlacementStrategy, PortSpec,
     PublishMode, Rebalance, RestartCondition, Route, RouteTls, STACK_LABEL, Schedule, SecretRef, SecretSpec,
-    ServiceMode, ServiceSpec, StackSpec, UpdateOrder,
+    ServiceMode, ServiceSpec, StackSpec, Starts, UpdateOrder,
 };
 use model::task_state::DesiredState;
 use model::{NetworkId, SecretId};
@@ -47,7 +47,7 @@ impl Cluster {
         let services: Vec<_> = self.state.services().cloned().collect();
         let some = self.rng.pick(&services);
         let is_stack_removed = self.state.stacks().any(|stack| stack.removed_at().is_some());
-        let choice = self.rng.below(25);
+        let choice = self.rng.below(28);
         match (choice, some) {
             (20, Some(s)) => {
                 let run = admit::run_job(&self.state, &s.spec.name, now);
@@ -99,8 +99,44 @@ impl Cluster {
             (21, Some(s)) => self.rebalance(&s),
             (22, _) => self.reset_volume(),
             (23, Some(s)) if !s.spec.mode.is_job() => self.change_routes(&s),
+            (25, Some(s)) => self.switch(&[s], Switch::Stop),
+            (26, Some(s)) if self.rng.percent(30) => self.switch(&[s], Switch::Restart),
+            (26, Some(_)) => self.switch(&services, Switch::Start),
+            (27, _) => self.up_again(),
             _ => Ok(()),
         }
+    }
+
+    fn switch(&mut self, services: &[Arc<Service>], switch: Switch) -> Result<(), String> {
+        let now = self.managers.log_now(self.now);
+        self.disturbed();
+        let names = Vec::from_iter(services.iter().map(|s| s.spec.name.clone()));
+        let kind = match switch {
+            Switch::Stop => "services stopped",
+            Switch::Start => "services started",
+            Switch::Restart | Switch::RestartAlone => "services restarted",
+        };
+        let made = admit::switch_services(&self.state, &names, switch, now);
+        self.ask(kind, made)
+    }
+
+    /// Deploys the services of the stack as they are, with an `up` that starts what is stopped or has ended.
+    fn up_again(&mut self) -> Result<(), String> {
+        let now = self.managers.log_now(self.now);
+        let mut wanted = stack("a", self.six());
+        let own = self.state.services().filter(|s| s.spec.name.starts_with("shop_"));
+        wanted.services = own.map(|s| (*s.spec).clone()).collect();
+        if wanted.services.is_empty() {
+            return Ok(());
+        }
+        wanted.secrets[0].data = self.rng.below(3).to_string().into();
+        wanted.starts = Some(Starts {
+            started: wanted.services.iter().map(|s| s.name.clone()).collect(),
+            ..Starts::default()
+        });
+        self.disturbed();
+        let made = admit::deploy_stack(&self.state, wanted, true, now, &mut self.rng);
+        self.ask("stacks started again", made)
     }
 
     /// Gives a service a route or takes it away. Services compete for two hosts, and those of the stack name its secret.
@@ -521,7 +557,7 @@ impl Cluster {
             .tasks_of_service(service.id)
             .filter(|t| t.is_ready() && t.desired == DesiredState::Running)
             .count();
-        idle && running == replicas as usize && self.dirty.is_empty()
+        idle && !service.is_stopped && running == replicas as usize && self.dirty.is_empty()
     }
 
     /// Activates, pauses or drains a random node, or changes its labels.
@@ -670,6 +706,10 @@ impl Cluster {
                 now,
             );
             self.ask("nodes activated", made)?;
+        }
+        let stopped = Vec::from_iter(self.state.services().filter(|s| s.is_stopped).cloned());
+        if !stopped.is_empty() {
+            self.switch(&stopped, Switch::Start)?;
         }
         let services: Vec<_> = self.state.services().cloned().collect();
         for service in services {
