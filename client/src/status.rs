@@ -28,6 +28,14 @@ pub fn not_ready(t: &Task) -> Option<String> {
     is_unready.then(|| line.chars().take(REASON_MAX).collect::<String>() + cut)
 }
 
+/// Returns the warning for a service or task whose health check lacks its program.
+pub fn missing_check(name: &str) -> String {
+    format!(
+        "{name} runs but is not healthy, because {}",
+        model::object::CheckStanding::ADVICE
+    )
+}
+
 /// Returns the progress of a task that fetches its image or runs a hook. The other steps of a start take milliseconds.
 pub fn slow_step(t: &Task) -> Option<&str> {
     let is_starting = matches!(t.status.state, TaskState::Preparing | TaskState::Starting);

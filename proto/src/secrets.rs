@@ -234,11 +234,11 @@ classify! {
     types::Task {
         id, meta, service, service_name, slot, spec, spec_version, node, desired, run_at_ms, status, addresses, host_ports,
         running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, service_labels, volumes, loss, spec_of,
-        was_lost
+        was_lost, must_pass_check
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by }
     types::ServiceSlot { service, slot }
-    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports }
+    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check }
     types::RoutePorts { open, closed }
     types::TaskPort { number, http2, tcp, tls }
     types::Network { id, meta, spec, subnets, vni, owner }

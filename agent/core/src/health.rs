@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use model::Timestamp;
+use model::object::CheckStanding;
 use model::spec::Healthcheck;
 
 /// Result of the health check of a running container.
@@ -59,6 +60,25 @@ pub fn lacks_program(exit_code: i32, output: &str) -> bool {
         .any(|words| output.contains(words));
     (exit_code == 127 && !is_of_loader)
         || (exit_code != 0 && !output.is_empty() && output.lines().all(is_of_shell))
+}
+
+/// Adds a failed probe to `standing`, and returns the health by which the task is treated. A check without its program says
+/// nothing about the service, so the task serves, as in Compose.
+pub fn excuse(standing: &mut CheckStanding, health: Health, lacks_program: bool) -> Health {
+    let is_over = health == Health::Unhealthy;
+    if lacks_program {
+        let found = if is_over {
+            CheckStanding::StillMissing
+        } else {
+            CheckStanding::Missing
+        };
+        *standing = found.max(*standing);
+    }
+    if standing.is_missing() && (lacks_program || !is_over) {
+        Health::Healthy
+    } else {
+        health
+    }
 }
 
 /// Tolerance for comparing timestamps, which are rounded to milliseconds.
@@ -193,6 +213,22 @@ mod tests {
             (1, "", false),
         ] {
             assert_eq!(lacks_program(code, output), wanted, "{output}");
+        }
+    }
+
+    #[test]
+    fn a_task_serves_from_the_first_probe_that_lacks_its_program() {
+        use CheckStanding::{Missing, Passed, StillMissing, Unknown};
+        use Health::{Healthy, Starting, Unhealthy};
+        for (mut standing, health, lacks, wanted) in [
+            (Unknown, Starting, false, (Starting, Unknown)),
+            (Unknown, Starting, true, (Healthy, Missing)),
+            (Missing, Unhealthy, true, (Healthy, StillMissing)),
+            (Missing, Starting, false, (Healthy, Missing)),
+            (Missing, Unhealthy, false, (Unhealthy, Missing)),
+            (Passed, Unhealthy, true, (Unhealthy, Passed)),
+        ] {
+            assert_eq!((excuse(&mut standing, health, lacks), standing), wanted);
         }
     }
 

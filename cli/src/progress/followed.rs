@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::object::{Activity, Service, SlotKey, Task, UpdateState};
+use model::object::{Activity, CheckStanding, Service, SlotKey, Task, UpdateState};
 use model::route_ports::{PortStanding, checked_ports};
 use model::spec::RestartCondition;
 use model::task_state::TaskState;
@@ -318,6 +318,18 @@ impl Followed {
         self.service.job.is_none()
             && !self.service.is_between_specs()
             && self.tasks.values().any(Task::is_live)
+    }
+
+    /// How long a wanted task has lacked the program of its health check; `None` if no task does.
+    pub(super) fn missing_check(&self) -> Option<CheckStanding> {
+        let wanted = self
+            .tasks
+            .values()
+            .filter(|t| t.is_live() && self.service.is_current(t));
+        wanted
+            .map(Task::check_standing)
+            .filter(|check| check.is_missing())
+            .max()
     }
 
     pub(super) fn has_failures(&self) -> bool {

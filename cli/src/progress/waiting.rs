@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use client::time;
-use model::object::{Key, NodeState, Object};
+use model::object::{CheckStanding, Key, NodeState, Object};
 use model::spec::DependencyCondition;
 use model::units::format_duration;
 use model::{NodeId, ServiceId, TaskId};
@@ -51,6 +51,7 @@ struct Entry<'a> {
     stable_at: Option<Instant>,
     /// The exit code, once the service has a result.
     code: Option<u8>,
+    has_warned_of_check: bool,
 }
 
 /// The services of one command.
@@ -153,6 +154,7 @@ impl<'a> Waiting<'a> {
                     display: Display::new(self.output, target.label, is_brief),
                     stable_at: None,
                     code: None,
+                    has_warned_of_check: false,
                 });
                 entry.followed.put_service((*service).clone(), target);
                 Some(id)
@@ -185,6 +187,11 @@ impl<'a> Waiting<'a> {
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };
+        if !entry.has_warned_of_check && entry.followed.missing_check().is_some() {
+            entry.has_warned_of_check = true;
+            self.output
+                .warn(&client::status::missing_check(entry.followed.name()));
+        }
         // A task that fails later than its monitoring period has converged once. Other services may still wait for its end.
         if entry.code == Some(0) && self.on_crashes != OnCrashes::KeepWaiting && entry.followed.is_crashing()
         {
@@ -362,11 +369,11 @@ impl<'a> Waiting<'a> {
             .map(|e| &e.followed)
             .chain(self.open().filter(|f| crashes(f)));
         let mut stuck: BTreeSet<&str> = causes.map(Followed::name).collect();
-        // A service that has ended is never healthy.
-        let done = self
-            .entries
-            .values()
-            .filter(|e| e.code == Some(0) && e.followed.is_done());
+        // A service that has ended, or whose check cannot run, is never healthy.
+        let done = self.entries.values().filter(|e| {
+            e.code == Some(0)
+                && (e.followed.is_done() || e.followed.missing_check() == Some(CheckStanding::StillMissing))
+        });
         let done: BTreeSet<&str> = done.map(|e| e.followed.name()).collect();
         let mut texts: Vec<String> = (self.open().filter(|f| crashes(f)))
             .map(|f| {

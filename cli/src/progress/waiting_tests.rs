@@ -356,3 +356,35 @@ fn up_waits_for_the_end_of_a_migration_but_not_for_a_program_that_ends_again_and
     );
     assert_eq!(got, Some((FAILED, "db".to_owned())));
 }
+
+#[test]
+fn a_check_that_still_lacks_its_program_ends_the_wait_of_dependents() {
+    use model::object::CheckStanding::{Missing, StillMissing};
+    let all = services((Any, 0), Some(Healthy));
+    let targets = NAMES.map(|label| Target {
+        service: label,
+        label,
+        known: None,
+        by_hand: false,
+    });
+    let output = ProgressOutput::Quiet;
+    for (check, code) in [(Missing, None), (StillMissing, Some(FAILED))] {
+        let mut waiting = Waiting::new(
+            all.iter().map(|s| s.id).zip(&targets).collect(),
+            &output,
+            OnCrashes::GiveUp,
+        );
+        let mut objects = Vec::from_iter(
+            all.iter()
+                .zip([Running, Ready, Ready])
+                .map(|(s, state)| task(s, 0, state, 0)),
+        );
+        if let Object::Task(db) = &mut objects[0] {
+            Arc::make_mut(db).status.container.get_or_insert_default().check = check;
+        }
+        objects.extend(all.iter().map(|s| Object::Service(Arc::new(s.clone()))));
+        assert!(waiting.apply(true, objects, &[]).is_ok());
+        waiting.pass_time(Instant::now());
+        assert_eq!(waiting.result().map(|waited| waited.code), code);
+    }
+}

@@ -308,6 +308,9 @@ pub(crate) fn make_task(
         || configs.any(|config| config.spec.is_template)
         || secrets.any(|secret| secret.spec.is_template);
     let service_labels = uses_labels.then(|| scratch.parts_of(&service.spec).1);
+    let must_pass_check = spec.available_at_start
+        && spec_version == service.spec_version
+        && update::replaces_healthy(scratch, service, slot);
     scratch.put(Object::Task(Arc::new(Task {
         id,
         meta: Meta {
@@ -325,6 +328,7 @@ pub(crate) fn make_task(
         run_at,
         status: TaskStatus::new(now),
         iteration,
+        must_pass_check,
         ..Task::default()
     })));
     id

@@ -141,7 +141,7 @@ impl Dirty {
             _ => None,
         };
         let (before, after) = (task(before), task(after));
-        let far = |t: &Arc<Task>| (t.status.state, t.status.unready, t.desired);
+        let far = |t: &Arc<Task>| (t.status.state, t.status.unready, t.desired, t.check_standing());
         let Some(either) = after.as_ref().or(before.as_ref()) else {
             return;
         };

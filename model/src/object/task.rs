@@ -73,6 +73,8 @@ pub struct Task {
     pub loss: TaskLoss,
     /// Whether the task has ever been lost with its node. Only from [`crate::Level::SILENT_DAEMONS`] on.
     pub was_lost: bool,
+    /// Whether the task replaces one whose health check has passed. Then a check without its program is a failure.
+    pub must_pass_check: bool,
 }
 
 /// How a task is lost with its node. Only from [`crate::Level::SILENT_DAEMONS`] on.
@@ -115,6 +117,7 @@ impl Default for Task {
             volumes: Vec::new(),
             loss: TaskLoss::None,
             was_lost: false,
+            must_pass_check: false,
         }
     }
 }
@@ -164,6 +167,15 @@ impl Task {
     /// Whether the task runs and its readiness check does not fail.
     pub fn is_ready(&self) -> bool {
         self.is_running() && !self.status.unready
+    }
+
+    /// What the node has reported about the health check.
+    pub fn check_standing(&self) -> CheckStanding {
+        self.status
+            .container
+            .as_ref()
+            .map(|c| c.check)
+            .unwrap_or_default()
     }
 
     /// Name of the task: `web.1`, or `web.<node id>` for a global service.
@@ -268,6 +280,33 @@ pub struct ContainerStatus {
     /// Whether each port of the routes has accepted a connection and its handshake. Absent until the task runs, and below
     /// [`crate::Level::READY_ROUTES`].
     pub route_ports: Option<BTreeMap<TaskPort, bool>>,
+    /// What is known about the health check. Unknown below [`crate::Level::READY_ROUTES`].
+    pub check: CheckStanding,
+}
+
+/// What is known about the health check of a task of a Compose project. It only grows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum CheckStanding {
+    /// There is no check, or no result.
+    #[default]
+    Unknown,
+    /// The container lacks the program of the check, and may still install it.
+    Missing,
+    /// The program is still missing after all retries.
+    StillMissing,
+    /// The check has passed at least once.
+    Passed,
+}
+
+impl CheckStanding {
+    /// The cause and the way out if the program is missing.
+    pub const ADVICE: &str =
+        "the image lacks the program of its health check: add the program, or correct or disable the check";
+
+    /// Whether the task runs without being healthy.
+    pub fn is_missing(self) -> bool {
+        matches!(self, Self::Missing | Self::StillMissing)
+    }
 }
 
 #[cfg(test)]

@@ -266,6 +266,7 @@ impl Worker {
             oom_killed: false,
             exposed_port: self.read_exposed_port().await,
             route_ports: None,
+            check: self.task.check_standing(),
         });
         match info.state {
             // The config of this container was only in the memory of the earlier agent, so the container is created
@@ -531,6 +532,7 @@ impl Worker {
                     oom_killed: false,
                     exposed_port: self.exposed_port,
                     route_ports: None,
+                    check: self.task.check_standing(),
                 });
                 self.local.seen = Seen::Running(Health::Starting);
                 let started = self.restarts.clone().unwrap_or_else(|| "started".into());

@@ -92,6 +92,9 @@ async fn rows(client: &Client, members: &[&Member], whole: bool) -> Result<Vec<V
     let mut all = Vec::new();
     for member in members {
         for task in member.tasks(client, None).await? {
+            if task.is_live() && task.check_standing().is_missing() {
+                render::warn(&client::status::missing_check(&task.name()));
+            }
             all.push(async move { row(client, member, &task, whole).await });
         }
     }

@@ -260,7 +260,15 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
     let by = match dependency.condition {
         DependencyCondition::Started => started(state, service),
         DependencyCondition::Healthy => in_each_slot(state, service, "ready", |t| {
-            t.is_ready() && t.desired == DesiredState::Running
+            t.is_ready() && t.desired == DesiredState::Running && !t.check_standing().is_missing()
+        })
+        .map_err(|why| {
+            let mut tasks = state.tasks_of_service(service.id);
+            if tasks.any(|t| t.is_live() && t.check_standing().is_missing()) {
+                model::object::CheckStanding::ADVICE.into()
+            } else {
+                why
+            }
         }),
         DependencyCondition::Completed if service.spec.mode.is_job() => run_completed(state, service),
         DependencyCondition::Completed => {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::Level;
-use model::object::UpdateState;
+use model::object::{CheckStanding, UpdateState};
 use model::spec::{
     DEPENDENCIES_MAX, DependencyCondition, RestartCondition, ServiceMode, ServiceSpec, StackSpec, UpdateOrder,
 };
@@ -709,4 +709,51 @@ fn a_service_is_restarted_once_after_its_dependency_was_rolled() {
         (numbers(&sim), sim.rollout()),
         ([5, 6, 6, 1], Some(UpdateState::Paused))
     );
+}
+
+fn report_check(sim: &mut Sim, check: CheckStanding) {
+    let task = sim.tasks("db")[0];
+    let mut status = task.status.clone();
+    status.container.get_or_insert_default().check = check;
+    status.at = sim.now;
+    let actions = vec![Action::TaskStatus {
+        node: task.node.expect("placed"),
+        task: task.id,
+        status,
+    }];
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions,
+    });
+}
+
+#[test]
+fn a_check_without_its_program_is_not_healthy() {
+    let mut sim = sim();
+    sim.create(named_as("db", spec("a", 1)));
+    report_check(&mut sim, CheckStanding::Missing);
+    sim.create(needs(&[on("db", Healthy)], spec("a", 1)));
+    let why = task_waits(&sim.state, sim.tasks("web")[0]);
+    assert!(why.is_some_and(|why| why.contains("lacks the program")));
+    report_check(&mut sim, CheckStanding::Passed);
+    sim.run(5);
+    assert_eq!(sim.running().len(), 1);
+}
+
+#[test]
+fn only_the_successor_of_a_healthy_task_must_pass_its_check() {
+    for check in [
+        CheckStanding::Unknown,
+        CheckStanding::Missing,
+        CheckStanding::Passed,
+    ] {
+        let (mut sim, mut db) = (sim(), named_as("db", spec("a", 1)));
+        db.task.available_at_start = true;
+        sim.create(db);
+        report_check(&mut sim, check);
+        change(&mut sim, "db", |s| s.task.container.image = "b".into()).expect("valid");
+        sim.run(1);
+        let must_pass = sim.tasks("db").iter().any(|t| t.must_pass_check);
+        assert_eq!(must_pass, check == CheckStanding::Passed);
+    }
 }

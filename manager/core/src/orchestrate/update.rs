@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::ids::IdSource;
-use model::object::{Activity, Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
+use model::object::{Activity, CheckStanding, Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::spec::{FailureAction, PortSpec, TaskSpec, UpdateConfig, UpdateOrder};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
@@ -188,6 +188,20 @@ pub(super) fn spec_for_slot(
         }
     }
     (scratch.parts_of(&service.spec).0, service.spec_version)
+}
+
+/// Whether an update replaces a task of this slot whose health check has passed. Failed attempts hand this on, because the history
+/// is short. A rollback may return to a check without its program.
+pub(super) fn replaces_healthy(state: &State, service: &Service, slot: SlotKey) -> bool {
+    let phase = service.update.as_ref().map(|u| u.state);
+    matches!(
+        phase,
+        Some(UpdateState::Updating | UpdateState::Paused | UpdateState::Canary)
+    ) && state
+        .tasks_of_service(service.id)
+        .filter(|t| t.slot == slot && (t.running_at.is_some() || t.must_pass_check))
+        .max_by_key(|t| t.meta.created_at)
+        .is_some_and(|t| t.running_at.is_none() || t.check_standing() == CheckStanding::Passed)
 }
 
 fn config_of(state: &State, service: &Service, status: &UpdateStatus) -> UpdateConfig {

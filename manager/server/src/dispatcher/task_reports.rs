@@ -60,6 +60,7 @@ impl TaskReports {
                 && state.level() < Level::READY_ROUTES
             {
                 container.route_ports = None;
+                container.check = model::object::CheckStanding::Unknown;
             }
             changes_state(&state, node, task, &status).then_some(Action::TaskStatus { node, task, status })
         });

@@ -1,8 +1,9 @@
 //! Starts the health check, the readiness check and the disk limit of a running container, and reacts to their results.
 
 use agent_core::Seen;
-use agent_core::health::{Health, ProbeCounter, failure};
+use agent_core::health::{Health, ProbeCounter, excuse, failure};
 use agent_core::readiness::WINDOW;
+use model::object::CheckStanding;
 use model::units::format_duration;
 
 use super::{Worker, disk_limit, secrets};
@@ -85,18 +86,31 @@ impl Worker {
                     mut health,
                     output,
                     lacks_program,
+                    is_success,
                     ..
                 } = verdict;
-                // Such a check says nothing about the service, and Compose runs the container.
-                if health == Health::Unhealthy && lacks_program && self.task.spec.available_at_start {
-                    health = Health::Healthy;
+                if self.task.spec.available_at_start
+                    && let Some(container) = &mut self.container
+                {
+                    if is_success {
+                        container.check = CheckStanding::Passed;
+                    } else if !self.task.must_pass_check {
+                        health = excuse(&mut container.check, health, lacks_program);
+                    }
                 }
                 if let Seen::Running(seen) = &mut self.local.seen {
                     let has_passed = std::mem::replace(seen, health) == Health::Healthy;
                     if health == Health::Unhealthy {
                         // The task stops in any case, so a later success must not give it connections again.
                         self.checks.health = None;
-                        self.unhealthy = Some(failure(&output, has_passed));
+                        self.unhealthy = Some(if lacks_program && self.task.must_pass_check {
+                            format!(
+                                "unhealthy container: {}. Last probe: {output}",
+                                CheckStanding::ADVICE
+                            )
+                        } else {
+                            failure(&output, has_passed)
+                        });
                     }
                 }
             }

@@ -263,6 +263,7 @@ impl Worker {
     pub(super) fn container_status(&self) -> Option<ContainerStatus> {
         Some(ContainerStatus {
             route_ports: self.local.served.then(|| self.ports.found.clone()),
+            check: self.task.check_standing().max(self.container.as_ref()?.check),
             ..self.container.clone()?
         })
     }
