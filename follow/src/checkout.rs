@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use deploy::{EntryKind, Files, FolderEntry, ReadError};
 use model::spec::SECRET_MAX;
+use parking_lot::Mutex;
 use tempfile::TempDir;
 
 use crate::sops;
@@ -21,6 +22,8 @@ const LINKS_MAX: usize = 40;
 const READ_MAX: usize = 4 << 20;
 /// Most bytes of the pointer that stands for a file of Git LFS.
 const POINTER_MAX: usize = 1024;
+/// Shortest word that is hidden. Shorter ones would hide the numbers of lines.
+const HIDDEN_MIN: usize = 3;
 
 /// The files of one commit. They never change, and the last clone deletes them.
 #[derive(Clone)]
@@ -28,6 +31,12 @@ pub struct Checkout {
     folder: Arc<TempDir>,
     submodules: Arc<BTreeSet<PathBuf>>,
     identity: Option<[u8; 32]>,
+    /// The words that only decryption has shown.
+    secret_words: Arc<Mutex<BTreeSet<String>>>,
+}
+
+fn ends_word(sign: char) -> bool {
+    !sign.is_alphanumeric()
 }
 
 fn read_error(error: io::Error) -> ReadError {
@@ -55,6 +64,7 @@ impl Checkout {
             folder: Arc::new(folder),
             submodules: Arc::new(submodules.into_iter().collect()),
             identity: None,
+            secret_words: Arc::default(),
         }
     }
 
@@ -88,6 +98,28 @@ impl Checkout {
             }
         }
         Ok(self.on_disk(&context))
+    }
+
+    /// Hides decrypted values in a message. It goes by words, because a message may quote a part, such as the text after a `$`.
+    pub(crate) fn without_secrets(&self, message: &str) -> String {
+        let (secret, mut clean) = (self.secret_words.lock(), String::new());
+        for part in message.split_inclusive(ends_word) {
+            let word = part.trim_end_matches(ends_word);
+            let is_secret = secret.contains(word)
+                || clean.ends_with('\\') && word.get(1..).is_some_and(|rest| secret.contains(rest));
+            clean.push_str(if is_secret { "***" } else { word });
+            clean.push_str(&part[word.len()..]);
+        }
+        clean
+    }
+
+    fn note_secrets(&self, stored: &[u8], plain: &[u8]) {
+        let (stored, plain) = (String::from_utf8_lossy(stored), String::from_utf8_lossy(plain));
+        let public: BTreeSet<&str> = stored.split(ends_word).collect();
+        let unescaped = plain.replace("\\n", "\n");
+        let words = plain.split(ends_word).chain(unescaped.split(ends_word));
+        let secret = words.filter(|word| word.len() >= HIDDEN_MIN && !public.contains(word));
+        self.secret_words.lock().extend(secret.map(str::to_owned));
     }
 
     fn on_disk(&self, inner: &Path) -> PathBuf {
@@ -180,13 +212,21 @@ impl Files for Checkout {
         let mut bytes = self
             .stored(&inner)?
             .ok_or(ReadError::TooLarge(max.min(READ_MAX)))?;
+        if bytes.starts_with(b"\0GITCRYPT\0") {
+            return Err(refusal(
+                &inner,
+                "is encrypted with git-crypt, which the cluster cannot decrypt: encrypt it with SOPS",
+            ));
+        }
         if let Some(file) = sops::SopsFile::recognise(&bytes) {
             let identity = self
                 .identity
                 .ok_or_else(|| refusal(&inner, "is encrypted, but not for this stack: add the age recipient that `rswarm follow recipient` prints"))?;
-            bytes = file
+            let plain = file
                 .decrypt(&inner, &identity)
                 .map_err(|error| ReadError::Other(error.to_string()))?;
+            self.note_secrets(&bytes, &plain);
+            bytes = plain;
             // A larger file would travel as a config, which users can read.
             if bytes.len() > SECRET_MAX {
                 return Err(refusal(
@@ -258,6 +298,7 @@ mod tests {
         }
         for (name, text) in [
             ("web/page", "one"),
+            ("locked", "\0GITCRYPT\0abc"),
             ("web/key", ENCRYPTED),
             ("big/film", "version https://git-lfs.github.com/spec/v1\n"),
         ] {
@@ -297,6 +338,7 @@ mod tests {
             ("up/missing", "up leads out"),
             ("whole", "whole leads out"),
             ("../outside", "../outside leads out"),
+            ("locked", "git-crypt"),
             ("circle", "in a circle"),
             ("lib/module/code", "lib/module is a submodule"),
             ("big/film", "big/film is in Git LFS"),
@@ -319,6 +361,10 @@ mod tests {
         assert!(files.read(path, 9999).is_err());
         let files = files.with_identity([7; 32]);
         assert_eq!(files.read(path, 9).unwrap(), b"s3cret\0\xff\n");
+        assert_eq!(
+            files.without_secrets("data: `$s3cret`, a\\ns3cret"),
+            "data: `$***`, a\\***"
+        );
         assert_eq!(files.entry(path).unwrap().mode & 0o007, 0);
         assert_eq!(files.encrypted(path).unwrap(), ENCRYPTED.as_bytes());
         assert_eq!(files.encrypted("/repository/web/page"), None);

@@ -1,8 +1,7 @@
 //! Asks Git servers for commits, with none of the settings, keys and variables of this host.
 //!
-//! A host name is looked up here. Polls, `ssh` and `git` connect only to the addresses that were checked.
+//! A host name is looked up here. Polls, `ssh` and `git` connect only to the addresses that were checked, or to the HTTP proxy.
 
-mod address;
 mod refs;
 mod ssh;
 mod web;
@@ -17,17 +16,19 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use image::{CommitError, CommitFetch, CommitLimits};
+use image::{CommitError, CommitFetch, CommitLimits, Tether, proxy_for};
+use manager_server::GitAddress;
 use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use self::address::GitAddress;
 use crate::checkout::Checkout;
 
 /// Longest poll.
 const POLL_LIMIT: Duration = Duration::from_secs(30);
+/// Longest lookup of a server behind a proxy. Such a network may have no name server that answers.
+const LOOKUP_LIMIT: Duration = Duration::from_secs(3);
 /// Longest download of a commit.
 const FETCH_LIMIT: Duration = Duration::from_secs(600);
 /// The largest commit. Checkouts share a disk with the state of the cluster.
@@ -170,6 +171,16 @@ struct KnownServer {
     client: Option<reqwest::Client>,
 }
 
+/// Looks up a server. The result is empty if only its proxy can do so.
+async fn addresses_of(address: &GitAddress) -> io::Result<Vec<IpAddr>> {
+    let lookup = resolver::lookup(address.host());
+    if matches!(address, GitAddress::Web(url) if proxy_for(url).is_some()) {
+        let found = timeout(LOOKUP_LIMIT, lookup).await;
+        return Ok(found.ok().and_then(Result::ok).unwrap_or_default());
+    }
+    lookup.await
+}
+
 /// The answer of a server.
 struct RefListing {
     packets: Vec<u8>,
@@ -184,7 +195,9 @@ pub struct Git {
     folder: PathBuf,
     /// The same folder, for the sockets of `ssh`, whose paths must be short.
     opened: File,
-    /// By host name and authority.
+    /// The group of all `ssh` that poll, from the first one on.
+    tether: Mutex<Option<Tether>>,
+    /// By server and authority.
     servers: Mutex<BTreeMap<(String, String), KnownServer>>,
     limits: CommitLimits,
 }
@@ -205,6 +218,7 @@ impl Git {
         Ok(Self {
             opened: File::open(&folder)?,
             folder: folder.canonicalize()?,
+            tether: Mutex::default(),
             servers: Mutex::default(),
             limits: LIMITS,
         })
@@ -215,7 +229,10 @@ impl Git {
     /// # Errors
     /// [`GitError`], after at most 30 seconds.
     pub async fn keys_to_pin(address: &str, access: &GitAccess) -> Result<Option<String>, GitError> {
-        let (GitAddress::Ssh(place), true) = (GitAddress::read(address)?, access.host_keys.is_empty()) else {
+        let (GitAddress::Ssh(place), true) = (
+            GitAddress::read(address).map_err(GitError::lasting)?,
+            access.host_keys.is_empty(),
+        ) else {
             return Ok(None);
         };
         let scan = async {
@@ -240,7 +257,7 @@ impl Git {
         reference: &str,
         access: &GitAccess,
     ) -> Result<String, GitError> {
-        let parsed = GitAddress::read(address)?;
+        let parsed = GitAddress::read(address).map_err(GitError::lasting)?;
         if refs::is_id(reference) {
             return Ok(reference.to_ascii_lowercase());
         }
@@ -262,7 +279,7 @@ impl Git {
         commit: &str,
         access: &GitAccess,
     ) -> Result<Checkout, GitError> {
-        let parsed = GitAddress::read(address)?;
+        let parsed = GitAddress::read(address).map_err(GitError::lasting)?;
         let fetched = timeout(
             FETCH_LIMIT,
             self.fetch(&parsed, reference, commit.to_owned(), access),
@@ -279,7 +296,12 @@ impl Git {
         access: &GitAccess,
     ) -> Result<RefListing, GitError> {
         let names = refs::whole_names(reference)?;
-        let key = (address.host().to_owned(), access.ca.clone());
+        // The scheme and the port choose the proxy.
+        let server = match address {
+            GitAddress::Web(url) => url.origin().ascii_serialization(),
+            GitAddress::Ssh(place) => place.host.clone(),
+        };
+        let key = (server, access.ca.clone());
         let listed = timeout(POLL_LIMIT, self.ask(&key, address, &names, access)).await;
         let listed = listed.unwrap_or_else(|_| Err(GitError::late(POLL_LIMIT)));
         if listed.as_ref().is_err_and(|error| error.is_passing) {
@@ -304,13 +326,23 @@ impl Git {
             Some(server) => server,
             None => KnownServer {
                 since: Instant::now(),
-                addresses: resolver::lookup(address.host()).await?,
+                addresses: addresses_of(address).await?,
                 client: None,
             },
         };
         access.check(&server.addresses)?;
         let listing = match address {
             GitAddress::Web(url) => {
+                // The proxy looks the name up again. Only a certificate shows that it has reached no service of a host.
+                if access.may_reach.is_some()
+                    && url.scheme() == "http"
+                    && url.domain().is_some()
+                    && proxy_for(url).is_some()
+                {
+                    return Err(GitError::lasting(
+                        "this stack may use the proxy only with HTTPS: write https://, or ask an administrator to add the server to NO_PROXY",
+                    ));
+                }
                 let client = match server.client.take() {
                     Some(client) => client,
                     None => web::client(address.host(), &server.addresses, &access.ca)?,
@@ -319,12 +351,22 @@ impl Git {
             }
             GitAddress::Ssh(place) => {
                 let sockets = path_of(&self.opened)?;
-                ssh::list(place, &server.addresses, &sockets, access).await?
+                let group = self.ssh_group()?;
+                ssh::list(place, &server.addresses, &sockets, group, access).await?
             }
         };
         server.addresses.sort_by_key(|ip| *ip != listing.peer);
         self.servers.lock().insert(key.clone(), server);
         Ok(listing)
+    }
+
+    fn ssh_group(&self) -> io::Result<i32> {
+        let mut kept = self.tether.lock();
+        let tether = match kept.take() {
+            Some(tether) => tether,
+            None => Tether::start(&self.folder, ssh::CLOSE_ALL)?,
+        };
+        Ok(kept.insert(tether).group())
     }
 
     async fn fetch(

@@ -29,7 +29,7 @@ use crate::up;
 const DEPLOYS_MAX: usize = 16;
 /// Maximum number of builds at a time: half of those that a node accepts.
 const BUILDS_MAX: usize = 4;
-/// Pause before the next attempt to empty the folder of checkouts. The `git` of a killed daemon may still write there.
+/// Pause before the next attempt to empty the folder of checkouts.
 const FOLDER_RETRY: Duration = Duration::from_secs(10);
 /// Shortest time from the start of a poll to one for a webhook. All webhooks of that time share one poll.
 const WEBHOOK_GAP: Duration = Duration::from_secs(1);
@@ -165,7 +165,7 @@ impl PollWorker {
                     tracing::info!("{}: {version} is deployed", seen.subject());
                     return PollEnd::Settled;
                 };
-                // The cause may quote a decrypted file, so the log does not get it.
+                // The cause may quote the files, so the log does not get it.
                 tracing::warn!(
                     "{}: {version} is not deployed: `{}` shows the cause",
                     seen.subject(),
@@ -336,6 +336,7 @@ impl Poller {
                     .iter()
                     .map(|text| format!("\nwarning: {text}")),
             );
+            error.cause = checkout.without_secrets(&error.cause);
             error
         })
     }

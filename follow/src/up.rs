@@ -67,9 +67,15 @@ pub(crate) async fn deploy(
     if !seen.deployed.is_empty() && changes_nothing(client, frontend, request.clone()).await? {
         drop_starts(&mut request);
     }
+    let warnings: Vec<String> = frontend
+        .warnings
+        .borrow()
+        .iter()
+        .map(|text| frontend.checkout.without_secrets(text))
+        .collect();
     let seen = Follow {
         builds: frontend.built.take().by_inputs,
-        warnings: frontend.warnings.clone().into_inner(),
+        warnings,
         ..seen.clone()
     };
     crash::point("follow.before_deploy");

@@ -14,8 +14,13 @@ use crate::setback::Setback;
 
 /// Maximum size of a body, in bytes. GitHub sends no larger one. The body is hashed as it arrives, and not kept.
 const BODY_MAX: usize = 25 << 20;
-/// Headers with the HMAC-SHA256 of the body, in hexadecimal digits.
-const SIGNATURES: [&str; 3] = ["x-hub-signature-256", "x-forgejo-signature", "x-gitea-signature"];
+/// Headers with the HMAC-SHA256 of the body, in hexadecimal digits. The last one is that of Bitbucket.
+const SIGNATURES: [&str; 4] = [
+    "x-hub-signature-256",
+    "x-forgejo-signature",
+    "x-gitea-signature",
+    "x-hub-signature",
+];
 /// The header in which GitLab sends the secret itself.
 const TOKEN: &str = "x-gitlab-token";
 
@@ -110,6 +115,7 @@ mod tests {
             (Some(secret), SIGNATURES[0], signed, text, None),
             (Some(secret), SIGNATURES[1], &signed[7..], text, None),
             (Some(secret), SIGNATURES[2], &signed[7..], text, None),
+            (Some(secret), SIGNATURES[3], signed, text, None),
             (Some(secret), TOKEN, secret, text, None),
             (Some(secret), SIGNATURES[0], signed, "Hello", Some(403)),
             (Some(secret), SIGNATURES[0], &signed[..70], text, Some(403)),

@@ -21,6 +21,7 @@ mod store;
 mod archive;
 mod build;
 mod registry;
+mod tether;
 
 pub use archive::{CommitRequest, ImportRequest, LoadError, LoadedImage, SaveError};
 pub use build::{
@@ -35,9 +36,10 @@ pub use reference::{Reference, ReferenceError};
 pub use registry::{
     DownloadError, FoundRepository, LayerPeers, LayerProgress, LayerStream, OnProgress, Progress,
     PullRequest, PulledImage, PushRequest, PushedImage, Registries, RegistryError, RegistryImage,
-    RegistryLogin, RegistrySettings, ServerVerifier, own_certificate, split_search,
+    RegistryLogin, RegistrySettings, ServerVerifier, own_certificate, proxy_for, split_search,
 };
 pub use store::{
     ContextFile, Disk, DiskShare, HistoryLine, Image, ImageOffer, ImageStore, ImageSummary, InventoryImage,
     LayerJob, OfferedLayer, PruneRequest, Pruned, Removed, StoreError, bytes_below, id_of, runs_here,
 };
+pub use tether::Tether;

@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 pub use auth::RegistryLogin;
 pub use error::RegistryError;
 pub use file::DownloadError;
+pub use proxy::proxy_for;
 pub use pull::{LayerPeers, LayerStream, PullRequest, PulledImage};
 pub use push::{PushRequest, PushedImage};
 pub use search::{FoundRepository, split_search};

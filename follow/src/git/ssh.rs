@@ -9,6 +9,7 @@ use std::process::Stdio;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use manager_server::{GitAddress, SshPlace};
 use ring::digest::{SHA256, digest};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -16,10 +17,12 @@ use tokio::net::UnixStream;
 use tokio::net::unix::pipe::Receiver;
 use tokio::process::Command;
 
-use super::address::{GitAddress, SshPlace};
 use super::{GitAccess, GitError, MemoryFiles, RefListing, refs, setting};
 
-/// Seconds after which an unused connection ends by itself, also if this process was killed.
+/// Ends the shared connections in a folder. Their processes have left the group in which they began.
+pub(super) const CLOSE_ALL: &str =
+    r#"for s in ./*; do [ -S "$s" ] && ssh -F /dev/null -S "$s" -O exit server; done"#;
+/// Seconds after which an unused connection ends by itself.
 const IDLE_SECONDS: u32 = if cfg!(test) { 5 } else { 330 };
 /// Most bytes of messages or host keys that are read.
 const TEXT_MAX: usize = 16 << 10;
@@ -95,11 +98,12 @@ pub(super) fn for_git(
     ))
 }
 
-/// Asks the first address that answers for all references. `sockets` is the folder for shared connections.
+/// Asks the first address that answers for all references. `sockets` is the folder for shared connections, and `group` the process group.
 pub(super) async fn list(
     place: &SshPlace,
     peers: &[IpAddr],
     sockets: &str,
+    group: i32,
     access: &GitAccess,
 ) -> Result<RefListing, GitError> {
     if access.secret.is_empty() || access.host_keys.trim().is_empty() {
@@ -109,7 +113,7 @@ pub(super) async fn list(
     }
     let mut failure = GitError::passing("the server has no address");
     for &peer in peers {
-        match ask(place, peer, sockets, access).await {
+        match ask(place, peer, sockets, group, access).await {
             Ok(packets) => {
                 return Ok(RefListing {
                     packets,
@@ -204,7 +208,13 @@ pub(super) async fn ask_shared(socket: &str, command: &str) -> io::Result<Vec<u8
     read(Some(output), refs::LIST_MAX).await
 }
 
-async fn ask(place: &SshPlace, peer: IpAddr, sockets: &str, access: &GitAccess) -> Result<Vec<u8>, GitError> {
+async fn ask(
+    place: &SshPlace,
+    peer: IpAddr,
+    sockets: &str,
+    group: i32,
+    access: &GitAccess,
+) -> Result<Vec<u8>, GitError> {
     // Only a caller who could open a connection may share it.
     let login = format!(
         "{:?}",
@@ -230,6 +240,7 @@ async fn ask(place: &SshPlace, peer: IpAddr, sockets: &str, access: &GitAccess) 
     // The program opens the connection, or names the cause of the failure.
     let mut memory = MemoryFiles::default();
     let mut child = program("ssh")?
+        .process_group(group)
         .arg("-F")
         .arg(settings(place, peer, access, &mut memory)?)
         .arg("-oControlMaster=auto")

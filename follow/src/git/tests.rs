@@ -176,7 +176,7 @@ async fn http_polls_keep_their_connection_and_failures_say_whether_they_pass() {
     ] {
         assert!(!fails(&git, &at(path), &access, words).await);
     }
-    assert!(!fails(&git, &at("2"), &token("wrong"), "401").await);
+    assert!(!fails(&git, &at("2"), &token("wrong"), "USER:TOKEN").await);
     assert!(!fails(&git, &at("2"), &token("a\nkey"), "several lines").await);
     assert!(
         !fails(
@@ -315,6 +315,7 @@ fn an_address_names_a_server_and_nothing_else() {
     for (text, path) in [
         ("git@h.test:a/b.git", "a/b.git"),
         ("ssh://h.test:2/~me/a", "~me/a"),
+        ("git@h.test:v3/a/My%20Shop/b", "v3/a/My%20Shop/b"),
         ("me@[fd00::1]:/a", "/a"),
     ] {
         assert!(
@@ -323,10 +324,11 @@ fn an_address_names_a_server_and_nothing_else() {
         );
         for bytes in mutations::of(text.as_bytes(), 1000) {
             if let Ok(GitAddress::Ssh(place)) = GitAddress::read(&String::from_utf8_lossy(&bytes)) {
+                assert!(!place.user.contains('%') && !place.host.contains('%'));
                 assert!(
                     ![place.user, place.host, place.path]
                         .concat()
-                        .contains(['\'', '"', ' ', '\n', '%'])
+                        .contains(['\'', '"', ' ', '\n'])
                 );
             }
         }
@@ -335,6 +337,8 @@ fn an_address_names_a_server_and_nothing_else() {
         "/a",
         "file:///a",
         "ext::a",
+        "https://h.test/a b",
+        "https://h.test/a?token=b",
         "git://h.test/a",
         "git@h.test::a",
         "git@h.test://a",

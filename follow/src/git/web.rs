@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use image::ServerVerifier;
+use image::{ServerVerifier, proxy_for};
+use manager_server::GitAddress;
 use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, Response, Url};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 
-use super::address::GitAddress;
 use super::{GitAccess, GitError, MemoryFiles, RefListing, SERVER_KEPT, refs, setting};
 
 /// Longest wait for a connection, for all addresses of a server together.
@@ -24,7 +24,7 @@ const REDIRECTS_MAX: usize = 5;
 /// Most idle connections to one server.
 const IDLE_MAX: usize = 4;
 
-/// Creates a client that connects only to these addresses.
+/// Creates a client that connects only to these addresses, or to the proxy of the daemon.
 pub(super) fn client(host: &str, addresses: &[IpAddr], ca: &str) -> Result<Client, GitError> {
     let mut verifier = ServerVerifier::of_system();
     let certificates = CertificateDer::pem_slice_iter(ca.as_bytes()).map_while(Result::ok);
@@ -55,7 +55,7 @@ pub(super) fn client(host: &str, addresses: &[IpAddr], ca: &str) -> Result<Clien
     resolver::http_client()
         .resolve_to_addrs(host, &addresses)
         .tls_backend_preconfigured(tls)
-        .no_proxy()
+        .proxy(reqwest::Proxy::custom(proxy_for))
         .redirect(within_server)
         .connect_timeout(CONNECT_LIMIT)
         .pool_idle_timeout(SERVER_KEPT)
@@ -120,10 +120,16 @@ async fn send(mut request: RequestBuilder, access: &GitAccess) -> Result<Respons
             "it redirects to {}; follow that address if you trust it",
             header("location").split("/info/refs").next().unwrap_or_default()
         ),
-        401 | 403 | 404 if access.secret.is_empty() => {
+        407 => "the proxy needs a login: add it to HTTP_PROXY of the daemon".into(),
+        // Azure DevOps sends its login page with 203.
+        203 | 401 | 403 | 404 if access.secret.is_empty() => {
             "the repository does not exist, or it needs a token".into()
         }
-        401 | 403 | 404 => "the repository does not exist, or the token may not read it".into(),
+        401 | 403 if !access.secret.contains(&b':') => {
+            "the token may not read the repository, or it needs its user, as at Bitbucket: write USER:TOKEN"
+                .into()
+        }
+        203 | 401 | 403 | 404 => "the repository does not exist, or the token may not read it".into(),
         _ => "it does not speak Git's smart protocol; check the address".into(),
     };
     Err(GitError::lasting(format!(
@@ -194,7 +200,9 @@ pub(super) fn for_git(
     if !access.ca.is_empty() {
         set("sslCAInfo", memory.add(&access.ca)?);
     }
-    if let Some(name) = url.domain() {
+    if let Some(proxy) = proxy_for(url) {
+        set("proxy", proxy.into());
+    } else if let Some(name) = url.domain() {
         // Git before 2.37 ignores `curloptResolve`. Then only the certificate keeps a request from another address.
         if url.scheme() == "http" && address.set_ip_host(peer).is_ok() {
             set("extraHeader", format!("Host: {}", url.authority()));

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 use std::{fmt, fs};
 
-use rustix::process::{Pid, Signal, kill_process_group};
+use crate::tether::Tether;
 
 pub use untrusted::{CommitError, CommitFetch, CommitLimits};
 
@@ -322,9 +322,11 @@ fn supervise(
     for name in REPOSITORY_VARIABLES {
         command.env_remove(name);
     }
-    if cancelled.is_some() {
+    let tether = cancelled.map(|_| Tether::start(Path::new("/"), "")).transpose();
+    let tether = tether.map_err(|error| format!("cannot start /bin/sh for git: {error}"))?;
+    if let Some(tether) = &tether {
         command
-            .process_group(0)
+            .process_group(tether.group())
             .env("GIT_HTTP_LOW_SPEED_LIMIT", "1")
             .env("GIT_HTTP_LOW_SPEED_TIME", SILENCE_LIMIT);
     }
@@ -336,15 +338,15 @@ fn supervise(
         match process.try_wait().map_err(|error| error.to_string())? {
             Some(status) => break status,
             None if cancelled.is_some_and(|cancelled| cancelled()) => {
-                end_group(&mut process);
+                end_group(tether.as_ref(), &mut process);
                 return Err("the build was cancelled".to_owned());
             }
             None if cancelled.is_some() && began.elapsed() > TIME_MAX => {
-                end_group(&mut process);
+                end_group(tether.as_ref(), &mut process);
                 return Err(format!("it took more than {} minutes", TIME_MAX.as_secs() / 60));
             }
             None if cancelled.is_some() && errors.metadata().is_ok_and(|file| file.len() > ERRORS_MAX) => {
-                end_group(&mut process);
+                end_group(tether.as_ref(), &mut process);
                 return Err("its server sends messages without end".to_owned());
             }
             None => thread::sleep(CHECK_EVERY),
@@ -356,8 +358,10 @@ fn supervise(
 }
 
 /// Ends `git` and the programs that it has started, which would go on without it.
-fn end_group(process: &mut Child) {
-    let _ = kill_process_group(Pid::from_child(process), Signal::KILL);
+fn end_group(tether: Option<&Tether>, process: &mut Child) {
+    if let Some(tether) = tether {
+        tether.kill();
+    }
     let _ = process.wait();
 }
 

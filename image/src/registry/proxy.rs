@@ -8,7 +8,7 @@ use reqwest::Url;
 use super::settings::is_loopback;
 
 /// Returns the proxy for an address; `None` if the request goes directly to the server.
-pub(super) fn proxy_for(url: &Url) -> Option<Url> {
+pub fn proxy_for(url: &Url) -> Option<Url> {
     choose(url, &|name| std::env::var(name).ok())
 }
 

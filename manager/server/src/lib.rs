@@ -41,6 +41,7 @@ mod age_keys;
 mod ca;
 mod chain_report;
 mod clock;
+mod git_address;
 mod https_client;
 mod membership;
 mod random;
@@ -50,6 +51,7 @@ mod timings;
 
 pub use age_keys::recipient as age_recipient;
 pub use ca::{CaError, TokenError};
+pub use git_address::{GitAddress, SshPlace};
 pub use leader::write_queue::WriteError;
 pub use manager_core::events::ClusterEvent;
 pub use membership::Membership;

@@ -407,6 +407,15 @@ fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
             "Profiles": r.profiles, "Variables": r.variables, "Prune": r.prune, "Build": r.build,
         })
     });
+    let version = if is_whole {
+        record.deployed.clone()
+    } else {
+        short(&record.deployed)
+    };
+    let (version, deployed) = match record.deployed_at {
+        None if !version.is_empty() => (String::new(), Some(format!("{version} was rolled back"))),
+        at => (version, at.map(|at| time::ago(at.0))),
+    };
     json!({
         "Name": record.name,
         "Kind": if record.is_service() { "service" } else { "stack" },
@@ -415,8 +424,8 @@ fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
         "RightsOf": record.owner.name,
         "Until": end.map(Timestamp::rfc3339).unwrap_or_default(),
         "Warnings": record.warnings,
-        "Version": if is_whole { record.deployed.clone() } else { short(&record.deployed) },
-        "Deployed": record.deployed_at.map(|at| time::ago(at.0)),
+        "Version": version,
+        "Deployed": deployed,
         "State": state,
         "Cause": if is_whole { cause.as_str() } else { cause.lines().next().unwrap_or_default() },
         "FailedAttempts": record.failure.as_ref().map_or(0, |failure| failure.count),

@@ -189,29 +189,13 @@ fn check_interval(interval: Duration) -> Result<(), &'static str> {
         .ok_or("the interval must be between 1s and 168h")
 }
 
-/// No message repeats the URL, which may contain a password.
+/// The server has checked the URL, with the parser that the polls use.
 fn check_repository(repository: &FollowedRepository, host_keys: &str) -> Result<(), &'static str> {
-    const FORMS: &str =
-        "write the repository as https://HOST/PATH, http://HOST/PATH, ssh://USER@HOST/PATH or USER@HOST:PATH";
     let FollowedRepository {
         url, reference, path, ..
     } = repository;
     let is_word =
         |text: &str| !text.starts_with('-') && text.chars().all(|c| !c.is_whitespace() && !c.is_control());
-    let (is_ssh, server) = match url.split_once("://") {
-        Some((scheme @ ("https" | "http" | "ssh"), rest)) => {
-            (scheme == "ssh", rest.split('/').next().unwrap_or_default())
-        }
-        Some(_) => return Err(FORMS),
-        None => (
-            true,
-            url.split_once(':')
-                .filter(|(server, _)| server.contains('@'))
-                .ok_or(FORMS)?
-                .0,
-        ),
-    };
-    let (login, host) = server.rsplit_once('@').unwrap_or(("", server));
     let lists = [&repository.files, &repository.env_files, &repository.profiles];
     let texts = (lists.into_iter().flatten()).chain(
         repository
@@ -224,18 +208,6 @@ fn check_repository(repository: &FollowedRepository, host_keys: &str) -> Result<
         .map(|text| text.len() + 1)
         .sum();
     let problems = [
-        (
-            host.is_empty() || server.contains('/') || !is_word(url) || !is_word(server) || !is_word(host),
-            FORMS,
-        ),
-        (
-            login.contains(':') || !is_ssh && !login.is_empty() || url.contains('?'),
-            "all users of the stack see the URL, so it takes no login: put USER:TOKEN into a secret, and name it with --secret",
-        ),
-        (
-            is_ssh && repository.secret.is_empty(),
-            "ssh needs a key: put the private key into a secret, and name it with --secret",
-        ),
         (
             !is_word(reference),
             "the text after # must be the name of a branch or a tag",

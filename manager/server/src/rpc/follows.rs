@@ -7,7 +7,7 @@ use manager_core::Kind;
 use manager_core::access::Sight;
 use manager_core::access::follow::{self, FollowOrder};
 use model::access::Role;
-use model::object::{Confidential, Follow};
+use model::object::{Confidential, Follow, FollowedRepository};
 use proto::control as wire;
 use proto::control::follows_server::Follows;
 use tonic::{Request, Response, Status};
@@ -17,6 +17,7 @@ use super::status::refused;
 use super::writes::RequestOrigin;
 use crate::age_keys;
 use crate::clock::wall_clock;
+use crate::git_address::GitAddress;
 use crate::node::Manager;
 use crate::random::random_bytes;
 
@@ -47,6 +48,13 @@ fn listed(sight: Sight<'_>, mut record: Follow) -> wire::ListedFollow {
     }
 }
 
+fn check_address(repository: &FollowedRepository) -> Result<(), &'static str> {
+    if matches!(GitAddress::read(&repository.url)?, GitAddress::Ssh(_)) && repository.secret.is_empty() {
+        return Err("ssh needs a key: put the private key into a secret, and name it with --secret");
+    }
+    Ok(())
+}
+
 impl Follows for FollowsRpc {
     async fn follow_stack(&self, request: Request<wire::FollowStackRequest>) -> RpcResult<wire::UpdateReply> {
         let origin = RequestOrigin::of(&request).naming(Kind::Stack, [&request.get_ref().stack]);
@@ -59,6 +67,12 @@ impl Follows for FollowsRpc {
             owner: origin.actor.clone(),
             ..Follow::default()
         };
+        if let Some(Err(why)) = wanted.repository.as_ref().map(check_address) {
+            return Err(Status::invalid_argument(format!(
+                "stack {:.80} cannot follow this repository: {why}",
+                wanted.name
+            )));
+        }
         let written = self.0.write(origin, move |state, _, _| {
             follow::follow_stack(Sight::new(state, &rights), wanted.clone())
         });

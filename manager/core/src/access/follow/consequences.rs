@@ -79,6 +79,8 @@ fn end(state: &State, more: &mut Admitted, follow: &Follow) {
 
 fn pause(state: &State, more: &mut Admitted, mut follow: Follow, by: &Actor) {
     follow.paused = format!("after a rollback by {:.128}", by.name);
+    // A version without a time was rolled back. It stays in the record, so that no poll deploys it again.
+    follow.deployed_at = None;
     more.warnings.push(pause_notice(&follow));
     put(state, more, follow);
 }

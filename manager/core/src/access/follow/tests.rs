@@ -99,6 +99,7 @@ fn each_commit_is_deployed_once_until_a_rollback_pauses_and_a_removal_ends() {
     );
     assert!(orders(&mut sim, "admin", FollowOrder::Resume));
     assert!(!shop(&sim).wants("b") && shop(&sim).wants("c"));
+    assert_eq!(shop(&sim).deployed_at, None);
 
     let removal = admit::remove_stacks(&sim.state, &["shop".into()]);
     assert!(written(&mut sim, removal, false));
@@ -144,10 +145,6 @@ fn a_following_needs_a_server_the_role_and_the_right_to_its_secret() {
     sim.admit(created);
     for (grant, url, secret, wanted) in [
         ("admin", "git@git.test:shop.git", "key", "admitted"),
-        ("admin", "ssh://git@git.test:22/shop", "", "needs a key"),
-        ("admin", "/srv/shop", "", "write the repository"),
-        ("admin", "file:///srv/shop", "", "write the repository"),
-        ("admin", "https://token@git.test/shop", "", "takes no login"),
         ("deploy:shop", "https://git.test/shop", "key", "not found"),
         ("deploy:blog", "https://git.test/shop", "", "E_ROLE"),
     ] {
