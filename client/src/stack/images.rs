@@ -238,6 +238,11 @@ fn goes_back((id, built_ms): (&str, u64), (running, running_ms): (&str, u64)) ->
     ImageRef::parse(running).digest != Some(id) && built_ms < running_ms
 }
 
+/// Whether the registry itself has answered, and with the image that was pulled.
+fn confirms(newest: &ResolvedImage, pulled: &str) -> bool {
+    newest.warning.is_none() && ImageRef::parse(&newest.image).digest == ImageRef::parse(pulled).digest
+}
+
 async fn answer<F: Frontend>(
     client: &Client<F::Error>,
     frontend: &F,
@@ -283,6 +288,11 @@ async fn find<F: Frontend>(
                     }
                     (Some(pulled), Some(kept)) if pulled.1 < kept.1 || pulled == kept => {}
                     _ => {
+                        // Reproducible builds all have the same time, so only the registry knows their order.
+                        let newest = images::resolve(client, name, frontend.login(name).await?).await?;
+                        if confirms(&newest, &found.image) {
+                            return Ok(found);
+                        }
                         found.warning = Some(format!(
                             "the image stays, because the pulled {name} is not known to be newer: --pull always takes that of the registry"
                         ))
@@ -306,6 +316,19 @@ mod tests {
     use deploy::{Build, Problem, ServiceBuild};
 
     use super::*;
+
+    #[test]
+    fn only_the_registry_confirms_a_pulled_image() {
+        let [a, b] = [1, 2].map(|byte| format!("box:1@{}", model::spec::ImageId([byte; 32])));
+        for (image, warning, wanted) in [(&a, None, true), (&b, None, false), (&a, Some("silent"), false)] {
+            let newest = ResolvedImage {
+                image: image.clone(),
+                is_found: true,
+                warning: warning.map(str::to_owned),
+            };
+            assert_eq!(confirms(&newest, &a), wanted, "{image} {warning:?}");
+        }
+    }
 
     #[test]
     fn only_another_and_older_build_is_a_step_back() {
