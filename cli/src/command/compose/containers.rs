@@ -116,8 +116,14 @@ pub(super) async fn cp(client: &Client, project: &Deployed, args: ComposeCpArgs)
             "standard input can be copied to only one replica of {key}: choose it with --index"
         )));
     }
-    for task in tasks {
+    for task in &tasks {
         cp::run(client, args.copy.with_container(&task.id.to_string())).await?;
+    }
+    let mounts = &tasks[0].spec.container.mounts;
+    if is_destination && !is_kept(path, mounts, mounts) {
+        render::warn(&format!(
+            "{path} is in no volume of {key}: only files in volumes and mounted folders outlive a stop or restart"
+        ));
     }
     Ok(0)
 }

@@ -176,7 +176,8 @@ pub(super) async fn up_until_end(
     }
     options.selection.keys.push(key.clone());
     let no_deps = options.selection.no_deps;
-    let chosen = files::convert(options.clone(), &options.selection.keys, !no_deps)?.stack;
+    // A dependency that the command does not name goes on, because the rest of the project may use it.
+    let chosen = files::convert(options.clone(), &options.selection.keys, false)?.stack;
     let own = deploy::service_name(&chosen.namespace, &key);
     let others = Vec::from_iter(
         chosen
