@@ -6,6 +6,8 @@ use crate::NodeId;
 
 /// Maximum size of a source, in bytes. The history of a stack has room for 16 of this size.
 pub const STACK_SOURCE_BYTES: usize = 512 << 10;
+/// The beginning of a value in a file of SOPS. A source keeps such a file, and only the deploy of a commit decrypts it.
+pub const SOPS_MARK: &str = "ENC[AES256_GCM,";
 
 /// The place from which a stack was deployed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

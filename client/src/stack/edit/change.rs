@@ -4,15 +4,12 @@ use std::collections::BTreeSet;
 
 use deploy::{BuildWhen, Converted};
 use model::object::Object;
-use model::spec::{FileSpec, NetworkSpec, ServiceSpec, StackSpec};
+use model::spec::{FileSpec, NetworkSpec, SOPS_MARK, ServiceSpec, StackSpec};
 use model::{ConfigId, SecretId};
 
 use super::merge;
 use super::stand_ins::STAND_IN;
 use crate::stack::frontend::StackError;
-
-/// The beginning of a value in a file of SOPS. A source keeps such a file, and only the deploy of a commit decrypts it.
-const ENCRYPTED: &str = "ENC[AES256_GCM,";
 
 fn unknown(what: &str, name: &str) -> StackError {
     StackError::Refused(format!(
@@ -42,7 +39,7 @@ fn files<const IS_SECRET: bool>(
             .filter(|name| !changed.contains(name) && (wanted.contains(name) || !had.contains(name))),
     );
     let lacking = edited.iter().find(|file| {
-        [STAND_IN, ENCRYPTED]
+        [STAND_IN, SOPS_MARK]
             .iter()
             .any(|mark| String::from_utf8_lossy(&file.data).contains(*mark))
     });
@@ -182,8 +179,8 @@ pub(super) fn apply(
     stack.networks.extend(new.cloned());
     for spec in &mut stack.services {
         let text = format!("{spec:?}");
-        let had_encrypted = |object: &Object| matches!(object, Object::Service(is) if is.spec.name == spec.name && format!("{:?}", is.spec).contains(ENCRYPTED));
-        if text.contains(STAND_IN) || (text.contains(ENCRYPTED) && !live.iter().any(had_encrypted)) {
+        let had_encrypted = |object: &Object| matches!(object, Object::Service(is) if is.spec.name == spec.name && format!("{:?}", is.spec).contains(SOPS_MARK));
+        if text.contains(STAND_IN) || (text.contains(SOPS_MARK) && !live.iter().any(had_encrypted)) {
             return Err(unknown("service", &spec.name));
         }
         // In a request, another number asks for new tasks, and an id for one version of a file.

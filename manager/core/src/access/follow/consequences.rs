@@ -3,7 +3,7 @@
 use model::Level;
 use model::audit::Actor;
 use model::object::{FOLLOW_IMAGE_LABEL, Follow, Key, Object, Service};
-use model::spec::{ImageId, ImageRef};
+use model::spec::{ImageId, ImageRef, SOPS_MARK, StackOrigin};
 
 use super::{check_interval, pause_notice, put, warn_of_end, write};
 use crate::admit::{Admitted, Refusal, level};
@@ -13,7 +13,7 @@ use crate::txn::Action;
 /// Completes the permitted change of the user `by`. `is_rollback` says that each new spec in it is an earlier one.
 ///
 /// # Errors
-/// [`Refusal`] if a service cannot follow its image.
+/// [`Refusal`] if a service cannot follow its image, or a change by hand has encrypted values.
 pub fn add_consequences(
     state: &State,
     mut admitted: Admitted,
@@ -28,6 +28,14 @@ pub fn add_consequences(
         admitted.txn.expect.iter().all(|(written, _)| *written != key)
     };
     for action in actions {
+        if let Action::Put(object) = action
+            && let Some(stack) = object.stack()
+            && !is_rollback
+            && is_from_commit(state, stack)
+            && is_by_hand(false, stack)
+        {
+            check_decrypted(state, stack, object)?;
+        }
         if let Action::Put(Object::Service(service)) = action {
             if service.spec.labels.contains_key(FOLLOW_IMAGE_LABEL) && is_by_hand(true, &service.spec.name) {
                 of_service(state, &mut more, service, by, is_rollback)?;
@@ -64,6 +72,38 @@ pub fn add_consequences(
     admitted.txn.actions.extend(more.txn.actions);
     admitted.warnings.extend(more.warnings);
     Ok(admitted)
+}
+
+fn is_from_commit(state: &State, stack: &str) -> bool {
+    let source = state.stack(stack).and_then(|stack| stack.source());
+    state.follow(false, stack).is_some()
+        || source.is_some_and(|source| matches!(source.origin, StackOrigin::Commit { .. }))
+}
+
+fn has_encrypted_value(object: &Object) -> bool {
+    if let Object::Secret(secret) = object {
+        String::from_utf8_lossy(&secret.spec.data).contains(SOPS_MARK)
+    } else if let Object::Config(config) = object {
+        String::from_utf8_lossy(&config.spec.data).contains(SOPS_MARK)
+    } else {
+        // A variable can stand in any field.
+        matches!(object, Object::Service(service) if format!("{:?}", service.spec).contains(SOPS_MARK))
+    }
+}
+
+/// An `up` in a clone of the repository would replace each password by its encrypted text.
+fn check_decrypted(state: &State, stack: &str, object: &Object) -> Result<(), Refusal> {
+    if !has_encrypted_value(object)
+        || state
+            .object(object.key())
+            .is_some_and(|old| has_encrypted_value(&old))
+    {
+        return Ok(());
+    }
+    Err(Refusal::invalid(format!(
+        "stack {stack} was not changed: {} would get a value that SOPS has encrypted, and only the deploy of a commit decrypts it: push the change, or run `sops decrypt` on the files first",
+        object.name()
+    )))
 }
 
 fn end(state: &State, more: &mut Admitted, follow: &Follow) {

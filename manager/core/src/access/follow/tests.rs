@@ -107,6 +107,33 @@ fn each_commit_is_deployed_once_until_a_rollback_pauses_and_a_removal_ends() {
 }
 
 #[test]
+fn a_deploy_by_hand_gives_a_followed_stack_no_encrypted_value() {
+    let (mut sim, encrypted) = (following(), "ENC[AES256_GCM,data:ZZE=]");
+    for row @ (name, variable, secret, is_ok) in [
+        ("shop", "plain", "plain", true),
+        ("shop", encrypted, "plain", false),
+        ("shop", "plain", encrypted, false),
+        ("blog", encrypted, encrypted, true),
+    ] {
+        let mut service = spec("a", 1);
+        service.name = format!("{name}_web");
+        service.task.container.env = vec![format!("KEY={variable}")];
+        let stack = StackSpec {
+            namespace: name.into(),
+            services: vec![service],
+            secrets: vec![SecretSpec {
+                name: format!("{name}_key"),
+                data: secret.into(),
+                ..SecretSpec::default()
+            }],
+            ..StackSpec::default()
+        };
+        let decision = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        assert_eq!(written(&mut sim, decision, false), is_ok, "{row:?}");
+    }
+}
+
+#[test]
 fn failures_are_bounded_and_polls_without_news_write_nothing() {
     let mut sim = following();
     let failed = FollowReport::Failed {
