@@ -110,6 +110,13 @@ fn digest_of_inputs(
     Ok(base64::engine::general_purpose::STANDARD.encode(sum.finish()))
 }
 
+/// Whether a found image is from no registry. Then only a build can bring the code of a new commit.
+fn is_own_image(found: &str, builds: &Labels) -> bool {
+    ImageRef::parse(found)
+        .digest
+        .is_none_or(|digest| builds.values().any(|id| id == digest))
+}
+
 /// Refuses the settings that would lend a repository more than its stack has. The builder judges the instructions of the Dockerfile.
 fn confine(build: &Build, options: &mut BuildOptions, may_reach_host: bool) -> Result<(), &'static str> {
     (options.without_host_keys, options.without_host_network) = (true, !may_reach_host);
@@ -248,6 +255,10 @@ impl Frontend for CommitFrontend<'_> {
 
     const HAS_OWN_LOGINS: bool = false;
 
+    fn builds_again(&self, found: &str) -> bool {
+        is_own_image(found, &self.seen.builds)
+    }
+
     async fn login(&self, image: &str) -> Result<Option<RegistryAuth>, Setback> {
         Ok(self.follower.registry_login(self.seen, image))
     }
@@ -274,6 +285,18 @@ impl Frontend for CommitFrontend<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_image_of_a_registry_replaces_the_build() {
+        let builds = Labels::from([("inputs".to_owned(), "sha256:a".to_owned())]);
+        for (found, is_own) in [
+            ("web:1", true),
+            ("web:1@sha256:a", true),
+            ("web:1@sha256:b", false),
+        ] {
+            assert_eq!(is_own_image(found, &builds), is_own, "{found}");
+        }
+    }
 
     #[test]
     fn only_what_a_build_gets_changes_its_digest() {

@@ -38,6 +38,11 @@ pub trait Frontend: Messages {
     /// Whether [`Self::login`] knows logins that the nodes lack.
     const HAS_OWN_LOGINS: bool = true;
 
+    /// Whether a service with both `image` and `build` is built although this image was found for it.
+    fn builds_again(&self, _found: &str) -> bool {
+        false
+    }
+
     /// Returns the user's login for the registry of an image; absent if there is none.
     fn login(&self, image: &str) -> impl Future<Output = Result<Option<RegistryAuth>, Self::Error>>;
 

@@ -311,7 +311,9 @@ impl<F: Frontend> Deploy<'_, F> {
         .await?;
         let wanted = (0..keys.len()).filter(|n| match when(*n) {
             BuildWhen::Always => true,
-            BuildWhen::Missing => found.get(n).is_some_and(|(_, image)| !image.is_found),
+            BuildWhen::Missing => found
+                .get(n)
+                .is_some_and(|(_, image)| !image.is_found || self.frontend.builds_again(&image.image)),
             BuildWhen::Never => false,
         });
         let wanted = wanted.filter_map(|n| Some((n, images[n].build.as_ref()?)));
