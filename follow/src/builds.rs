@@ -58,10 +58,10 @@ struct ContextFolder(PathBuf, IgnoreRules);
 
 impl ContextFolder {
     fn of(checkout: &Checkout, path: &str, dockerfile: Option<&str>) -> Result<Self, Setback> {
-        let folder = checkout
-            .build_context(path)
-            .map_err(|error| Setback::lasting(format!("read {path}: {error}")))?;
         let rules = build_context::ignore_rules(checkout, path, dockerfile).map_err(Setback::lasting)?;
+        let folder = checkout
+            .build_context(path, &rules)
+            .map_err(|error| Setback::lasting(format!("read {path}: {error}")))?;
         Ok(Self(folder, rules))
     }
 

@@ -8,6 +8,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
 use deploy::{EntryKind, Files, FolderEntry, ReadError};
+use image::IgnoreRules;
 use model::spec::SECRET_MAX;
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -78,23 +79,32 @@ impl Checkout {
     /// The caller must not follow the links in it.
     ///
     /// # Errors
-    /// The path is no folder of the repository, or the folder is incomplete: it has a submodule or a file of Git LFS.
-    pub fn build_context(&self, path: &str) -> Result<PathBuf, ReadError> {
+    /// The path is no folder of the repository, or the folder is incomplete: the rules keep a submodule or a file of Git LFS.
+    pub fn build_context(&self, path: &str, rules: &IgnoreRules) -> Result<PathBuf, ReadError> {
         let context = self.resolve(path)?;
-        let mut open = vec![context.clone()];
-        while let Some(folder) = open.pop() {
-            self.refuse_submodule(&folder)?;
-            for entry in fs::read_dir(self.on_disk(&folder)).map_err(read_error)? {
-                let entry = entry.map_err(read_error)?;
-                let (found, path) = (
-                    entry.metadata().map_err(read_error)?,
-                    folder.join(entry.file_name()),
-                );
-                if found.is_dir() {
-                    open.push(path);
-                } else if found.is_file() && found.len() <= POINTER_MAX as u64 {
-                    self.stored(&path)?;
-                }
+        let mut suspects = Vec::new();
+        client::build_context::walk(&self.on_disk(&context), rules, |real, name| {
+            let found = fs::symlink_metadata(real)?;
+            if found.is_dir() || found.is_file() && found.len() <= POINTER_MAX as u64 {
+                suspects.push((context.join(name), found.is_dir()));
+            }
+            Ok(())
+        })
+        .map_err(read_error)?;
+        for (inner, is_folder) in suspects {
+            if is_folder {
+                self.refuse_submodule(&inner)?;
+            } else {
+                self.stored(&inner)?;
+            }
+        }
+        // A rule with `!` can ask for files of an excluded submodule.
+        for inner in self.submodules.iter() {
+            if inner
+                .strip_prefix(&context)
+                .is_ok_and(|name| rules.may_keep_below(&name.to_string_lossy()))
+            {
+                self.refuse_submodule(inner)?;
             }
         }
         Ok(self.on_disk(&context))
@@ -327,7 +337,17 @@ mod tests {
                 .iter()
                 .all(|entry| entry.kind == EntryKind::File)
         );
-        assert!(files.build_context("/repository/site").unwrap().ends_with("web"));
+        let (all, some) = (
+            IgnoreRules::default(),
+            IgnoreRules::parse("big\nlib/module").unwrap(),
+        );
+        assert!(files.build_context(ROOT, &some).is_ok());
+        assert!(
+            files
+                .build_context("/repository/site", &all)
+                .unwrap()
+                .ends_with("web")
+        );
         assert!(
             files
                 .read(around.path().join("outside").to_str().unwrap(), 99)
@@ -350,7 +370,10 @@ mod tests {
             assert!(error.contains(words), "{path}: {error}");
         }
         for path in ["up", "lib", "big", "web/page"] {
-            assert!(files.build_context(&format!("{ROOT}/{path}")).is_err(), "{path}");
+            assert!(
+                files.build_context(&format!("{ROOT}/{path}"), &all).is_err(),
+                "{path}"
+            );
         }
     }
 
