@@ -44,7 +44,7 @@ LogLevel ERROR";
 const LASTING: [(&str, &str); 4] = [
     (
         "Host key verification failed",
-        "the server has none of the pinned host keys: ask its administrator for the key, because somebody may pretend to be the server",
+        "the server has none of the pinned host keys: ask its administrator for the key, because somebody may pretend to be the server; `rswarm stack follow --known-hosts FILE` replaces the keys",
     ),
     (
         "Load key",

@@ -188,7 +188,9 @@ impl StackSource {
                 reference,
                 path,
                 ..
-            } => format!("{repository}#{reference}:{path}"),
+            } => format!("{repository}#{reference}:{path}")
+                .trim_end_matches([':', '#'])
+                .to_owned(),
         };
         let is_marked = self.is_edited && self.origin != StackOrigin::Console;
         let edited = if is_marked { ", edited in the console" } else { "" };

@@ -330,7 +330,21 @@ async fn ask_and_wait(
     }
     if record.deployed == known || record.deployed.is_empty() {
         render::line(format!("{} has nothing new", record.source()));
-        return Ok(0);
+        let (_, failed_services, _) = one(client, of).await?;
+        // A version without a time was rolled back by a user.
+        if failed_services.is_empty() || record.deployed_at.is_none() {
+            return Ok(0);
+        }
+        let (state, cause) = state_of(&record, &failed_services);
+        let again = if of.service {
+            "rswarm service update --force"
+        } else {
+            "rswarm stack follow"
+        };
+        return Err(Fail::new(format!(
+            "{}: {state}: {cause}\nPush another version, or try again with `{again}`",
+            record.subject()
+        )));
     }
     record.warnings.iter().for_each(|text| render::warn(text));
     render::line(format!(
