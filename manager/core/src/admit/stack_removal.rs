@@ -40,9 +40,13 @@ fn remove(state: &State, namespaces: &[String], purge: bool) -> Result<Admitted,
     let mut removed = Vec::new();
     for namespace in namespaces {
         if !(state.has_stack(namespace) || purge && state.stack(namespace).is_some()) {
+            let hint = match state.follow(false, namespace) {
+                Some(_) => ", but a commit may still deploy it: `rswarm stack unfollow` ends its following",
+                None => "",
+            };
             return Err(Refusal::new(
                 RefusalKind::NotFound,
-                format!("nothing found in stack {namespace}"),
+                format!("nothing found in stack {namespace}{hint}"),
             ));
         }
         for object in state.stack_objects(namespace) {

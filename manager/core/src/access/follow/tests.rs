@@ -134,6 +134,12 @@ fn a_deploy_by_hand_gives_a_followed_stack_no_encrypted_value() {
 }
 
 #[test]
+fn a_removal_before_the_first_deploy_names_the_end_of_the_following() {
+    let removal = admit::remove_stacks(&following().state, &["shop".into()]);
+    assert!(removal.is_err_and(|refusal| refusal.to_string().contains("stack unfollow")));
+}
+
+#[test]
 fn failures_are_bounded_and_polls_without_news_write_nothing() {
     let mut sim = following();
     let failed = FollowReport::Failed {
