@@ -1,6 +1,7 @@
 //! Volumes of this host. A volume is a folder that remains when its containers are removed, or a file system that is
 //! mounted at this folder.
 
+mod bind_sources;
 mod disks;
 mod drivers;
 mod error;

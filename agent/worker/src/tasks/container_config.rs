@@ -618,6 +618,14 @@ fn translate_mount(
             propagation,
         } => {
             let path = PathBuf::from(of.expand(source, facts)?);
+            if *create_source
+                && of.spec.placement.bound_node().is_some()
+                && let Some(task) = of.task()
+            {
+                volumes
+                    .check_folder_above(&task.service.to_string(), &path)
+                    .map_err(ConfigError::Host)?;
+            }
             if !create_source {
                 check_bind_source(&path)?;
             } else if !path.exists() {
