@@ -18,6 +18,7 @@ mod node_volumes;
 mod prepare;
 mod project;
 mod recorder;
+mod renamed_folder;
 mod selection;
 mod takeover;
 pub use edit::OpenedStack;

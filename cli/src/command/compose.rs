@@ -179,7 +179,7 @@ async fn preview(
             ));
         }
     };
-    let deployed = Deployed::read(client, project).await?;
+    let deployed = Deployed::read(client, project, true).await?;
     let members = if removes {
         deployed.choose(keys, true)?
     } else {
@@ -198,7 +198,11 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
         return Ok(0);
     }
     let named = project.clone();
-    let deployed = Deployed::read(client, &named);
+    let only_reads = matches!(
+        args.command,
+        C::Ps(_) | C::Logs(_) | C::Port(_) | C::Top { .. } | C::Images { .. }
+    );
+    let deployed = Deployed::read(client, &named, !only_reads);
     match args.command {
         C::Up(mut options) => match options.flags.exit_code_from.take() {
             Some(key) if !options.deploy.preview.dry_run => {

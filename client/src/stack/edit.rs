@@ -113,6 +113,7 @@ impl OpenedStack {
         }
         if last.is_some() && client.info().await?.level >= model::Level::SOURCES.number() {
             let request = GetStackSourceRequest {
+                project: None,
                 namespace: name.to_owned(),
                 point: None,
             };

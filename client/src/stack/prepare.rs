@@ -143,6 +143,9 @@ pub async fn prepare<F: Frontend>(
     converted.stack.source = Some(Arc::new(project.source(node(&info.node_id), &info.hostname)));
     if reading == Reading::Compose && stored.is_empty() {
         super::takeover::check(client, frontend, &converted.stack).await?;
+        if !options.change_origin {
+            super::renamed_folder::check(client, &converted.stack).await?;
+        }
     }
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     super::host_paths::place(client, frontend, &mut converted, &stored).await?;

@@ -142,6 +142,11 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg=rows; up 2 /b/shop y db=pg:2=rows; up 1 /a/renamed x db=pg=rows", "`name: shop`"),
         ("up 1 /a/shop x db=pg=rows; down 1 /b/shop y db=pg; up 1 /b/shop y db=pg=rows; down-v 1 /b/shop y db=pg", volumes),
         ("old 1 /a/shop x db=pg=rows web=w=./d; down-v 1 /b/shop y db=pg", volumes),
+        ("old 1 /a/shop x db=pg=rows; down-v 1 /b/shop y db=toy", namesake),
+        ("old 1 /a/shop x db=pg=rows; down-v 1 /a/shop x db=pg:2", ""),
+        ("up 1 /a/shop x db=pg=./d; old 1 /b/shop y db=pg=./d", data),
+        ("up 1 /a/shop x db=pg=./d; old 2 /a/shop y db=pg=./d", data),
+        ("up 1 /a/shop x db=pg=./d; old 1 /a/shop x db=pg=./e", ""),
     ];
     for (lines, wanted) in rows {
         let mut sim = Sim::new(2);
@@ -235,5 +240,23 @@ fn a_renewed_anonymous_volume_stays_until_the_next_renewal_or_a_rollback() {
         let services = stacks::last_services(&sim.state, "shop");
         let name = services[0].task.container.mounts[0].disk_volume().unwrap().name;
         assert_eq!(name, ANONYMOUS.replace("ab-", &format!("ab-{mark}")), "{command}");
+    }
+}
+
+#[test]
+fn only_other_images_in_another_folder_are_another_project() {
+    let mut sim = Sim::new(2);
+    run(&mut sim, "up 1 /a/shop x db=pg").unwrap();
+    for (line, wanted) in [
+        ("1 /a/shop x db=toy", false),
+        ("1 /b/shop y db=pg:2", false),
+        ("1 /b/shop y db=toy", true),
+    ] {
+        let stack = project(line);
+        let images = (stack.services.into_iter())
+            .map(|s| (s.name, s.task.container.image))
+            .collect();
+        let seen = admit::is_other_project(&sim.state, "shop", &stack.source.unwrap(), &images);
+        assert_eq!(seen, wanted, "{line}");
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use client::stack::{self, FoundProject, Machine, Messages, ProjectOptions};
 use model::object::{Service, SlotKey, Task};
+use proto::control::GetStackSourceRequest;
 
 use crate::client::{Client, Fail};
 use crate::locate::has_process;
@@ -64,8 +65,8 @@ pub(super) struct Deployed {
 }
 
 impl Deployed {
-    /// Reads the services. If the command or a variable names the project, it needs no files.
-    pub(super) async fn read(client: &Client, options: &ProjectOptions) -> Result<Self, Fail> {
+    /// Reads the services. If the command or a variable names the project, it needs no files. A command that `acts` refuses a namesake.
+    pub(super) async fn read(client: &Client, options: &ProjectOptions, acts: bool) -> Result<Self, Fail> {
         let machine = Machine::of_process()?;
         let all = ProjectOptions {
             profiles: vec!["*".into()],
@@ -76,7 +77,22 @@ impl Deployed {
         let loaded = (found.and_then(FoundProject::load))
             .or_else(|_| FoundProject::find(&machine, options, &NoMessages)?.load());
         let (name, keys) = match (loaded, given) {
-            (Ok(project), _) => (project.name, project.compose.service_names()),
+            (Ok(mut project), _) => {
+                if acts && options.name.is_none() {
+                    let request = GetStackSourceRequest {
+                        project: Some(project.for_removal(client, false).await?),
+                        namespace: project.name.clone(),
+                        point: None,
+                    };
+                    // An older daemon or a lower role gives no verdict.
+                    if let Err(status) = client.control().get_stack_source(request).await
+                        && status.code() == tonic::Code::AlreadyExists
+                    {
+                        return Err(status.into());
+                    }
+                }
+                (project.name, project.compose.service_names())
+            }
             (Err(_), Some(name)) => (name, Vec::new()),
             (Err(error), None) => return Err(error.into()),
         };

@@ -202,6 +202,7 @@ pub(super) async fn images(
 /// The paths of the compose files of a stack; absent if it has no source, or the user may not read it.
 async fn config_files(client: &Client, stack: &str) -> Option<String> {
     let request = GetStackSourceRequest {
+        project: None,
         namespace: stack.to_owned(),
         point: None,
     };

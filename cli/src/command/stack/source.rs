@@ -37,6 +37,7 @@ pub(crate) struct SourceArgs {
 pub(super) async fn run(client: &Client, args: &SourceArgs) -> Result<(), Fail> {
     let name = &args.stack;
     let request = GetStackSourceRequest {
+        project: None,
         namespace: name.clone(),
         point: args.revision.map(|number| StackPoint::Revision(number).into()),
     };

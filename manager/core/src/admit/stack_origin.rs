@@ -40,9 +40,11 @@ struct OriginCheck<'a> {
 
 /// Refuses the deploy of a Compose project that would replace a namesake, or start a service without its files.
 pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
-    let is_checked = stack.reading == Reading::Compose && !stack.changes_origin;
-    let Some(here) = stack.source.as_deref().filter(|_| is_checked) else {
+    if stack.reading != Reading::Compose || stack.changes_origin {
         return Ok(());
+    }
+    let Some(here) = stack.source.as_deref() else {
+        return check_without_source(state, stack);
     };
     let check = OriginCheck::new(state, &stack.namespace, here);
     check.renamed_folder("deployed")?;
@@ -92,6 +94,49 @@ pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refus
     Ok(())
 }
 
+/// An older client does not tell its folder, so only the paths of its services show that it runs in another one.
+fn check_without_source(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
+    let Some(known) = state.stack(&stack.namespace).and_then(|record| record.source()) else {
+        return Ok(());
+    };
+    let check = OriginCheck::new(state, &stack.namespace, known);
+    for old in &check.remembered {
+        let Some(new) = stack.services.iter().find(|new| new.name == old.name) else {
+            continue;
+        };
+        let (Some(was_on), Some(is_on)) = (old.task.placement.bound_node(), new.task.placement.bound_node())
+        else {
+            continue;
+        };
+        let mut written = old.task.container.mounts.iter().filter(|mount| !mount.read_only);
+        let left = written.find_map(|mount| {
+            let (was, is) = (mount.node_path()?, successor(mount, old, new)?.node_path()?);
+            let is_inside = |path: &str| Path::new(path).starts_with(&known.folder);
+            (is_inside(&was) && (was_on != is_on || !is_inside(&is))).then_some(was)
+        });
+        if let Some(was) = left {
+            let why = format!(
+                "service {} has its data in {was}{}, and would start without it. Run the command in the folder that has the data, or use a newer rswarm",
+                old.name,
+                check.on_host(Some(was_on))
+            );
+            return Err(check.refusal("deployed", &why));
+        }
+    }
+    Ok(())
+}
+
+/// Whether a running stack is another project than the one with this source and these images.
+pub fn is_other_project(
+    state: &State,
+    name: &str,
+    here: &StackSource,
+    images: &BTreeMap<String, String>,
+) -> bool {
+    let check = OriginCheck::new(state, name, here);
+    state.has_stack(name) && check.is_namesake(images)
+}
+
 /// Lets the volumes of a stack keep their origin, so that an `up` in a clone does not allow a `down -v` there. A followed repository takes
 /// them over, because no folder describes the stack from then on.
 pub(super) fn keep_data_origin(state: &State, stack: &mut StackSpec) {
@@ -122,8 +167,9 @@ pub fn check_down(state: &State, name: &str, project: &RemovedProject, purge: bo
         .stack(name)
         .is_none_or(|stack| stack.reading() == Reading::Swarm);
     // A stack file may lie beside the files of a project.
-    let is_namesake =
-        check.is_namesake(&project.images) || (is_of_swarm && check.has_none_of(&project.images));
+    let is_namesake = check.is_namesake(&project.images)
+        || (is_of_swarm && check.has_none_of(&project.images))
+        || (deletes_data && check.known.is_none() && check.mostly_differs(&project.images));
     let is_elsewhere = match check.known {
         Some(_) => check.other_data_origin().is_some(),
         None => is_of_swarm || (check.services.iter()).any(|spec| check.is_bound_elsewhere(spec)),
@@ -209,16 +255,17 @@ impl<'a> OriginCheck<'a> {
         let Some(known) = self.known else {
             return self.has_none_of(images);
         };
+        let has_same_files = !known.files.is_empty() && known.files == self.here.files;
+        self.is_foreign() && !has_same_files && self.mostly_differs(images)
+    }
+
+    fn mostly_differs(&self, images: &BTreeMap<String, String>) -> bool {
         let agreeing = self.services.iter().filter(|s| {
             (images.get(&s.name)).is_some_and(|image| {
                 image.is_empty() || repository(image) == repository(&s.task.container.image)
             })
         });
-        let has_same_files = !known.files.is_empty() && known.files == self.here.files;
-        self.is_foreign()
-            && !has_same_files
-            && !self.services.is_empty()
-            && agreeing.count() * 2 <= self.services.len().min(images.len())
+        !self.services.is_empty() && agreeing.count() * 2 <= self.services.len().min(images.len())
     }
 
     /// The volumes of the stack that may have data.

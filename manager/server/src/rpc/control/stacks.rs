@@ -227,6 +227,15 @@ pub(super) fn source(
     request: &wire::GetStackSourceRequest,
 ) -> Result<wire::GetStackSourceReply, Status> {
     (sight.require(Role::Deploy, Some(&request.namespace))).map_err(refused)?;
+    if let Some(project) = &request.project {
+        let here: model::spec::StackSource = project.source.clone().unwrap_or_default().into();
+        let name = &request.namespace;
+        if admit::is_other_project(sight.state, name, &here, &project.images) {
+            return Err(Status::already_exists(format!(
+                "stack {name} was left alone: these files have other services or images, so they seem to be another project with the same name. Add -p {name} if you mean that stack"
+            )));
+        }
+    }
     admit::require_stack_sources(sight.state).map_err(refused)?;
     let stack = record(sight, &request.namespace)?;
     let point = request.point.map(StackPoint::try_from).transpose()?;
