@@ -24,7 +24,7 @@ pub(crate) struct ComposeArgs {
     /// Show what the command would change, and change nothing
     #[arg(long)]
     dry_run: bool,
-    /// Has no effect: the output follows the terminal
+    /// Has no effect: the output follows the terminal (repeatable)
     #[arg(long, hide = true, aliases = ["ansi", "parallel"], allow_negative_numbers = true)]
     progress: Vec<String>,
     /// Has no effect: the keys of deploy always count

@@ -38,10 +38,10 @@ pub(crate) struct UpFlags {
     /// Has no effect: the command shows no menu
     #[arg(long, hide = true)]
     menu: bool,
-    /// Has no effect: the command shows no logs
+    /// Has no effect: the command shows no logs (repeatable)
     #[arg(long, hide = true, value_name = "SERVICE")]
     no_attach: Vec<String>,
-    /// Refused: the command shows no logs
+    /// Refused: the command shows no logs (repeatable)
     #[arg(long, hide = true, value_name = "SERVICE")]
     attach: Vec<String>,
     /// Refused: the command shows no logs

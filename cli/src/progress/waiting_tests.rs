@@ -341,7 +341,9 @@ fn the_wait_for_the_crashing_successor_of_a_route_ends_after_its_deadline() {
 #[test]
 fn up_waits_for_the_end_of_a_migration_but_not_for_a_program_that_ends_again_and_again() {
     for on_crashes in [OnCrashes::GiveUp, OnCrashes::GiveUpUnlessStarted] {
-        let all = services((OnFailure, 0), Some(Completed));
+        let mut all = services((OnFailure, 0), Some(Completed));
+        // Only `db` is a migration: nothing waits for the end of `app`.
+        Arc::make_mut(&mut all[2].spec).task.depends_on.clear();
         assert_eq!(result(&all, on_crashes, (&[Running], 5), Running), None);
         assert_eq!(
             result(&all, on_crashes, (&[Complete], 5), Running),

@@ -178,7 +178,7 @@ pub(super) struct ComposeConfigArgs {
     /// Print only the names of the profiles
     #[arg(long)]
     profiles: bool,
-    /// Print only a hash of the settings of these services, or with * of all
+    /// Print only a hash of the settings of these services, or with * of all (repeatable)
     #[arg(long, value_name = "SERVICE,...", value_delimiter = ',')]
     hash: Vec<String>,
     /// Print only these services and their dependencies [default: all]
