@@ -220,6 +220,26 @@ fn list(folder: &Path, rules: &IgnoreRules) -> io::Result<Vec<ContextEntry>> {
     Ok(files)
 }
 
+/// Hashes the names, modes and contents of the files that the rules do not exclude.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn hash_files(folder: &Path, rules: &IgnoreRules, hasher: &mut DefaultHasher) -> io::Result<()> {
+    let mut data = Vec::new();
+    walk(folder, rules, |path, name| {
+        let meta = fs::symlink_metadata(path)?;
+        (name, meta.mode(), fs::read_link(path).ok()).hash(hasher);
+        if meta.is_file() {
+            let file = File::open(path)?;
+            while (&file).take(CHUNK as u64).read_to_end(&mut data)? > 0 {
+                data.hash(hasher);
+                data.clear();
+            }
+        }
+        Ok(())
+    })
+}
+
 /// Calls `each` for every file that the rules do not exclude, with its path and its name in the build context.
 ///
 /// # Errors

@@ -266,6 +266,30 @@ async fn build(client: &Client, args: &BuildArgs, progress: Progress) -> Result<
     send(client, source, options, &agents, &mut display).await
 }
 
+/// Returns a hash of the settings and files of a build; absent for a repository, or if a file cannot be read.
+pub(crate) fn fingerprint(build: &deploy::Build) -> Option<String> {
+    use std::hash::{DefaultHasher, Hash, Hasher};
+    build.dockerfile_text.as_ref()?;
+    let (mut hasher, mut settings) = (DefaultHasher::new(), build.clone());
+    // The hash becomes part of the image.
+    settings.secrets.clear();
+    format!("{settings:?}").hash(&mut hasher);
+    let mut folders = vec![(
+        Path::new(&build.context),
+        build.dockerfile.as_deref().map(Path::new),
+    )];
+    for context in build.additional_contexts.values() {
+        if let deploy::BuildContext::Folder(folder) = context {
+            folders.push((Path::new(folder), None));
+        }
+    }
+    for (folder, file) in folders {
+        let rules = source::ignore_rules(folder, file).ok()?;
+        client::build_context::hash_files(folder, &rules, &mut hasher).ok()?;
+    }
+    Some(format!("{:016x}", hasher.finish()))
+}
+
 /// Builds the image of a service of a stack. `options` has all of `build` but its folders and SSH agents. Returns the ID of the image.
 pub(crate) async fn for_service(
     client: &Client,

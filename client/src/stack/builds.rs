@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use deploy::{Build, BuildContext, Problem, ServiceBuild};
 use model::spec::{ImageRef, ServiceSpec};
-use proto::host::{BuildHostName, BuildOptions};
+use proto::host::{BuildHostName, BuildOptions, Image};
 
 use crate::build_requests;
+
+/// The label of an image that was built with arguments of the command line. Its value is the fingerprint of the build without them.
+pub(super) const INPUTS_LABEL: &str = "compose.build-inputs";
 
 /// One build of a deploy.
 pub(super) struct BuildJob<'a> {
@@ -19,6 +22,39 @@ pub(super) struct BuildJob<'a> {
 }
 
 impl BuildJob<'_> {
+    /// Returns the image with the name of this build if it has [`INPUTS_LABEL`], and whether its files and bases are unchanged.
+    pub(super) fn built_by_hand<'i>(
+        &self,
+        images: &'i [Image],
+        fingerprint: impl FnOnce() -> Option<String>,
+    ) -> Option<(&'i Image, bool)> {
+        let named = |key: &String| {
+            images.iter().find(|image| {
+                image
+                    .references
+                    .iter()
+                    .any(|name| ImageRef::parse(name).key() == *key)
+            })
+        };
+        let image = named(&ImageRef::parse(self.options.tags.first()?).key())?;
+        let inputs = image.labels.get(INPUTS_LABEL)?;
+        let bases = Vec::from_iter(
+            self.bases
+                .iter()
+                .filter_map(named)
+                .filter(|base| base.id != image.id),
+        );
+        // An image inherits the labels of its base.
+        if bases
+            .iter()
+            .any(|base| base.labels.get(INPUTS_LABEL) == Some(inputs))
+        {
+            return None;
+        }
+        let has_new_base = bases.iter().any(|base| base.created_at_ms > image.created_at_ms);
+        Some((image, !has_new_base && fingerprint().as_ref() == Some(inputs)))
+    }
+
     /// Whether this build needs the image of another one.
     fn needs(&self, other: &Self) -> bool {
         let is_base = |name: &String| self.bases.contains(&ImageRef::parse(name).key());
@@ -127,6 +163,10 @@ mod tests {
 
     /// Plans services, each given as its image and its Dockerfile.
     fn planned(given: &[(&str, &str)]) -> Result<Vec<Vec<usize>>, usize> {
+        with_jobs(given, |job| job.services)
+    }
+
+    fn with_jobs<T>(given: &[(&str, &str)], each: impl Fn(BuildJob<'_>) -> T) -> Result<Vec<T>, usize> {
         let service = |(image, _): &(&str, &str)| {
             let mut spec = ServiceSpec::default();
             spec.task.container.image = (*image).into();
@@ -150,7 +190,35 @@ mod tests {
         let services: Vec<_> = given.iter().map(service).collect();
         let builds: Vec<_> = given.iter().map(build).collect();
         let jobs = plan(&services, builds.iter().enumerate()).map_err(|problems| problems.len())?;
-        Ok(jobs.into_iter().map(|job| job.services).collect())
+        Ok(jobs.into_iter().map(each).collect())
+    }
+
+    #[test]
+    fn an_image_with_arguments_stays_until_its_files_or_its_base_change() {
+        let image = |name: &str, inputs: Option<&str>, created_at_ms| Image {
+            id: name.into(),
+            references: vec![name.into()],
+            labels: inputs
+                .iter()
+                .map(|text| (INPUTS_LABEL.to_owned(), (*text).to_owned()))
+                .collect(),
+            created_at_ms,
+            ..Image::default()
+        };
+        for row @ (own, of_base, base_ms, wanted) in [
+            (Some("a"), None, 1, Some(true)),
+            (Some("b"), None, 1, Some(false)),
+            (Some("a"), None, 3, Some(false)),
+            (Some("b"), Some("b"), 1, None),
+            (None, None, 1, None),
+        ] {
+            let images = [image("app", own, 2), image("base", of_base, base_ms)];
+            let got = with_jobs(&[("app", "FROM base")], |job| {
+                job.built_by_hand(&images, || Some("a".into()))
+                    .map(|found| found.1)
+            });
+            assert_eq!(got, Ok(vec![wanted]), "{row:?}");
+        }
     }
 
     #[test]

@@ -43,6 +43,11 @@ pub trait Frontend: Messages {
         false
     }
 
+    /// Returns a text that changes with the settings and files of a build; absent if the files cannot be read here.
+    fn fingerprint(&self, _build: &Build) -> Option<String> {
+        None
+    }
+
     /// Returns the user's login for the registry of an image; absent if there is none.
     fn login(&self, image: &str) -> impl Future<Output = Result<Option<RegistryAuth>, Self::Error>>;
 

@@ -45,7 +45,14 @@ pub async fn build<F: Frontend>(
     edit: impl Fn(&mut Build),
 ) -> Result<Vec<String>, F::Error> {
     for build in project.images.iter_mut().filter_map(|image| image.build.as_mut()) {
+        let of_files = build.inputs.clone();
         edit(&mut build.inputs);
+        if build.when == BuildWhen::Always && build.inputs.args != of_files.args {
+            let inputs = frontend
+                .fingerprint(&of_files)
+                .unwrap_or_else(|| "unknown".into());
+            build.inputs.labels.insert(builds::INPUTS_LABEL.into(), inputs);
+        }
     }
     let wanted = (project.images.iter().enumerate())
         .filter_map(|(number, image)| Some((number, image.build.as_ref()?)));

@@ -286,14 +286,15 @@ async fn find<F: Frontend>(
                     (Some((_, pulled_ms)), Some((_, running_ms))) if pulled_ms > running_ms => {
                         return Ok(found);
                     }
-                    (Some(pulled), Some(kept)) if pulled.1 < kept.1 || pulled == kept => {}
-                    _ => {
-                        // Reproducible builds all have the same time, so only the registry knows their order.
+                    (Some(pulled), Some(kept)) if pulled == kept => {}
+                    (pulled, kept) => {
+                        // A tag can move back, and reproducible builds all have the same time. Only the registry knows the order.
                         let newest = images::resolve(client, name, frontend.login(name).await?).await?;
                         if confirms(&newest, &found.image) {
                             return Ok(found);
                         }
-                        found.warning = Some(format!(
+                        let is_older = pulled.zip(kept).is_some_and(|(pulled, kept)| pulled.1 < kept.1);
+                        found.warning = (!is_older).then(|| format!(
                             "the image stays, because the pulled {name} is not known to be newer: --pull always takes that of the registry"
                         ))
                     }

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use deploy::{BuildWhen, Converted, ImageMounts, Problem, ProjectNode, PullPolicy};
 use model::Level;
-use model::spec::{ImageRef, Mount, Reading, ServiceSpec, StackSpec};
+use model::spec::{ImageId, ImageRef, Mount, Reading, ServiceSpec, StackSpec};
 use prost::Message;
 use proto::control::plan_stack_request::Subject;
 use proto::control::{DeployStackRequest, Info, InitClusterRequest, PlanStackRequest, ResolveImage};
-use proto::host::PullImageRequest;
+use proto::host::{ListImagesRequest, PullImageRequest};
 
 use super::builds::{self, BuildJob};
 use super::frontend::{Frontend, Messages, StackError};
@@ -249,10 +249,14 @@ impl<F: Frontend> Deploy<'_, F> {
         self.use_logins(&built).await?;
         for job in jobs {
             let name = &self.stack.services[job.services[0]].name;
-            let id = (self
-                .frontend
-                .build(self.client, name, &job.build.inputs, job.options))
-            .await?;
+            let id = match self.kept_image(name, &job).await {
+                Some(id) => id,
+                None => {
+                    self.frontend
+                        .build(self.client, name, &job.build.inputs, job.options)
+                        .await?
+                }
+            };
             for number in job.services {
                 let image = &mut self.stack.services[number].task.container.image;
                 *image = ImageRef::parse(image).pinned(id);
@@ -260,6 +264,28 @@ impl<F: Frontend> Deploy<'_, F> {
         }
         self.keep_image_volumes(stored, &BTreeSet::new()).await?;
         Ok(self.request(&built))
+    }
+
+    /// Returns the image of `compose build --build-arg`, if it takes the place of this build.
+    async fn kept_image(&self, service: &str, job: &BuildJob<'_>) -> Option<ImageId> {
+        if self.options.images.build.is_some() {
+            return None;
+        }
+        let listed = self
+            .client
+            .host()
+            .list_images(ListImagesRequest::default())
+            .await
+            .ok()?;
+        let fingerprint = || self.frontend.fingerprint(&job.build.inputs);
+        let (image, is_current) = job.built_by_hand(&listed.get_ref().images, fingerprint)?;
+        if !is_current {
+            self.frontend.warn(&format!(
+                "service {service} is built without the last values of --build-arg, because its files may have changed: repeat `rswarm compose build`, or write them under `args`"
+            ));
+            return None;
+        }
+        image.id.parse().ok()
     }
 
     /// Gives the services of a Compose project a mount for each volume of their images.

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use client::stack::{self, FoundProject, Machine, ProjectOptions, PullOptions};
-use deploy::{BuildWhen, Converted};
+use deploy::Converted;
 use serde_json::Value;
 
 use crate::caller::Caller;
@@ -121,14 +121,7 @@ pub(super) async fn build(
         build.no_cache |= args.no_cache;
         build.pull |= args.pull;
     };
-    let mut builds = project.images.iter().filter_map(|image| image.build.as_ref());
-    let is_built_again = builds.any(|build| build.when == BuildWhen::Always);
     let names = stack::build(client, &Terminal { quiet: args.quiet }, project, edit).await?;
-    if is_built_again && !values.is_empty() {
-        render::warn(
-            "`up` and `run` build again, without the values of --build-arg: give them --no-build, or write the values under `args` in the file",
-        );
-    }
     if names.is_empty() {
         render::warn("no service has an image to build");
     }

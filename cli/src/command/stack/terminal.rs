@@ -30,6 +30,10 @@ impl Messages for Terminal {
 impl Frontend for Terminal {
     type Error = Fail;
 
+    fn fingerprint(&self, build: &deploy::Build) -> Option<String> {
+        build::fingerprint(build)
+    }
+
     async fn login(&self, image: &str) -> Result<Option<RegistryAuth>, Fail> {
         registry::login_for(image).await
     }
