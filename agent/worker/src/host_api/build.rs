@@ -28,9 +28,6 @@ use crate::images::{FetchStatus, Images, credentials};
 use crate::tasks::{OWN_NAME_ADDRESS, container_config};
 use causes::chain;
 
-/// Interval at which a build checks whether its client is still connected. The daemon waits longer than this when it
-/// stops, so running builds can end.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// The host name of every step. It never changes, so that the files which a step makes do not depend on it.
 const HOSTNAME: &str = "build";
 /// Capabilities that build commands have in addition to those of normal containers. Docker adds them too: package
@@ -100,7 +97,8 @@ pub(crate) fn build(
         let last = match client.images.store.build(context, &request, &client) {
             Ok(id) => {
                 tags.iter().for_each(|tag| log.image("tag", &id, tag));
-                client.tokio.block_on(client.images.wait_until_reported());
+                // The image stays, also if its client has left.
+                let _ = client.until_cancelled(client.images.wait_until_reported());
                 Ok(done(format!("Built {id}"), id, tags))
             }
             Err(error) => Err(Status::invalid_argument(chain(error))),
@@ -196,8 +194,9 @@ impl BuildHost for BuildClient {
             // The shim opens this path, and runs in the network of the host.
             BuildNetwork::Host => NetworkNamespace::Path("/proc/self/ns/net".into()),
             BuildNetwork::Default => {
-                let connected = self.host.connect_step(id, self.network_name.as_deref());
-                let connected = endpoint.insert(self.tokio.block_on(connected)?);
+                let (host, id, name) = (self.host.clone(), id.clone(), self.network_name.clone());
+                let connected = async move { host.connect_step(&id, name.as_deref()).await };
+                let connected = endpoint.insert(self.finish(connected)??);
                 NetworkNamespace::Path(connected.namespace.clone())
             }
         };
@@ -208,7 +207,8 @@ impl BuildHost for BuildClient {
             Ok(_) | Err(_) => Ok(()),
         };
         // This also kills remaining processes, before the caller removes files that they use.
-        if let Err(error) = self.tokio.block_on(self.containers.remove(id)) {
+        let (runtime, own) = (self.containers.clone(), id.clone());
+        if let Err(error) = self.finish(async move { runtime.remove(&own).await })? {
             tracing::warn!(%error, container = id, "cannot remove the container of a build");
         }
         if let Some(endpoint) = endpoint {
@@ -223,50 +223,55 @@ impl BuildHost for BuildClient {
     fn fetch_image(&self, name: &str, platform: &Platform, newest: bool) -> Result<(), String> {
         let reference: Reference = name.parse().map_err(chain)?;
         let credentials = self.logins.get(reference.registry()).cloned();
-        self.tokio.block_on(async {
-            let fetched = async {
-                if newest || *platform != Platform::host() {
-                    let request = PullRequest {
-                        reference,
-                        platform: Some(platform.clone()),
-                        credentials,
-                    };
-                    let quiet: OnProgress = Arc::new(|_| {});
-                    let images = &self.images;
-                    let pulled = images.registries.pull(&images.store, &request, None, &quiet);
-                    return pulled.await.map(drop).map_err(chain);
-                }
-                let mut status = self.images.fetcher.start_or_join(name, credentials);
-                loop {
-                    let current = status.borrow_and_update().clone();
-                    if let FetchStatus::Ended(result) = current {
-                        return result
-                            .map_err(|error| format!("cannot fetch image {name}: {}", chain(error)));
-                    }
-                    if status.changed().await.is_err() {
-                        return Err(format!("the fetch of image {name} was cancelled"));
-                    }
-                }
-            };
-            tokio::select! {
-                () = self.events.closed() => Err("the build was cancelled".into()),
-                result = fetched => result,
+        self.until_cancelled(async {
+            if newest || *platform != Platform::host() {
+                let request = PullRequest {
+                    reference,
+                    platform: Some(platform.clone()),
+                    credentials,
+                };
+                let quiet: OnProgress = Arc::new(|_| {});
+                let images = &self.images;
+                let pulled = images.registries.pull(&images.store, &request, None, &quiet);
+                return pulled.await.map(drop).map_err(chain);
             }
-        })
+            let mut status = self.images.fetcher.start_or_join(name, credentials);
+            loop {
+                let current = status.borrow_and_update().clone();
+                if let FetchStatus::Ended(result) = current {
+                    return result.map_err(|error| format!("cannot fetch image {name}: {}", chain(error)));
+                }
+                if status.changed().await.is_err() {
+                    return Err(format!("the fetch of image {name} was cancelled"));
+                }
+            }
+        })?
     }
 
     fn fetch_file(&self, address: &str, out: &mut (dyn io::Write + Send)) -> Result<Option<i64>, String> {
         let mut write = |bytes: &[u8]| out.write_all(bytes);
-        self.tokio.block_on(async {
-            tokio::select! {
-                () = self.events.closed() => Err("the build was cancelled".into()),
-                result = self.images.registries.fetch_file(address, &mut write) => result.map_err(chain),
-            }
-        })
+        self.until_cancelled(self.images.registries.fetch_file(address, &mut write))?
+            .map_err(chain)
     }
 }
 
 impl BuildClient {
+    /// Waits for `work` while the client is connected. A daemon that stops drops its clients first, and its timers panic after that.
+    fn until_cancelled<T>(&self, work: impl Future<Output = T>) -> Result<T, String> {
+        self.tokio.block_on(async {
+            tokio::select! {
+                biased;
+                () = self.events.closed() => Err("the build was cancelled".into()),
+                result = work => Ok(result),
+            }
+        })
+    }
+
+    /// Waits for `work` also without a client. Only the stop of the daemon ends it early.
+    fn finish<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Result<T, String> {
+        self.tokio.block_on(self.tokio.spawn(work)).map_err(chain)
+    }
+
     fn run_container(
         &self,
         id: &str,
@@ -284,7 +289,8 @@ impl BuildClient {
             ..config(id, command, network, &self.limits)
         };
         containers.create(config).map_err(chain)?;
-        let started = self.tokio.block_on(containers.start(id));
+        let (runtime, own) = (containers.clone(), id.to_owned());
+        let started = self.finish(async move { runtime.start(&own).await })?;
         started.map_err(|error| match error {
             // The ID of the container means nothing to the reader of this error.
             StartError::Step { problem, .. } => problem,
@@ -295,18 +301,10 @@ impl BuildClient {
             ..LogQuery::default()
         };
         let mut lines = containers.logs(id, query);
-        loop {
-            let next = async { tokio::time::timeout(LOOK_EVERY, lines.recv()).await };
-            match self.tokio.block_on(next) {
-                Ok(Some(line)) => output(&String::from_utf8_lossy(&line.text)),
-                Ok(None) => break,
-                Err(_) => {}
-            }
-            if self.events.is_closed() {
-                return Err("the build was cancelled".into());
-            }
+        while let Some(line) = self.until_cancelled(lines.recv())? {
+            output(&String::from_utf8_lossy(&line.text));
         }
-        let exit = self.tokio.block_on(containers.wait(id)).map_err(chain)?;
+        let exit = self.until_cancelled(containers.wait(id))?.map_err(chain)?;
         match (exit.code, exit.oom_killed) {
             (Some(code @ 1..), true) => Err(format!(
                 "the command was killed because memory ran out (exit code {code})"
