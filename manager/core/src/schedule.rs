@@ -114,7 +114,7 @@ fn no_node(state: &State, closed: ClosedNodes<'_>, task: &Task) -> String {
     for reason in candidates(state, task).filter_map(|n| refusal(state, n, closed, (task, &asked))) {
         *refused.entry(reason).or_default() += 1;
     }
-    with_bars(explain::no_node(&refused, task))
+    with_bars(explain::no_node(state, &refused, task))
 }
 
 /// The tasks that wait for a node, in a fixed order, so that equal input gives an equal result. Services are ordered by

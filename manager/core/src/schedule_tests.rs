@@ -54,7 +54,8 @@ fn choose(state: &State, closed: ClosedNodes<'_>, task: &Task, load: &ServiceLoa
         Rank::of((n.id, others(n.id)), fullness, &ClassFit::of(n, task), task, load)
     };
     let best = fits.into_iter().min_by_key(|n| rank(n));
-    best.map(|n| n.id).ok_or_else(|| explain::no_node(&refused, task))
+    best.map(|n| n.id)
+        .ok_or_else(|| explain::no_node(state, &refused, task))
 }
 
 /// Keeps the nodes in the groups with the fewest tasks of the service. The groups come from the spread preferences,

@@ -215,7 +215,7 @@ impl<'a> OriginCheck<'a> {
             self.name,
             from.unwrap_or_default()
         );
-        Refusal::new(RefusalKind::InUse, text)
+        Refusal::new(RefusalKind::AlreadyExists, text)
     }
 
     fn is_foreign(&self) -> bool {

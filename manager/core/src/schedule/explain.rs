@@ -26,7 +26,7 @@ pub struct NodeReason {
 
 /// One line for users with the reasons why nodes are unsuitable, the most frequent reason first, and with the
 /// requirements of the task. `refused` contains the number of nodes for each reason.
-pub fn no_node(refused: &BTreeMap<ExclusionReason, usize>, task: &Task) -> String {
+pub fn no_node(state: &State, refused: &BTreeMap<ExclusionReason, usize>, task: &Task) -> String {
     if refused.is_empty() {
         return "no suitable node (the cluster has no nodes)".into();
     }
@@ -35,7 +35,7 @@ pub fn no_node(refused: &BTreeMap<ExclusionReason, usize>, task: &Task) -> Strin
     let parts: Vec<String> = counts
         .into_iter()
         .map(|(r, n)| {
-            let (nodes, asked) = (if n == 1 { "node" } else { "nodes" }, asked_of(r, task));
+            let (nodes, asked) = (if n == 1 { "node" } else { "nodes" }, asked_of(state, r, task));
             format!("{}{asked} on {n} {nodes}", words(r))
         })
         .collect();
@@ -99,7 +99,7 @@ pub(super) fn waits_for_volume(
         (Some(why), _) => format!(
             "{waits}, which does not take the task: {}{}",
             words(why),
-            asked_of(why, task)
+            asked_of(state, why, task)
         ),
         (None, _) => waits,
     })
@@ -180,7 +180,7 @@ fn words(refused: ExclusionReason) -> &'static str {
 const ASKED_MAX: usize = 200;
 
 /// The requirements of a task that belong to an exclusion reason, in brackets.
-fn asked_of(refused: ExclusionReason, task: &Task) -> String {
+fn asked_of(state: &State, refused: ExclusionReason, task: &Task) -> String {
     let reservations = &task.spec.resources.reservations;
     let placement = &task.spec.placement;
     let mut list: Vec<String> = Vec::new();
@@ -211,7 +211,18 @@ fn asked_of(refused: ExclusionReason, task: &Task) -> String {
                 list.push(format!("reserves {}", reservations.memory));
             }
         }
-        ExclusionReason::Constraint => list.clone_from(&placement.constraints),
+        ExclusionReason::Constraint => {
+            for text in &placement.constraints {
+                let node = text.strip_prefix("node.id==").and_then(|id| id.parse().ok());
+                let shown = node.map_or_else(
+                    || text.clone(),
+                    |node| format!("only on {}", host_name(state, node)),
+                );
+                if !list.contains(&shown) {
+                    list.push(shown);
+                }
+            }
+        }
         ExclusionReason::Platform => {
             list.extend(placement.platforms.iter().map(|p| format!("{}/{}", p.os, p.arch)));
         }
@@ -228,7 +239,7 @@ fn asked_of(refused: ExclusionReason, task: &Task) -> String {
 
 /// The reason why one node is unsuitable for a task: the requirement, and what prevents it.
 fn reason(state: &State, node: &Node, refused: ExclusionReason, task: &Task) -> String {
-    let asked = || format!("{}{}", words(refused), asked_of(refused, task));
+    let asked = || format!("{}{}", words(refused), asked_of(state, refused, task));
     match refused {
         ExclusionReason::NotReady => {
             let is = match (node.status.state, node.spec.availability) {
