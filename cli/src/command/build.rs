@@ -285,7 +285,7 @@ pub(crate) fn fingerprint(build: &deploy::Build) -> Option<String> {
     }
     for (folder, file) in folders {
         let rules = source::ignore_rules(folder, file).ok()?;
-        client::build_context::hash_files(folder, &rules, &mut hasher).ok()?;
+        build_context::hash_files(folder, &rules, &mut hasher).ok()?;
     }
     Some(format!("{:016x}", hasher.finish()))
 }

@@ -60,9 +60,9 @@ enum ComposeCommand {
     Run(Box<run::ComposeRunArgs>),
     /// Start stopped services and their dependencies
     Start(lifecycle::ComposeStartArgs),
-    /// Stop services, and keep their specs and volumes
+    /// Stop services, and keep their specs and volumes; files outside volumes and mounted folders are lost
     Stop(ComposeStopArgs),
-    /// Replace the containers of services, without the changes of the files
+    /// Replace the containers of services, without the changes of the compose files; files outside volumes and mounted folders are lost
     Restart {
         /// Leave the dependents alone that ask for a restart
         #[arg(long)]
@@ -259,7 +259,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
         }
         C::Pull(args) => files::pull(client, project, args).await,
         C::Build(args) => files::build(client, project, args).await,
-        C::Cp(args) => containers::cp(client, &deployed.await?, args).await,
+        C::Cp(args) => containers::cp(client, &deployed.await?, project, args).await,
         C::Port(args) => containers::port(client, &deployed.await?, args).await,
         C::Top { services } => containers::top(client, &deployed.await?, &services).await,
         C::Images { list, services } => list::images(client, &deployed.await?, &services, &list).await,

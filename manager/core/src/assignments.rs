@@ -402,7 +402,12 @@ fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceE
             .iter()
             .map(|n| ServiceNetwork {
                 network: n.network,
-                aliases: n.aliases.clone(),
+                // The job may stay for its logs, and must not take clients from its service.
+                aliases: if service.is_ended_one_off() {
+                    Vec::new()
+                } else {
+                    n.aliases.clone()
+                },
                 vips: vips(n.network),
             })
             .collect(),

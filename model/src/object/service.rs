@@ -103,6 +103,12 @@ pub const REVISIONS_MAX: usize = 20;
 pub const REVISIONS_BYTES: usize = 256 << 10;
 
 impl Service {
+    /// Whether this is a job of `compose run` whose command has ended.
+    pub fn is_ended_one_off(&self) -> bool {
+        let last = self.job.as_ref().and_then(|job| job.runs.last());
+        self.spec.one_off_of().is_some() && last.is_some_and(|run| run.ended_at.is_some())
+    }
+
     /// Creates a service without rollouts, runs, ports and addresses.
     pub fn new(id: ServiceId, meta: Meta, spec: ServiceSpec) -> Self {
         Self {

@@ -4,12 +4,14 @@ use std::io::IsTerminal;
 use std::path::Path;
 
 use client::logs::Subject;
+use client::stack::ProjectOptions;
 use model::object::Task;
 use model::spec::{Mount, MountKind};
 use model::task_state::{DesiredState, TaskState};
 use proto::host::change_container_request::Change;
+use proto::types::Kind;
 
-use super::deployed::Deployed;
+use super::deployed::{Deployed, Member};
 use super::list::published;
 use crate::client::{Client, Fail};
 use crate::command::container::{change::change, ports};
@@ -86,12 +88,50 @@ fn is_kept(path: &str, ended: &[Mount], next: &[Mount]) -> bool {
     nearest.is_some_and(|mount| !matches!(mount.kind, MountKind::Tmpfs(_)) && ended.contains(mount))
 }
 
-pub(super) async fn cp(client: &Client, project: &Deployed, args: ComposeCpArgs) -> Result<u8, Fail> {
+/// Copies for a stopped service without a container. A job that does nothing makes its volumes, on the node where it will run.
+async fn cp_through_job(
+    client: &Client,
+    (stack, options): (&str, ProjectOptions),
+    member: &Member,
+    path: &str,
+    copy: &cp::Args,
+) -> Result<u8, Fail> {
+    let (key, name) = (&member.key, format!("cp-{:x}", client::time::now_ns()));
+    let job = deploy::service_name(stack, &name);
+    let copied: Result<u8, Fail> = async {
+        super::run::do_nothing(client, options, key, name).await?;
+        let id = client.service(&job).await?.id;
+        let task = client.tasks(&[format!("service={id}")]).await?.pop();
+        let next = &member.service.spec.task.container.mounts;
+        let Some(task) = task.filter(|task| is_kept(path, &task.spec.container.mounts, next)) else {
+            return Err(Fail::new(format!(
+                "{path} is in an anonymous volume of {key}, or its mount has changed in the files: run `rswarm compose up -d {key}` first"
+            )));
+        };
+        cp::run(client, copy.with_container(&task.id.to_string())).await?;
+        Ok(0)
+    }.await;
+    let removed = client.remove(Kind::Service, job, false).await;
+    copied.and(removed.map(|()| 0))
+}
+
+pub(super) async fn cp(
+    client: &Client,
+    project: &Deployed,
+    options: ProjectOptions,
+    args: ComposeCpArgs,
+) -> Result<u8, Fail> {
     let (key, path, is_destination) = (args.copy.container()).ok_or_else(|| {
         Fail::new("write exactly one side of the copy as SERVICE:PATH, such as web:/etc/hosts")
     })?;
     let mut tasks = Vec::new();
-    for member in project.choose(&[key.to_owned()], args.all)? {
+    let keys = [key.to_owned()];
+    let members = if is_destination {
+        project.choose(&keys, args.all)?
+    } else {
+        project.with_stand_ins(&keys, args.all)?
+    };
+    for member in &members {
         let next = &member.service.spec.task.container.mounts;
         for task in member.tasks(client, args.index).await? {
             let has_files = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
@@ -104,6 +144,13 @@ pub(super) async fn cp(client: &Client, project: &Deployed, args: ComposeCpArgs)
         }
     }
     if tasks.is_empty() {
+        if let Some(member) = members.iter().find(|m| m.service.is_stopped)
+            && let mounts = &member.service.spec.task.container.mounts
+            && is_kept(path, mounts, mounts)
+            && args.index.is_none_or(|index| index == 1)
+        {
+            return cp_through_job(client, (&project.name, options), member, path, &args.copy).await;
+        }
         return Err(Fail::new(format!(
             "service \"{key}\" has no such container that runs, and no ended one with {path} in a volume or mounted folder: start it with `rswarm compose up -d {key}`"
         )));
@@ -156,7 +203,7 @@ pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsA
         ..LinePrefixes::default()
     };
     let mut subjects = Vec::new();
-    for member in project.choose(&args.services, false)? {
+    for member in project.with_stand_ins(&args.services, false)? {
         let (service, mut task) = (member.service.id, None);
         if let Some(index) = args.index {
             let found = member.tasks(client, args.index).await?.pop();

@@ -10,6 +10,9 @@ use proto::control::GetStackSourceRequest;
 use crate::client::{Client, Fail};
 use crate::locate::has_process;
 
+/// The label of a job that `up --exit-code-from` runs in place of its service.
+pub(super) const STAND_IN_LABEL: &str = "compose.stand-in";
+
 /// Drops the notes about the files, so that a nightly backup prints nothing.
 pub(super) struct NoMessages;
 
@@ -138,6 +141,22 @@ impl Deployed {
         Ok(members
             .filter(|m| keys.is_empty() || keys.contains(&m.key))
             .collect())
+    }
+
+    /// As [`Self::choose`], but begins with the jobs of `up --exit-code-from` whose services have not changed since.
+    pub(super) fn with_stand_ins(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
+        let stands_in = |job: &Member| {
+            let mut own = self
+                .members
+                .iter()
+                .filter(|m| m.key == job.key && !m.is_one_off());
+            job.service.spec.labels.contains_key(STAND_IN_LABEL)
+                && own.all(|m| m.service.meta.updated_at <= job.service.meta.created_at)
+        };
+        let mut members = self.choose(keys, true)?;
+        members.retain(|m| one_offs || !m.is_one_off() || stands_in(m));
+        members.sort_by_key(|m| !stands_in(m));
+        Ok(members)
     }
 
     /// Returns the running tasks of the services that [`Self::choose`] returns.

@@ -169,6 +169,12 @@ pub(super) async fn ps(client: &Client, project: &Deployed, args: ComposePsArgs)
         ("STATUS", "Status"),
         ("PORTS", "Ports"),
     ];
+    if matches!(args.list.format.as_deref(), Some("json" | "{{json .}}")) {
+        for row in &mut rows {
+            let text = crate::template::list_row("{{.Labels}}", row)["Labels"].clone();
+            row["Labels"] = text;
+        }
+    }
     if args.services {
         print_field(&rows, "Service");
     } else {

@@ -12,12 +12,15 @@ use crate::client::Fail;
 use crate::command::container::job::Follow;
 use crate::command::container::volume;
 
+/// The way to exchange files with a job on another node.
+const USE_STREAMS: &str = "pass the data through standard input or output, as in `rswarm compose run --rm SERVICE tar c /data >data.tar`";
+
 /// The options in which the job differs from its service.
 #[derive(clap::Args, Default)]
 pub(super) struct OneOffFlags {
     /// Replace the entrypoint, and drop the command of the service; an empty text removes it
     #[arg(long, value_name = "COMMAND")]
-    entrypoint: Option<String>,
+    pub(super) entrypoint: Option<String>,
     /// Set an environment variable; without =VALUE, it is copied from your environment (repeatable)
     #[arg(long, short, value_name = "NAME[=VALUE]")]
     env: Vec<String>,
@@ -140,6 +143,20 @@ impl OneOffFlags {
         }
     }
 
+    /// Adds to the error of a job that did not start that a path of `--volume` has bound it to this node.
+    pub(super) fn with_way_out(&self, mut error: Fail) -> Fail {
+        if self
+            .volume
+            .iter()
+            .any(|text| text.starts_with(['.', '/']) && text.contains(':'))
+        {
+            error.message += &format!(
+                ". --volume binds the command to this node: if the service is on another, {USE_STREAMS}"
+            );
+        }
+        error
+    }
+
     /// Gives a job its command and these options.
     pub(super) fn apply(
         &self,
@@ -158,12 +175,18 @@ impl OneOffFlags {
         for text in &self.volume {
             let mut mount = volume(text, "", &Caller::this())?;
             match (&mut mount.kind, around.node) {
-                (MountKind::Bind { .. }, Some(node)) => {
-                    job.task.placement.constraints.push(format!("node.id=={node}"))
-                }
+                (MountKind::Bind { .. }, Some(node)) => match job.task.placement.bound_node() {
+                    None => job.task.placement.constraints.push(format!("node.id=={node}")),
+                    Some(bound) if bound == node => {}
+                    Some(_) => {
+                        return Err(Fail::new(format!(
+                            "--volume {text}: the path is on this node, and the data of the service on another: {USE_STREAMS}"
+                        )));
+                    }
+                },
                 (MountKind::Bind { .. }, None) => {
                     return Err(Fail::new(format!(
-                        "--volume {text}: this machine is no node, so no container can mount its paths: pass the data through standard input or output"
+                        "--volume {text}: this machine is no node, so no container can mount its paths: {USE_STREAMS}"
                     )));
                 }
                 (MountKind::Volume { name, .. }, _) => {
@@ -286,5 +309,11 @@ mod tests {
             made(&flags, &around).unwrap().task.placement.constraints,
             ["node.id==n1"]
         );
+        let task = Task {
+            node: Some(model::NodeId(2)),
+            ..Task::default()
+        };
+        around.task = Some(&task);
+        assert!(made(&flags, &around).unwrap_err().contains(USE_STREAMS));
     }
 }

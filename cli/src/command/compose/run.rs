@@ -12,7 +12,7 @@ use proto::control::{Change, StackChange};
 use proto::types::Kind;
 
 use super::containers::{is_at_terminal, on_by_default};
-use super::deployed::{NoMessages, active_keys};
+use super::deployed::{NoMessages, STAND_IN_LABEL, active_keys};
 use super::files;
 use super::one_off::{self, OneOffFlags, Surroundings};
 use crate::client::{Client, Fail};
@@ -28,11 +28,13 @@ use crate::render;
 /// Longest wait for a node that can take the job. The managers may first have to learn where its volumes are.
 const PLACEMENT_LIMIT: Duration = Duration::from_secs(60);
 
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 #[allow(clippy::duplicated_attributes, reason = "two arguments get the same change")]
 #[command(mut_arg("interactive", on_by_default), mut_arg("tty", on_by_default))]
 #[command(mut_arg("force_recreate", |flag| flag.hide(true)))]
 pub(super) struct ComposeRunArgs {
+    #[arg(skip)]
+    stands_in: bool,
     /// Remove the job when its command has ended
     #[arg(long)]
     rm: bool,
@@ -141,6 +143,9 @@ pub(super) async fn run(
     let mut spec = one_off::job(&ServiceSpec::try_from(sent.clone())?, name.clone(), &around, &how);
     spec.task.depends_on.retain(|_| !args.no_deps);
     args.flags.apply(&mut spec, &args.words, &around)?;
+    if args.stands_in {
+        spec.labels.insert(STAND_IN_LABEL.into(), "true".into());
+    }
     *sent = (&spec).into();
 
     let reply = client.control().deploy_stack(request).await?.into_inner();
@@ -153,13 +158,47 @@ pub(super) async fn run(
         .ok_or_else(|| Fail::new(format!("the manager did not create the job {name}")))?
         .id
         .as_str();
+    for old in known.iter().filter(|s| args.stands_in && s.is_ended_one_off()) {
+        if old.spec.one_off_of() == spec.one_off_of() && old.spec.labels.contains_key(STAND_IN_LABEL) {
+            client.remove(Kind::Service, old.id.to_string(), false).await?;
+        }
+    }
     let start = async {
         tokio::select! {
-            started = job::wait_for_start(client, id, PLACEMENT_LIMIT) => started,
+            started = job::wait_for_start(client, id, PLACEMENT_LIMIT) => started.map_err(|error| args.flags.with_way_out(error)),
             Err(error) = watch_dependencies(client, &others, &known) => Err(error),
         }
     };
-    job::follow(client, (id, &spec), start, how).await
+    let code = job::follow(client, (id, &spec), start, how).await?;
+    if args.stands_in && code == progress::INTERRUPTED {
+        render::progress(&format!("Removing job {name}"));
+        client.remove(Kind::Service, id.to_owned(), false).await?;
+    }
+    Ok(code)
+}
+
+/// Runs `true` in a job of the service `key`, and leaves the ended job.
+pub(super) async fn do_nothing(
+    client: &Client,
+    options: ProjectOptions,
+    key: &str,
+    name: String,
+) -> Result<(), Fail> {
+    let mut args = ComposeRunArgs {
+        no_deps: true,
+        name: Some(name),
+        words: vec![key.to_owned()],
+        ..ComposeRunArgs::default()
+    };
+    (args.flags.entrypoint, args.change.no_build) = (Some("true".into()), true);
+    let why = match Box::pin(run(client, options, args)).await {
+        Ok(0) => return Ok(()),
+        Ok(code) => format!("exit code {code}"),
+        Err(error) => error.message,
+    };
+    Err(Fail::new(format!(
+        "service {key} has no container yet, and `true` did not run in a new one ({why}): run `rswarm compose start {key}` first"
+    )))
 }
 
 /// Runs `up --exit-code-from`. The service `key` runs as a job, so that no restart hides its failure.
@@ -187,7 +226,8 @@ pub(super) async fn up_until_end(
             .filter(|name| *name != own),
     );
     let args = ComposeRunArgs {
-        rm: true,
+        stands_in: true,
+        rm: false,
         detach: false,
         no_deps,
         name: None,

@@ -131,7 +131,7 @@ fn no_name() -> Fail {
 }
 
 /// Options that decide what a deploy changes.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct ChangeArgs {
     #[arg(skip = stack::Start::Failed)]
     pub(crate) start: stack::Start,
@@ -140,7 +140,7 @@ pub(crate) struct ChangeArgs {
     build: bool,
     /// Build no image, and use those that exist
     #[arg(long, conflicts_with = "build")]
-    no_build: bool,
+    pub(crate) no_build: bool,
     /// Ask the registries for the images: always, missing (only for those that the cluster lacks) or never [default: the pull_policy of
     /// each service; without one, missing for a Compose project and always for other stacks]
     #[arg(long, value_name = "WHEN", value_parser = choice(PULL), hide_possible_values = true)]
