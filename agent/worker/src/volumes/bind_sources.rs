@@ -18,7 +18,7 @@ impl Volumes {
     /// One sentence that names the folder.
     pub(crate) fn check_folder_above(&self, service_id: &str, source: &Path) -> Result<(), String> {
         // A boot empties these folders.
-        if ["/run", "/var/run", "/dev"]
+        if ["/run", "/var/run", "/var/lock", "/dev"]
             .iter()
             .any(|folder| source.starts_with(folder))
         {
@@ -27,14 +27,16 @@ impl Volumes {
         let Some(nearest) = source.ancestors().skip(1).find(|folder| folder.exists()) else {
             return Ok(());
         };
+        // A boot may empty /tmp, but a project can lie there.
+        let mut key = service_id.to_owned();
+        if source.starts_with("/tmp") {
+            key.push_str(&fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default());
+        }
         let _guard = FILE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let file = self.root.with_file_name("bind-sources.json");
         let mut known: Vec<(String, PathBuf, PathBuf)> =
             serde_json::from_slice(&fs::read(&file).unwrap_or_default()).unwrap_or_default();
-        if let Some((_, _, above)) = known
-            .iter()
-            .find(|(id, path, _)| id == service_id && path == source)
-        {
+        if let Some((_, _, above)) = known.iter().find(|(id, path, _)| *id == key && path == source) {
             if nearest.starts_with(above) {
                 return Ok(());
             }
@@ -44,7 +46,14 @@ impl Volumes {
                 above.display()
             ));
         }
-        known.insert(0, (service_id.to_owned(), source.to_owned(), nearest.to_owned()));
+        // A folder that this node has made for another mount may go again.
+        let above = known
+            .iter()
+            .filter(|(_, path, _)| path.starts_with(nearest))
+            .map(|(_, _, above)| above.as_path())
+            .fold(nearest, std::cmp::min)
+            .to_owned();
+        known.insert(0, (key, source.to_owned(), above));
         known.truncate(BIND_SOURCES_MAX);
         let draft = file.with_extension("new");
         let written = serde_json::to_vec(&known)
@@ -75,11 +84,11 @@ mod tests {
         fs::create_dir(&project).unwrap();
         assert!(starts("first"));
         fs::create_dir_all(&data).unwrap();
-        assert!(starts("first"));
+        assert!(starts("first") && starts("later"));
         fs::remove_dir_all(project.join("files")).unwrap();
-        assert!(starts("first"));
+        assert!(starts("first") && starts("later"));
         fs::rename(&project, dir.path().join("moved")).unwrap();
-        assert!(!starts("first"));
+        assert!(!starts("first") && !starts("later"));
         assert!(starts("second"));
     }
 }
