@@ -38,6 +38,7 @@ pub(crate) struct CommitFrontend<'a> {
     pub(crate) git: &'a Git,
     /// The access to other repositories. It has no login.
     pub(crate) access: GitAccess,
+    pub(crate) may_build: bool,
     pub(crate) build_slots: &'a Semaphore,
     pub(crate) built: RefCell<CommitImages>,
     /// They may quote a decrypted file, so the log does not get them.
@@ -256,7 +257,13 @@ impl Frontend for CommitFrontend<'_> {
     const HAS_OWN_LOGINS: bool = false;
 
     fn builds_again(&self, found: &str) -> bool {
-        is_own_image(found, &self.seen.builds)
+        let is_own = is_own_image(found, &self.seen.builds);
+        if is_own && !self.may_build {
+            self.warn(&format!(
+                "the image {found} is not built from this commit, because builds need an administrator"
+            ));
+        }
+        is_own && self.may_build
     }
 
     async fn login(&self, image: &str) -> Result<Option<RegistryAuth>, Setback> {

@@ -317,6 +317,7 @@ impl Poller {
             follower: &self.follower,
             seen,
             checkout: &checkout,
+            may_build: credentials.may_build,
             git: &self.git,
             access: GitAccess {
                 may_reach: access.may_reach,

@@ -43,6 +43,8 @@ pub struct FollowCredentials {
     pub age_identity: Option<[u8; 32]>,
     /// Whether the server may have a loopback, link-local or other address of the host. The caller checks the resolved addresses.
     pub may_reach_host: bool,
+    /// Whether the owner is an administrator, as builds require.
+    pub may_build: bool,
 }
 
 impl Manager {
@@ -150,6 +152,7 @@ impl Follower {
             },
             login: follow::secret(sight, &seen.name, secret).map_err(|refusal| refused(&refusal))?,
             age_identity: age_keys::identity(&state, &seen.name).filter(|_| !seen.is_service()),
+            may_build: rights.is_admin(),
             may_reach_host: follow::may_reach_host(sight, seen.stack.as_deref()),
         })
     }
