@@ -289,9 +289,13 @@ async fn find<F: Frontend>(
                     (Some(pulled), Some(kept)) if pulled == kept => {}
                     (pulled, kept) => {
                         // A tag can move back, and reproducible builds all have the same time. Only the registry knows the order.
-                        let newest = images::resolve(client, name, frontend.login(name).await?).await?;
-                        if confirms(&newest, &found.image) {
-                            return Ok(found);
+                        if question.policy != PullPolicy::Never {
+                            // The deploy needs no registry, so a failure only keeps the running image.
+                            let login = frontend.login(name).await.ok().flatten();
+                            let newest = images::resolve(client, name, login).await.ok();
+                            if newest.is_some_and(|newest| confirms(&newest, &found.image)) {
+                                return Ok(found);
+                            }
                         }
                         let is_older = pulled.zip(kept).is_some_and(|(pulled, kept)| pulled.1 < kept.1);
                         found.warning = (!is_older).then(|| format!(
