@@ -27,10 +27,19 @@ pub fn add_consequences(
         let key = Key::Access(follow_id(is_service, name));
         admitted.txn.expect.iter().all(|(written, _)| *written != key)
     };
+    // The plan for a commit writes no record, so only its source shows that the files were decrypted.
+    let is_decrypted = actions.iter().any(|action| {
+        let Action::Put(Object::Stack(stack)) = action else {
+            return false;
+        };
+        let source = stack.history.last().and_then(|revision| revision.source.as_ref());
+        source.is_some_and(|source| source.commit().is_some() && !source.is_edited)
+    });
     for action in actions {
         if let Action::Put(object) = action
             && let Some(stack) = object.stack()
             && !is_rollback
+            && !is_decrypted
             && is_from_commit(state, stack)
             && is_by_hand(false, stack)
         {
