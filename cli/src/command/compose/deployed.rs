@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::stack::{self, FoundProject, Machine, Messages, ProjectOptions};
+use model::access::{Rights, Role};
 use model::object::{Service, SlotKey, Task};
 use proto::control::GetStackSourceRequest;
 
@@ -26,6 +27,21 @@ pub(super) fn active_keys(options: &ProjectOptions) -> Result<Vec<String>, Fail>
     let machine = Machine::of_process()?;
     let project = FoundProject::find(&machine, options, &NoMessages)?.load()?;
     Ok(project.compose.service_names())
+}
+
+/// The rights of the user. If the daemon does not tell them, it judges each call.
+pub(super) async fn known_rights(client: &Client) -> Rights {
+    (client.rights().await).unwrap_or_else(|_| Rights::everywhere(Role::Admin))
+}
+
+/// Lists leave out a foreign project, so a command would find nothing to do, and succeed.
+fn check_visible(rights: &Rights, project: &str) -> Result<(), Fail> {
+    if rights.has(Role::Read, Some(project)) {
+        return Ok(());
+    }
+    Err(Fail::new(format!(
+        "E_ROLE: you have no role in project {project}: choose another one with -p, or ask an administrator for a token or a grant with a role in it"
+    )))
 }
 
 /// A service of a project, or a job of `compose run`.
@@ -79,15 +95,16 @@ impl Deployed {
         let given = (found.as_ref().ok().and_then(FoundProject::given_name)).or(options.name.clone());
         let loaded = (found.and_then(FoundProject::load))
             .or_else(|_| FoundProject::find(&machine, options, &NoMessages)?.load());
+        let rights = known_rights(client).await;
         let (name, keys) = match (loaded, given) {
             (Ok(mut project), _) => {
-                if acts && options.name.is_none() {
+                if acts && options.name.is_none() && rights.has(Role::Deploy, Some(&project.name)) {
                     let request = GetStackSourceRequest {
                         project: Some(project.for_removal(client, false).await?),
                         namespace: project.name.clone(),
                         point: None,
                     };
-                    // An older daemon or a lower role gives no verdict.
+                    // An older daemon gives no verdict.
                     if let Err(status) = client.control().get_stack_source(request).await
                         && status.code() == tonic::Code::AlreadyExists
                     {
@@ -99,6 +116,7 @@ impl Deployed {
             (Err(_), Some(name)) => (name, Vec::new()),
             (Err(error), None) => return Err(error.into()),
         };
+        check_visible(&rights, &name)?;
         let by_name = BTreeMap::from_iter(
             keys.iter()
                 .map(|key| (deploy::service_name(&name, key), key.as_str())),
@@ -191,5 +209,18 @@ impl Deployed {
             )));
         }
         Ok(tasks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_foreign_project_does_not_pass_for_an_empty_one() {
+        for (grant, wanted) in [("deploy:shop", false), ("read:*", true), ("admin", true)] {
+            let rights = Rights(vec![grant.parse().unwrap()]);
+            assert_eq!(check_visible(&rights, "shop_hr").is_ok(), wanted, "{grant}");
+        }
     }
 }

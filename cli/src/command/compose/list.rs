@@ -239,8 +239,14 @@ pub(super) async fn ls(client: &Client, all: bool, list: &ListArgs) -> Result<u8
         }
     }
     let mut rows = Vec::new();
+    let rights = super::deployed::known_rights(client).await;
     for (name, states) in &stacks {
-        let files = config_files(client, name).await.unwrap_or_default();
+        // A refused call would appear in the audit log.
+        let files = if rights.has(model::access::Role::Deploy, Some(name)) {
+            config_files(client, name).await.unwrap_or_default()
+        } else {
+            String::new()
+        };
         let states = Vec::from_iter(states.iter().map(|(state, count)| format!("{state}({count})")));
         rows.push(json!({"ID": name, "Name": name, "Status": states.join(", "), "ConfigFiles": files}));
     }
