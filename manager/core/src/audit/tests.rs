@@ -47,6 +47,22 @@ fn update(sim: &mut Sim, change: impl FnOnce(&mut ServiceSpec)) -> String {
 }
 
 #[test]
+fn a_stop_a_start_and_a_restart_have_different_records() {
+    let mut sim = Sim::new(1);
+    sim.create(spec("web:1", 1));
+    for (switch, wanted) in [
+        (admit::Switch::Restart, "compose restart;"),
+        (admit::Switch::Stop, "compose stop;"),
+        (admit::Switch::Start, "compose start;"),
+    ] {
+        sim.run(15);
+        let made = admit::switch_services(&sim.state, &["web".into()], switch, sim.now);
+        let record = write(&mut sim, "SwitchServices", made);
+        assert!(record.starts_with(wanted), "{record}");
+    }
+}
+
+#[test]
 fn a_record_names_the_command_the_objects_and_their_changes() {
     let mut sim = Sim::new(1);
     sim.create(spec("web:1", 2));

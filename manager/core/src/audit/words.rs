@@ -170,6 +170,15 @@ pub(super) fn exact_command(path: &str, versions: &[Option<Object>; 2]) -> Optio
                 [true, true] => "follow poll",
             },
         ),
+        ("SwitchServices", [Some(Object::Service(old)), Some(Object::Service(new))]) => {
+            if old.spec.task.force_update != new.spec.task.force_update {
+                Some("compose restart")
+            } else if new.is_stopped {
+                Some("compose stop")
+            } else {
+                Some("compose start")
+            }
+        }
         ("RehomeVolume", [_, Some(Object::Volume(new))]) => {
             Some(new.home.map_or("volume reset", |_| "volume adopt"))
         }
