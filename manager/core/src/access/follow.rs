@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::access::{Rights, Role};
+use model::audit::Actor;
 use model::object::{
     Access, AccessEntry, Confidential, FOLLOW_IMAGE_LABEL, Follow, FollowedRepository, Key, Object,
     ObjectKind, Service, UpdateState,
@@ -46,7 +47,7 @@ pub enum FollowOrder {
     Pushed,
     /// Deploy nothing.
     Pause,
-    /// End a pause. The rights stay those of the owner, or an administrator would lend theirs to the repository of a team.
+    /// End a pause. The rights change only as `takes_over` says.
     Resume,
     /// Forget the record.
     End,
@@ -255,7 +256,7 @@ pub fn rights_of(state: &State, follow: &Follow, now: Timestamp) -> Result<Right
 /// The way to give a following the rights of another token.
 fn renewal(follow: &Follow) -> &'static str {
     if follow.is_service() {
-        "set another image or another --follow-image"
+        "set another image or another --follow-image; after the end of the old token, the role deploy can also run `rswarm follow resume --service NAME`"
     } else {
         "run `rswarm stack follow` again"
     }
@@ -342,7 +343,8 @@ pub fn steer(
     sight: Sight<'_>,
     (is_service, name): (bool, &str),
     order: FollowOrder,
-    by: &str,
+    by: &Actor,
+    now: Timestamp,
 ) -> Result<Admitted, Refusal> {
     let (mut follow, mut admitted) = (find(sight, is_service, name)?, Admitted::default());
     let role = match order {
@@ -356,10 +358,14 @@ pub fn steer(
             return Err(Refusal::not_now(pause_notice(&follow)));
         }
         FollowOrder::Poll | FollowOrder::Resume => {
+            if order == FollowOrder::Resume && takes_over(sight, &follow, now) {
+                follow.owner.clone_from(by);
+                warn_of_end(sight.state, &mut admitted, &follow);
+            }
             follow.paused.clear();
             follow.asked += 1;
         }
-        FollowOrder::Pause => follow.paused = format!("by {by:.128}"),
+        FollowOrder::Pause => follow.paused = format!("by {:.128}", by.name),
         FollowOrder::End if is_service => {
             return Err(Refusal::invalid(format!(
                 "service {name} follows by a setting of its spec: end it with `rswarm service update --follow-image 0s {name}`"
@@ -372,6 +378,14 @@ pub fn steer(
     }
     put(sight.state, &mut admitted, follow);
     Ok(admitted)
+}
+
+/// Whether a service gets the rights of the user who resumes it: a deploy of the same file writes nothing, so it cannot replace an
+/// ended token. An administrator would lend their rights to the images of a team.
+fn takes_over(sight: Sight<'_>, follow: &Follow, now: Timestamp) -> bool {
+    follow.is_service()
+        && !sight.rights.is_admin()
+        && (follow.owner.token).is_some_and(|token| super::rights(sight.state, token, now).is_err())
 }
 
 fn pause_notice(follow: &Follow) -> String {

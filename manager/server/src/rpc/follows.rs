@@ -97,13 +97,14 @@ impl Follows for FollowsRpc {
             wire::FollowVerb::Pushed => FollowOrder::Pushed,
         };
         let pushed = (order == FollowOrder::Pushed && !request.is_service).then(|| request.name.clone());
-        let (rights, by) = (origin.rights.clone(), origin.actor.name.clone());
+        let (rights, by) = (origin.rights.clone(), origin.actor.clone());
         let written = self.0.write(origin, move |state, _, _| {
             follow::steer(
                 Sight::new(state, &rights),
                 (request.is_service, request.name.as_str()),
                 order,
                 &by,
+                wall_clock(),
             )
         });
         let (admitted, version) = written.await?;

@@ -67,7 +67,13 @@ fn deploys(sim: &mut Sim, seen: &Follow, commit: &str) -> bool {
 fn orders(sim: &mut Sim, grant: &str, order: FollowOrder) -> bool {
     let rights = rights(grant);
     let decision = decide_as(&sim.state, &rights, Role::Operate, |state| {
-        steer(Sight::new(state, &rights), (false, "shop"), order, "ann")
+        steer(
+            Sight::new(state, &rights),
+            (false, "shop"),
+            order,
+            &Actor::default(),
+            sim.now,
+        )
     });
     written(sim, decision, false)
 }
@@ -214,6 +220,34 @@ fn a_service_follows_only_its_tag_and_pauses_at_a_rollback() {
     assert!(written(&mut sim, back, true) && !all(&sim.state)[0].paused.is_empty());
     let removal = admit::remove_services(&sim.state, &["web".into()]);
     assert!(written(&mut sim, removal, false) && sim.state.follows().next().is_none());
+}
+
+#[test]
+fn only_a_resume_with_the_role_deploy_replaces_the_ended_token_of_a_service() {
+    let (mut sim, mut service) = (Sim::new(2), spec("a:1", 1));
+    set_follow_image(&mut service.labels, Duration::from_secs(60));
+    let [old, new] = [98, 99].map(|id| Actor {
+        token: Some(AccessId(id)),
+        ..Actor::default()
+    });
+    let created = admit::create_service(&sim.state, service, sim.now, &mut sim.ids).unwrap();
+    let created = add_consequences(&sim.state, created, &old, false).unwrap();
+    sim.commit(created.txn);
+    for (grant, order, owner) in [
+        ("admin", FollowOrder::Resume, &old),
+        ("deploy:*", FollowOrder::Poll, &old),
+        ("deploy:*", FollowOrder::Resume, &new),
+    ] {
+        let made = steer(
+            Sight::new(&sim.state, &rights(grant)),
+            (true, "web"),
+            order,
+            &new,
+            sim.now,
+        );
+        sim.commit(made.unwrap().txn);
+        assert_eq!(all(&sim.state)[0].owner.token, owner.token, "{grant} {order:?}");
+    }
 }
 
 #[test]
