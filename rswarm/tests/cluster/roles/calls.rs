@@ -351,6 +351,10 @@ pub(super) fn check(team: &Team<'_>) -> Outcome {
         let (port, [shop, blog]) = (Port { channel, worker }, tasks);
         let shop = table(&port.aim(admin, "shop", shop).await?);
         let blog = table(&port.aim(admin, "blog", blog).await?);
+        // No user may make the foreign following, and one may read it.
+        for row in blog.iter().filter(|row| row.0 == "FollowStack") {
+            port.call(Some(admin), row.0, &row.2).await?;
+        }
         let mut problems = Vec::new();
         port.check_others(admin, &shop, &mut problems).await?;
         for (own, foreign) in shop.iter().zip(&blog) {
