@@ -96,6 +96,7 @@ impl UpFlags {
         let selection = ServiceSelection {
             keys: self.services,
             no_deps: self.no_deps,
+            job: None,
             no_recreate: self.no_recreate,
             recreates_deps: self.always_recreate_deps,
             renews_volumes: self.renew_anon_volumes,

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use deploy::Converted;
-use model::spec::{ServiceMode, ServiceSpec, Starts};
+use model::spec::{RouteAuth, ServiceMode, ServiceSpec, Starts};
 
 use super::frontend::StackError;
 
@@ -36,6 +36,8 @@ pub struct ServiceSelection {
     pub keys: Vec<String>,
     /// Whether their dependencies are left alone.
     pub no_deps: bool,
+    /// The key of a service that stays as it is, because a job without routes takes its place in the deploy.
+    pub job: Option<String>,
     /// Whether existing services keep their specs.
     pub no_recreate: bool,
     /// Whether the dependencies get new tasks, also if they do not change.
@@ -87,7 +89,13 @@ impl ServiceSelection {
                     .for_each(|s| s.task.depends_on.retain(|d| d.service != name));
             }
         }
-        let chosen = self.with_dependencies(services, &named);
+        let job = self.job.as_ref().map(number).transpose()?;
+        let chosen = self.with_dependencies(services, &named, job);
+        if !self.no_recreate {
+            let mut changed = chosen.clone();
+            changed.retain(|at| Some(*at) != job);
+            check_moves(services, keys, stored, &changed)?;
+        }
         let (mut starts, mut only_scaled, mut is_sent) = (Starts::default(), Vec::new(), Vec::new());
         for (at, spec) in services.iter_mut().enumerate() {
             let is_named = named.is_empty() || named.contains(&at);
@@ -117,7 +125,12 @@ impl ServiceSelection {
         Ok(only_scaled)
     }
 
-    fn with_dependencies(&self, services: &[ServiceSpec], named: &BTreeSet<usize>) -> BTreeSet<usize> {
+    fn with_dependencies(
+        &self,
+        services: &[ServiceSpec],
+        named: &BTreeSet<usize>,
+        job: Option<usize>,
+    ) -> BTreeSet<usize> {
         if named.is_empty() {
             return (0..services.len()).collect();
         }
@@ -132,10 +145,65 @@ impl ServiceSelection {
                         .iter()
                         .filter_map(|d| numbers.get(&d.service).copied()),
                 );
+                if Some(at) != job {
+                    open.extend(
+                        (0..services.len()).filter(|other| asks_for_login(&services[at], &services[*other])),
+                    );
+                }
             }
         }
         chosen
     }
+}
+
+/// Whether `other` defines or answers a login of `spec`.
+fn asks_for_login(spec: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let of_routes = spec.routes.iter().filter_map(|route| route.auth.as_ref());
+    let mut addresses = of_routes
+        .chain(spec.logins.values())
+        .filter_map(RouteAuth::address);
+    addresses.any(|address| address.service == other.name)
+        || spec.used_logins().any(|name| other.logins.contains_key(name))
+}
+
+/// The routes and logins of a service, as messages name them.
+fn claims(spec: &ServiceSpec) -> BTreeSet<String> {
+    let mut all = BTreeSet::from_iter(spec.logins.keys().map(|name| format!("login {name}")));
+    for mut route in spec.effective_routes().into_owned() {
+        route.normalize();
+        all.insert(format!("route {}", route.name()));
+    }
+    all
+}
+
+/// Half of a move would remove the route, and a shorter path would answer without its guards. The daemon sees only the `changed` services.
+fn check_moves(
+    services: &[ServiceSpec],
+    keys: &[String],
+    stored: &[Arc<ServiceSpec>],
+    changed: &BTreeSet<usize>,
+) -> Result<(), StackError> {
+    let mut takers = BTreeMap::new();
+    for (at, spec) in services
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| !changed.contains(at))
+    {
+        takers.extend(claims(spec).into_iter().map(|claim| (claim, at)));
+    }
+    for &at in changed {
+        let old = stored.iter().find(|old| old.name == services[at].name);
+        let had = old.map(|old| claims(old)).unwrap_or_default();
+        for claim in had.difference(&claims(&services[at])) {
+            if let Some(taker) = takers.get(claim) {
+                let (from, to) = (&keys[at], &keys[*taker]);
+                return Err(StackError::Refused(format!(
+                    "the files move {claim} from service {from} to {to}, and this command would only remove it: deploy both with `rswarm up {from} {to}`"
+                )));
+            }
+        }
+    }
+    Ok(())
 }
 
 fn keep<T>(list: &mut Vec<T>, is_kept: &[bool]) {
@@ -145,9 +213,40 @@ fn keep<T>(list: &mut Vec<T>, is_kept: &[bool]) {
 
 #[cfg(test)]
 mod tests {
-    use model::spec::{Dependency, StackSpec};
+    use model::spec::{Dependency, Route, StackSpec};
 
     use super::*;
+
+    #[test]
+    fn a_route_brings_its_login_and_moves_only_as_a_whole() {
+        let keys = ["a", "b", "c"].map(String::from);
+        let mut services = keys.clone().map(|name| ServiceSpec {
+            name,
+            ..ServiceSpec::default()
+        });
+        services[0].routes.push(Route {
+            host: "a.test".into(),
+            auth: Some(RouteAuth::Named { name: "staff".into() }),
+            ..Route::default()
+        });
+        let login = RouteAuth::Forward {
+            url: "http://c".into(),
+            headers: Vec::new(),
+        };
+        services[1].logins.insert("staff".into(), login);
+        for (job, wanted) in [(None, 3), (Some(0), 1)] {
+            let chosen = ServiceSelection::default().with_dependencies(&services, &BTreeSet::from([0]), job);
+            assert_eq!(chosen.len(), wanted, "{job:?}");
+        }
+        let stored = [Arc::new(ServiceSpec {
+            name: "c".into(),
+            ..services[0].clone()
+        })];
+        for (changed, wanted) in [([1, 2], false), ([0, 2], true)] {
+            let checked = check_moves(&services, &keys, &stored, &BTreeSet::from(changed));
+            assert_eq!(checked.is_ok(), wanted, "{changed:?}");
+        }
+    }
 
     #[test]
     fn a_deploy_has_the_named_services_with_their_dependencies() {

@@ -105,6 +105,7 @@ pub(super) async fn run(
     let key = args.words.remove(0);
     options.selection.keys.push(key.clone());
     options.selection.no_deps = args.no_deps;
+    options.selection.job = Some(key.clone());
     args.change.start = Start::All;
     let mode = DeployMode {
         quiet: args.quiet > 0,
