@@ -282,6 +282,19 @@ fn a_task_keeps_its_protocol_until_the_new_one_works_and_then_never_loses_tls() 
 }
 
 #[test]
+fn a_rollback_to_tasks_that_served_no_route_waits_for_their_ports() {
+    let mut sim = Sim::new(2);
+    sim.create(routed("web", "a", &[80]));
+    report(&mut sim, &[(80, false)]);
+    sim.update(image("b"));
+    sim.run(60);
+    report(&mut sim, &[(80, true)]);
+    let back = admit::rollback_service(&sim.state, "web", None, None, sim.now);
+    sim.admit(back);
+    assert_eq!(access(&sim).port_check.unwrap().needed, NeededPorts::All);
+}
+
+#[test]
 fn old_tasks_keep_their_protocol_during_a_rollout() {
     let mut sim = Sim::new(2);
     sim.create(routed("web", "a", &[80]));

@@ -185,7 +185,24 @@ fn needed_ports(
     if have_run().any(|task| service.port_standing(task, ports) == PortStanding::Open) {
         NeededPorts::All
     } else if have_run().next().is_some() {
-        NeededPorts::Nothing
+        // A rollback must not replace tasks that serve all routes by tasks that have served none.
+        let is_faulty = |task: &Task| {
+            ports
+                .iter()
+                .all(|port| service.port_standing(task, [port]) > PortStanding::Pending)
+        };
+        let would_end_routes = service.is_between_specs()
+            && access.fallback_ports.is_empty()
+            && access.moved_ports.is_empty()
+            && have_run().all(|task| is_faulty(task))
+            && state
+                .tasks_of_service(service.id)
+                .any(|task| task.is_ready() && service.port_standing(task, ports) == PortStanding::Open);
+        if would_end_routes {
+            NeededPorts::All
+        } else {
+            NeededPorts::Nothing
+        }
     } else if service.scaled.is_some() || !access.fallback_ports.is_empty() {
         // The tasks that could tell are gone, as after a sleep.
         NeededPorts::One
