@@ -285,10 +285,22 @@ fn a_task_keeps_its_protocol_until_the_new_one_works_and_then_never_loses_tls() 
 fn a_rollback_to_tasks_that_served_no_route_waits_for_their_ports() {
     let mut sim = Sim::new(2);
     sim.create(routed("web", "a", &[80]));
-    report(&mut sim, &[(80, false)]);
-    sim.update(image("b"));
-    sim.run(60);
-    report(&mut sim, &[(80, true)]);
+    sim.update(|s| {
+        image("b")(s);
+        s.update.canary = 1;
+    });
+    sim.run(15);
+    let mut txn = Txn::default();
+    for task in sim.state.tasks().filter(|task| task.is_ready()) {
+        let mut status = task.status.clone();
+        status.container = Some(ContainerStatus {
+            route_ports: Some([(TaskPort::plain(80), sim.web().is_current(task))].into()),
+            ..ContainerStatus::default()
+        });
+        let (node, task) = (task.node.unwrap(), task.id);
+        txn.actions.push(Action::TaskStatus { node, task, status });
+    }
+    sim.commit(txn);
     let back = admit::rollback_service(&sim.state, "web", None, None, sim.now);
     sim.admit(back);
     assert_eq!(access(&sim).port_check.unwrap().needed, NeededPorts::All);

@@ -194,7 +194,7 @@ fn needed_ports(
         let would_end_routes = service.is_between_specs()
             && access.fallback_ports.is_empty()
             && access.moved_ports.is_empty()
-            && have_run().all(|task| is_faulty(task))
+            && have_run().any(|task| is_faulty(task))
             && state
                 .tasks_of_service(service.id)
                 .any(|task| task.is_ready() && service.port_standing(task, ports) == PortStanding::Open);
