@@ -122,7 +122,7 @@ pub(crate) enum Command {
 }
 
 /// Waits for the only service of a command, except with `--detach`. For `known`, see [`Target`].
-async fn wait_for_service(
+pub(crate) async fn wait_for_service(
     client: &Client,
     service: &str,
     known: Option<Timestamp>,

@@ -20,8 +20,9 @@ use super::outcome::{self, Before};
 use crate::caller::Caller;
 use crate::client::{Client, Fail};
 use crate::command::network::pairs;
+use crate::command::service;
 use crate::command::service_flags::Wait;
-use crate::progress::TIMED_OUT;
+use crate::progress::{TIMED_OUT, last_rollout};
 use crate::render::{self, ListArgs};
 
 /// Time between two questions for the result of a poll.
@@ -306,6 +307,12 @@ async fn ask_and_wait(
         client.services(&filter).await?,
     );
     before.reading = Reading::Compose;
+    let rollout = if of.service {
+        let found = client.service(&of.name).await?;
+        last_rollout(&found)
+    } else {
+        None
+    };
     ask.await?;
     if !wait.quiet {
         render::progress("Waiting for the cluster to fetch and deploy the newest version");
@@ -352,8 +359,9 @@ async fn ask_and_wait(
         short(&record.deployed),
         record.source()
     ));
+    wait.timeout = wait.timeout.map(|limit| limit.saturating_sub(began.elapsed()));
     if of.service {
-        return Ok(0);
+        return service::wait_for_service(client, &of.name, rollout, &wait).await;
     }
     let (new, mut reply) = (client.services(&filter).await?, DeployStackReply::default());
     let removed = old.iter().filter(|was| new.iter().all(|is| is.0.id != was.0.id));
@@ -361,7 +369,10 @@ async fn ask_and_wait(
         .iter()
         .map(|is| match old.iter().find(|was| was.0.id == is.0.id) {
             None => (is, Change::Created),
-            Some(was) if was.0.spec == is.0.spec => (is, Change::Unchanged),
+            // After a quick rollback, the spec is the old one again.
+            Some(was) if was.0.spec == is.0.spec && last_rollout(&was.0) == last_rollout(&is.0) => {
+                (is, Change::Unchanged)
+            }
             Some(_) => (is, Change::Updated),
         });
     for ((service, ..), change) in removed.map(|was| (was, Change::Removed)).chain(kept) {
@@ -372,7 +383,6 @@ async fn ask_and_wait(
             change: change.into(),
         });
     }
-    wait.timeout = wait.timeout.map(|limit| limit.saturating_sub(began.elapsed()));
     outcome::follow(client, &before, &reply, &wait).await
 }
 
