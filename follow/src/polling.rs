@@ -129,7 +129,7 @@ impl PollWorker {
                     // The push that a request announces may be younger than the due time.
                     let since = if seen.is_asked() { Instant::now() } else { due };
                     // In a box, the memory for a poll is free between two polls.
-                    Box::pin(self.poll(seen, since)).await
+                    Box::pin(self.poll(seen, since, requests.clone())).await
                 }
                 None => PollEnd::Failed,
             };
@@ -145,7 +145,7 @@ impl PollWorker {
         }
     }
 
-    async fn poll(&mut self, mut seen: Follow, since: Instant) -> PollEnd {
+    async fn poll(&mut self, mut seen: Follow, since: Instant, requests: watch::Receiver<u64>) -> PollEnd {
         let end_after = |error: &Setback| {
             if error.is_passing {
                 PollEnd::Failed
@@ -161,7 +161,12 @@ impl PollWorker {
             }
             Ok(version) => {
                 self.pace.attempt(&seen, &version);
-                let Err(error) = self.poller.clone().deploy(seen.clone(), version.clone()).await else {
+                let deploy = self.poller.clone().deploy(seen.clone(), version.clone());
+                let deployed = tokio::select! {
+                    result = deploy => result,
+                    true = self.is_overtaken(seen.clone(), &version, requests) => return PollEnd::Settled,
+                };
+                let Err(error) = deployed else {
                     tracing::info!("{}: {version} is deployed", seen.subject());
                     return PollEnd::Settled;
                 };
@@ -183,6 +188,23 @@ impl PollWorker {
         };
         let reported = self.poller.follower.report(&seen, report).await;
         reported.map_or(PollEnd::Failed, |()| end)
+    }
+
+    /// Waits until a user asks for a poll and the server names another version. A push alone ends no build, or a busy branch
+    /// would never be deployed.
+    async fn is_overtaken(
+        &mut self,
+        mut seen: Follow,
+        version: &str,
+        mut requests: watch::Receiver<u64>,
+    ) -> bool {
+        while requests.changed().await.is_ok() {
+            let newest = self.newest(&mut seen, Instant::now()).await;
+            if newest.is_ok_and(|newest| newest != version) {
+                return true;
+            }
+        }
+        false
     }
 
     /// Returns the version that the server names.
