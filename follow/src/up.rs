@@ -63,7 +63,7 @@ pub(crate) async fn deploy(
     };
     let request = prepare(client, frontend, &mut project, &options).await?;
     let mut request = request.ok_or_else(|| Setback::passing("this node is in no cluster"))?;
-    // A commit for other stacks runs no one-time service of this one again, and starts no stopped one.
+    // A commit for other stacks runs no one-time service of this one again.
     if !seen.deployed.is_empty() && changes_nothing(client, frontend, request.clone()).await? {
         drop_starts(&mut request);
     }

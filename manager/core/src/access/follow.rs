@@ -28,7 +28,7 @@ use crate::state::{AGE_SEED_ID, Kind, State, follow_id, stack_of_service};
 use crate::txn::Action;
 
 pub use consequences::add_consequences;
-pub use results::{deploy_once, report, update_image};
+pub use results::{deploy_once, keep_stopped, report, update_image};
 
 /// Maximum number of stacks that follow. The leader polls for all of them.
 const STACKS_MAX: usize = 1_000;
@@ -357,6 +357,17 @@ pub fn steer(
         FollowOrder::Poll if !follow.paused.is_empty() => {
             return Err(Refusal::not_now(pause_notice(&follow)));
         }
+        FollowOrder::Resume
+            if !follow.paused.is_empty()
+                && !sight.rights.is_admin()
+                && is_of_admin(sight.state, &follow, now) =>
+        {
+            return Err(Refusal::forbidden(format!(
+                "the following of {} stays paused, because it deploys with the rights of an administrator: ask one to run `{}`",
+                follow.subject(),
+                follow.command("resume")
+            )));
+        }
         FollowOrder::Poll | FollowOrder::Resume => {
             if order == FollowOrder::Resume && takes_over(sight, &follow, now) {
                 follow.owner.clone_from(by);
@@ -378,6 +389,11 @@ pub fn steer(
     }
     put(sight.state, &mut admitted, follow);
     Ok(admitted)
+}
+
+fn is_of_admin(state: &State, follow: &Follow, now: Timestamp) -> bool {
+    (follow.owner.token)
+        .is_none_or(|token| super::rights(state, token, now).is_ok_and(|rights| rights.is_admin()))
 }
 
 /// Whether a service gets the rights of the user who resumes it: a deploy of the same file writes nothing, so it cannot replace an

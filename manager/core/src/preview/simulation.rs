@@ -6,11 +6,12 @@ use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{Key, NodeState, Object, Service, Task, TaskStatus};
-use model::spec::{DependencyCondition, ServiceMode};
+use model::spec::ServiceMode;
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp};
 
 use crate::node_health::UnregisteredNodes;
+use crate::orchestrate::shortfall::runs_once;
 use crate::plan::{Dirty, plan};
 use crate::state::State;
 use crate::txn::{Action, Entry, Txn};
@@ -195,7 +196,7 @@ impl Simulation {
         let state = match task.desired {
             DesiredState::Ready => TaskState::Ready,
             DesiredState::Running if task.status.state < TaskState::Running => TaskState::Running,
-            DesiredState::Running if self.runs_once(task) => TaskState::Complete,
+            DesiredState::Running if runs_once(&self.state, task) => TaskState::Complete,
             DesiredState::Running => return None,
             DesiredState::Shutdown | DesiredState::Remove => TaskState::Shutdown,
         };
@@ -207,14 +208,5 @@ impl Simulation {
                 ..TaskStatus::new(self.now)
             },
         })
-    }
-
-    /// Whether a task is meant to end: it belongs to a job, or another service waits for its end.
-    fn runs_once(&self, task: &Task) -> bool {
-        let dependents = self.state.dependents(&task.service_name).into_iter();
-        let mut wishes =
-            (dependents.filter_map(|id| self.state.service(id))).flat_map(|s| &s.spec.task.depends_on);
-        task.iteration > 0
-            || wishes.any(|d| d.service == task.service_name && d.condition == DependencyCondition::Completed)
     }
 }

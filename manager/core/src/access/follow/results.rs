@@ -1,12 +1,14 @@
 //! Records the results of polls. `seen` is always the record as it was when the poll began.
 
 use model::Timestamp;
-use model::object::{FOLLOW_ATTEMPTS_MAX, Follow, FollowFailure, FollowReport};
+use model::object::{FOLLOW_ATTEMPTS_MAX, Follow, FollowFailure, FollowReport, Key, Object, Service};
 use model::spec::ImageRef;
 
 use super::{SETTINGS_MAX, current, put, service_named};
 use crate::admit::{self, Admitted, Refusal, RefusalKind};
-use crate::state::{Kind, State};
+use crate::orchestrate::shortfall::runs_once;
+use crate::state::{Kind, State, stack_of_service};
+use crate::txn::Action;
 
 /// Maximum length of a stored cause, in characters. Servers and builds write texts of any length.
 const CAUSE_MAX: usize = 4_000;
@@ -26,7 +28,8 @@ fn still(state: &State, seen: &Follow) -> Option<Follow> {
 /// `seen` has the builds of this version, and the warnings about its files.
 ///
 /// # Errors
-/// [`RefusalKind::Conflict`] if the record has changed, is paused or has this version; else the refusal of `deploy`.
+/// [`RefusalKind::Conflict`] if the record has changed, is paused or has this version; else the refusal of `deploy`, or one
+/// for a version that would remove all services or interrupt a migration.
 pub fn deploy_once(
     state: &State,
     seen: &Follow,
@@ -42,6 +45,18 @@ pub fn deploy_once(
         return Err(Refusal::new(RefusalKind::Conflict, message));
     };
     let mut admitted = deploy()?;
+    check_services_remain(state, seen, &admitted.txn.actions)?;
+    // The first deploy after `stack follow` is the way past a migration that hangs.
+    if seen.is_service() || !seen.deployed.is_empty() {
+        check_no_run_is_cut(state, seen, &admitted.txn.actions)?;
+    }
+    let stopped = services_of(state, seen).filter(|service| service.is_stopped);
+    admitted.warnings.extend(stopped.map(|service| {
+        format!(
+            "service {} is stopped, and no commit starts it: `rswarm compose start` does",
+            service.spec.name
+        )
+    }));
     (follow.deployed, follow.deployed_at) = (version.to_owned(), Some(now));
     follow.builds.clone_from(&seen.builds);
     let of_files = seen.warnings.iter().filter(|_| !seen.is_service());
@@ -51,6 +66,68 @@ pub fn deploy_once(
     follow.answered = follow.answered.max(seen.asked);
     put(state, &mut admitted, follow);
     Ok(admitted)
+}
+
+/// Removes the stopped services from those that a commit starts. Whoever pushes does not know why an operator has stopped one.
+pub fn keep_stopped(state: &State, started: &mut Vec<String>) {
+    started.retain(|name| service_named(state, name).is_none_or(|service| !service.is_stopped));
+}
+
+/// The services of a stack that follows.
+fn services_of<'a>(state: &'a State, follow: &'a Follow) -> impl Iterator<Item = &'a Service> {
+    let all = state.services().map(|service| &**service);
+    all.filter(move |service| !follow.is_service() && stack_of_service(service) == Some(follow.name.as_str()))
+}
+
+fn removes(action: &Action, service: &Service) -> bool {
+    matches!(action, Action::Delete(Key::Service(id)) if *id == service.id)
+}
+
+/// Files without services are more likely the fault of a generator or a merge than a wish.
+fn check_services_remain(state: &State, seen: &Follow, actions: &[Action]) -> Result<(), Refusal> {
+    let mut old = services_of(state, seen).peekable();
+    if old.peek().is_some()
+        && old.all(|service| actions.iter().any(|action| removes(action, service)))
+        && !actions
+            .iter()
+            .any(|action| matches!(action, Action::Put(Object::Service(_))))
+    {
+        return Err(Refusal::invalid(format!(
+            "the files have no service, so --prune would remove all: if you want that, run `rswarm stack rm {}`",
+            seen.name
+        )));
+    }
+    Ok(())
+}
+
+/// A migration that is killed leaves half of its work. Jobs with a schedule do not count, because they may never rest.
+fn check_no_run_is_cut(state: &State, seen: &Follow, actions: &[Action]) -> Result<(), Refusal> {
+    for action in actions {
+        let old = if let Action::Put(Object::Service(new)) = action {
+            state
+                .service(new.id)
+                .filter(|old| !old.spec.task.runs_like(&new.spec.task))
+        } else if let Action::Delete(Key::Service(id)) = action {
+            state.service(*id)
+        } else {
+            None
+        };
+        if let Some(old) = old
+            && old.spec.schedule.is_none()
+            && (state.tasks_of_service(old.id)).any(|t| t.is_live() && t.is_running() && runs_once(state, t))
+        {
+            let command = if seen.is_service() {
+                "service update --image"
+            } else {
+                "stack follow"
+            };
+            return Err(Refusal::not_now(format!(
+                "service {} has not finished its run, and this version would interrupt it: wait for its end, or deploy now with `rswarm {command}`",
+                old.spec.name
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Gives a service the image that its tag means now, once.

@@ -2,7 +2,10 @@
 
 use model::audit::Actor;
 use model::object::{FOLLOW_ATTEMPTS_MAX, FollowReport, set_follow_image};
-use model::spec::{ImageId, STACK_LABEL, SecretSpec, StackSpec};
+use model::spec::{
+    Dependency, DependencyCondition, ImageId, RestartCondition, STACK_LABEL, SecretSpec, ServiceSpec,
+    StackSpec,
+};
 
 use super::*;
 use crate::access::decide_as;
@@ -113,6 +116,62 @@ fn each_commit_is_deployed_once_until_a_rollback_pauses_and_a_removal_ends() {
 }
 
 #[test]
+fn a_commit_interrupts_no_migration_and_removes_not_all_services() {
+    let project = |migration: &str, image: &str| -> Vec<ServiceSpec> {
+        let (mut first, mut web) = (spec(migration, 1), spec(image, 1));
+        (first.name, web.name) = ("shop_migrate".into(), "shop_web".into());
+        first.task.restart.condition = RestartCondition::None;
+        web.task.depends_on = vec![Dependency {
+            service: first.name.clone(),
+            condition: DependencyCondition::Completed,
+            optional: false,
+            restart: false,
+        }];
+        vec![first, web]
+    };
+    let mut sim = following();
+    for (commit, follows_anew, services, wanted) in [
+        ("1", false, project("a", "a"), "admitted"),
+        ("2", false, project("b", "b"), "would interrupt"),
+        ("3", false, project("a", "b"), "admitted"),
+        ("4", false, Vec::new(), "would remove all"),
+        ("5", true, project("b", "b"), "admitted"),
+    ] {
+        if follows_anew {
+            let begun = begin(&sim, "admin", "https://git.test/shop", "");
+            sim.admit(begun);
+        }
+        let stack = StackSpec {
+            namespace: "shop".into(),
+            services,
+            ..StackSpec::default()
+        };
+        let seen = shop(&sim);
+        let decision = deploy_once(&sim.state, &seen, commit, sim.now, || {
+            admit::deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids)
+        });
+        let said = decision
+            .as_ref()
+            .map_or_else(ToString::to_string, |_| "admitted".into());
+        assert!(said.contains(wanted), "{commit}: {said}");
+        written(&mut sim, decision, false);
+    }
+}
+
+#[test]
+fn a_commit_starts_no_stopped_service() {
+    let mut sim = Sim::new(2);
+    sim.create(spec("a", 1));
+    let mut scratch = crate::state::Scratch::new(&sim.state);
+    scratch.edit_service(sim.web().id, |service| service.is_stopped = true);
+    let mut started = vec!["web".to_owned(), "new".to_owned()];
+    keep_stopped(&sim.state, &mut started);
+    assert_eq!(started, ["web", "new"]);
+    keep_stopped(&scratch, &mut started);
+    assert_eq!(started, ["new"]);
+}
+
+#[test]
 fn a_deploy_by_hand_gives_a_followed_stack_no_encrypted_value() {
     let (mut sim, encrypted) = (following(), "ENC[AES256_GCM,data:ZZE=]");
     for row @ (name, variable, secret, is_ok) in [
@@ -195,6 +254,8 @@ fn a_following_needs_a_server_the_role_and_the_right_to_its_secret() {
         ("read:shop", FollowOrder::Pause, false),
         ("operate:shop", FollowOrder::Pause, true),
         ("operate:shop", FollowOrder::Resume, false),
+        ("deploy:shop", FollowOrder::Resume, false),
+        ("admin", FollowOrder::Resume, true),
         ("operate:shop", FollowOrder::End, false),
         ("deploy:shop", FollowOrder::End, true),
     ] {

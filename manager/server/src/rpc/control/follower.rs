@@ -260,6 +260,9 @@ fn complete(state: &State, seen: &Follow, request: &mut DeployStackRequest) -> R
             seen.subject()
         )));
     };
+    if let Some(starts) = &mut stack.starts {
+        follow::keep_stopped(state, &mut starts.started);
+    }
     // The secret with the key of the repository may be all that the stack has so far.
     let is_new = (state.stack_objects(&seen.name)).all(|object| matches!(object, Object::Secret(_)));
     let takes_over = seen.takes_over();
