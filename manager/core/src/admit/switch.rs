@@ -5,8 +5,8 @@ use model::spec::DependencyCondition;
 use model::{Level, ServiceId, Timestamp};
 
 use super::{Admitted, Refusal, RefusalKind, dependencies, level, service};
-use crate::orchestrate::job;
-use crate::orchestrate::shortfall::has_ended;
+use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
+use crate::orchestrate::{is_paused_by_failure, job};
 use crate::state::{Kind, Scratch, State};
 
 /// What a user does with a service.
@@ -126,7 +126,7 @@ pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Res
     Ok(())
 }
 
-/// Refuses a request after which new tasks of a service would wait for a stopped service.
+/// Refuses a request after which new tasks of a service would wait for a stopped service, or for the completion of a failed one.
 pub(super) fn check_dependencies(before: &State, after: &State, id: ServiceId) -> Result<(), Refusal> {
     let Some(found) = after
         .service(id)
@@ -153,6 +153,17 @@ pub(super) fn check_dependencies(before: &State, after: &State, id: ServiceId) -
             let (name, other) = (&found.spec.name, &dependency.service);
             let text =
                 format!("service {name} would wait for {other}, which is stopped: start that service too");
+            return Err(Refusal::new(RefusalKind::InUse, text));
+        }
+        let untouched = after.service(other).filter(|s| before.service(other) == Some(*s));
+        if dependency.condition == DependencyCondition::Completed
+            && untouched
+                .is_some_and(|s| !is_done(s) && (has_failed_for_good(after, s) || is_paused_by_failure(s)))
+        {
+            let (name, other) = (&found.spec.name, &dependency.service);
+            let text = format!(
+                "service {name} would wait for {other}, which has failed: correct that service and run `rswarm up`, or go back with `rswarm stack rollback`"
+            );
             return Err(Refusal::new(RefusalKind::InUse, text));
         }
     }

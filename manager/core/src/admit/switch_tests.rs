@@ -136,3 +136,16 @@ fn a_restart_can_leave_the_dependents_alone() {
         assert_eq!(sim.tasks("front").len(), tasks, "{how:?}");
     }
 }
+
+#[test]
+fn a_restart_does_not_wait_for_a_failed_migration() {
+    let (mut sim, mut bad) = (sim(), with_migration("v2"));
+    up(&mut sim, &with_migration("v1"));
+    bad[0].task.container.image = "crash".into();
+    bad[0].task.restart.condition = RestartCondition::None;
+    up(&mut sim, &bad);
+    let made = switch_services(&sim.state, &["web".to_owned()], Switch::Restart, sim.now);
+    assert!(made.is_err_and(|refusal| refusal.to_string().contains("migrate, which has failed")));
+    up(&mut sim, &with_migration("v2"));
+    switch(&mut sim, Switch::Restart);
+}
