@@ -116,7 +116,10 @@ pub(crate) async fn follow(
     match ended {
         Some(ended) => ended.map(|code| code.unwrap_or(0)),
         None => {
-            if !how.remove {
+            if !how.remove && spec.one_off_of().is_some() {
+                render::progress(&format!("Stopping job {name}"));
+                client::stack::stop(client, &[id.to_owned()]).await?;
+            } else if !how.remove {
                 eprintln!("{name} goes on: `rswarm service rm {name}` ends it");
             }
             Ok(INTERRUPTED)
