@@ -72,7 +72,7 @@ pub(crate) async fn wait_for_all(
     };
     let mut events = client.control().watch(request).await?.into_inner();
     let mut waiting = Waiting::new(by_id, output, on_crashes);
-    // The nodes matter only after a task has been told to stop.
+    // The nodes matter only for a project, or after a task has been told to stop.
     let (mut nodes, mut has_asked) = (None, false);
     let interrupted = tokio::signal::ctrl_c();
     tokio::pin!(interrupted);
@@ -82,7 +82,8 @@ pub(crate) async fn wait_for_all(
                 let event = event?.ok_or_else(|| Fail::new("the daemon ended the watch: is it still running?"))?;
                 let changed = SharedSpecs::read_all(event.changed)?;
                 let removed = event.removed.into_iter().map(Key::try_from).collect::<Result<Vec<_>, _>>()?;
-                if !has_asked && changed.iter().any(|o| matches!(o, Object::Task(task) if must_stop(task))) {
+                let stops = |o: &Object| matches!(o, Object::Task(task) if must_stop(task));
+                if !has_asked && (on_crashes != OnCrashes::KeepWaiting || changed.iter().any(stops)) {
                     has_asked = true;
                     nodes = watch_nodes(client).await;
                     waiting.apply_nodes(&next_nodes(&mut nodes).await);

@@ -177,6 +177,16 @@ impl Followed {
         })
     }
 
+    /// Names a wanted task whose state is only the last report of one of the `disconnected` nodes.
+    pub(super) fn find_unconfirmed(&self, disconnected: &BTreeMap<NodeId, String>) -> Option<String> {
+        self.tasks.values().filter(|t| t.is_live()).find_map(|task| {
+            let (host, name) = (disconnected.get(&task.node?)?, task.name());
+            Some(format!(
+                "Warning: {name} may not run, because its node {host} is disconnected: start the daemon there"
+            ))
+        })
+    }
+
     /// The counts of the trial of the canaries, or the verdict that promoted them.
     pub(super) fn trial(&self) -> Option<&str> {
         let update = self.service.update.as_ref()?;

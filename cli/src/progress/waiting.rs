@@ -304,6 +304,9 @@ impl<'a> Waiting<'a> {
         }
         entry.display.end();
         if end.code == 0 {
+            if let Some(text) = entry.followed.find_unconfirmed(&self.disconnected) {
+                self.output.warn(&text);
+            }
             // Programs often crash until another service is there.
             self.entries
                 .values_mut()

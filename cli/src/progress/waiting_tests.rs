@@ -390,3 +390,23 @@ fn a_check_that_still_lacks_its_program_ends_the_wait_of_dependents() {
         assert_eq!(waiting.result().map(|waited| waited.code), code);
     }
 }
+
+#[test]
+fn a_wanted_task_on_a_disconnected_node_is_unconfirmed() {
+    let target = Target {
+        service: "db",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    let mut followed = Followed::new(services((Any, 0), None).remove(0), &target);
+    followed.put_task(Task {
+        node: Some(NodeId(2)),
+        desired: DesiredState::Running,
+        ..Task::default()
+    });
+    for (away, is_named) in [(1, false), (2, true)] {
+        let nodes = BTreeMap::from([(NodeId(away), "host".to_owned())]);
+        assert_eq!(followed.find_unconfirmed(&nodes).is_some(), is_named);
+    }
+}
