@@ -19,6 +19,7 @@ mod owner;
 mod pin;
 mod placement;
 mod rebalance;
+mod renamed_service;
 mod rollout;
 mod route;
 mod route_handover;

@@ -300,6 +300,7 @@ impl<'a> StackUpdate<'a> {
             }
         }
         self.start_services(&namespace, &starts, now)?;
+        super::renamed_service::check(self.state, &self.scratch, &namespace, &starts)?;
         if self.state.level() >= Level::PROJECTS {
             self.prune_objects(&namespace, &external, prune);
         }

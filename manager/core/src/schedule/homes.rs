@@ -60,7 +60,8 @@ impl VolumeNeeds {
                 surveys.push(survey(state, (task, earlier), name, mount));
             }
         }
-        let rule = match (own_rule(state, &surveys), removed_user(state, task, &surveys)) {
+        let removed = removed_user(state, task, &surveys).or_else(|| removed_writer(state, task));
+        let rule = match (own_rule(state, &surveys), removed) {
             (rule @ HomeRule::Nowhere(_), _) => rule,
             (_, Some(why)) => HomeRule::Nowhere(why),
             (HomeRule::Anywhere, None) if is_shared => rule_of_group(state, (task, earlier), &surveys),
@@ -291,6 +292,34 @@ fn removed_user(state: &State, task: &Task, surveys: &[Survey]) -> Option<String
         let volume = written.map(str::to_owned).or_else(|| Some(own.next()?.0))?;
         Some(format!(
             "waits until task {} of a removed service has left volume {volume}",
+            old.name()
+        ))
+    })
+}
+
+/// The reason to wait for a task of a removed service that still writes to one of the task's folders on its node.
+fn removed_writer(state: &State, task: &Task) -> Option<String> {
+    let node: NodeId = task.spec.placement.bound_node()?.parse().ok()?;
+    state.service(task.service).filter(|s| has_one_task(s))?;
+    let written = |task: &Task| {
+        let container = &task.spec.container;
+        let mut paths = container.host_paths();
+        paths.retain(|path| {
+            container
+                .mounts
+                .iter()
+                .any(|m| m.is_shared_and_writable() && m.node_path().as_ref() == Some(path))
+        });
+        paths
+    };
+    let own = written(task);
+    let mut left = state
+        .tasks_of_node(node)
+        .filter(|t| !t.status.state.is_terminal() && state.service(t.service).is_none());
+    left.find_map(|old| {
+        let path = written(old).into_iter().find(|path| own.contains(path))?;
+        Some(format!(
+            "waits until task {} of a removed service has left {path}",
             old.name()
         ))
     })

@@ -566,6 +566,29 @@ fn a_writer_on_shared_storage_waits_for_the_task_of_a_removed_service() {
 }
 
 #[test]
+fn a_writer_in_a_folder_waits_for_the_task_of_a_removed_service() {
+    let mut sim = Sim::new(1);
+    let mut spec = service("web", 1, &["data"]);
+    spec.task.container.mounts[0].kind = MountKind::Bind {
+        source: "/srv/data".into(),
+        propagation: String::new(),
+        non_recursive: false,
+        create_source: true,
+    };
+    spec.task.placement.constraints = vec![format!("node.id=={}", sim.state.nodes().next().unwrap().id)];
+    sim.write_at(model::Level::OURS);
+    sim.create(spec.clone());
+    let gone = admit::remove_services(&sim.state, &["web".into()]);
+    sim.admit(gone);
+    let made = admit::create_service(&sim.state, spec, sim.now, &mut sim.ids);
+    sim.admit(made);
+    sim.settle();
+    assert!(sim.waits("web").contains("has left /srv/data"));
+    sim.run(10);
+    sim.host_of("web");
+}
+
+#[test]
 fn services_of_one_deploy_do_not_replace_each_other() {
     let mut sim = Sim::new(1);
     for (names, is_warned) in [
@@ -586,6 +609,37 @@ fn services_of_one_deploy_do_not_replace_each_other() {
         assert_eq!(said.contains("the same program"), is_warned, "{said}");
         assert_eq!(said.contains("as service app_web"), is_warned, "{said}");
         sim.admit(Ok(made));
+    }
+}
+
+#[test]
+fn up_does_not_start_a_renamed_service_beside_its_orphan() {
+    let mut sim = Sim::new(1);
+    sim.write_at(model::Level::OURS);
+    for (name, volume, prune, is_refused) in [
+        ("app_db", "data", false, false),
+        ("app_other", "more", false, false),
+        ("app_pg", "data", false, true),
+        ("app_pg", "data", true, false),
+    ] {
+        let mut spec = service(name, 1, &[volume]);
+        spec.labels.insert(model::spec::STACK_LABEL.into(), "app".into());
+        let stack = model::spec::StackSpec {
+            namespace: "app".into(),
+            reading: model::spec::Reading::Compose,
+            services: vec![spec],
+            starts: Some(model::spec::Starts {
+                started: vec![name.into()],
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let made = admit::deploy_stack(&sim.state, stack, prune, sim.now, &mut sim.ids);
+        assert_eq!(made.is_err(), is_refused, "{name}");
+        if !is_refused {
+            sim.admit(made);
+            sim.run(10);
+        }
     }
 }
 

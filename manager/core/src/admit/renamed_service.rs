@@ -1,0 +1,64 @@
+//! Keeps `up` from starting a renamed service on files that it still writes under its old name.
+
+use model::Level;
+use model::object::{Key, Service};
+use model::spec::{ImageRef, Mount, ServiceMode, Starts};
+
+use super::{Refusal, RefusalKind, owner};
+use crate::state::State;
+
+/// Refuses the start of a service beside an orphan of the stack that runs the same program on the same files. The lock file of a
+/// database does not prevent that, because each container has its own process IDs.
+pub(super) fn check(before: &State, after: &State, namespace: &str, starts: &Starts) -> Result<(), Refusal> {
+    if before.level() < Level::STOPPED || starts.started.is_empty() {
+        return Ok(());
+    }
+    let orphans = after.services().filter(|s| {
+        owner::belongs(after, Key::Service(s.id), namespace)
+            && !starts.started.contains(&s.spec.name)
+            && !starts.kept.contains(&s.spec.name)
+            && after.tasks_of_service(s.id).any(|t| t.is_live())
+    });
+    for old in orphans {
+        let starting = after.services().filter(|s| {
+            before.service(s.id).is_none_or(|was| was.is_stopped) && starts.started.contains(&s.spec.name)
+        });
+        for new in starting {
+            if let Some(files) = common_files(old, new) {
+                let (old, new) = (&old.spec.name, &new.spec.name);
+                let text = format!(
+                    "service {new} would run the same program on {files} as service {old}, which these files and profiles do not have. Two writers can destroy the data: if the service was renamed, add --remove-orphans. If both are meant to run, deploy them together"
+                );
+                return Err(Refusal::new(RefusalKind::InUse, text));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The volume or path to which two single instances of one program write.
+fn common_files(old: &Service, new: &Service) -> Option<String> {
+    let (was, is) = (&old.spec.task.container, &new.spec.task.container);
+    let is_single = |s: &Service| s.spec.mode == ServiceMode::Replicated { replicas: 1 };
+    let is_alike = is_single(old)
+        && is_single(new)
+        && ImageRef::parse(&was.image).name == ImageRef::parse(&is.image).name
+        && (&was.command, &was.args) == (&is.command, &is.args);
+    if !is_alike {
+        return None;
+    }
+    let paths = is.host_paths();
+    let written = |mount: &Mount| {
+        let volume = mount.disk_volume().filter(|v| !v.name.contains("{{"));
+        let path = mount.node_path().filter(|path| paths.contains(path));
+        volume
+            .map(|v| format!("volume {}", v.name))
+            .or(path)
+            .filter(|_| !mount.read_only)
+    };
+    let had = Vec::from_iter(was.mounts.iter().filter_map(written));
+    is.mounts
+        .iter()
+        .filter_map(written)
+        .find(|files| had.contains(files))
+}
