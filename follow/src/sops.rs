@@ -7,8 +7,7 @@ mod tree;
 
 use std::path::Path;
 
-/// The beginning of an encrypted value.
-const MARK: &str = "ENC[AES256_GCM,data:";
+use model::spec::SOPS_MARK;
 
 /// Why a file cannot be decrypted. No message has a part of the file.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -35,7 +34,9 @@ pub(crate) struct SopsFile<'a> {
 impl<'a> SopsFile<'a> {
     /// Recognises a file by its content, because names such as `.env.production` do not tell the format.
     pub(crate) fn recognise(bytes: &'a [u8]) -> Option<Self> {
-        let text = str::from_utf8(bytes).ok().filter(|text| text.contains(MARK))?;
+        let text = str::from_utf8(bytes)
+            .ok()
+            .filter(|text| text.contains(SOPS_MARK))?;
         let has_line = |start: &str| text.lines().any(|line| line.starts_with(start));
         let format = if text.trim_start().starts_with('{') && text.contains("\"sops\"") {
             SopsFormat::Json

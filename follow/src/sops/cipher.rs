@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use ring::digest::{Context, SHA256, SHA512, digest};
 
 use super::SopsError::{self, Damaged};
-use super::{MARK, age};
+use super::{SOPS_MARK, age};
 
 /// Most bytes of the keys that lead to a value. Each value is authenticated with them.
 pub(super) const PATH_MAX: usize = 1024;
@@ -37,7 +37,11 @@ pub(super) struct ValueCipher {
 
 /// Returns the bytes and the type of an encrypted value.
 fn open<'a>(key: &DataKey, value: &'a str, context: &str) -> Option<(Vec<u8>, &'a str)> {
-    let (data, rest) = value.strip_prefix(MARK)?.strip_suffix(']')?.split_once(",iv:")?;
+    let (data, rest) = value
+        .strip_prefix(SOPS_MARK)?
+        .strip_prefix("data:")?
+        .strip_suffix(']')?
+        .split_once(",iv:")?;
     let (nonce, rest) = rest.split_once(",tag:")?;
     let (tag, kind) = rest.split_once(",type:")?;
     let nonce: [u8; 32] = STANDARD.decode(nonce).ok()?.try_into().ok()?;
@@ -78,7 +82,7 @@ impl ValueCipher {
 
     /// Returns the bytes and the type of the next value. `path` has its keys, each followed by a colon.
     pub(super) fn bytes<'a>(&mut self, value: &'a str, path: &str) -> Result<(Vec<u8>, &'a str), SopsError> {
-        if !value.starts_with(MARK) {
+        if !value.starts_with(SOPS_MARK) {
             self.plain(value);
             return Ok((value.into(), "str"));
         }

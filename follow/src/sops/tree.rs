@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_saphyr::granit_parser::{Event, Parser};
 use serde_yaml::Value;
 
-use super::MARK;
+use super::SOPS_MARK;
 use super::SopsError::{self, Damaged};
 use super::cipher::{PATH_MAX, RECIPIENTS_MAX, SopsMetadata, ValueCipher};
 
@@ -55,7 +55,7 @@ fn decrypt(value: &mut Value, path: &str, cipher: &mut ValueCipher) -> Result<()
             };
         }
         Value::Sequence(items) => {
-            let is_comment = |text: &str| text.starts_with(MARK) && text.ends_with(",type:comment]");
+            let is_comment = |text: &str| text.starts_with(SOPS_MARK) && text.ends_with(",type:comment]");
             items.retain(|item| !item.as_str().is_some_and(is_comment));
             for item in items {
                 decrypt(item, path, cipher)?;
