@@ -24,7 +24,10 @@ pub(super) fn check(before: &State, after: &State, namespace: &str, starts: &Sta
             before.service(s.id).is_none_or(|was| was.is_stopped) && starts.started.contains(&s.spec.name)
         });
         for new in starting {
-            if let Some(files) = common_files(old, new) {
+            // A stopped app may return beside its worker, which has a profile and differs only in its variables.
+            let has_other_role = before.tasks_of_service(new.id).any(|t| t.running_at.is_some())
+                && old.spec.task.container.env != new.spec.task.container.env;
+            if !has_other_role && let Some(files) = common_files(old, new) {
                 let (old, new) = (&old.spec.name, &new.spec.name);
                 let text = format!(
                     "service {new} would run the same program on {files} as service {old}, which these files and profiles do not have. Two writers can destroy the data: if the service was renamed, add --remove-orphans. If both are meant to run, deploy them together"
