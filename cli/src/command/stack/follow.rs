@@ -236,7 +236,8 @@ async fn steer(client: &Client, of: &FollowName, verb: FollowVerb) -> Result<(),
         is_service: of.service,
         verb: verb.into(),
     };
-    client.follows().steer_follow(request).await?;
+    let reply = client.follows().steer_follow(request).await?.into_inner();
+    reply.warnings.iter().for_each(|text| render::warn(text));
     Ok(())
 }
 

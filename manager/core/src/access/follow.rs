@@ -352,6 +352,9 @@ pub fn steer(
         FollowOrder::Resume | FollowOrder::End => Role::Deploy,
     };
     sight.require(role, follow.stack.as_deref())?;
+    if !is_service && matches!(order, FollowOrder::Pause | FollowOrder::End) {
+        admitted.warnings = image_notices(sight.state, name);
+    }
     match order {
         FollowOrder::Pushed => return Ok(admitted),
         FollowOrder::Poll if !follow.paused.is_empty() => {
@@ -389,6 +392,21 @@ pub fn steer(
     }
     put(sight.state, &mut admitted, follow);
     Ok(admitted)
+}
+
+/// Names the services of a stack that new images still change.
+fn image_notices(state: &State, stack: &str) -> Vec<String> {
+    all(state)
+        .iter()
+        .filter(|f| f.is_service() && f.paused.is_empty() && f.stack.as_deref() == Some(stack))
+        .map(|f| {
+            format!(
+                "{} still follows its image: `{}` pauses that",
+                f.subject(),
+                f.command("pause")
+            )
+        })
+        .collect()
 }
 
 fn is_of_admin(state: &State, follow: &Follow, now: Timestamp) -> bool {

@@ -284,6 +284,18 @@ fn a_service_follows_only_its_tag_and_pauses_at_a_rollback() {
 }
 
 #[test]
+fn the_pause_of_a_stack_names_its_services_that_follow_an_image() {
+    let (mut sim, mut service) = (following(), spec("a:1", 1));
+    service.name = "shop_web".into();
+    service.labels.insert(STACK_LABEL.into(), "shop".into());
+    set_follow_image(&mut service.labels, Duration::from_secs(60));
+    let created = admit::create_service(&sim.state, service, sim.now, &mut sim.ids);
+    assert!(written(&mut sim, created, false));
+    assert!(image_notices(&sim.state, "shop")[0].contains("shop_web"));
+    assert!(image_notices(&sim.state, "blog").is_empty());
+}
+
+#[test]
 fn only_a_resume_with_the_role_deploy_replaces_the_ended_token_of_a_service() {
     let (mut sim, mut service) = (Sim::new(2), spec("a:1", 1));
     set_follow_image(&mut service.labels, Duration::from_secs(60));
