@@ -166,9 +166,7 @@ async fn preview(
         | C::Config(_)
         | C::Ls { .. }
         | C::Version { .. } => return Ok(false),
-        C::Down { options, stop, .. } if !options.volumes => {
-            (if removes { "remove" } else { "stop" }, &stop.services)
-        }
+        C::Down { options, stop, .. } if !options.volumes => ("stop", &stop.services),
         C::Stop(stop) => ("stop", &stop.services),
         C::Start(start) => ("start", &start.services),
         C::Restart { stop, .. } => ("restart", &stop.services),
@@ -180,15 +178,45 @@ async fn preview(
         }
     };
     let deployed = Deployed::read(client, project, true).await?;
-    let members = if removes {
-        deployed.choose(keys, true)?
+    let (verb, members) = if removes && deployed.of_other_profile(project).is_none() {
+        ("remove", deployed.choose(keys, true)?)
     } else {
-        deployed.active(keys, false)?
+        (verb, deployed.active(keys, false)?)
     };
     for member in members {
         render::line(format!("Would {verb} service {}", member.service.spec.name));
     }
     Ok(true)
+}
+
+/// Stops the services of the given profiles and those without one, if the stack must stay for other profiles. Else returns `None`.
+pub(super) async fn down_in_part(
+    client: &Client,
+    project: &ProjectOptions,
+    options: &DownOptions,
+) -> Result<Option<u8>, Fail> {
+    let deployed = Deployed::read(client, project, !options.change_origin).await?;
+    let Some(other) = deployed.of_other_profile(project) else {
+        return Ok(None);
+    };
+    if options.volumes {
+        return Err(Fail::new(format!(
+            "nothing was removed, because service {other} of another profile may need the volumes: run `rswarm compose stop {other}` first, or remove all with `rswarm down -v`"
+        )));
+    }
+    render::progress(&format!(
+        "The stack stays for service {other} of another profile: `rswarm down` removes all"
+    ));
+    let keys = Vec::from_iter(
+        deployed
+            .active(&[], true)?
+            .iter()
+            .map(|member| member.key.clone()),
+    );
+    if keys.is_empty() {
+        return Ok(Some(0));
+    }
+    lifecycle::remove(client, &deployed, &keys, true).await.map(Some)
 }
 
 pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fail> {

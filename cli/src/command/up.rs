@@ -68,7 +68,7 @@ pub(super) struct UpOptions {
 /// Remove the Compose project of this folder from the cluster
 #[derive(clap::Args)]
 #[command(
-    after_help = "The command removes all services, networks, secrets and configs of the stack, whatever their profiles, and ends when its tasks are gone. Images stay. With --project-name and without --file, it needs no files."
+    after_help = "The command removes all services, networks, secrets and configs of the stack, and ends when its tasks are gone. With --profile, services of other profiles keep running. Images stay. With --project-name and without --file, it needs no files."
 )]
 pub(crate) struct DownArgs {
     #[command(flatten)]
@@ -87,7 +87,7 @@ pub(super) struct DownOptions {
     purge: PurgeArgs,
     /// Remove the stack although it seems to be another project, and its volumes although it was deployed from another folder
     #[arg(long)]
-    change_origin: bool,
+    pub(super) change_origin: bool,
     /// Has no effect: all services of the stack are removed
     #[arg(long, hide = true)]
     remove_orphans: bool,
@@ -106,10 +106,9 @@ pub(super) async fn up(client: &Client, mut project: ProjectOptions, args: UpOpt
 
 pub(super) async fn down(client: &Client, options: ProjectOptions, args: DownOptions) -> Result<u8, Fail> {
     let machine = Machine::of_process()?;
-    if !options.profiles.is_empty() {
-        return Err(Fail::new(
-            "down removes the whole stack, so it takes no --profile, and nothing was removed: to remove the services of a profile, run `rswarm up --remove-orphans` without that profile",
-        ));
+    let has_profiles = !options.profiles.is_empty();
+    if has_profiles && let Some(code) = super::compose::down_in_part(client, &options, &args).await? {
+        return Ok(code);
     }
     let all_profiles = ProjectOptions {
         profiles: vec!["*".into()],
@@ -130,6 +129,10 @@ pub(super) async fn down(client: &Client, options: ProjectOptions, args: DownOpt
                 removed = Some(project.for_removal(client, args.volumes).await?);
             }
             volumes.external.extend(project.compose.external_volumes());
+            if has_profiles && args.volumes {
+                // The volumes of other profiles stay.
+                project = FoundProject::find(&machine, &options, &Terminal::default())?.load()?;
+            }
             volumes.of_files = Some(project.compose.own_volumes(&project.name));
             project.name
         }

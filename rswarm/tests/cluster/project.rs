@@ -126,7 +126,12 @@ pub(crate) fn goes_up_and_down(bed: &Bed) -> Outcome {
     equal("the task of web", &bed.running(1, "site_web")?[0].id, &web)?;
 
     let volumes = || Ok::<_, Failed>(bed.ok(2, "volume ls -q")?.lines().count());
-    run("down", 0)?;
+    contains(
+        &run("compose --profile broken down", 0)?,
+        "stays for service store",
+    )?;
+    bed.runs(1, "site_store", 1)?;
+    run("down --profile store", 0)?;
     equal("containers after down", bed.all_containers("site_")?.len(), 0)?;
     equal("volumes after down", volumes()?, 3)?;
     contains(&run("down -v", 0)?, "Removing volume site_data")?;
@@ -191,7 +196,6 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     equal("runs after a forced up", runs()?, 3)?;
     contains(&run("stack diff --at 1h app", 5)?, "+ created service app_db")?;
 
-    contains(&run("down -v --profile other", 1)?, "takes no --profile")?;
     contains(&run("stack source app", 0)?, "WORD=new")?;
     contains(&typed(bed, 1, &other, "down -v", 1)?, "another project")?;
     contains(

@@ -146,6 +146,16 @@ impl Deployed {
         Ok(members)
     }
 
+    /// The key of a service that `down --profile` must leave running.
+    pub(super) fn of_other_profile(&self, options: &ProjectOptions) -> Option<&str> {
+        let mut started = self
+            .members
+            .iter()
+            .filter(|m| !m.is_one_off() && !m.service.is_stopped);
+        let other = started.find(|m| self.inactive.contains(&m.key))?;
+        (!options.profiles.is_empty()).then_some(other.key.as_str())
+    }
+
     /// Returns the services with these keys, or all without keys. With `one_offs`, also their jobs of `compose run`.
     pub(super) fn choose(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
         let is_known = |key: &String| self.keys.contains(key) || self.members.iter().any(|m| m.key == *key);
