@@ -163,6 +163,8 @@ pub struct ServiceAccess {
     pub allow_from: Option<Vec<ServiceId>>,
     /// Whether the service has no tasks until a request wakes it.
     pub is_asleep: bool,
+    /// Whether a user has stopped the service, so that no request waits for a task.
+    pub is_stopped: bool,
     /// Share of the clients that the canaries get together, in per cent; absent: no canary runs, or each task gets the same.
     pub canary_weight: Option<u32>,
     /// The tasks that are canaries of a rollout.

@@ -213,8 +213,9 @@ classify! {
     types::NodeUse { cpu, memory }
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, status, previous_version, made, history, scaled,
-        repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities
+        repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves
     }
+    types::LoginMove { is_of_route, name, url, earlier_url, earlier_headers, has_failed }
     types::RouteHandover { earlier_service, route, is_switched, until_ms, is_whole }
     types::EarlierAuthority { version, successor }
     types::Scaled { at_ms, from, to, why }

@@ -276,7 +276,7 @@ impl TableBuilder<'_> {
         let expects_task = (service.is_single && service.tasks().next().is_some())
             || !access.handovers.is_empty()
             || !access.unfit_ports.is_empty();
-        let is_between_tasks = expects_task && ready().next().is_none();
+        let is_between_tasks = expects_task && !access.is_stopped && ready().next().is_none();
         let backends = ready().filter_map(backend).collect();
         let others = others.into_iter().map(|(own, backends)| OtherHandshake {
             backends,

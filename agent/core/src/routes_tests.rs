@@ -107,7 +107,7 @@ fn a_pool_has_the_ready_tasks_at_their_ports() {
         service.ports = targets.iter().copied().map(published).collect();
     }
     type Row = (&'static str, fn(&mut ServiceEndpoints), &'static str);
-    let rows: [Row; 14] = [
+    let rows: [Row; 15] = [
         ("the exposed port", |_| {}, "10.0.0.1:80"),
         (
             "the route's port",
@@ -154,6 +154,11 @@ fn a_pool_has_the_ready_tasks_at_their_ports() {
             "one replica is replaced",
             |s| (s.is_single, s.others) = (true, std::mem::take(&mut s.backends)),
             "holds",
+        ),
+        (
+            "a user stops the replica",
+            |s| (s.is_single, s.access.is_stopped, s.others) = (true, true, std::mem::take(&mut s.backends)),
+            "",
         ),
         (
             "one replica has no node",

@@ -269,6 +269,23 @@ impl Followed {
         if let Some(standing) = self.standing_of_routes() {
             return standing;
         }
+        if let Some(moving) = service.login_moves.iter().max_by_key(|m| m.has_failed)
+            && !self.was_rolled_back()
+        {
+            if !moving.has_failed {
+                return Standing::Busy;
+            }
+            let kind = if moving.is_of_route {
+                "the login of route"
+            } else {
+                "the login"
+            };
+            let (login, url) = (&moving.name, &moving.url);
+            let text = format!(
+                "service {name}: cannot change {kind} {login}: no task accepts connections at {url}: listen at that port, or correct the login"
+            );
+            return ended(FAILED, text);
+        }
         let keeps_earlier =
             service.earlier_logins().next().is_some() || service.kept_routes().next().is_some();
         if keeps_earlier && !self.was_rolled_back() {

@@ -289,6 +289,7 @@ mod tests {
             started_at: None,
             route_handovers: Vec::new(),
             earlier_authorities: Vec::new(),
+            login_moves: Vec::new(),
             endpoint: Endpoint::default(),
             job: None,
         }))

@@ -345,6 +345,42 @@ fn a_login_server_needs_its_port_but_a_wrong_url_blocks_no_restart() {
 }
 
 #[test]
+fn the_whole_earlier_login_stays_until_the_new_port_is_open() {
+    let login = |port: u16, headers: &[String]| RouteAuth::Forward {
+        url: format!("http://sso:{port}/{port}"),
+        headers: headers.to_vec(),
+    };
+    for is_named in [true, false] {
+        let set = |spec: &mut ServiceSpec, mut auth: RouteAuth| {
+            if is_named {
+                spec.logins.insert("staff".into(), auth);
+                auth = RouteAuth::Named { name: "staff".into() };
+            }
+            spec.routes[0].auth = Some(auth);
+        };
+        let (mut sim, mut web) = (Sim::new(2), routed("web", "a", &[80]));
+        set(&mut web, login(90, &[]));
+        sim.create(web);
+        sim.create(routed("sso", "a", &[]));
+        report(&mut sim, &[(90, true)]);
+        let header = ["x-role".to_owned()];
+        for (port, headers, is_open, served, has_failed) in [
+            (91, &[][..], false, 90, true),
+            (92, &header[..], false, 92, true),
+            (93, &[][..], false, 90, true),
+            (93, &[][..], true, 93, false),
+            (93, &[][..], false, 93, false),
+        ] {
+            sim.update(|s| set(s, login(port, headers)));
+            report(&mut sim, &[(90, true), (port, is_open)]);
+            sim.run(1);
+            assert_eq!(access(&sim).routes[0].auth, Some(login(served, headers)));
+            assert_eq!(sim.web().login_moves.iter().any(|m| m.has_failed), has_failed);
+        }
+    }
+}
+
+#[test]
 fn at_an_older_level_only_a_rollout_checks_ports() {
     let mut sim = Sim::new(1);
     sim.write_at(Level::ROUTES);

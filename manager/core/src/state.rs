@@ -7,6 +7,7 @@ mod certificates;
 mod dependencies;
 mod earlier_authorities;
 mod find;
+pub(crate) mod login_moves;
 pub(crate) mod moved_routes;
 mod node_loads;
 mod released_addresses;

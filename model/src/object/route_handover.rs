@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 
-use crate::spec::{Route, RouteProtocol, RouteTls};
+use crate::spec::{Route, RouteAuth, RouteProtocol, RouteTls};
 use crate::{SecretId, ServiceId, Timestamp};
 
 /// The replaced content of a route's `ca`, which the proxies trust for the tasks from before the change.
@@ -12,6 +12,43 @@ pub struct EarlierAuthority {
     pub version: SecretId,
     /// The version that has replaced it. The trust ends if that one is not the present version.
     pub successor: SecretId,
+}
+
+/// A forward login whose new port no task has opened yet. Only from [`crate::Level::READY_ROUTES`] on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LoginMove {
+    /// Whether the login is the `auth` of a route, and not one of the `logins`.
+    pub is_of_route: bool,
+    /// The name of the route or of the login.
+    pub name: String,
+    /// The new URL.
+    pub url: String,
+    /// The last URL whose port was open.
+    pub earlier_url: String,
+    /// The headers that belong to that URL.
+    pub earlier_headers: Vec<String>,
+    /// Whether the new port was found closed, or the rollout that should open it is paused.
+    pub has_failed: bool,
+}
+
+impl LoginMove {
+    /// The whole earlier login.
+    pub fn earlier(&self) -> RouteAuth {
+        RouteAuth::Forward {
+            url: self.earlier_url.clone(),
+            headers: self.earlier_headers.clone(),
+        }
+    }
+
+    /// Replaces the new `login` by the earlier one, unless that would let clients forge a header of the new one.
+    pub fn hold_back(&self, login: &mut RouteAuth) {
+        if let RouteAuth::Forward { url, headers } = &*login
+            && *url == self.url
+            && headers.iter().all(|name| self.earlier_headers.contains(name))
+        {
+            *login = self.earlier();
+        }
+    }
 }
 
 /// A route that a service has taken from another one, or has given another kind. Only from [`crate::Level::READY_ROUTES`] on.

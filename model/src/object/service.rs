@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use super::{EarlierAuthority, Meta, RouteHandover, SlotKey, Task};
+use super::{EarlierAuthority, LoginMove, Meta, RouteHandover, SlotKey, Task};
 use crate::fields::EncodedSize;
 use crate::job::JobStatus;
 use crate::spec::{PortSpec, PublishMode, ServiceMode, ServiceSpec};
@@ -56,6 +56,8 @@ pub struct Service {
     pub route_handovers: Vec<RouteHandover>,
     /// The replaced authorities that its routes still trust, the oldest first.
     pub earlier_authorities: Vec<EarlierAuthority>,
+    /// The logins of the spec that wait for their new ports.
+    pub login_moves: Vec<LoginMove>,
     /// The published ports and virtual addresses that the cluster assigned to the service.
     pub endpoint: Endpoint,
     /// The runs of the job; absent: the service is not a job.
@@ -131,6 +133,7 @@ impl Service {
             started_at: None,
             route_handovers: Vec::new(),
             earlier_authorities: Vec::new(),
+            login_moves: Vec::new(),
             endpoint: Endpoint::default(),
         }
     }

@@ -29,7 +29,7 @@ checked_messages! {
 
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
-        is_asleep, is_stopped, oldest_revision, route_handovers, earlier_authorities;
+        is_asleep, is_stopped, oldest_revision, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
     write { ports: s.endpoint.ports.to_wire(), vips: s.endpoint.vips.to_wire(), status: None, tally: None }
@@ -38,6 +38,7 @@ checked_messages! {
     };
 
     a: m::EarlierAuthority, w::EarlierAuthority, in "earlier_authorities" { version, successor };
+    l: m::LoginMove, w::LoginMove, in "login_moves" { is_of_route, name, url, earlier_url, earlier_headers, has_failed };
     h: m::RouteHandover, w::RouteHandover, in "route_handovers" { route, is_whole, is_switched; from: earlier_service, until: until_ms };
 
     r: m::Revision, w::Revision, in "revision" { number, spec }

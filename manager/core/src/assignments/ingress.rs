@@ -6,7 +6,7 @@ use std::sync::Arc;
 use model::ServiceId;
 use model::assignment::{BalancerAssignment, IngressAssignment, IngressRemoval, ServiceAccess};
 use model::object::{Availability, Node, Service, Task};
-use model::spec::{Route, RouteAuth, TaskPort};
+use model::spec::{LoginAddress, Route, RouteAuth, TaskPort};
 use model::task_state::DesiredState;
 
 use super::task_ports;
@@ -47,7 +47,17 @@ impl Routing {
         let Some(cluster) = state.cluster().filter(|_| is_needed) else {
             return Self::default();
         };
-        let named = Arc::new(crate::routes::logins::needed(state));
+        let mut named = crate::routes::logins::needed(state);
+        for moving in state
+            .services()
+            .flat_map(|s| &s.login_moves)
+            .filter(|m| !m.is_of_route)
+        {
+            if let Some(login) = named.get_mut(&moving.name) {
+                moving.hold_back(login);
+            }
+        }
+        let named = Arc::new(named);
         let names: BTreeSet<&str> = written_routes(state)
             .flat_map(Route::secrets)
             .chain(named.values().filter_map(RouteAuth::secret))
@@ -126,6 +136,12 @@ impl Routing {
         placed: impl Iterator<Item = &'a Arc<Task>>,
     ) -> ServiceAccess {
         let mut routes = service.spec.effective_routes().into_owned();
+        for moving in service.login_moves.iter().filter(|m| m.is_of_route) {
+            let route = routes.iter_mut().find(|route| route.name() == moving.name);
+            if let Some(login) = route.and_then(|route| route.auth.as_mut()) {
+                moving.hold_back(login);
+            }
+        }
         let placed: Vec<_> = placed.collect();
         // Nodes are not told about a task until it has a node.
         let canaries = orchestrate::canaries(state, service);
@@ -168,6 +184,7 @@ impl Routing {
             routes,
             allow_from: service.spec.allow_from.as_ref().map(ids),
             is_asleep: service.is_asleep,
+            is_stopped: service.is_stopped,
             canary_weight: service.canary_split().and_then(|split| split.weight),
             canaries: canaries.collect(),
             serves_other_routes: self.serves_others(service.id),
@@ -223,7 +240,11 @@ fn login_ports(
     named: &BTreeMap<String, RouteAuth>,
 ) -> BTreeMap<ServiceId, BTreeSet<TaskPort>> {
     let mut all: BTreeMap<ServiceId, BTreeSet<TaskPort>> = BTreeMap::new();
-    let addresses = named.values().filter_map(RouteAuth::address);
+    let moves = state.services().flat_map(|s| &s.login_moves);
+    let ends = moves
+        .flat_map(|m| [m.url.as_str(), m.earlier_url.as_str()])
+        .filter_map(LoginAddress::parse);
+    let addresses = named.values().filter_map(RouteAuth::address).chain(ends);
     for login in written_routes(state).filter_map(Route::login).chain(addresses) {
         if let Some(service) = service_named(state, login.service) {
             all.entry(service.id)

@@ -10,13 +10,41 @@ use model::spec::{Mount, OnDisconnect, Reservations, ServiceMode, TaskPort, Task
 use model::task_state::DesiredState;
 use model::{Level, ServiceId, Timestamp};
 
-use crate::state::{Scratch, State};
+use crate::state::{Scratch, State, login_moves};
 
 /// Time after the switch in which the proxies still reach the earlier service: the default timeout of a request.
 const LINGER: Duration = Duration::from_secs(60);
 
+/// Advances the moves of all logins, if this service has one or may answer one.
+fn drive_logins(scratch: &mut Scratch, id: ServiceId) {
+    let has_ports = |task: &Task| {
+        task.status
+            .container
+            .as_ref()
+            .is_some_and(|c| c.route_ports.is_some())
+    };
+    let is_involved = scratch.service(id).is_some_and(|s| !s.login_moves.is_empty())
+        || scratch.tasks_of_service(id).any(|task| has_ports(task));
+    if !is_involved {
+        return;
+    }
+    let owners = Vec::from_iter(scratch.services().filter(|s| !s.login_moves.is_empty()).cloned());
+    for owner in owners {
+        let moves = Vec::from_iter(
+            owner
+                .login_moves
+                .iter()
+                .filter_map(|known| login_moves::advanced(scratch, known)),
+        );
+        if moves != owner.login_moves && scratch.has_room(id) {
+            scratch.edit_service(owner.id, |s| s.login_moves = moves);
+        }
+    }
+}
+
 /// Advances the handovers to a service. Returns the time at which the next one ends.
 pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Option<Timestamp> {
+    drive_logins(scratch, id);
     let service = scratch
         .service(id)
         .filter(|s| !s.route_handovers.is_empty() || !s.earlier_authorities.is_empty())?

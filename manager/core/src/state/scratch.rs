@@ -12,7 +12,7 @@ use super::State;
 use super::apply::naming_oldest_revision;
 use super::budget::Budget;
 use super::stack_history::{self, Occasion};
-use super::{earlier_authorities, moved_routes};
+use super::{earlier_authorities, login_moves, moved_routes};
 use crate::txn::{Action, Change, Txn};
 
 /// A copy of the state for one decision, which records the changed objects.
@@ -165,6 +165,14 @@ impl Scratch {
         let mut changed: Vec<ServiceId> = self.touched.keys().filter_map(service).collect();
         for (id, handovers) in moved_routes::handovers(&self.origin, &self.now, &changed) {
             self.edit_service(id, |s| s.route_handovers = handovers);
+        }
+        for id in &changed {
+            if let Some(service) = self.now.service(*id) {
+                let moves = login_moves::renewed(&self.origin, &self.now, service);
+                if moves != service.login_moves {
+                    self.edit_service(*id, |s| s.login_moves = moves);
+                }
+            }
         }
         // The correction of an authority may change no service, and the old tasks still need the first one.
         if self.touched.keys().any(|key| matches!(key, Key::Secret(_))) {

@@ -1,0 +1,105 @@
+//! Keeps a forward login as it was, until its service has opened the new port.
+
+use std::collections::BTreeMap;
+
+use model::object::{Key, LoginMove, Service, UpdateState};
+use model::route_ports::PortStanding;
+use model::spec::{LoginAddress, RouteAuth, ServiceMode, TaskPort};
+
+use super::{Kind, State};
+
+/// The logins of a spec, by [`LoginMove::is_of_route`] and [`LoginMove::name`].
+fn written(service: &Service) -> BTreeMap<(bool, String), &RouteAuth> {
+    let named = service
+        .spec
+        .logins
+        .iter()
+        .map(|(name, login)| ((false, name.clone()), login));
+    let own = service
+        .spec
+        .routes
+        .iter()
+        .filter_map(|route| route.auth.as_ref().map(|login| ((true, route.name()), login)));
+    named.chain(own).collect()
+}
+
+/// The moves of a service of `after`.
+pub(super) fn renewed(before: &State, after: &State, service: &Service) -> Vec<LoginMove> {
+    let Some(old) = before.service(service.id).filter(|old| old.spec != service.spec) else {
+        return service.login_moves.clone();
+    };
+    let earlier = written(old);
+    let moves = written(service).into_iter().filter_map(|(key, login)| {
+        let known = old
+            .login_moves
+            .iter()
+            .find(|m| m.is_of_route == key.0 && m.name == key.1);
+        let was = known
+            .map(LoginMove::earlier)
+            .or_else(|| earlier.get(&key).copied().cloned())?;
+        let (from, to) = (was.address()?, login.address()?);
+        if from.service != to.service || from.port == to.port || (known.is_none() && !is_open(before, from)) {
+            return None;
+        }
+        let (
+            RouteAuth::Forward { url, .. },
+            RouteAuth::Forward {
+                url: earlier_url,
+                headers,
+            },
+        ) = (login, was)
+        else {
+            return None;
+        };
+        let begun = LoginMove {
+            is_of_route: key.0,
+            name: key.1,
+            url: url.clone(),
+            earlier_url,
+            earlier_headers: headers,
+            has_failed: false,
+        };
+        advanced(after, &begun)
+    });
+    moves.collect()
+}
+
+/// A move after the latest reports of the tasks; `None` if it is over, or if no task is wanted that could end it.
+pub(crate) fn advanced(state: &State, known: &LoginMove) -> Option<LoginMove> {
+    let at = LoginAddress::parse(&known.url).filter(|at| !is_open(state, *at))?;
+    let server = server(state, at)?;
+    if server.is_stopped
+        || server.is_asleep
+        || matches!(server.spec.mode, ServiceMode::Replicated { replicas: 0 })
+    {
+        return None;
+    }
+    let is_closed = state.tasks_of_service(server.id).any(|task| {
+        task.is_live()
+            && task.is_ready()
+            && server.is_current(task)
+            && server.port_standing(task, [&TaskPort::plain(at.port)]) > PortStanding::Pending
+    });
+    let rollout = server.update.as_ref().map(|update| update.state);
+    Some(LoginMove {
+        has_failed: is_closed || matches!(rollout, Some(UpdateState::Paused | UpdateState::RollbackPaused)),
+        ..known.clone()
+    })
+}
+
+fn server<'a>(state: &'a State, at: LoginAddress<'_>) -> Option<&'a Service> {
+    let Key::Service(id) = state.named(Kind::Service, at.service)? else {
+        return None;
+    };
+    state.service(id).map(|service| &**service)
+}
+
+fn is_open(state: &State, at: LoginAddress<'_>) -> bool {
+    server(state, at).is_some_and(|server| {
+        state.tasks_of_service(server.id).any(|task| {
+            task.is_live()
+                && task.is_ready()
+                && server.port_standing(task, [&TaskPort::plain(at.port)]) == PortStanding::Open
+        })
+    })
+}
