@@ -142,6 +142,7 @@ pub async fn prepare<F: Frontend>(
     check_level(&info, &converted.stack, options)?;
     converted.stack.source = Some(Arc::new(project.source(node(&info.node_id), &info.hostname)));
     if reading == Reading::Compose && stored.is_empty() {
+        project.warn_of_link(frontend);
         super::takeover::check(client, frontend, &converted.stack).await?;
         if !options.change_origin {
             super::renamed_folder::check(client, &converted.stack).await?;

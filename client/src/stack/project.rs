@@ -320,6 +320,25 @@ impl LoadedProject<'_> {
         check_name("stack", &self.name).map_err(|e| StackError::Refused(format!("{e}{way_out}")))
     }
 
+    /// Warns if the shell has reached the project through a link, and Compose would name the project after that link.
+    pub(super) fn warn_of_link(&self, out: &impl Messages) {
+        let (found, name) = (&self.found, &self.name);
+        let Some(link) = found.machine.vars.get("PWD") else {
+            return;
+        };
+        let of_link = deploy::project_name(link);
+        if matches!(found.machine.origin, StackOrigin::Outside { .. })
+            && found.options.name.is_none()
+            && *name == deploy::project_name(&found.folder)
+            && *name != of_link
+            && std::fs::canonicalize(link).is_ok_and(|real| real.as_path() == Path::new(&found.folder))
+        {
+            out.warn(&format!(
+                "the new stack is named {name} like its folder, not {of_link} like the link {link}. Without `name:` in the compose file, each target of the link gets its own stack with empty volumes"
+            ));
+        }
+    }
+
     /// Turns the labels of Traefik into routes. `names` are further files or folders with Traefik's configuration.
     ///
     /// # Errors

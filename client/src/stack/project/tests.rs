@@ -151,3 +151,30 @@ fn the_source_has_what_was_read_and_no_content_of_a_secret() {
         assert!(source.folder == machine.folder && !format!("{source:?}").contains("s3cret"));
     }
 }
+
+#[test]
+fn a_link_with_another_name_than_the_project_gets_a_warning() {
+    let root = tempfile::tempdir().unwrap();
+    let at = |name: &str| root.path().canonicalize().unwrap().join(name);
+    std::fs::create_dir(at("r1")).unwrap();
+    std::os::unix::fs::symlink("r1", at("current")).unwrap();
+    for (shell, line, warnings) in [
+        ("current", "", 1),
+        ("current", "name: shop", 0),
+        ("r1", "", 0),
+        ("gone", "", 0),
+    ] {
+        std::fs::write(at("r1/compose.yaml"), format!("{line}\n{WEB}")).unwrap();
+        let mut machine = Machine::of_process().unwrap();
+        machine.folder = at("r1").display().to_string();
+        machine.vars = [("PWD".to_owned(), at(shell).display().to_string())].into();
+        let options = ProjectOptions {
+            reading: Reading::Compose,
+            ..ProjectOptions::default()
+        };
+        let heard = Heard::default();
+        let found = FoundProject::find(&machine, &options, &heard).unwrap();
+        found.load().unwrap().warn_of_link(&heard);
+        assert_eq!(heard.0.take().len(), warnings, "{shell} {line}");
+    }
+}
