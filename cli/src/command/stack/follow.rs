@@ -377,6 +377,10 @@ async fn ask_and_wait(
             Some(_) => (is, Change::Updated),
         });
     for ((service, ..), change) in removed.map(|was| (was, Change::Removed)).chain(kept) {
+        // A job of `compose run` is no part of the commit.
+        if service.spec.one_off_of().is_some() {
+            continue;
+        }
         reply.changes.push(StackChange {
             kind: Kind::Service.into(),
             name: service.spec.name.clone(),
