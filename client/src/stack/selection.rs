@@ -104,7 +104,7 @@ impl ServiceSelection {
                 .extend((is_named && self.renews_volumes).then(|| spec.name.clone()));
             let old = stored
                 .iter()
-                .find(|old| self.no_recreate && old.name == spec.name);
+                .find(|old| self.no_recreate && Some(at) != job && old.name == spec.name);
             let is_chosen = chosen.contains(&at);
             if let Some(old) = old.filter(|_| is_chosen && scaled.contains(&at)) {
                 let mut old = (**old).clone();
@@ -266,12 +266,14 @@ mod tests {
             ("a", false, false, Some("ab/c/ab")),
             ("a", true, false, Some("a/bc/a")),
             ("a", false, true, Some("a/bc/ab")),
+            ("b", false, true, Some("b/ac/b")),
             ("x", false, false, None),
         ] {
             let selection = ServiceSelection {
                 keys: named.chars().map(String::from).collect(),
                 no_deps,
                 no_recreate,
+                job: (named == "b").then(|| named.to_owned()),
                 ..ServiceSelection::default()
             };
             let mut converted = Converted {

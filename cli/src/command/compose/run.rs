@@ -8,7 +8,7 @@ use client::stack::{self, FoundProject, Machine, ProjectOptions, Start};
 use model::Level;
 use model::object::Service;
 use model::spec::{NAME_MAX, ServiceSpec};
-use proto::control::{Change, StackChange};
+use proto::control::{Change, ListFollowsRequest, StackChange};
 use proto::types::Kind;
 
 use super::containers::{is_at_terminal, on_by_default};
@@ -106,6 +106,9 @@ pub(super) async fn run(
     options.selection.keys.push(key.clone());
     options.selection.no_deps = args.no_deps;
     options.selection.job = Some(key.clone());
+    // A clone may have another commit, and lacks the variables of the following.
+    options.selection.no_recreate =
+        info.manager && !args.stands_in && is_followed(client, project_name(&options)?).await?;
     args.change.start = Start::All;
     let mode = DeployMode {
         quiet: args.quiet > 0,
@@ -272,6 +275,23 @@ async fn watch_dependencies(
             "the dependencies of the command did not start: `rswarm compose logs` shows their output",
         )),
     }
+}
+
+async fn is_followed(client: &Client, name: String) -> Result<bool, Fail> {
+    let request = ListFollowsRequest {
+        name,
+        is_service: false,
+    };
+    match client.follows().list_follows(request).await {
+        Err(status) if status.code() == tonic::Code::Unavailable => Err(status.into()),
+        reply => Ok(reply.is_ok()),
+    }
+}
+
+fn project_name(options: &ProjectOptions) -> Result<String, Fail> {
+    let machine = Machine::of_process()?;
+    let project = FoundProject::find(&machine, options, &NoMessages)?.load()?;
+    Ok(project.name)
 }
 
 /// The keys of the volumes of the files, each with its name in the cluster.
