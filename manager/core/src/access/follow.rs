@@ -111,7 +111,9 @@ pub fn find(sight: Sight<'_>, is_service: bool, name: &str) -> Result<Follow, Re
 /// The services that do not run the deployed version, and will not do so by themselves.
 pub fn failed_services(state: &State, follow: &Follow) -> Vec<String> {
     let is_part = |service: &Service| match follow.repository {
-        Some(_) => stack_of_service(service) == Some(follow.name.as_str()),
+        Some(_) => {
+            stack_of_service(service) == Some(follow.name.as_str()) && service.spec.one_off_of().is_none()
+        }
         None => service.spec.name == follow.name,
     };
     let has_failed = |service: &Service| {
