@@ -19,6 +19,7 @@ mod prepare;
 mod project;
 mod recorder;
 mod renamed_folder;
+mod renamed_volume;
 mod selection;
 mod takeover;
 pub use edit::OpenedStack;

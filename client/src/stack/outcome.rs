@@ -56,6 +56,7 @@ fn route_address(route: &Route) -> String {
 }
 
 /// Returns the routes of a stack, and its published ports: at the node of `client`, or at the node of a task if only that one has the port.
+/// A stopped service has none.
 ///
 /// # Errors
 /// The manager does not answer.
@@ -73,7 +74,7 @@ pub async fn addresses<E: CallError>(client: &Client<E>, stack: &str) -> Result<
     };
     let here = ip_of(&info.node_id);
     let mut all = Vec::new();
-    for (service, ..) in &services {
+    for (service, ..) in services.iter().filter(|(service, ..)| !service.is_stopped) {
         all.extend(
             service
                 .spec

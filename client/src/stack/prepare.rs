@@ -154,6 +154,7 @@ pub async fn prepare<F: Frontend>(
     if reading == Reading::Compose {
         let services = &mut converted.stack.services;
         check_external(client, frontend, services, &project.compose.external_volumes()).await?;
+        super::renamed_volume::warn(client, frontend, services, &stored).await;
     }
     let deploy = Deploy {
         image_mounts: &converted.image_mounts,

@@ -2,8 +2,8 @@
 
 use model::object::{Service, Task};
 use model::spec::{
-    ATTACHED_LABEL, ContainerSpec, Healthcheck, LogDriver, MountKind, ONE_OFF_LABEL, ONE_OFF_REMOVE_LABEL,
-    RestartCondition, ServiceMode, ServiceSpec,
+    ATTACHED_LABEL, ContainerSpec, Healthcheck, LogDriver, Mount, MountKind, ONE_OFF_LABEL,
+    ONE_OFF_REMOVE_LABEL, RestartCondition, ServiceMode, ServiceSpec,
 };
 use model::{ServiceId, template};
 
@@ -67,6 +67,23 @@ pub(super) struct Surroundings<'a> {
     pub(super) node: Option<&'a str>,
     /// The keys of the volumes of the files, each with its name.
     pub(super) volumes: Vec<(String, String)>,
+}
+
+/// The keys and names of the mounted volumes that have their name from the stack.
+pub(super) fn mounted_volumes<'a>(
+    stack: &str,
+    mounts: impl Iterator<Item = &'a Mount>,
+) -> Vec<(String, String)> {
+    let with_key = |mount: &Mount| {
+        let MountKind::Volume { name, .. } = &mount.kind else {
+            return None;
+        };
+        Some((
+            name.strip_prefix(stack)?.strip_prefix('_')?.to_owned(),
+            name.clone(),
+        ))
+    };
+    mounts.filter_map(with_key).collect()
 }
 
 /// Returns a job that has the container, the volumes and the networks of a service, and gets none of its clients.
@@ -294,6 +311,16 @@ mod tests {
             .iter()
             .map(|mount| mount.disk_volume().unwrap().name);
         assert_eq!(Vec::from_iter(volumes), ["shop_web-data", "shop_dumps"]);
+    }
+
+    #[test]
+    fn without_files_the_mounts_tell_the_keys_of_volumes() {
+        let mounts = ["shop_data", "shopping"]
+            .map(|name| deploy::grammar::parse_mount(&format!("source={name},target=/data")).unwrap());
+        assert_eq!(
+            mounted_volumes("shop", mounts.iter()),
+            [("data".to_owned(), "shop_data".to_owned())]
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `compose run`: deploys the dependencies of a service, and a job in place of the service itself.
+//! `compose run`: deploys the dependencies of a service, and a job in place of the service itself. Without files, it only creates the job.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use client::detach_keys::DetachKeys;
 use client::stack::{self, FoundProject, Machine, ProjectOptions, Start};
 use model::Level;
 use model::object::Service;
-use model::spec::{NAME_MAX, ServiceSpec};
+use model::spec::{NAME_MAX, STACK_LABEL, ServiceSpec};
 use proto::control::{Change, ListFollowsRequest, StackChange};
 use proto::types::Kind;
 
 use super::containers::{is_at_terminal, on_by_default};
-use super::deployed::{NoMessages, STAND_IN_LABEL, active_keys};
+use super::deployed::{Deployed, NoMessages, STAND_IN_LABEL, active_keys};
 use super::files;
 use super::one_off::{self, OneOffFlags, Surroundings};
 use crate::client::{Client, Fail};
@@ -106,9 +106,32 @@ pub(super) async fn run(
     options.selection.keys.push(key.clone());
     options.selection.no_deps = args.no_deps;
     options.selection.job = Some(key.clone());
-    // A clone may have another commit, and lacks the variables of the following.
-    options.selection.no_recreate =
-        info.manager && !args.stands_in && is_followed(client, project_name(&options)?).await?;
+    if info.manager && !args.stands_in {
+        let name = options.name.clone().map_or_else(|| project_name(&options), Ok)?;
+        // A clone may have another commit, and lacks the variables of the following.
+        options.selection.no_recreate = is_followed(client, name).await?;
+        let wants_files = args.change.build
+            || options.folder.is_some()
+            || !options.files.is_empty()
+            || !options.env_files.is_empty();
+        let has_no_files = matches!(
+            FoundProject::find(&Machine::of_process()?, &options, &NoMessages),
+            Err(stack::StackError::Refused(_))
+        );
+        if !wants_files && (has_no_files || options.selection.no_recreate) {
+            let project = Deployed::read(client, &options, true).await?;
+            let members = project.choose(&[], false)?;
+            if let Some(own) = members.iter().find(|member| member.key == key) {
+                return run_as_deployed(client, &options, &project, &own.service, &args).await;
+            }
+            if has_no_files {
+                return Err(Fail::new(format!(
+                    "service {key} of project {} is not deployed, and there is no compose file here: change to the folder of the project, or name its file with -f",
+                    project.name
+                )));
+            }
+        }
+    }
     args.change.start = Start::All;
     let mode = DeployMode {
         quiet: args.quiet > 0,
@@ -179,6 +202,48 @@ pub(super) async fn run(
         client.remove(Kind::Service, id.to_owned(), false).await?;
     }
     Ok(code)
+}
+
+/// Runs a job with the stored spec of a service, and changes nothing else of its stack.
+async fn run_as_deployed(
+    client: &Client,
+    options: &ProjectOptions,
+    project: &Deployed,
+    service: &Service,
+    args: &ComposeRunArgs,
+) -> Result<u8, Fail> {
+    let members = project.choose(&[], false)?;
+    let tasks = running_tasks(client, &service.spec.name)
+        .await?
+        .unwrap_or_default();
+    let node = client.info().await?.node_id;
+    let mounts = members.iter().flat_map(|m| &m.service.spec.task.container.mounts);
+    let around = Surroundings {
+        service: Some(service),
+        task: tasks.first().map(|task| &**task),
+        node: (!client.is_remote()).then_some(node.as_str()),
+        volumes: volume_names(options).unwrap_or_else(|_| one_off::mounted_volumes(&project.name, mounts)),
+    };
+    let (name, how) = (args.job_name(&project.name, &service.spec.name), args.follow());
+    let mut spec = one_off::job(&service.spec, name, &around, &how);
+    spec.labels.insert(STACK_LABEL.into(), project.name.clone());
+    // Nothing starts the dependencies, so the job could wait for them without end.
+    let needed = std::mem::take(&mut spec.task.depends_on);
+    for other in members.iter().filter(|m| m.service.is_stopped && !args.no_deps) {
+        if needed.iter().any(|d| d.service == other.service.spec.name) {
+            let (key, stack) = (&other.key, &project.name);
+            render::warn(&format!(
+                "the dependency {key} is stopped: `rswarm compose -p {stack} start {key}` starts it"
+            ));
+        }
+    }
+    args.flags.apply(&mut spec, &args.words, &around)?;
+    let id = crate::command::service::create(client, &spec, true).await?;
+    let start = async {
+        let started = job::wait_for_start(client, &id, PLACEMENT_LIMIT).await;
+        started.map_err(|error| args.flags.with_way_out(error))
+    };
+    job::follow(client, (&id, &spec), start, how).await
 }
 
 /// Runs `true` in a job of the service `key`, and leaves the ended job.

@@ -137,7 +137,7 @@ pub(crate) struct ChangeArgs {
     pub(crate) start: stack::Start,
     /// Build the image of each service that has `build`, also if it has `image` and that image exists
     #[arg(long)]
-    build: bool,
+    pub(crate) build: bool,
     /// Build no image, and use those that exist
     #[arg(long, conflicts_with = "build")]
     pub(crate) no_build: bool,
