@@ -147,6 +147,8 @@ pub async fn prepare<F: Frontend>(
         if !options.change_origin {
             super::renamed_folder::check(client, &converted.stack).await?;
         }
+    } else if reading == Reading::Compose && !options.change_origin {
+        super::renamed_folder::check_replaced(client, &converted.stack, &stored).await?;
     }
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     super::host_paths::place(client, frontend, &mut converted, &stored).await?;

@@ -1,8 +1,10 @@
-//! Finds the stack of a renamed folder by its mounts. For a stack without a source, the managers cannot tell that folder from a copy.
+//! Finds a renamed or replaced folder by the mounts of its stack. The managers cannot see which paths exist.
 
 use std::path::Path;
+use std::sync::Arc;
 
-use model::spec::{STACK_LABEL, ServiceSpec, StackOrigin, StackSpec};
+use model::spec::{STACK_LABEL, ServiceSpec, StackOrigin, StackSource, StackSpec};
+use proto::control::GetStackSourceRequest;
 
 use super::frontend::StackError;
 use crate::calls::{CallError, Client};
@@ -51,6 +53,65 @@ pub(super) async fn check<E: CallError + From<StackError>>(
     Ok(())
 }
 
+/// Refuses a deploy from a fresh copy at the path of the stack's folder, if it lacks the data of a `stored` service.
+pub(super) async fn check_replaced<E: CallError + From<StackError>>(
+    client: &Client<E>,
+    stack: &StackSpec,
+    stored: &[Arc<ServiceSpec>],
+) -> Result<(), E> {
+    let Some(source) = stack.source.as_deref() else {
+        return Ok(());
+    };
+    let StackOrigin::Node { id, .. } = &source.origin else {
+        return Ok(());
+    };
+    let node = id.to_string();
+    for old in stored
+        .iter()
+        .filter(|old| old.task.placement.bound_node() == Some(node.as_str()))
+    {
+        let new = stack.services.iter().find(|new| new.name == old.name);
+        let kept = new.unwrap_or(&**old).task.container.host_paths();
+        let written = old.task.container.mounts.iter().filter(|mount| !mount.read_only);
+        let paths = Vec::from_iter(written.filter_map(model::spec::Mount::node_path));
+        let missing = paths.into_iter().find(|path| {
+            kept.contains(path)
+                && Path::new(path).starts_with(&source.folder)
+                && matches!(Path::new(path).try_exists(), Ok(false))
+        });
+        let Some(path) = missing else { continue };
+        if last_source(client, &stack.namespace)
+            .await
+            .is_ok_and(|known| is_replaced(&known, source))
+        {
+            return Err(StackError::Refused(format!(
+                "stack {} was not deployed: its folder was replaced, and the new one lacks {path}, where service {} has its data. Move the data there from the earlier folder, or add --change-origin to start without it",
+                stack.namespace, old.name
+            )).into());
+        }
+    }
+    Ok(())
+}
+
+/// The source of a stack, also of a removed one. It is empty if the last revision has none.
+pub(super) async fn last_source<E: CallError>(
+    client: &Client<E>,
+    name: &str,
+) -> Result<StackSource, tonic::Code> {
+    let request = GetStackSourceRequest {
+        namespace: name.to_owned(),
+        ..GetStackSourceRequest::default()
+    };
+    match client.control().get_stack_source(request).await {
+        Ok(reply) => Ok(reply.into_inner().source.unwrap_or_default().into()),
+        Err(status) => Err(status.code()),
+    }
+}
+
+fn is_replaced(known: &StackSource, here: &StackSource) -> bool {
+    known.folder == here.folder && !known.folder_id.is_empty() && known.folder_id != here.folder_id
+}
+
 /// Whether the path `was` is gone, and the project's `folder` has it as `is`.
 fn has_moved(was: &Path, is: &Path, folder: &Path) -> bool {
     is.strip_prefix(folder).is_ok_and(|inside| was.ends_with(inside))
@@ -61,6 +122,27 @@ fn has_moved(was: &Path, is: &Path, folder: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_replaced_folder_has_the_same_path_and_another_id() {
+        let at = |folder: &str, id: &str| StackSource {
+            folder: folder.into(),
+            folder_id: id.into(),
+            ..StackSource::default()
+        };
+        for (folder, id, wanted) in [
+            ("/p", "1", true),
+            ("/p", "2", false),
+            ("/p", "", false),
+            ("/q", "1", false),
+        ] {
+            assert_eq!(
+                is_replaced(&at(folder, id), &at("/p", "2")),
+                wanted,
+                "{folder} {id}"
+            );
+        }
+    }
 
     #[test]
     fn a_renamed_folder_differs_from_a_copy_and_from_a_new_project() {
