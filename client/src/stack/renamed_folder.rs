@@ -38,11 +38,16 @@ pub(super) async fn check<E: CallError + From<StackError>>(
             .iter()
             .filter(|new| new.name.strip_prefix(stack.namespace.as_str()) == Some(key));
         let had = old.task.container.host_paths();
-        for is in twins.flat_map(|new| new.task.container.host_paths()) {
+        let paths = Vec::from_iter(twins.flat_map(|new| new.task.container.host_paths()));
+        for is in paths {
             if let Some(was) = had
                 .iter()
                 .find(|was| has_moved(Path::new(was), Path::new(&is), Path::new(&source.folder)))
             {
+                let known = last_source(client, name).await.unwrap_or_default();
+                if is_unrelated(&known, source) {
+                    break;
+                }
                 return Err(StackError::Refused(format!(
                     "stack {} was not deployed: service {} has its data in {was}, which seems to be {is} now. Write `name: {name}` into the compose file, or add --change-origin if you mean a second stack",
                     stack.namespace, old.name
@@ -108,14 +113,25 @@ pub(super) async fn last_source<E: CallError>(
     }
 }
 
+/// Whether two sources have no file in common. A move to another file system changes the id of a folder, and keeps its files.
+fn is_unrelated(known: &StackSource, here: &StackSource) -> bool {
+    known.folder_id != here.folder_id
+        && !known.files.is_empty()
+        && known
+            .files
+            .iter()
+            .all(|(path, text)| here.files.get(path) != Some(text))
+}
+
 fn is_replaced(known: &StackSource, here: &StackSource) -> bool {
     known.folder == here.folder && !known.folder_id.is_empty() && known.folder_id != here.folder_id
 }
 
-/// Whether the path `was` is gone, and the project's `folder` has it as `is`.
+/// Whether the path `was` is gone, and the project's `folder` has it as `is`. An empty folder has no data.
 fn has_moved(was: &Path, is: &Path, folder: &Path) -> bool {
     is.strip_prefix(folder).is_ok_and(|inside| was.ends_with(inside))
         && is.exists()
+        && !is.read_dir().is_ok_and(|mut entries| entries.next().is_none())
         && matches!(was.try_exists(), Ok(false))
 }
 
@@ -151,6 +167,8 @@ mod tests {
         let seen = || has_moved(&at("old/data"), &at("new/data"), &at("new"));
         assert!(!seen());
         std::fs::create_dir_all(at("new/data")).unwrap();
+        assert!(!seen());
+        std::fs::write(at("new/data/rows"), "").unwrap();
         assert!(seen());
         std::fs::create_dir_all(at("old/data")).unwrap();
         assert!(!seen());
