@@ -142,7 +142,7 @@ pub async fn prepare<F: Frontend>(
     check_level(&info, &converted.stack, options)?;
     converted.stack.source = Some(Arc::new(project.source(node(&info.node_id), &info.hostname)));
     if reading == Reading::Compose && stored.is_empty() {
-        project.warn_of_link(frontend);
+        check_link(client, frontend, &info, &converted.stack, project.link_advice()).await?;
         super::takeover::check(client, frontend, &converted.stack).await?;
         if !options.change_origin {
             super::renamed_folder::check(client, &converted.stack).await?;
@@ -173,6 +173,23 @@ pub async fn prepare<F: Frontend>(
             .extend(only_scaled.iter().map(proto::types::ServiceSpec::from));
     }
     Ok(Some(request))
+}
+
+/// Refuses a new stack that is named after the target of a link. A removed stack may return under such a name.
+async fn check_link<F: Frontend>(
+    client: &Client<F::Error>,
+    out: &F,
+    info: &Info,
+    stack: &StackSpec,
+    advice: Option<String>,
+) -> Result<(), F::Error> {
+    let Some(advice) = advice else { return Ok(()) };
+    let known = super::renamed_folder::last_source(client, &stack.namespace).await;
+    if info.level >= Level::SOURCES.number() && matches!(known, Err(tonic::Code::NotFound)) {
+        return Err(StackError::Refused(format!("nothing was deployed: {advice}")).into());
+    }
+    out.warn(&advice);
+    Ok(())
 }
 
 async fn make_cluster<F: Frontend>(client: &Client<F::Error>, out: &F) -> Result<(), F::Error> {

@@ -276,6 +276,7 @@ impl<'a> FoundProject<'a> {
             files: &self.recorder,
         });
         let compose = compose.map_err(StackError::Problems)?;
+        let has_default_name = self.given_name().is_none() && compose.name().is_none();
         let name = (self.given_name().or_else(|| compose.name().map(str::to_owned)))
             .unwrap_or_else(|| deploy::project_name(&self.folder));
         if self.options.reading == Reading::Compose {
@@ -283,6 +284,7 @@ impl<'a> FoundProject<'a> {
         }
         Ok(LoadedProject {
             found: self,
+            has_default_name,
             name,
             compose,
         })
@@ -292,6 +294,7 @@ impl<'a> FoundProject<'a> {
 /// A project whose files are merged.
 pub struct LoadedProject<'a> {
     found: FoundProject<'a>,
+    has_default_name: bool,
     /// Name of the stack.
     pub name: String,
     /// The merged files.
@@ -320,23 +323,17 @@ impl LoadedProject<'_> {
         check_name("stack", &self.name).map_err(|e| StackError::Refused(format!("{e}{way_out}")))
     }
 
-    /// Warns if the shell has reached the project through a link, and Compose would name the project after that link.
-    pub(super) fn warn_of_link(&self, out: &impl Messages) {
+    /// Advice if the shell has reached the project through a link, and Compose would name the project after that link.
+    pub(super) fn link_advice(&self) -> Option<String> {
         let (found, name) = (&self.found, &self.name);
-        let Some(link) = found.machine.vars.get("PWD") else {
-            return;
-        };
-        let of_link = deploy::project_name(link);
-        if matches!(found.machine.origin, StackOrigin::Outside { .. })
-            && found.options.name.is_none()
-            && *name == deploy::project_name(&found.folder)
-            && *name != of_link
-            && std::fs::canonicalize(link).is_ok_and(|real| real.as_path() == Path::new(&found.folder))
-        {
-            out.warn(&format!(
-                "the new stack is named {name} like its folder, not {of_link} like the link {link}. Without `name:` in the compose file, each target of the link gets its own stack with empty volumes"
-            ));
-        }
+        let link = found.machine.vars.get("PWD")?;
+        let is_ambiguous = matches!(found.machine.origin, StackOrigin::Outside { .. })
+            && self.has_default_name
+            && *name != deploy::project_name(link)
+            && std::fs::canonicalize(link).is_ok_and(|real| real.as_path() == Path::new(&found.folder));
+        is_ambiguous.then(|| format!(
+            "the project is named {name} after the target of the link {link}, so each new target would get its own stack with empty volumes. Set the name with `name:` in the compose file, or with -p. To keep the data of an existing stack or Compose project, use its name"
+        ))
     }
 
     /// Turns the labels of Traefik into routes. `names` are further files or folders with Traefik's configuration.

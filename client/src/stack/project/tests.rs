@@ -153,16 +153,17 @@ fn the_source_has_what_was_read_and_no_content_of_a_secret() {
 }
 
 #[test]
-fn a_link_with_another_name_than_the_project_gets_a_warning() {
+fn a_link_with_another_name_than_the_project_needs_a_written_name() {
     let root = tempfile::tempdir().unwrap();
     let at = |name: &str| root.path().canonicalize().unwrap().join(name);
     std::fs::create_dir(at("r1")).unwrap();
     std::os::unix::fs::symlink("r1", at("current")).unwrap();
-    for (shell, line, warnings) in [
-        ("current", "", 1),
-        ("current", "name: shop", 0),
-        ("r1", "", 0),
-        ("gone", "", 0),
+    for (shell, line, wanted) in [
+        ("current", "", true),
+        ("current", "name: shop", false),
+        ("current", "name: r1", false),
+        ("r1", "", false),
+        ("gone", "", false),
     ] {
         std::fs::write(at("r1/compose.yaml"), format!("{line}\n{WEB}")).unwrap();
         let mut machine = Machine::of_process().unwrap();
@@ -174,7 +175,10 @@ fn a_link_with_another_name_than_the_project_gets_a_warning() {
         };
         let heard = Heard::default();
         let found = FoundProject::find(&machine, &options, &heard).unwrap();
-        found.load().unwrap().warn_of_link(&heard);
-        assert_eq!(heard.0.take().len(), warnings, "{shell} {line}");
+        assert_eq!(
+            found.load().unwrap().link_advice().is_some(),
+            wanted,
+            "{shell} {line}"
+        );
     }
 }
