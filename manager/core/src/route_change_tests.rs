@@ -450,6 +450,31 @@ fn the_only_task_of_a_route_outlives_a_bad_successor_if_two_may_run() {
 }
 
 #[test]
+fn a_rollback_of_the_only_task_starts_first_if_its_revision_served_no_route() {
+    for (was_open, wanted) in [(false, DesiredState::Running), (true, DesiredState::Ready)] {
+        let (mut sim, mut web) = (Sim::new(1), routed("web", "a", &[80]));
+        web.mode = model::spec::ServiceMode::Replicated { replicas: 1 };
+        sim.create(web);
+        report(&mut sim, &[(80, was_open)]);
+        let first = sim.state.tasks().next().unwrap().clone();
+        sim.update(image("b"));
+        sim.run(30);
+        // The simulated nodes report the end of a task without its ports.
+        let mut ended = Task::clone(sim.state.tasks().find(|task| task.id == first.id).unwrap());
+        ended.status.container.clone_from(&first.status.container);
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::Put(Object::Task(ended.into()))],
+        });
+        let back = admit::rollback_service(&sim.state, "web", None, None, sim.now);
+        sim.admit(back);
+        sim.settle();
+        let newest = sim.state.tasks().max_by_key(|task| task.id).unwrap();
+        assert_eq!(newest.desired, wanted, "{was_open}");
+    }
+}
+
+#[test]
 fn only_a_change_that_proxies_see_wakes_all_nodes() {
     for ports in [&[80][..], &[]] {
         let mut sim = Sim::new(1);

@@ -166,6 +166,18 @@ fn may_run_twice(spec: &TaskSpec) -> bool {
         && (spec.networks.iter()).all(|n| n.address.is_none() && n.address6.is_none())
 }
 
+/// Whether a task of the present spec has run, and no route has reached it.
+pub(super) fn has_failed_all_routes(state: &State, service: &Service) -> bool {
+    let ports = checked_ports(&service.spec.effective_routes());
+    !ports.is_empty()
+        && state.tasks_of_service(service.id).any(|task| {
+            service.is_current(task)
+                && ports
+                    .iter()
+                    .all(|port| service.port_standing(task, [port]) > PortStanding::Pending)
+        })
+}
+
 /// Whether the only task behind a route runs until its successor is ready, although the user has written no order.
 pub(super) fn keeps_only_task(state: &State, service: &Service) -> bool {
     let spec = &service.spec;

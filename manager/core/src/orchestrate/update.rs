@@ -18,7 +18,7 @@ use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
 use super::restart::{ended_by_itself, wait_after};
 use super::revision::{self, roll_back};
-use super::route_handover::keeps_only_task;
+use super::route_handover::{has_failed_all_routes, keeps_only_task};
 use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process};
 use crate::state::{Scratch, State};
 
@@ -217,7 +217,9 @@ fn config_of(state: &State, service: &Service, status: &UpdateStatus) -> UpdateC
         // Older managers wait forever. One of them may lead next.
         config.progress_deadline = Duration::ZERO;
     }
-    if status.state == UpdateState::Updating && keeps_only_task(state, service) {
+    let may_end_routes = status.state == UpdateState::Updating
+        || (status.state == UpdateState::RollbackStarted && has_failed_all_routes(state, service));
+    if may_end_routes && keeps_only_task(state, service) {
         config.order = UpdateOrder::StartFirst;
     }
     if service.endpoint.ports.iter().any(PortSpec::is_of_one_task) {
