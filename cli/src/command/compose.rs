@@ -56,7 +56,7 @@ enum ComposeCommand {
     Logs(containers::ComposeLogsArgs),
     /// Execute a command in a running container of a service
     Exec(containers::ComposeExecArgs),
-    /// Run one command in a new container of a service, as the files describe it now
+    /// Run one command in a new container of a service, as the files describe it now; without files or in a followed stack, as it is deployed
     Run(Box<run::ComposeRunArgs>),
     /// Start stopped services and their dependencies
     Start(lifecycle::ComposeStartArgs),
