@@ -707,10 +707,7 @@ impl Cluster {
             );
             self.ask("nodes activated", made)?;
         }
-        let stopped = Vec::from_iter(self.state.services().filter(|s| s.is_stopped).cloned());
-        if !stopped.is_empty() {
-            self.switch(&stopped, Switch::Start)?;
-        }
+        self.start_stopped()?;
         let services: Vec<_> = self.state.services().cloned().collect();
         for service in services {
             let mut spec = (*service.spec).clone();
@@ -762,6 +759,15 @@ impl Cluster {
             };
             let made = admit::steer_rollout(&self.state, &name, None, steer, now);
             self.ask("rollouts repaired", made)?;
+        }
+        // The first start is refused if a service would wait for one that had failed.
+        self.start_stopped()
+    }
+
+    fn start_stopped(&mut self) -> Result<(), String> {
+        let stopped = Vec::from_iter(self.state.services().filter(|s| s.is_stopped).cloned());
+        if !stopped.is_empty() {
+            self.switch(&stopped, Switch::Start)?;
         }
         Ok(())
     }
