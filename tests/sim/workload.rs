@@ -129,6 +129,9 @@ impl Cluster {
         if wanted.services.is_empty() {
             return Ok(());
         }
+        // Files refer to secrets by name.
+        let used = (wanted.services.iter_mut()).flat_map(|s| &mut s.task.container.secrets);
+        used.for_each(|secret| secret.id = SecretId::NIL);
         wanted.secrets[0].data = self.rng.below(3).to_string().into();
         wanted.starts = Some(Starts {
             started: wanted.services.iter().map(|s| s.name.clone()).collect(),
