@@ -211,7 +211,16 @@ impl Cluster {
     pub(in crate::sim) fn upkeep_is_settled(&mut self) -> Result<(), String> {
         let now = self.managers.log_now(self.now);
         let again = replication::plan(&self.state, &mut self.upkeep.reports.clone(), now);
-        if !again.txn.is_empty() {
+        // A drain that has found no node looks for room by a timer.
+        let waits_for_room = |action: &Action| {
+            let Action::Put(Object::Volume(volume)) = action else {
+                return false;
+            };
+            let stored = self.state.volume(&volume.name);
+            let mut outcomes = stored.iter().flat_map(|v| &v.upkeep.outcomes);
+            self.upkeep.wake.is_some() && outcomes.any(|o| o.kind == WorkKind::Drain && o.node.is_none())
+        };
+        if !again.txn.actions.iter().all(waits_for_room) {
             return Err(format!(
                 "plan_is_settled: the leader had nothing left to do for volumes, but a new plan has {:?}",
                 again.txn.actions
