@@ -360,8 +360,8 @@ fn the_whole_earlier_login_stays_until_the_new_port_is_open() {
         };
         let (mut sim, mut web) = (Sim::new(2), routed("web", "a", &[80]));
         set(&mut web, login(90, &[]));
-        sim.create(web);
         sim.create(routed("sso", "a", &[]));
+        sim.create(web);
         report(&mut sim, &[(90, true)]);
         let header = ["x-role".to_owned()];
         for (port, headers, is_open, served, has_failed) in [
