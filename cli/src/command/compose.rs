@@ -7,6 +7,7 @@ mod lifecycle;
 mod list;
 mod one_off;
 mod run;
+mod terminal;
 
 use client::stack::ProjectOptions;
 
@@ -189,8 +190,18 @@ async fn preview(
     Ok(true)
 }
 
+/// Runs `down`: removes the stack, unless services of other profiles need it.
+pub(super) async fn down(client: &Client, project: ProjectOptions, options: DownOptions) -> Result<u8, Fail> {
+    if !project.profiles.is_empty()
+        && let Some(code) = down_in_part(client, &project, &options).await?
+    {
+        return Ok(code);
+    }
+    up::down(client, project, options).await
+}
+
 /// Stops the services of the given profiles and those without one, if the stack must stay for other profiles. Else returns `None`.
-pub(super) async fn down_in_part(
+async fn down_in_part(
     client: &Client,
     project: &ProjectOptions,
     options: &DownOptions,
@@ -247,7 +258,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
                 render::warn("--rmi has no effect: `rswarm image prune` removes unused images");
             }
             match stop.into_keys().as_slice() {
-                [] => up::down(client, project, options).await,
+                [] => down(client, project, options).await,
                 _ if options.volumes => Err(Fail::new(
                     "down -v is only for a whole project, and nothing was removed: `rswarm volume rm` removes one volume",
                 )),

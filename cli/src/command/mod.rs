@@ -166,7 +166,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     let client = lenient.as_ref().unwrap_or(client);
     match command {
         Command::Up(a) => up::up(client, a.project.options()?, a.options).await,
-        Command::Down(a) => up::down(client, a.project.options()?, a.options).await,
+        Command::Down(a) => compose::down(client, a.project.options()?, a.options).await,
         Command::Compose(a) => Box::pin(compose::run(client, *a)).await,
         Command::Console(a) => console::run(client, a).await,
         Command::Swarm(c) => swarm::run(client, c).await,

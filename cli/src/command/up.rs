@@ -104,12 +104,10 @@ pub(super) async fn up(client: &Client, mut project: ProjectOptions, args: UpOpt
     apply::deploy(client, project, deploy).await
 }
 
+/// Removes the whole stack.
 pub(super) async fn down(client: &Client, options: ProjectOptions, args: DownOptions) -> Result<u8, Fail> {
     let machine = Machine::of_process()?;
     let has_profiles = !options.profiles.is_empty();
-    if has_profiles && let Some(code) = super::compose::down_in_part(client, &options, &args).await? {
-        return Ok(code);
-    }
     let all_profiles = ProjectOptions {
         profiles: vec!["*".into()],
         ..options.clone()

@@ -1,6 +1,5 @@
 //! `compose exec`, `cp`, `logs`, `port`, `top` and `kill`, which reach the containers of services on any node.
 
-use std::io::IsTerminal;
 use std::path::Path;
 
 use client::logs::Subject;
@@ -13,27 +12,13 @@ use proto::types::Kind;
 
 use super::deployed::{Deployed, Member};
 use super::list::published;
+use super::terminal::{is_at_terminal, on_by_default};
 use crate::client::{Client, Fail};
 use crate::command::container::{change::change, ports};
 use crate::command::{cp, exec, logs, top};
 use crate::locate::{Located, has_process, locate};
 use crate::prefix::LinePrefixes;
 use crate::render;
-
-/// Whether a command gets a terminal without asking. A terminal would change the bytes of a dump that is redirected.
-pub(super) fn is_at_terminal() -> bool {
-    std::io::stdin().is_terminal() && std::io::stdout().is_terminal()
-}
-
-/// Makes a flag true unless it is given as `--flag=false`.
-pub(super) fn on_by_default(flag: clap::Arg) -> clap::Arg {
-    flag.action(clap::ArgAction::Set)
-        .value_name("BOOL")
-        .num_args(0..=1)
-        .require_equals(true)
-        .default_value("true")
-        .default_missing_value("true")
-}
 
 async fn container_of(client: &Client, task: &Task) -> Result<Located, Fail> {
     locate(client, &task.id.to_string(), None).await

@@ -11,10 +11,10 @@ use model::spec::{NAME_MAX, STACK_LABEL, ServiceSpec};
 use proto::control::{Change, ListFollowsRequest, StackChange};
 use proto::types::Kind;
 
-use super::containers::{is_at_terminal, on_by_default};
 use super::deployed::{Deployed, NoMessages, STAND_IN_LABEL, active_keys};
 use super::files;
 use super::one_off::{self, OneOffFlags, Surroundings};
+use super::terminal::{is_at_terminal, on_by_default};
 use crate::client::{Client, Fail};
 use crate::command::container::attached::Attachment;
 use crate::command::container::job::{self, Follow};
