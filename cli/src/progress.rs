@@ -7,7 +7,7 @@ mod job;
 mod reason;
 mod waiting;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use model::ServiceId;
@@ -74,6 +74,7 @@ pub(crate) async fn wait_for_all(
     let mut waiting = Waiting::new(by_id, output, on_crashes);
     // The nodes matter only for a project, or after a task has been told to stop.
     let (mut nodes, mut has_asked) = (None, false);
+    let mut warned = BTreeSet::new();
     let interrupted = tokio::signal::ctrl_c();
     tokio::pin!(interrupted);
     loop {
@@ -88,6 +89,7 @@ pub(crate) async fn wait_for_all(
                     nodes = watch_nodes(client).await;
                     waiting.apply_nodes(&next_nodes(&mut nodes).await);
                 }
+                warn_of_missing_files(&changed, event.snapshot, &mut warned);
                 waiting.apply(event.snapshot, changed, &removed)?;
             }
             changed = next_nodes(&mut nodes), if nodes.is_some() => waiting.apply_nodes(&changed),
@@ -106,6 +108,28 @@ pub(crate) async fn wait_for_all(
         }
         if let Some(waited) = waiting.result() {
             return Ok(waited);
+        }
+    }
+}
+
+/// Names each task once that has just started without the files that it should have taken over.
+fn warn_of_missing_files(changed: &[Object], is_snapshot: bool, warned: &mut BTreeSet<model::TaskId>) {
+    /// A task may start before the watch begins. An older status belongs to an earlier command.
+    const RECENT: Duration = Duration::from_secs(10);
+    let now = model::Timestamp(client::time::now_ns() / 1_000_000);
+    for object in changed {
+        if let Object::Task(task) = object
+            && task.files_from.is_some()
+            && task.has_started()
+            && !task.has_earlier_files()
+            && warned.insert(task.id)
+            && (!is_snapshot || now.since(task.status.at) < RECENT)
+        {
+            crate::render::warn(&format!(
+                "{} has started without the files that its last container wrote outside volumes, because its node does not have them: `rswarm service ps {}` shows where that container ran",
+                task.name(),
+                task.service_name
+            ));
         }
     }
 }

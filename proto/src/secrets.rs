@@ -213,7 +213,8 @@ classify! {
     types::NodeUse { cpu, memory }
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, status, previous_version, made, history, scaled,
-        repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves
+        repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
+        restart_version
     }
     types::LoginMove { is_of_route, name, url, earlier_url, earlier_headers, has_failed }
     types::RouteHandover { earlier_service, route, is_switched, until_ms, is_whole }
@@ -235,11 +236,11 @@ classify! {
     types::Task {
         id, meta, service, service_name, slot, spec, spec_version, node, desired, run_at_ms, status, addresses, host_ports,
         running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, service_labels, volumes, loss, spec_of,
-        was_lost, must_pass_check
+        was_lost, must_pass_check, keeps_files, files_from
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by }
     types::ServiceSlot { service, slot }
-    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check }
+    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files }
     types::RoutePorts { open, closed }
     types::TaskPort { number, http2, tcp, tls }
     types::Network { id, meta, spec, subnets, vni, owner }

@@ -24,8 +24,12 @@ pub(super) fn check(state: &State) -> Result<(), String> {
         let between = u64::from(attempts > 0 && steps > 0);
         slot.1 = slot.1.max(attempts.max(steps) + between + 1);
     }
-    for ((_, slot, _), (count, counted)) in slots {
-        if count > limit.max(counted) {
+    for ((service, slot, _), (count, counted)) in slots {
+        // The task with the files of the slot stays too.
+        let has_files = state
+            .tasks_of_slot(service, slot)
+            .any(|t| t.keeps_files || t.files_from.is_some());
+        if count > limit.max(counted) + u64::from(has_files) {
             return Err(format!(
                 "slot {slot:?} has {count} ended tasks, which is more than the history limit allows"
             ));

@@ -23,10 +23,11 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         {
             continue;
         }
+        let is_restart = service.restart_version == Some(service.spec_version);
         let parallel = match (service.spec.update.order, service.spec.update.parallelism) {
-            (UpdateOrder::StartFirst, _) => 0,
-            (UpdateOrder::StopFirst, 0) => replicas,
-            (UpdateOrder::StopFirst, n) => n,
+            (UpdateOrder::StartFirst, _) if !is_restart => 0,
+            (_, 0) => replicas,
+            (_, n) => n,
         };
         let serving: BTreeSet<_> = seen
             .after

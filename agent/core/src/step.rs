@@ -300,7 +300,7 @@ pub fn is_unready(task: &LocalTask, now: Timestamp) -> bool {
 
 /// Whether the files that an ended task has written stay until the managers remove the task. They stay if the program
 /// ended by itself, so that `rswarm cp` can copy a result or the cause of a failure. The files of stopped tasks are
-/// removed, because nobody needs them.
+/// removed, unless [`Task::keeps_files`] is set.
 pub fn keeps_files(task: &LocalTask) -> bool {
     let over = LocalTask {
         released: true,

@@ -61,9 +61,9 @@ enum ComposeCommand {
     Run(Box<run::ComposeRunArgs>),
     /// Start stopped services and their dependencies
     Start(lifecycle::ComposeStartArgs),
-    /// Stop services, and keep their specs and volumes; files outside volumes and mounted folders are lost
+    /// Stop services, and keep their specs, volumes and files
     Stop(ComposeStopArgs),
-    /// Replace the containers of services, without the changes of the compose files; files outside volumes and mounted folders are lost
+    /// Restart services with the files of their containers, and without the changes of the compose files
     Restart {
         /// Leave the dependents alone that ask for a restart
         #[arg(long)]

@@ -286,6 +286,7 @@ mod tests {
             scaled: None,
             is_asleep: false,
             is_stopped: false,
+            restart_version: None,
             started_at: None,
             route_handovers: Vec::new(),
             earlier_authorities: Vec::new(),

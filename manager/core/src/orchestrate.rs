@@ -3,6 +3,7 @@
 mod begun;
 pub mod dependencies;
 pub(crate) mod job;
+mod kept_files;
 mod leave;
 mod lost;
 mod moves;
@@ -311,6 +312,12 @@ pub(crate) fn make_task(
     let must_pass_check = spec.available_at_start
         && spec_version == service.spec_version
         && update::replaces_healthy(scratch, service, slot);
+    // Two containers that run side by side cannot share files.
+    let source = kept_files::source(scratch, service, slot, &spec, spec_version)
+        .filter(|old| desired == DesiredState::Ready || !may_have_process(scratch, old));
+    if let Some(source) = &source {
+        kept_files::keep(scratch, source);
+    }
     scratch.put(Object::Task(Arc::new(Task {
         id,
         meta: Meta {
@@ -329,6 +336,7 @@ pub(crate) fn make_task(
         status: TaskStatus::new(now),
         iteration,
         must_pass_check,
+        files_from: source.map(|old| old.id),
         ..Task::default()
     })));
     id
@@ -365,7 +373,12 @@ fn start_prepared(
         {
             continue;
         }
-        scratch.edit_task(waiting.id, |t| t.desired = DesiredState::Running);
+        // Another task may have started with the files while this one waited.
+        let holder = kept_files::holder(&tasks).filter(|t| t.has_earlier_files());
+        let files_from = waiting.files_from.map(|named| holder.map_or(named, |t| t.id));
+        scratch.edit_task(waiting.id, |t| {
+            (t.desired, t.files_from) = (DesiredState::Running, files_from)
+        });
     }
 }
 
@@ -385,11 +398,13 @@ fn finish_unplaced(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
     }
 }
 
-/// Ends the tasks of a stopped service. They stay in the history, with their logs.
+/// Ends the tasks of a stopped service. They stay in the history, with their logs and files.
 fn stop_all(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Option<Timestamp> {
     for task in by_slot(scratch, id).into_values().flatten() {
         if task.desired.is_live() && scratch.has_room(id) {
-            scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
+            scratch.edit_task(task.id, |t| {
+                (t.desired, t.keeps_files) = (DesiredState::Shutdown, true)
+            });
         }
     }
     lost::review_service(scratch, id);

@@ -159,6 +159,14 @@ fn place(
                 unregistered,
                 kept: &room.kept,
             };
+            // A new leader or a restarted daemon must not cost a task its files.
+            let awaited = node_with_files(scratch, task).filter(|node| unregistered.contains(node));
+            if awaited.and_then(|id| scratch.node(id)).is_some_and(|node| {
+                filter::check_by(scratch, node, task, &filter::Requirements::of(scratch, task)).is_none()
+            }) {
+                room.unplaced.insert(task.id, None);
+                continue;
+            }
             // An equal task before this one has already searched. Only the node that it took has changed.
             let is_ordinary = is_ordinary_replica(task, &load);
             let needs = if load.used_slots.contains(&task.slot) || !is_ordinary {
@@ -166,7 +174,7 @@ fn place(
             } else {
                 homes::VolumeNeeds::after(scratch, task, &[])
             };
-            let plain = is_ordinary && needs.is_free();
+            let plain = is_ordinary && needs.is_free() && task.files_from.is_none();
             let known = like
                 .take()
                 .filter(|known| plain && have_equal_requirements(&known.task, task));
@@ -211,6 +219,11 @@ fn place(
     }
 }
 
+/// The node with the files that a task takes over.
+fn node_with_files(state: &State, task: &Task) -> Option<NodeId> {
+    state.task(task.files_from?)?.node
+}
+
 /// Nodes that get no new tasks at the moment.
 #[derive(Debug, Clone, Copy)]
 struct ClosedNodes<'a> {
@@ -237,6 +250,7 @@ fn representative(task: &Task) -> Task {
     Task {
         id: TaskId::NIL,
         slot: SlotKey::Replica(u32::MAX),
+        files_from: None,
         ..task.clone()
     }
 }
@@ -403,7 +417,7 @@ impl NodeChoice {
             choice.add(state, closed, own, false, load);
             return choice;
         }
-        let preferred = choice.asked.volumes.preferred;
+        let preferred = node_with_files(state, &choice.task).or(choice.asked.volumes.preferred);
         if preferred.is_some_and(|node| choice.add(state, closed, node, false, load)) {
             return choice;
         }

@@ -52,6 +52,8 @@ pub struct Service {
     pub is_stopped: bool,
     /// When a user last started the service after its stop or its end; see [`Service::is_of_earlier_start`].
     pub started_at: Option<Timestamp>,
+    /// Number of the spec that a user's last restart has made. Its first tasks take over the files of those that they replace.
+    pub restart_version: Option<u64>,
     /// The routes that the service is taking from other services or giving another kind, each at most once.
     pub route_handovers: Vec<RouteHandover>,
     /// The replaced authorities that its routes still trust, the oldest first.
@@ -131,6 +133,7 @@ impl Service {
             is_asleep: false,
             is_stopped: false,
             started_at: None,
+            restart_version: None,
             route_handovers: Vec::new(),
             earlier_authorities: Vec::new(),
             login_moves: Vec::new(),

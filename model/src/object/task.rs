@@ -75,6 +75,10 @@ pub struct Task {
     pub was_lost: bool,
     /// Whether the task replaces one whose health check has passed. Then a check without its program is a failure.
     pub must_pass_check: bool,
+    /// Whether the files of the container stay after its stop, for the next task of the slot.
+    pub keeps_files: bool,
+    /// The task whose files this one takes over, after a user's start or restart.
+    pub files_from: Option<TaskId>,
 }
 
 /// How a task is lost with its node. Only from [`crate::Level::SILENT_DAEMONS`] on.
@@ -118,11 +122,27 @@ impl Default for Task {
             loss: TaskLoss::None,
             was_lost: false,
             must_pass_check: false,
+            keeps_files: false,
+            files_from: None,
         }
     }
 }
 
 impl Task {
+    /// Whether the program of the task has been started. It may have ended.
+    pub fn has_started(&self) -> bool {
+        let container = self.status.container.as_ref();
+        self.running_at.is_some() || container.is_some_and(|c| c.pid != 0 || c.exit_code.is_some())
+    }
+
+    /// Whether the node has reported that the container got the files of [`Self::files_from`].
+    pub fn has_earlier_files(&self) -> bool {
+        self.status
+            .container
+            .as_ref()
+            .is_some_and(|c| c.has_earlier_files)
+    }
+
     /// Whether both tasks have the same spec and service labels, so that one copy of them is enough.
     pub fn has_spec_of(&self, other: &Self) -> bool {
         self.spec == other.spec && self.service_labels == other.service_labels
@@ -282,6 +302,8 @@ pub struct ContainerStatus {
     pub route_ports: Option<BTreeMap<TaskPort, bool>>,
     /// What is known about the health check. Unknown below [`crate::Level::READY_ROUTES`].
     pub check: CheckStanding,
+    /// Whether the container got the files of [`Task::files_from`].
+    pub has_earlier_files: bool,
 }
 
 /// What is known about the health check of a task of a Compose project. It only grows.

@@ -192,7 +192,13 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     contains(&run("up db", 0)?, "Nothing has changed")?;
     run("up -d", 0)?;
     until("the second run", PATIENCE, || Ok(is(runs()?, 2)))?;
+    bed.ok(1, "exec app_db.1 busybox touch /written")?;
+    for line in ["restart db", "stop db", "cp .env db:/copied", "start db"] {
+        run(&format!("compose {line}"), 0)?;
+    }
+    bed.ok(1, "exec app_db.1 cat /written /copied")?;
     run("up --force-recreate", 0)?;
+    bed.ok(1, "exec app_db.1 busybox test ! -e /written")?;
     equal("runs after a forced up", runs()?, 3)?;
     contains(&run("stack diff --at 1h app", 5)?, "+ created service app_db")?;
 

@@ -261,6 +261,39 @@ impl Runtime {
         }
     }
 
+    /// Moves the changed files of a container to one that has none, by one rename. Returns `false` if there are no such files, if a
+    /// container is missing, or if their images differ.
+    ///
+    /// # Errors
+    /// A container is running or in use, or `to` has changed files. The files then stay where they are.
+    pub async fn move_changes(&self, from: &str, to: &str) -> io::Result<bool> {
+        let reserved = (self.wait_for_files(from).await, self.wait_for_files(to).await);
+        if reserved.0.is_none() || reserved.1.is_none() {
+            return Err(io::Error::other(
+                "files are still being copied into the container",
+            ));
+        }
+        let [source, target] = [from, to].map(|id| state_dir::changes_folder(&self.dir(id)));
+        if files::entries_in(&source)?.is_empty() {
+            return Ok(false);
+        }
+        let identity = |id: &str| state_dir::identity(&self.dir(id)).map_err(io::Error::other);
+        if identity(from)?
+            .zip(identity(to)?)
+            .is_none_or(|(old, new)| old.layers != new.layers)
+        {
+            return Ok(false);
+        }
+        for id in [from, to] {
+            let running = run_record::try_running(&self.dir(id)).map_err(io::Error::other)?;
+            if running.is_some_and(|r| state_dir::alive(r.pid, r.pid_start)) {
+                return Err(io::Error::other(format!("container {id} is still running")));
+            }
+        }
+        fs::rename(source, target)?;
+        Ok(true)
+    }
+
     /// Runs the shim of a container with a launch plan, and returns its answer. The answer is empty if the shim ended without one.
     async fn run_shim(&self, plan: LaunchPlan) -> io::Result<Vec<u8>> {
         let text = serde_json::to_vec(&plan)?;

@@ -10,6 +10,7 @@ use crate::{Host, Test, contains, equal};
 
 pub(crate) const TESTS: &[(&str, Test)] = &[
     ("a restarted container has its files and its log", starts_again),
+    ("changed files move to another container, and back", files_move),
     (
         "a restart cannot change files of the host through a link",
         harmless_restart,
@@ -68,6 +69,29 @@ fn starts_again(host: Host) -> Result<(), Failed> {
         runtime.renew(config)?;
         runtime.start("a").await.map_err(|e| e.to_string())?;
         equal(runtime.wait("a").await?.code, Some(5))
+    })
+}
+
+fn files_move(host: Host) -> Result<(), Failed> {
+    let runtime = &host.runtime;
+    host.tokio.block_on(async {
+        for id in ["a", "b", "c"] {
+            runtime.create(host.sh(id, "echo x >> /count; cat /count | wc -l"))?;
+        }
+        runtime.start("a").await.map_err(|e| e.to_string())?;
+        runtime.wait("a").await?;
+        for (from, to, moves) in [
+            ("gone", "b", false),
+            ("b", "a", false),
+            ("a", "b", true),
+            ("b", "a", true),
+            ("a", "c", true),
+        ] {
+            equal(runtime.move_changes(from, to).await?, moves)?;
+        }
+        runtime.start("c").await.map_err(|e| e.to_string())?;
+        runtime.wait("c").await?;
+        equal(log(runtime, "c").await, "2\n".to_owned())
     })
 }
 

@@ -5,6 +5,7 @@ pub(super) mod attachment;
 mod checks;
 mod clients;
 mod disk_limit;
+mod earlier_files;
 mod former_writers;
 mod hooks;
 mod image_fetch;
@@ -267,12 +268,13 @@ impl Worker {
             exposed_port: self.read_exposed_port().await,
             route_ports: None,
             check: self.task.check_standing(),
+            has_earlier_files: self.task.has_earlier_files(),
         });
         match info.state {
             // The config of this container was only in the memory of the earlier agent, so the container is created
             // again.
             ContainerState::Created => {
-                let _ = self.context.runtime.remove(&name).await;
+                self.remove_unstarted().await;
                 self.local.seen = without_container(&self.task);
             }
             ContainerState::Running { .. } => {
@@ -518,6 +520,16 @@ impl Worker {
             }
             self.context.report_volumes(&described, &name, "mount");
         }
+        let has_earlier_files = match self.take_earlier_files().await {
+            Ok(found) => found,
+            Err(error) => {
+                self.local.seen = Seen::Failed {
+                    error,
+                    rejected: false,
+                };
+                return;
+            }
+        };
         let counted = self.context.statuses.count_start();
         let result = self.context.start_program(&name).await;
         drop((counted, arrival));
@@ -531,6 +543,7 @@ impl Worker {
                     exit_code: None,
                     oom_killed: false,
                     exposed_port: self.exposed_port,
+                    has_earlier_files,
                     route_ports: None,
                     check: self.task.check_standing(),
                 });
@@ -675,8 +688,8 @@ impl Worker {
             .await;
         if self.local.seen == Seen::Prepared || matches!(self.local.seen, Seen::Failed { .. }) {
             // The program never ran, so there is no log to keep.
-            let _ = self.context.runtime.remove(&self.id.to_string()).await;
-        } else if !keeps_files(&self.local) {
+            self.remove_unstarted().await;
+        } else if !self.task.keeps_files && !keeps_files(&self.local) {
             let (context, name) = (self.context.clone(), self.id.to_string());
             let _ = blocking(move || context.runtime.trim(&name)).await;
         }

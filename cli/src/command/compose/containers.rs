@@ -118,10 +118,16 @@ pub(super) async fn cp(
     };
     for member in &members {
         let next = &member.service.spec.task.container.mounts;
-        for task in member.tasks(client, args.index).await? {
-            let has_files = matches!(task.status.state, TaskState::Complete | TaskState::Failed);
+        for mut task in member.tasks(client, args.index).await? {
+            let is_continued = member.service.is_current(&task) && !member.service.spec.mode.is_job();
+            if let Some(earlier) = task.files_from.filter(|_| !task.has_started()) {
+                let all = client.tasks(&[format!("service={}", task.service)]).await?;
+                task = all.into_iter().find(|t| t.id == earlier).unwrap_or(task);
+            }
+            let has_files = task.has_started()
+                && (task.keeps_files || matches!(task.status.state, TaskState::Complete | TaskState::Failed));
             let has_path = has_process(&task)
-                || (has_files && !is_destination)
+                || (has_files && (is_continued || !is_destination))
                 || is_kept(path, &task.spec.container.mounts, next);
             if has_path && task.desired != DesiredState::Remove {
                 tasks.push(task);
@@ -150,12 +156,6 @@ pub(super) async fn cp(
     }
     for task in &tasks {
         cp::run(client, args.copy.with_container(&task.id.to_string())).await?;
-    }
-    let mounts = &tasks[0].spec.container.mounts;
-    if is_destination && !is_kept(path, mounts, mounts) {
-        render::warn(&format!(
-            "{path} is in no volume of {key}: only files in volumes and mounted folders outlive a stop or restart"
-        ));
     }
     Ok(0)
 }

@@ -16,7 +16,7 @@ pub enum Switch {
     Start,
     /// Ends all tasks until the next start.
     Stop,
-    /// Replaces running tasks by a rollout; else as `Start`.
+    /// Replaces running tasks by a rollout that keeps their files; else as `Start`.
     Restart,
     /// As `Restart`, without the dependents that ask for a restart.
     RestartAlone,
@@ -34,6 +34,7 @@ pub fn switch_services(
 ) -> Result<Admitted, Refusal> {
     require_level(state)?;
     let (mut scratch, mut ids, mut warnings) = (Scratch::new(state), Vec::new(), Vec::new());
+    let mut restarted = Vec::new();
     for reference in references {
         let found = service::named(state, reference, None)?;
         let id = found.id;
@@ -52,6 +53,7 @@ pub fn switch_services(
                 let mut spec = (*found.spec).clone();
                 spec.task.force_update = spec.task.force_update.wrapping_add(1);
                 service::change(&mut scratch, id, spec, now, &mut Vec::new())?;
+                restarted.push(id);
             }
             Switch::Start | Switch::Restart | Switch::RestartAlone => start(&mut scratch, id, now)?,
         }
@@ -60,7 +62,12 @@ pub fn switch_services(
     ids.iter()
         .try_for_each(|id| check_dependencies(state, &scratch, *id))?;
     if switch != Switch::RestartAlone {
-        dependencies::restart_dependents(state, &mut scratch, ids.clone(), now, &mut warnings)?;
+        let dependents =
+            dependencies::restart_dependents(state, &mut scratch, ids.clone(), now, &mut warnings)?;
+        restarted.extend(dependents);
+    }
+    for id in restarted {
+        scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
     }
     Ok(Admitted {
         warnings,

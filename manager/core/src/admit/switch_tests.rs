@@ -108,6 +108,55 @@ fn a_stopped_service_of_any_mode_starts_with_its_newest_spec() {
 }
 
 #[test]
+fn a_start_or_restart_hands_the_files_on_and_an_update_does_not() {
+    for mode in [ServiceMode::Replicated { replicas: 2 }, ServiceMode::Global] {
+        let (mut sim, mut web) = (sim(), spec("v1", 1));
+        (web.mode, web.update.order) = (mode, model::spec::UpdateOrder::StartFirst);
+        up(&mut sim, &[web]);
+        for steps in [
+            &[Switch::Restart][..],
+            &[Switch::Stop, Switch::Start],
+            &[Switch::Restart],
+        ] {
+            let before = Vec::from_iter(sim.running().iter().map(|t| (Some(t.id), t.node)));
+            steps.iter().for_each(|step| switch(&mut sim, *step));
+            assert_eq!(sim.running().len(), 2);
+            for task in sim.running() {
+                assert!(before.contains(&(task.files_from, task.node)), "{steps:?}");
+                assert!(sim.state.task(task.files_from.unwrap()).unwrap().keeps_files);
+            }
+        }
+        switch(&mut sim, Switch::Stop);
+        sim.update(|spec| spec.task.force_update += 1);
+        switch(&mut sim, Switch::Start);
+        assert_eq!(
+            Vec::from_iter(sim.running().iter().map(|t| t.files_from)),
+            [None; 2]
+        );
+    }
+}
+
+#[test]
+fn a_start_returns_to_the_files_after_many_tasks_that_never_ran() {
+    use model::object::Availability;
+    let mut sim = sim();
+    sim.node_spec(1, |node| node.availability = Availability::Pause);
+    up(&mut sim, &[spec("v1", 1)]);
+    let first = sim.running()[0].clone();
+    switch(&mut sim, Switch::Stop);
+    sim.node_spec(2, |node| node.availability = Availability::Pause);
+    for step in [Switch::Start, Switch::Stop].repeat(7) {
+        switch(&mut sim, step);
+    }
+    for id in [1, 2] {
+        sim.node_spec(id, |node| node.availability = Availability::Active);
+    }
+    switch(&mut sim, Switch::Start);
+    let next = sim.running()[0].clone();
+    assert_eq!((next.files_from, next.node), (Some(first.id), first.node));
+}
+
+#[test]
 fn the_same_up_tries_a_failed_rollout_again() {
     let mut sim = sim();
     up(&mut sim, &[spec("v1", 1)]);

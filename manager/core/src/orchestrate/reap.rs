@@ -8,6 +8,7 @@ use model::spec::RestartPolicy;
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId};
 
+use super::kept_files;
 use super::restart::{ended_by_itself, failed_revivals, ran_well};
 use crate::state::Scratch;
 
@@ -39,6 +40,7 @@ pub(super) fn history(scratch: &mut Scratch, id: ServiceId) {
     for ((_, run), mut tasks) in slots {
         tasks.sort_by_key(|t| (t.meta.created_at, t.id));
         let dead: Vec<TaskId> = failed_revivals(&tasks).map(|(dead, _)| dead).collect();
+        let holder = kept_files::holder(&tasks).cloned();
         let Some(last) = tasks.pop() else { continue };
         let counted = counted(&last.spec.restart);
         let mut more = kept(limit, counted) - 1;
@@ -54,6 +56,11 @@ pub(super) fn history(scratch: &mut Scratch, id: ServiceId) {
         {
             tasks.remove(at);
             more = more.saturating_sub(1);
+        }
+        // The files of a slot outlive any number of tasks that could not start.
+        let awaited = holder.filter(|t| t.keeps_files || last.keeps_files || last.files_from == Some(t.id));
+        if let Some(at) = awaited.and_then(|holder| tasks.iter().position(|t| t.id == holder.id)) {
+            tasks.remove(at);
         }
         if counted > 0 {
             // Tasks that the manager stopped do not count as attempts, so they are deleted first. The last task that

@@ -222,8 +222,9 @@ fn config_of(state: &State, service: &Service, status: &UpdateStatus) -> UpdateC
     if may_end_routes && keeps_only_task(state, service) {
         config.order = UpdateOrder::StartFirst;
     }
-    if service.endpoint.ports.iter().any(PortSpec::is_of_one_task) {
-        // The old task holds the port until it ends, so a new task beside it would wait forever.
+    let is_restart = service.restart_version == Some(service.spec_version);
+    if is_restart || service.endpoint.ports.iter().any(PortSpec::is_of_one_task) {
+        // The old task holds the files or the port until it ends, so a new task beside it would wait forever.
         config.order = UpdateOrder::StopFirst;
     }
     config

@@ -1,0 +1,27 @@
+//! Takes over the files of the task that this one continues. They return to that task if the program does not start.
+
+use super::Worker;
+
+impl Worker {
+    /// Moves the earlier files into the prepared container. Returns whether this node had them.
+    pub(super) async fn take_earlier_files(&self) -> Result<bool, String> {
+        let Some(earlier) = self.task.files_from else {
+            return Ok(false);
+        };
+        let (from, to) = (earlier.to_string(), self.id.to_string());
+        let moved = self.context.runtime.move_changes(&from, &to).await;
+        moved.map_err(|error| format!("cannot take over the files of task {from}: {error}: try again, or start without them with `rswarm up --force-recreate`"))
+    }
+
+    /// Removes a container whose program never ran.
+    pub(super) async fn remove_unstarted(&self) {
+        let (runtime, name) = (&self.context.runtime, self.id.to_string());
+        if let Some(earlier) = self.task.files_from
+            && let Err(error) = runtime.move_changes(&name, &earlier.to_string()).await
+        {
+            tracing::error!(%error, task = name, "cannot return files to the earlier task, so the container stays");
+            return;
+        }
+        let _ = runtime.remove(&name).await;
+    }
+}

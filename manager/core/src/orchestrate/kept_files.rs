@@ -1,0 +1,50 @@
+//! After a user's start or restart, the next task of a slot takes over the files that the last container wrote outside its volumes.
+
+use std::sync::Arc;
+
+use model::object::{Service, SlotKey, Task};
+use model::spec::TaskSpec;
+use model::task_state::DesiredState;
+
+use crate::state::{Scratch, State};
+
+/// The task that has the files of a slot. A task that could not start has left them with its predecessor.
+pub(super) fn holder<'a>(tasks: impl IntoIterator<Item = &'a Arc<Task>>) -> Option<&'a Arc<Task>> {
+    let started = tasks
+        .into_iter()
+        .filter(|t| t.has_started() && t.desired != DesiredState::Remove);
+    started.max_by_key(|t| (t.meta.created_at, t.fence))
+}
+
+/// The task whose files a new task with this spec takes over.
+pub(super) fn source(
+    state: &State,
+    service: &Service,
+    slot: SlotKey,
+    spec: &TaskSpec,
+    version: u64,
+) -> Option<Arc<Task>> {
+    if service.spec.mode.is_job() || (service.started_at.is_none() && service.restart_version.is_none()) {
+        return None;
+    }
+    let old = holder(state.tasks_of_slot(service.id, slot))?;
+    let is_continued = if service.restart_version == Some(version) && old.spec_version != version {
+        old.spec.runs_like(&TaskSpec {
+            force_update: old.spec.force_update,
+            ..spec.clone()
+        })
+    } else {
+        let was_stopped = old.keeps_files && !old.is_live();
+        (was_stopped || service.is_of_earlier_start(old)) && old.spec.runs_like(spec)
+    };
+    is_continued.then(|| old.clone())
+}
+
+/// Tells the nodes to keep the files of the live tasks in the slot of `source`. Each of them may still start, and then has the files.
+pub(super) fn keep(scratch: &mut Scratch, source: &Task) {
+    let of_slot = scratch.tasks_of_slot(source.service, source.slot);
+    let live = Vec::from_iter(of_slot.filter(|t| t.is_live() && !t.keeps_files).map(|t| t.id));
+    for id in live {
+        scratch.edit_task(id, |t| t.keeps_files = true);
+    }
+}
