@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod confined;
+mod data_folder;
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,6 +13,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 pub use confined::open_confined;
+pub use data_folder::{data_set_aside, folder_id, lacks_data};
 
 /// Permission bits of a file that only its owner can read.
 pub const PRIVATE: u32 = 0o600;

@@ -623,7 +623,7 @@ fn translate_mount(
                 && let Some(task) = of.task()
             {
                 volumes
-                    .check_folder_above(&task.service.to_string(), &path)
+                    .check_folder_above(&task.service.to_string(), &path, !mount.read_only)
                     .map_err(ConfigError::Host)?;
             }
             if !create_source {
