@@ -79,6 +79,7 @@ const LAYERS: &[(&str, &[&str], bool)] = &[
             "ingress-core",
             "resolver",
             "deploy",
+            "files",
             "image",
             "model",
             "proto",

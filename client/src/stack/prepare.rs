@@ -147,8 +147,10 @@ pub async fn prepare<F: Frontend>(
         if !options.change_origin {
             super::renamed_folder::check(client, &converted.stack).await?;
         }
-    } else if reading == Reading::Compose && !options.change_origin {
-        super::renamed_folder::check_replaced(client, &converted.stack, &stored).await?;
+    }
+    if reading == Reading::Compose {
+        let stack = &mut converted.stack;
+        super::renamed_folder::compare_data(client, &info, stack, &stored, options.change_origin).await?;
     }
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     super::host_paths::place(client, frontend, &mut converted, &stored).await?;
@@ -184,8 +186,11 @@ async fn check_link<F: Frontend>(
     advice: Option<String>,
 ) -> Result<(), F::Error> {
     let Some(advice) = advice else { return Ok(()) };
-    let known = super::renamed_folder::last_source(client, &stack.namespace).await;
-    if info.level >= Level::SOURCES.number() && matches!(known, Err(tonic::Code::NotFound)) {
+    if info.level >= Level::SOURCES.number()
+        && super::renamed_folder::last_source(client, &stack.namespace)
+            .await?
+            .is_none()
+    {
         return Err(StackError::Refused(format!("nothing was deployed: {advice}")).into());
     }
     out.warn(&advice);

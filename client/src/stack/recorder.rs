@@ -1,10 +1,8 @@
 //! Records the files and variables that a project reads, and makes its source of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::UNIX_EPOCH;
 
 use deploy::{Files, FolderEntry, ReadError};
 use model::spec::{STACK_SOURCE_BYTES, StackOrigin, StackSource};
@@ -129,7 +127,7 @@ impl<'a> SourceRecorder<'a> {
         source.origin = self.machine.origin.clone();
         source.home = self.machine.home.clone();
         if matches!(source.origin, StackOrigin::Outside { .. }) {
-            source.folder_id = folder_id(&folder).unwrap_or_default();
+            source.folder_id = files::folder_id(&folder).unwrap_or_default();
         }
         if source.bytes() > STACK_SOURCE_BYTES {
             source.without_texts()
@@ -160,13 +158,6 @@ fn without_parents(path: &str) -> PathBuf {
 /// The variable that a line of an env file sets.
 fn assigned(line: &str) -> Option<&str> {
     line.split_once(['=', ':'])?.0.split_whitespace().next_back()
-}
-
-/// The inode of a folder with the time of its creation, because a new folder may get the inode of a removed one.
-fn folder_id(folder: &str) -> Option<String> {
-    let meta = std::fs::metadata(folder).ok()?;
-    let created = meta.created().ok()?.duration_since(UNIX_EPOCH).ok()?;
-    (!created.is_zero()).then(|| format!("{}-{}", meta.ino(), created.as_nanos()))
 }
 
 #[cfg(test)]

@@ -1,12 +1,14 @@
-//! Finds a renamed or replaced folder by the mounts of its stack. The managers cannot see which paths exist.
+//! Finds a renamed, replaced or linked folder by the mounts of its stack. The managers cannot see which paths exist.
 
 use std::path::Path;
 use std::sync::Arc;
 
+use model::Level;
 use model::spec::{STACK_LABEL, ServiceSpec, StackOrigin, StackSource, StackSpec};
-use proto::control::GetStackSourceRequest;
+use proto::control::{GetStackSourceRequest, Info};
 
 use super::frontend::StackError;
+use super::images::removed_services;
 use crate::calls::{CallError, Client};
 
 /// Refuses a new stack that would run a service of this node a second time on the same files.
@@ -44,8 +46,9 @@ pub(super) async fn check<E: CallError + From<StackError>>(
                 .iter()
                 .find(|was| has_moved(Path::new(was), Path::new(&is), Path::new(&source.folder)))
             {
-                let known = last_source(client, name).await.unwrap_or_default();
-                if is_unrelated(&known, source) {
+                // Only a source that can be read lifts the suspicion.
+                if matches!(last_source(client, name).await, Ok(Some(known)) if is_unrelated(&known, source))
+                {
                     break;
                 }
                 return Err(StackError::Refused(format!(
@@ -58,58 +61,95 @@ pub(super) async fn check<E: CallError + From<StackError>>(
     Ok(())
 }
 
-/// Refuses a deploy from a fresh copy at the path of the stack's folder, if it lacks the data of a `stored` service.
-pub(super) async fn check_replaced<E: CallError + From<StackError>>(
+/// Looks at the folders that the stack has used on this node, also before a `down`. Refuses a fresh copy at the path of the stack's folder
+/// that lacks their data, and tells the managers the targets of links.
+pub(super) async fn compare_data<E: CallError + From<StackError>>(
     client: &Client<E>,
-    stack: &StackSpec,
+    info: &Info,
+    stack: &mut StackSpec,
     stored: &[Arc<ServiceSpec>],
+    changes_origin: bool,
 ) -> Result<(), E> {
-    let Some(source) = stack.source.as_deref() else {
+    let Some(source) = stack.source.clone() else {
         return Ok(());
     };
     let StackOrigin::Node { id, .. } = &source.origin else {
         return Ok(());
     };
     let node = id.to_string();
-    for old in stored
-        .iter()
-        .filter(|old| old.task.placement.bound_node() == Some(node.as_str()))
-    {
-        let new = stack.services.iter().find(|new| new.name == old.name);
-        let kept = new.unwrap_or(&**old).task.container.host_paths();
+    let mut earlier = removed_services(client, stack, stored).await?;
+    earlier.extend_from_slice(stored);
+    earlier.retain(|old| old.task.placement.bound_node() == Some(node.as_str()));
+    let mut used = Vec::from_iter(
+        stack
+            .services
+            .iter()
+            .flat_map(|new| new.task.container.host_paths()),
+    );
+    let mut empty = Vec::new();
+    for old in &earlier {
+        let is_deployed = stored.iter().any(|spec| spec.name == old.name);
+        let is_kept = stack
+            .starts
+            .as_ref()
+            .is_some_and(|starts| starts.kept.contains(&old.name));
+        let stays = is_kept || (is_deployed && stack.services.iter().all(|new| new.name != old.name));
         let written = old.task.container.mounts.iter().filter(|mount| !mount.read_only);
-        let paths = Vec::from_iter(written.filter_map(model::spec::Mount::node_path));
-        let missing = paths.into_iter().find(|path| {
-            kept.contains(path)
-                && Path::new(path).starts_with(&source.folder)
-                && matches!(Path::new(path).try_exists(), Ok(false))
-        });
-        let Some(path) = missing else { continue };
-        if last_source(client, &stack.namespace)
-            .await
-            .is_ok_and(|known| is_replaced(&known, source))
-        {
-            return Err(StackError::Refused(format!(
-                "stack {} was not deployed: its folder was replaced, and the new one lacks {path}, where service {} has its data. Move the data there from the earlier folder, or add --change-origin to start without it",
-                stack.namespace, old.name
-            )).into());
+        for path in written.filter_map(model::spec::Mount::node_path) {
+            if (stays || used.contains(&path)) && is_fresh(Path::new(&path), Path::new(&source.folder)) {
+                empty.push((&old.name, is_deployed, path));
+            }
         }
+    }
+    used.extend(earlier.iter().flat_map(|old| old.task.container.host_paths()));
+    // A path that cannot be resolved counts as another folder.
+    stack.real_paths.extend(used.into_iter().filter_map(|path| {
+        let real = std::fs::canonicalize(&path).ok()?.to_str()?.to_owned();
+        (real != path).then_some((path, real))
+    }));
+    if empty.is_empty() || info.level < Level::SOURCES.number() {
+        return Ok(());
+    }
+    let known = last_source(client, &stack.namespace).await?;
+    let Some(known) = known.filter(|known| is_replaced(known, &source)) else {
+        return Ok(());
+    };
+    for (service, is_deployed, path) in empty {
+        let way = match files::data_set_aside(Path::new(&path), Path::new(&known.folder), &known.folder_id) {
+            // The agent would refuse the new task, after the old one has stopped.
+            Ok(Some(data)) if is_deployed => format!("{}, or run `rswarm down` and", data.display()),
+            _ if changes_origin => continue,
+            Ok(Some(data)) => format!("{}, or", data.display()),
+            Ok(None) | Err(_) => "the earlier folder, or".to_owned(),
+        };
+        return Err(StackError::Refused(format!(
+            "stack {} was not deployed: its folder was replaced, and the new one has no files in {path}, where service {service} has its data. Move the data there from {way} use `rswarm up --change-origin` to start without it",
+            stack.namespace
+        )).into());
     }
     Ok(())
 }
 
-/// The source of a stack, also of a removed one. It is empty if the last revision has none.
+/// Whether a path in the project's `folder` has no data. An empty folder that is older than the project was moved or linked into it.
+fn is_fresh(path: &Path, folder: &Path) -> bool {
+    let created = |path: &Path| path.metadata().and_then(|meta| meta.created());
+    path.starts_with(folder)
+        && files::lacks_data(path)
+        && !matches!((created(path), created(folder)), (Ok(data), Ok(project)) if data < project)
+}
+
+/// The source of a stack, also of a removed one. It is empty if the last revision has none, and absent if the stack has no history.
 pub(super) async fn last_source<E: CallError>(
     client: &Client<E>,
     name: &str,
-) -> Result<StackSource, tonic::Code> {
+) -> Result<Option<StackSource>, E> {
     let request = GetStackSourceRequest {
         namespace: name.to_owned(),
         ..GetStackSourceRequest::default()
     };
     match client.control().get_stack_source(request).await {
-        Ok(reply) => Ok(reply.into_inner().source.unwrap_or_default().into()),
-        Err(status) => Err(status.code()),
+        Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
+        reply => Ok(Some(client.reply(reply).await?.source.unwrap_or_default().into())),
     }
 }
 
@@ -124,14 +164,16 @@ fn is_unrelated(known: &StackSource, here: &StackSource) -> bool {
 }
 
 fn is_replaced(known: &StackSource, here: &StackSource) -> bool {
-    known.folder == here.folder && !known.folder_id.is_empty() && known.folder_id != here.folder_id
+    known.has_place_of(here)
+        && known.folder == here.folder
+        && !known.folder_id.is_empty()
+        && known.folder_id != here.folder_id
 }
 
 /// Whether the path `was` is gone, and the project's `folder` has it as `is`. An empty folder has no data.
 fn has_moved(was: &Path, is: &Path, folder: &Path) -> bool {
     is.strip_prefix(folder).is_ok_and(|inside| was.ends_with(inside))
-        && is.exists()
-        && !is.read_dir().is_ok_and(|mut entries| entries.next().is_none())
+        && !files::lacks_data(is)
         && matches!(was.try_exists(), Ok(false))
 }
 
@@ -157,6 +199,18 @@ mod tests {
                 wanted,
                 "{folder} {id}"
             );
+        }
+    }
+
+    #[test]
+    fn empty_folders_and_placeholders_are_no_data() {
+        let dir = tempfile::tempdir().unwrap();
+        let data = dir.path().join("data");
+        assert!(is_fresh(&data, dir.path()));
+        std::fs::create_dir_all(data.join("db")).unwrap();
+        for (file, wanted) in [("db/.gitkeep", true), ("db/rows", false)] {
+            std::fs::write(data.join(file), "").unwrap();
+            assert_eq!(is_fresh(&data, dir.path()), wanted, "{file}");
         }
     }
 

@@ -91,6 +91,11 @@ fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
         sim.admit(decision);
         return Ok(());
     }
+    if command == "linked" {
+        stack.real_paths = ["/a/shop/d", "/b/shop/d"]
+            .map(|path| (path.to_owned(), "/shared".to_owned()))
+            .into();
+    }
     stack.changes_origin = command == "forced";
     stack.source = stack.source.filter(|_| command != "old");
     stack
@@ -143,7 +148,12 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg=rows; down 1 /b/shop y db=pg; up 1 /b/shop y db=pg=rows; down-v 1 /b/shop y db=pg", volumes),
         ("old 1 /a/shop x db=pg=rows web=w=./d; down-v 1 /b/shop y db=pg", volumes),
         ("old 1 /a/shop x db=pg=rows; down-v 1 /b/shop y db=toy", namesake),
-        ("old 1 /a/shop x db=pg=rows; down-v 1 /a/shop x db=pg:2", ""),
+        ("old 1 /a/shop x db=pg=rows; down-v 1 /b/shop y db=pg", "does not know the folder"),
+        ("old 1 /a/shop x db=pg=rows; up 1 /a/shop x db=pg=rows; down-v 1 /a/shop x db=pg:2", ""),
+        ("old 1 /a/shop x db=pg=rows web=w=./d; down-v 1 /a/shop x db=pg web=w", ""),
+        ("up 1 /a/shop x db=pg=./d; linked 1 /b/shop y db=pg=./d", ""),
+        ("up 1 /a/shop x db=pg=./d; linked 1 /c/shop y db=pg=./d", data),
+        ("up 1 /a/shop x db=pg=./d; linked 2 /b/shop y db=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d; old 1 /b/shop y db=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d; old 2 /a/shop y db=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d; old 1 /a/shop x db=pg=./e", ""),

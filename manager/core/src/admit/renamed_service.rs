@@ -1,4 +1,4 @@
-//! Keeps `up` from starting a renamed service on files that it still writes under its old name.
+//! Keeps `up` and `create` from putting a renamed service on files that it still writes under its old name.
 
 use model::Level;
 use model::object::{Key, Service};
@@ -8,20 +8,32 @@ use super::{Refusal, RefusalKind, owner};
 use crate::state::State;
 
 /// Refuses the start of a service beside an orphan of the stack that runs the same program on the same files. The lock file of a
-/// database does not prevent that, because each container has its own process IDs.
-pub(super) fn check(before: &State, after: &State, namespace: &str, starts: &Starts) -> Result<(), Refusal> {
-    if before.level() < Level::STOPPED || starts.started.is_empty() {
+/// database does not prevent that, because each container has its own process IDs. A deploy that starts nothing is checked for
+/// the services that it has `sent`, because their later start does not tell which services the files have.
+pub(super) fn check(
+    before: &State,
+    after: &State,
+    namespace: &str,
+    starts: &Starts,
+    sent: &[String],
+) -> Result<(), Refusal> {
+    let meant = if starts.stops_changed {
+        sent
+    } else {
+        starts.started.as_slice()
+    };
+    if before.level() < Level::STOPPED || meant.is_empty() {
         return Ok(());
     }
     let orphans = after.services().filter(|s| {
         owner::belongs(after, Key::Service(s.id), namespace)
-            && !starts.started.contains(&s.spec.name)
+            && !meant.contains(&s.spec.name)
             && !starts.kept.contains(&s.spec.name)
             && after.tasks_of_service(s.id).any(|t| t.is_live())
     });
     for old in orphans {
         let starting = after.services().filter(|s| {
-            before.service(s.id).is_none_or(|was| was.is_stopped) && starts.started.contains(&s.spec.name)
+            before.service(s.id).is_none_or(|was| was.is_stopped) && meant.contains(&s.spec.name)
         });
         for new in starting {
             // A stopped app may return beside its worker, which has a profile and differs only in its variables.

@@ -273,6 +273,7 @@ impl<'a> StackUpdate<'a> {
         let keeps_source =
             stack.services.iter().any(|spec| spec.one_off_of().is_some()) && self.state.has_stack(&namespace);
         let mut services = stack.services;
+        let sent = Vec::from_iter(services.iter().map(|spec| spec.name.clone()));
         let starts = stack.starts.unwrap_or_default();
         services.extend(self.other_services(&namespace, &services, &starts.kept, prune));
         let given: BTreeSet<String> = services.iter().map(|spec| spec.name.clone()).collect();
@@ -300,7 +301,7 @@ impl<'a> StackUpdate<'a> {
             }
         }
         self.start_services(&namespace, &starts, now)?;
-        super::renamed_service::check(self.state, &self.scratch, &namespace, &starts)?;
+        super::renamed_service::check(self.state, &self.scratch, &namespace, &starts, &sent)?;
         if self.state.level() >= Level::PROJECTS {
             self.prune_objects(&namespace, &external, prune);
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use model::Level;
 use model::spec::{
     DataOrigin, ImageRef, Mount, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrigin, StackSource,
     StackSpec,
@@ -78,14 +79,14 @@ pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refus
     }
     for old in &check.remembered {
         let left = match by_name.get(old.name.as_str()) {
-            Some(new) => check.data_left_behind(old, new),
+            Some(new) => check.data_left_behind(old, new, stack),
             None if images.contains_key(&old.name) || check.services.iter().all(|s| s.name != old.name) => {
                 None
             }
             // The service may have got another name.
             None => (added.values())
                 .filter(|new| repository(&new.task.container.image) == repository(&old.task.container.image))
-                .find_map(|new| check.data_left_behind(old, new)),
+                .find_map(|new| check.data_left_behind(old, new, stack)),
         };
         if let Some(why) = left {
             return Err(check.refusal("deployed", &why));
@@ -108,19 +109,12 @@ fn check_without_source(state: &State, stack: &StackSpec) -> Result<(), Refusal>
         else {
             continue;
         };
-        let mut written = old.task.container.mounts.iter().filter(|mount| !mount.read_only);
-        let left = written.find_map(|mount| {
-            let (was, is) = (mount.node_path()?, successor(mount, old, new)?.node_path()?);
-            let is_inside = |path: &str| Path::new(path).starts_with(&known.folder);
-            (is_inside(&was) && (was_on != is_on || !is_inside(&is))).then_some(was)
+        let is_inside = |path: &str| Path::new(path).starts_with(&known.folder);
+        let left = check.first_left_folder(old, new, |was, is| {
+            is_inside(was) && is.is_some_and(|is| was_on != is_on || !is_inside(is))
         });
-        if let Some(was) = left {
-            let why = format!(
-                "service {} has its data in {was}{}, and would start without it. Run the command in the folder that has the data, or use a newer rswarm",
-                old.name,
-                check.on_host(Some(was_on))
-            );
-            return Err(check.refusal("deployed", &why));
+        if let Some(why) = left {
+            return Err(check.refusal("deployed", &format!("{why} with a newer rswarm")));
         }
     }
     Ok(())
@@ -178,6 +172,8 @@ pub fn check_down(state: &State, name: &str, project: &RemovedProject, purge: bo
         "these files have other services or images, so they seem to be another project with the same name. Add --change-origin if you mean that stack"
     } else if is_elsewhere && deletes_data {
         "-v would delete its data, and it was not created from this folder. Run the command where it was created, leave out -v, or add --change-origin"
+    } else if deletes_data && check.has_unknown_origin() {
+        "-v would delete its data, and the cluster does not know the folder from which it was created. If this is that folder and not a copy, add --change-origin; else leave out -v"
     } else {
         return Ok(());
     };
@@ -233,16 +229,31 @@ impl<'a> OriginCheck<'a> {
         matches!(&self.here.origin, StackOrigin::Node { id, .. } if id.to_string() == node)
     }
 
-    /// Whether a service is bound to the folders of another project.
-    fn is_bound_elsewhere(&self, spec: &ServiceSpec) -> bool {
+    fn mounts_this_folder(&self, spec: &ServiceSpec) -> bool {
         let paths = spec.task.container.host_paths();
-        let has_own = paths
-            .iter()
-            .any(|path| Path::new(path).starts_with(&self.here.folder));
         spec.task
             .placement
             .bound_node()
-            .is_some_and(|node| !self.is_here(node) || (!paths.is_empty() && !has_own))
+            .is_some_and(|node| self.is_here(node))
+            && paths
+                .iter()
+                .any(|path| Path::new(path).starts_with(&self.here.folder))
+    }
+
+    /// Whether a service is bound to the folders of another project.
+    fn is_bound_elsewhere(&self, spec: &ServiceSpec) -> bool {
+        let has_others = !spec.task.container.host_paths().is_empty() && !self.mounts_this_folder(spec);
+        spec.task
+            .placement
+            .bound_node()
+            .is_some_and(|node| !self.is_here(node) || has_others)
+    }
+
+    /// Whether nothing tells this folder from a copy. At a lower level no stack has a source, so each `down -v` would be refused.
+    fn has_unknown_origin(&self) -> bool {
+        self.state.level() >= Level::SOURCES
+            && self.known.is_none()
+            && !self.services.iter().any(|spec| self.mounts_this_folder(spec))
     }
 
     fn has_none_of(&self, images: &BTreeMap<String, String>) -> bool {
@@ -323,7 +334,7 @@ impl<'a> OriginCheck<'a> {
 
     /// Says which folder of `old` the service `new` would lack. The stack's last origin alone does not decide this, because a deploy of
     /// other services may have changed it.
-    fn data_left_behind(&self, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+    fn data_left_behind(&self, old: &ServiceSpec, new: &ServiceSpec, stack: &StackSpec) -> Option<String> {
         let (was_on, is_on) = (old.task.placement.bound_node(), new.task.placement.bound_node());
         // Another constraint may name the same node.
         let is_only_choice = |id: &str| {
@@ -333,14 +344,30 @@ impl<'a> OriginCheck<'a> {
         let leaves_node = was_on != is_on
             && was_on.is_some_and(|id| !is_only_choice(id))
             && (self.is_foreign() || is_on.is_some_and(|node| self.is_here(node)));
+        let real = |path: &str| stack.real_paths.get(path).map_or(path, String::as_str).to_owned();
+        let was_here = was_on.is_some_and(|node| self.is_here(node));
+        self.first_left_folder(old, new, |was, is| match is {
+            _ if leaves_node => true,
+            Some(is) if was_here && real(was) == real(is) => false,
+            Some(is) => self.is_other_folder(Path::new(was), Path::new(is)),
+            None => self.is_foreign(),
+        })
+    }
+
+    /// Describes the first written path of `old` for which `is_left` holds. It also gets the path in `new`, which is absent for a volume.
+    fn first_left_folder(
+        &self,
+        old: &ServiceSpec,
+        new: &ServiceSpec,
+        is_left: impl Fn(&str, Option<&str>) -> bool,
+    ) -> Option<String> {
+        let (was_on, is_on) = (old.task.placement.bound_node(), new.task.placement.bound_node());
         let own_paths = old.task.container.host_paths();
         let mut written = old.task.container.mounts.iter().filter(|mount| !mount.read_only);
         written.find_map(|mount| {
             let was = mount.node_path().filter(|path| own_paths.contains(path))?;
-            let successor = successor(mount, old, new)?;
-            let is = successor.node_path();
-            let leaves_path = (is.as_ref()).map_or(self.is_foreign(), |is| self.is_other_folder(Path::new(&was), Path::new(is)));
-            (leaves_node || leaves_path).then(|| {
+            let is = successor(mount, old, new)?.node_path();
+            is_left(&was, is.as_deref()).then(|| {
                 format!(
                     "service {} has its data in {was}{}, and would start with {}{} instead. Run the command in the folder that has the data; or stop the service, copy the data, and add --change-origin",
                     old.name,

@@ -634,6 +634,13 @@ fn up_does_not_start_a_renamed_service_beside_its_orphan() {
             }),
             ..Default::default()
         };
+        let mut create = stack.clone();
+        create.starts = Some(model::spec::Starts {
+            stops_changed: true,
+            ..Default::default()
+        });
+        let created = admit::deploy_stack(&sim.state, create, prune, sim.now, &mut sim.ids);
+        assert_eq!(created.is_err(), is_refused, "create {name}");
         let made = admit::deploy_stack(&sim.state, stack, prune, sim.now, &mut sim.ids);
         assert_eq!(made.is_err(), is_refused, "{name}");
         if !is_refused {
