@@ -60,7 +60,18 @@ pub(super) async fn stop(client: &Client, project: &Deployed, keys: &[String]) -
 
 /// Returns the services with these keys, which must be deployed.
 fn existing<'a>(project: &'a Deployed, keys: &[String]) -> Result<Vec<&'a Member>, Fail> {
-    let members = project.active(keys, false)?;
+    let mut members = project.active(keys, false)?;
+    // An orphan may be a database under its old name, which would be a second writer.
+    if keys.is_empty() && members.iter().any(|member| project.keys.contains(&member.key)) {
+        members.retain(|member| {
+            let key = &member.key;
+            let stays_stopped = member.service.is_stopped && !project.keys.contains(key);
+            if stays_stopped {
+                render::warn(&format!("service {key} stays stopped, because the files do not have it: `rswarm up --remove-orphans` removes it"));
+            }
+            !stays_stopped
+        });
+    }
     let missing = match keys
         .iter()
         .find(|key| members.iter().all(|member| member.key != **key))
