@@ -71,7 +71,8 @@ impl ContextFolder {
         build_context::walk(&self.0, &self.1, |path, name| {
             let meta = fs::symlink_metadata(path)?;
             let size = meta.is_file().then_some(meta.len());
-            sum.update(format!("{:?}", (name, meta.mode(), size, fs::read_link(path).ok())).as_bytes());
+            let target = meta.is_symlink().then(|| fs::read_link(path)).transpose()?;
+            sum.update(format!("{:?}", (name, meta.mode(), size, target)).as_bytes());
             if meta.is_file() {
                 let mut file = BufReader::new(File::open(path)?);
                 while !file.fill_buf()?.is_empty() {
@@ -154,7 +155,10 @@ impl CommitFrontend<'_> {
         let (url, place) = context.split_once('#').unwrap_or((context, ""));
         let (reference, path) = place.split_once(':').unwrap_or((place, ""));
         let commit = self.git.commit_of(url, reference, &self.access).await?;
-        let other = self.git.check_out(url, reference, &commit, &self.access).await?;
+        let other = self
+            .git
+            .check_out(url, reference, &commit, &[], &self.access)
+            .await?;
         let path = folder_in_checkout(path);
         options.dockerfile = format!("{path}/{}", build.dockerfile.as_deref().unwrap_or("Dockerfile"));
         let text = other
@@ -277,6 +281,11 @@ impl Frontend for CommitFrontend<'_> {
         build: &Build,
         options: BuildOptions,
     ) -> Result<ImageId, Setback> {
+        if !self.may_build {
+            return Err(Setback::lasting(format!(
+                "service {service} needs a build, and only an administrator may build, as with `rswarm up`: push the image to a registry and name it under `image`, or let an administrator run `rswarm stack follow`"
+            )));
+        }
         self.image(client, build, options).await.map_err(|error| Setback {
             cause: format!("the build of service {service} failed: {}", error.cause),
             ..error

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use deploy::{EntryKind, Files, FolderEntry, ReadError};
 use image::IgnoreRules;
@@ -34,18 +34,13 @@ pub struct Checkout {
     identity: Option<[u8; 32]>,
     /// The words that only decryption has shown.
     secret_words: Arc<Mutex<BTreeSet<String>>>,
+    disk_error: Arc<OnceLock<String>>,
+    /// Why none of the expected ancestors was found in the history of the commit.
+    pub(crate) history_gap: Option<&'static str>,
 }
 
 fn ends_word(sign: char) -> bool {
     !sign.is_alphanumeric()
-}
-
-fn read_error(error: io::Error) -> ReadError {
-    match error.kind() {
-        ErrorKind::NotFound => ReadError::Missing,
-        ErrorKind::NotADirectory => ReadError::IsNoFolder,
-        _ => ReadError::Other(error.to_string()),
-    }
 }
 
 fn refusal(path: &Path, why: &str) -> ReadError {
@@ -66,6 +61,8 @@ impl Checkout {
             submodules: Arc::new(submodules.into_iter().collect()),
             identity: None,
             secret_words: Arc::default(),
+            disk_error: Arc::default(),
+            history_gap: None,
         }
     }
 
@@ -90,7 +87,7 @@ impl Checkout {
             }
             Ok(())
         })
-        .map_err(read_error)?;
+        .map_err(|e| self.read_error(e))?;
         for (inner, is_folder) in suspects {
             if is_folder {
                 self.refuse_submodule(&inner)?;
@@ -130,6 +127,20 @@ impl Checkout {
         let words = plain.split(ends_word).chain(unescaped.split(ends_word));
         let secret = words.filter(|word| word.len() >= HIDDEN_MIN && !public.contains(word));
         self.secret_words.lock().extend(secret.map(str::to_owned));
+    }
+
+    fn read_error(&self, error: io::Error) -> ReadError {
+        match error.kind() {
+            ErrorKind::NotFound => ReadError::Missing,
+            ErrorKind::NotADirectory => ReadError::IsNoFolder,
+            ErrorKind::InvalidFilename | ErrorKind::InvalidInput => ReadError::Other(error.to_string()),
+            _ => ReadError::Other(self.disk_error.get_or_init(|| error.to_string()).clone()),
+        }
+    }
+
+    /// The first failure of this host to read a file. After it, an encrypted file may have counted as a plain one.
+    pub(crate) fn disk_error(&self) -> Option<&String> {
+        self.disk_error.get()
     }
 
     fn on_disk(&self, inner: &Path) -> PathBuf {
@@ -172,11 +183,19 @@ impl Checkout {
             };
             self.refuse_submodule(&next)?;
             let real = self.on_disk(&next);
-            at = if !fs::symlink_metadata(&real).map_err(read_error)?.is_symlink() {
+            at = if !fs::symlink_metadata(&real)
+                .map_err(|e| self.read_error(e))?
+                .is_symlink()
+            {
                 next
             } else if *links < LINKS_MAX {
                 *links += 1;
-                self.descend(at, &fs::read_link(&real).map_err(read_error)?, &next, links)?
+                self.descend(
+                    at,
+                    &fs::read_link(&real).map_err(|e| self.read_error(e))?,
+                    &next,
+                    links,
+                )?
             } else {
                 return Err(refusal(&next, "is a link in a circle"));
             };
@@ -187,14 +206,14 @@ impl Checkout {
     /// The bytes of a file as the commit has them; `None` if they are too many.
     fn stored(&self, inner: &Path) -> Result<Option<Vec<u8>>, ReadError> {
         let path = self.on_disk(inner);
-        let found = fs::metadata(&path).map_err(read_error)?;
+        let found = fs::metadata(&path).map_err(|e| self.read_error(e))?;
         if found.is_dir() {
             return Err(ReadError::IsFolder);
         }
         if found.len() > READ_MAX as u64 {
             return Ok(None);
         }
-        let bytes = fs::read(path).map_err(read_error)?;
+        let bytes = fs::read(path).map_err(|e| self.read_error(e))?;
         if bytes.len() <= POINTER_MAX && bytes.starts_with(b"version https://git-lfs.github.com/spec/") {
             return Err(refusal(
                 inner,
@@ -253,10 +272,13 @@ impl Files for Checkout {
 
     fn list(&self, path: &str) -> Result<Vec<FolderEntry>, ReadError> {
         let mut entries = Vec::new();
-        for entry in fs::read_dir(self.on_disk(&self.resolve(path)?)).map_err(read_error)? {
+        for entry in fs::read_dir(self.on_disk(&self.resolve(path)?)).map_err(|e| self.read_error(e))? {
             let path = format!(
                 "{path}/{}",
-                entry.map_err(read_error)?.file_name().to_string_lossy()
+                entry
+                    .map_err(|e| self.read_error(e))?
+                    .file_name()
+                    .to_string_lossy()
             );
             entries.push(match self.entry(&path) {
                 Err(ReadError::Missing | ReadError::IsNoFolder) => described(&path, EntryKind::Other, 0),
@@ -269,7 +291,7 @@ impl Files for Checkout {
 
     /// A link counts as its target, because no node has the checkout to follow it later.
     fn entry(&self, path: &str) -> Result<FolderEntry, ReadError> {
-        let found = fs::metadata(self.on_disk(&self.resolve(path)?)).map_err(read_error)?;
+        let found = fs::metadata(self.on_disk(&self.resolve(path)?)).map_err(|e| self.read_error(e))?;
         let kind = if found.is_dir() {
             EntryKind::Folder
         } else {

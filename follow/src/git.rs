@@ -269,6 +269,7 @@ impl Git {
     }
 
     /// Downloads the commit that [`Self::commit_of`] has returned. Dropping the future ends the download.
+    /// The history of a branch is searched for one of the `ancestors`, if there are any.
     ///
     /// # Errors
     /// [`GitError`], after at most 10 minutes. No file stays.
@@ -277,12 +278,13 @@ impl Git {
         address: &str,
         reference: &str,
         commit: &str,
+        ancestors: &[String],
         access: &GitAccess,
     ) -> Result<Checkout, GitError> {
         let parsed = GitAddress::read(address).map_err(GitError::lasting)?;
         let fetched = timeout(
             FETCH_LIMIT,
-            self.fetch(&parsed, reference, commit.to_owned(), access),
+            self.fetch(&parsed, reference, commit.to_owned(), ancestors.to_vec(), access),
         )
         .await;
         let fetched = fetched.unwrap_or_else(|_| Err(GitError::late(FETCH_LIMIT)));
@@ -374,13 +376,24 @@ impl Git {
         address: &GitAddress,
         reference: &str,
         commit: String,
+        mut ancestors: Vec<String>,
         access: &GitAccess,
     ) -> Result<Checkout, GitError> {
         if !refs::is_id(&commit) {
             return Err(GitError::lasting("the ID of a commit has 40 hexadecimal digits"));
         }
         let listing = self.list(address, reference, access).await?;
-        let name = refs::find(&listing.packets, reference).ok().map(|(name, _)| name);
+        let name = if refs::is_id(reference) {
+            None
+        } else {
+            // The poll has just found the reference, so it may return.
+            let found = refs::find(&listing.packets, reference);
+            Some(found.map_err(|error| GitError::passing(error.message))?.0)
+        };
+        // A tag moves only on purpose.
+        if name.as_ref().is_none_or(|name| name.starts_with("refs/tags/")) {
+            ancestors.clear();
+        }
         let mut memory = MemoryFiles::default();
         let (address, settings) = match &listing.address {
             GitAddress::Web(url) => web::for_git(url, listing.peer, access, &mut memory)?,
@@ -391,7 +404,8 @@ impl Git {
         let _guard = dropped.clone().drop_guard();
         let download = tokio::task::spawn_blocking(move || -> Result<Checkout, CommitError> {
             let settings = memory.add(&settings)?;
-            let submodules = CommitFetch {
+            let (submodules, history_gap) = CommitFetch {
+                ancestors: &ancestors,
                 address: &address,
                 commit: &commit,
                 reference: name.as_deref(),
@@ -401,7 +415,9 @@ impl Git {
                 cancelled: &|| dropped.is_cancelled(),
             }
             .run()?;
-            Ok(Checkout::new(folder, submodules))
+            let mut checkout = Checkout::new(folder, submodules);
+            checkout.history_gap = history_gap;
+            Ok(checkout)
         });
         download
             .await

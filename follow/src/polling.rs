@@ -33,6 +33,8 @@ const BUILDS_MAX: usize = 4;
 const FOLDER_RETRY: Duration = Duration::from_secs(10);
 /// Shortest time from the start of a poll to one for a webhook. All webhooks of that time share one poll.
 const WEBHOOK_GAP: Duration = Duration::from_secs(1);
+/// Time between two looks at the service for which a version waits. A look only reads memory.
+const WAIT_STEP: Duration = Duration::from_secs(2);
 
 /// What all workers share.
 struct Poller {
@@ -99,6 +101,7 @@ impl RunningWorker {
             poller,
             pace: PollPace::default(),
             answer: None,
+            awaited: None,
         };
         Self {
             _task: AbortOnDropHandle::new(tokio::spawn(worker.run(order.clone(), requests))),
@@ -113,6 +116,8 @@ struct PollWorker {
     pace: PollPace,
     /// Keeps the last answer for the workers with the same question.
     answer: Option<Arc<SharedAnswer>>,
+    /// The service for which the version of the last poll waits.
+    awaited: Option<String>,
 }
 
 impl PollWorker {
@@ -136,6 +141,7 @@ impl PollWorker {
             due = began + self.pace.next(&order, end, began.elapsed());
             tokio::select! {
                 () = tokio::time::sleep_until(due) => {}
+                true = self.poller.end_of_wait(self.awaited.take()) => due = Instant::now(),
                 () = push => {
                     tokio::time::sleep_until(earliest).await;
                     due = Instant::now();
@@ -156,6 +162,10 @@ impl PollWorker {
         let (end, report) = match self.newest(&mut seen, since).await {
             Err(error) => (end_after(&error), FollowReport::PollFailed(error.cause)),
             Ok(version) if !seen.wants(&version) => (PollEnd::Settled, FollowReport::Unchanged(version)),
+            Ok(version) if self.poller.still_waits(&seen, &version) => {
+                self.awaited = seen.failure.as_ref().map(|failure| failure.waits_for.clone());
+                (PollEnd::Settled, FollowReport::Unchanged(version))
+            }
             Ok(version) if self.pace.holds_back(&seen, &version, self.poller.began.elapsed()) => {
                 (PollEnd::Waiting, FollowReport::Unchanged(version))
             }
@@ -176,14 +186,26 @@ impl PollWorker {
                     seen.subject(),
                     seen.command("inspect")
                 );
-                (
-                    end_after(&error),
-                    FollowReport::Failed {
-                        version,
-                        cause: error.cause,
-                        is_passing: error.is_passing,
-                    },
-                )
+                let (end, cause, is_passing) = (end_after(&error), error.cause, error.is_passing);
+                self.awaited.clone_from(&error.waits_for);
+                match error.waits_for {
+                    Some(service) => (
+                        PollEnd::Settled,
+                        FollowReport::Waits {
+                            version,
+                            cause,
+                            service,
+                        },
+                    ),
+                    None => (
+                        end,
+                        FollowReport::Failed {
+                            version,
+                            cause,
+                            is_passing,
+                        },
+                    ),
+                }
             }
         };
         let reported = self.poller.follower.report(&seen, report).await;
@@ -243,7 +265,7 @@ impl PollWorker {
             seen.host_keys = poller
                 .follower
                 .current(false, &seen.name)
-                .unwrap_or_default()
+                .ok_or_else(|| Setback::passing("the pinned host keys cannot be read"))?
                 .host_keys;
             access.host_keys.clone_from(&seen.host_keys);
         }
@@ -296,6 +318,22 @@ async fn digest_of(
 }
 
 impl Poller {
+    fn still_waits(&self, seen: &Follow, version: &str) -> bool {
+        let failure = seen.failure.as_ref().filter(|failure| failure.version == version);
+        !seen.is_asked() && failure.is_some_and(|failure| self.follower.must_wait(&failure.waits_for))
+    }
+
+    /// Returns true when a service has started or finished, and false at once if there is none.
+    async fn end_of_wait(&self, service: Option<String>) -> bool {
+        let Some(service) = service else { return false };
+        loop {
+            tokio::time::sleep(WAIT_STEP).await;
+            if !self.follower.must_wait(&service) {
+                return true;
+            }
+        }
+    }
+
     fn client(&self, credentials: &FollowCredentials) -> Client<Setback> {
         Client::inside(self.services.clone(), Some(credentials.user.clone()))
     }
@@ -330,8 +368,21 @@ impl Poller {
         let access = git_access(seen, &credentials);
         let mut checkout = self
             .git
-            .check_out(&repository.url, &repository.reference, commit, &access)
+            .check_out(
+                &repository.url,
+                &repository.reference,
+                commit,
+                &seen.ancestors(),
+                &access,
+            )
             .await?;
+        if let Some(why) = checkout.history_gap {
+            return Err(Setback::lasting(format!(
+                "the deployed commit {:.12} was not found in its history, because {why}: `{}` accepts this commit, and `rswarm stack follow --allow-force-push` all such commits",
+                seen.deployed,
+                seen.command("resume")
+            )));
+        }
         if let Some(identity) = credentials.age_identity {
             checkout = checkout.with_identity(identity);
         }
@@ -352,6 +403,7 @@ impl Poller {
         let deployed = up::deploy(&self.client(&credentials), &frontend, repository, commit).await;
         // A warning, such as one about a missing variable, often explains the failure.
         deployed.map_err(|mut error| {
+            error.is_passing |= checkout.disk_error().is_some();
             error.cause.extend(
                 frontend
                     .warnings

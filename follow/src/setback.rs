@@ -12,6 +12,8 @@ pub(crate) struct Setback {
     pub(crate) cause: String,
     /// Whether the same version may succeed later.
     pub(crate) is_passing: bool,
+    /// The service that must start or finish before another attempt.
+    pub(crate) waits_for: Option<String>,
 }
 
 impl Setback {
@@ -19,6 +21,7 @@ impl Setback {
         Self {
             cause: cause.to_string(),
             is_passing: false,
+            waits_for: None,
         }
     }
 
@@ -26,6 +29,7 @@ impl Setback {
         Self {
             cause: cause.to_string(),
             is_passing: true,
+            waits_for: None,
         }
     }
 }
@@ -35,6 +39,7 @@ impl From<GitError> for Setback {
         Self {
             cause: error.to_string(),
             is_passing: error.is_passing,
+            waits_for: None,
         }
     }
 }
@@ -57,7 +62,13 @@ impl From<Status> for Setback {
             | Code::Unauthenticated
             | Code::AlreadyExists
             | Code::NotFound => Self::lasting(status.message()),
-            _ => Self::passing(status.message()),
+            _ => Self {
+                waits_for: status
+                    .metadata()
+                    .get(proto::status::WAITS_FOR)
+                    .map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned()),
+                ..Self::passing(status.message())
+            },
         }
     }
 }

@@ -1,11 +1,16 @@
 //! Does for a checkout what `rswarm up` does for a folder.
 
+use base64::Engine;
 use client::calls::Client;
-use client::stack::{DeployOptions, FoundProject, ImageOptions, Machine, ProjectOptions, Start, prepare};
+use client::stack::{
+    DeployOptions, FoundProject, ImageOptions, Machine, ProjectOptions, StackError, Start, prepare,
+};
+use deploy::{Converted, ProjectNode, PullPolicy};
 use model::object::{Follow, FollowedRepository};
-use model::spec::{Reading, StackOrigin};
-use proto::control::plan_stack_request::Subject;
-use proto::control::{DeployStackRequest, PlanStackRequest};
+use model::spec::{Labels, Reading, StackOrigin};
+use prost::Message;
+use proto::control::DeployStackRequest;
+use ring::digest;
 
 use crate::builds::{CommitFrontend, folder_in_checkout};
 use crate::checkout::{Checkout, ROOT};
@@ -62,11 +67,16 @@ pub(crate) async fn deploy(
         ..DeployOptions::default()
     };
     let request = prepare(client, frontend, &mut project, &options).await?;
-    let mut request = request.ok_or_else(|| Setback::passing("this node is in no cluster"))?;
-    // A commit for other stacks runs no one-time service of this one again.
-    if !seen.deployed.is_empty() && changes_nothing(client, frontend, request.clone()).await? {
-        drop_starts(&mut request);
+    let request = request.ok_or_else(|| Setback::passing("this node is in no cluster"))?;
+    let converted = project
+        .convert(ProjectNode::Repository, &[])
+        .map_err(StackError::Problems)?;
+    if let Some(error) = frontend.checkout.disk_error() {
+        return Err(Setback::passing(format!(
+            "read the files of the commit on the leader: {error}"
+        )));
     }
+    let builds = frontend.built.take().by_inputs;
     let warnings: Vec<String> = frontend
         .warnings
         .borrow()
@@ -74,7 +84,8 @@ pub(crate) async fn deploy(
         .map(|text| frontend.checkout.without_secrets(text))
         .collect();
     let seen = Follow {
-        builds: frontend.built.take().by_inputs,
+        specs: digest_of_specs(&converted, &builds, &request),
+        builds,
         warnings,
         ..seen.clone()
     };
@@ -84,28 +95,18 @@ pub(crate) async fn deploy(
     Ok(())
 }
 
-fn drop_starts(request: &mut DeployStackRequest) {
-    if let Some(starts) = request.stack.as_mut().and_then(|stack| stack.starts.as_mut()) {
-        starts.started.clear();
+/// The digest of all that a commit asks for. The request depends on the running stack, so it only gives the images that are always pulled.
+fn digest_of_specs(converted: &Converted, builds: &Labels, request: &DeployStackRequest) -> String {
+    let mut sum = digest::Context::new(&digest::SHA256);
+    sum.update(&proto::types::StackSpec::from(&converted.stack).encode_length_delimited_to_vec());
+    sum.update(format!("{:?}", (builds, &converted.image_mounts)).as_bytes());
+    for spec in request.stack.iter().flat_map(|stack| &stack.services) {
+        let mut images = converted.images.iter();
+        if images.any(|image| image.service == spec.name && image.pull == Some(PullPolicy::Always))
+            && let Some(container) = spec.task.as_ref().and_then(|task| task.container.as_ref())
+        {
+            sum.update(container.image.as_bytes());
+        }
     }
-}
-
-async fn changes_nothing(
-    client: &Client<Setback>,
-    frontend: &CommitFrontend<'_>,
-    mut request: DeployStackRequest,
-) -> Result<bool, Setback> {
-    drop_starts(&mut request);
-    frontend.follower.complete(frontend.seen, &mut request)?;
-    let question = PlanStackRequest {
-        subject: Some(Subject::Deploy(request)),
-        ..PlanStackRequest::default()
-    };
-    Ok(client
-        .control()
-        .plan_stack(question)
-        .await?
-        .into_inner()
-        .objects
-        .is_empty())
+    base64::engine::general_purpose::STANDARD.encode(sum.finish())
 }

@@ -17,6 +17,8 @@ pub const ACCEPT_OLD: &str = "rswarm-accept-old";
 pub const BAD_TOKEN: &str = "rswarm-bad-token";
 /// Key of the gRPC metadata that marks a reply as old. The value is a warning for the user.
 pub const OLD: &str = "rswarm-old";
+/// Key of the gRPC metadata with the service whose stop or unfinished run is the cause of a refusal.
+pub const WAITS_FOR: &str = "rswarm-waits-for";
 
 /// Creates the error of a manager that is not the leader.
 pub fn not_leader(text: impl Into<String>, leader: Option<(NodeId, String)>) -> Status {

@@ -353,7 +353,10 @@ impl LoadedProject<'_> {
     }
 
     /// Converts the files to specs. `stored` has the mounts of the services that the stack has already.
-    pub(super) fn convert(&mut self, node: ProjectNode, stored: &[Mount]) -> Result<Converted, Vec<Problem>> {
+    ///
+    /// # Errors
+    /// The mistakes in the files.
+    pub fn convert(&mut self, node: ProjectNode, stored: &[Mount]) -> Result<Converted, Vec<Problem>> {
         let found = &self.found;
         let environment = StackEnvironment {
             folder: &found.folder,

@@ -123,6 +123,9 @@ pub(crate) fn origin(
                 format!("the repository cannot be read: {}", follow.poll_error),
             ));
         }
+        if !follow.rejected.is_empty() {
+            troubles.push((Tone::Warn, follow.rejected.clone()));
+        }
         troubles.extend(follow.warnings.iter().map(|text| (Tone::Warn, text.clone())));
         if !failed.is_empty() {
             troubles.push((

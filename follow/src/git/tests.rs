@@ -135,7 +135,10 @@ async fn reads_each_reference(git: &Git, folder: &TempDir, address: &str, access
         let commit = git.commit_of(address, reference, access).await.unwrap();
         assert_eq!(commit, shell(folder.path(), &format!("git rev-parse {name}")));
         if !reference.is_empty() {
-            let files = git.check_out(address, reference, &commit, access).await.unwrap();
+            let files = git
+                .check_out(address, reference, &commit, &[], access)
+                .await
+                .unwrap();
             assert_eq!(files.read("/repository/page", 9).unwrap(), page.as_bytes());
             assert!(files.entry("/repository/.git").is_err() && files.entry("/repository/lib").is_err());
         }
@@ -216,16 +219,42 @@ async fn a_commit_beyond_the_limits_leaves_no_file() {
         (100_003, 3, true),
     ] {
         git.limits = CommitLimits { bytes, files };
-        let error = git.check_out(&address, "main", &commit, &access).await.err();
+        let error = git.check_out(&address, "main", &commit, &[], &access).await.err();
         assert_eq!(error.is_none(), fits, "{bytes} {files}: {error:?}");
         assert!(error.is_none_or(|error| !error.is_passing && error.message.contains(&commit)));
         assert_eq!(fs::read_dir(&git.folder).unwrap().count(), 0);
     }
     let error = git
-        .check_out(&address, "main", &"1".repeat(40), &access)
+        .check_out(&address, "main", &"1".repeat(40), &[], &access)
         .await
         .err();
     assert!(error.unwrap().message.contains("no longer has"));
+}
+
+#[tokio::test]
+async fn only_a_branch_without_the_deployed_commit_is_rewritten() {
+    let (folder, git) = repository();
+    shell(
+        folder.path(),
+        "git branch back v1; git commit -qm three --allow-empty; git branch next",
+    );
+    let (port, access) = (http_server(&folder).0, token("me:s3cret"));
+    for row @ (version, reference, deployed, is_rewritten) in [
+        (2, "next", "HEAD~", false),
+        (2, "next", "HEAD~2", false),
+        (0, "next", "HEAD~2", false),
+        (2, "back", "HEAD", true),
+        (2, "back", "back", false),
+        (2, "v1", "HEAD", false),
+    ] {
+        let address = format!("http://127.0.0.1:{port}/{version}");
+        let ancestors = [shell(folder.path(), &format!("git rev-parse {deployed}"))];
+        let commit = git.commit_of(&address, reference, &access).await.unwrap();
+        let files = git
+            .check_out(&address, reference, &commit, &ancestors, &access)
+            .await;
+        assert_eq!(files.unwrap().history_gap.is_some(), is_rewritten, "{row:?}");
+    }
 }
 
 #[tokio::test]

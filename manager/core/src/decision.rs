@@ -85,6 +85,7 @@ pub enum RefusalKind {
 pub struct Refusal {
     kind: RefusalKind,
     message: String,
+    awaited: Option<String>,
 }
 
 impl Refusal {
@@ -105,6 +106,7 @@ impl Refusal {
         Self {
             kind,
             message: message.into(),
+            awaited: None,
         }
     }
 
@@ -121,6 +123,19 @@ impl Refusal {
     /// The refusal of a request that the present condition of an object forbids.
     pub(crate) fn not_now(message: String) -> Self {
         Self::new(RefusalKind::InUse, message)
+    }
+
+    /// The refusal of a request while `service` is stopped or has not finished its run.
+    pub(crate) fn until(service: &str, message: String) -> Self {
+        Self {
+            awaited: Some(service.to_owned()),
+            ..Self::not_now(message)
+        }
+    }
+
+    /// The service whose stop or unfinished run is the cause.
+    pub fn awaited(&self) -> Option<&str> {
+        self.awaited.as_deref()
     }
 
     pub(crate) fn taken(kind: Kind, name: &str) -> Self {

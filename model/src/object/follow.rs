@@ -39,6 +39,14 @@ pub struct Follow {
     pub deployed_at: Option<Timestamp>,
     /// The IDs of the images that were built for that version, by the digests of their inputs.
     pub builds: Labels,
+    /// The digest of the specs and images of that commit. It depends on secrets, so no client gets it.
+    pub specs: String,
+    /// A commit that a user has accepted although its history may lack the deployed one; empty: none.
+    pub accepted: String,
+    /// The following that this one has replaced. It returns if the first poll fails.
+    pub earlier: Option<Box<Follow>>,
+    /// Why the last `stack follow` has not replaced this following; empty after the next command.
+    pub rejected: String,
     /// The warnings of that deploy. They can quote the files.
     pub warnings: Vec<String>,
     /// The newest version, if it could not be deployed.
@@ -78,6 +86,8 @@ pub struct FollowedRepository {
     pub build: bool,
     /// Whether the first deploy may replace a stack of another origin or reading.
     pub take_over: bool,
+    /// Whether a commit is deployed although its history lacks the deployed one.
+    pub allow_force_push: bool,
 }
 
 /// A version that could not be deployed. The stack or service has stayed as it was.
@@ -91,6 +101,8 @@ pub struct FollowFailure {
     pub count: u32,
     /// Whether only a command leads to another attempt.
     pub is_final: bool,
+    /// The service whose start, or the end of whose run, leads to the next attempt; empty: none.
+    pub waits_for: String,
 }
 
 /// The result of a poll that has deployed nothing.
@@ -108,6 +120,15 @@ pub enum FollowReport {
         cause: String,
         /// Whether the same version may succeed later, as after an error of the network.
         is_passing: bool,
+    },
+    /// A version must wait for a service that is stopped or has not finished its run.
+    Waits {
+        /// The version.
+        version: String,
+        /// The cause, for users.
+        cause: String,
+        /// Name of the service.
+        service: String,
     },
     /// The first contact has shown these keys of the ssh server. The poll goes on.
     HostKeys(String),
@@ -131,6 +152,16 @@ impl Follow {
             && version != self.deployed
             && version != self.image
             && (!is_given_up || self.is_asked())
+    }
+
+    /// The commits of which the history of a branch must contain one; empty: any history counts.
+    pub fn ancestors(&self) -> Vec<String> {
+        let is_free = self.deployed.is_empty() || self.repository.as_ref().is_none_or(|r| r.allow_force_push);
+        let known = [&self.deployed, &self.accepted].into_iter();
+        known
+            .filter(|commit| !is_free && !commit.is_empty())
+            .cloned()
+            .collect()
     }
 
     /// Whether the next deploy may replace a stack of another origin or reading.

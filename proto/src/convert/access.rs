@@ -18,7 +18,8 @@ checked_messages! {
     r: AuditRecord, w::AuditRecord { actor, action, objects, refusal; at: at_ms };
     a: Actor, w::Actor { name, token, address };
     f: m::Follow, w::Follow {
-        name, stack, repository, image, owner, host_keys, paused, deployed, failure, poll_error, asked, answered, builds, warnings;
+        name, stack, repository, image, owner, host_keys, paused, deployed, failure, poll_error, asked, answered, builds, warnings,
+        specs, accepted, earlier, rejected;
         interval: interval_ns, deployed_at: deployed_at_ms
     };
 }
@@ -30,9 +31,9 @@ messages! {
     a: Allowance, w::Allowance { setting, value };
     o: AuditedObject, w::AuditedObject { kind, name, stack, changes };
     r: m::FollowedRepository, w::FollowedRepository {
-        url, reference, path, secret, webhook_secret, files, env_files, profiles, variables, prune, build, take_over
+        url, reference, path, secret, webhook_secret, files, env_files, profiles, variables, prune, build, take_over, allow_force_push
     };
-    f: m::FollowFailure, w::FollowFailure { version, cause, count, is_final };
+    f: m::FollowFailure, w::FollowFailure { version, cause, count, is_final, waits_for };
 }
 
 enums! {
@@ -46,6 +47,7 @@ values! {
 }
 
 checked_values! {
+    Box<m::Follow>, Box<w::Follow>: |f| Box::new(w::Follow::from(&**f)), |f, _| m::Follow::try_from(*f).map(Box::new);
     Grant, String: ToString::to_string, |text, name| parse(&text, name);
     m::AccessEntry, Option<w::access::Entry>: |entry| Some(entry_to_wire(entry)), |entry, name| entry_of(need(entry, name)?);
 }

@@ -144,6 +144,15 @@ fn push(turn: &Turn) -> Outcome {
         _ => "true",
     };
     let pushed = Pushed::new(turn, edit)?;
+    if turn.variant == "rewritten" {
+        turn.wait_until(|| {
+            turn.attempt("rswarm follow poll -d blog")?;
+            shows(turn, "rewrite-is-not-shown", |row| {
+                has_failed(row, &pushed.commit)
+            })
+        })?;
+        turn.insist("rswarm follow resume -d blog")?;
+    }
     if turn.variant == "polled" {
         turn.expect_code(&turn.attempt("rswarm follow poll blog")?, 0, BLOG);
     }

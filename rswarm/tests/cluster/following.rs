@@ -70,7 +70,10 @@ pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
     let first = image()?;
     bed.ok(1, "builder prune -f")?;
     git.push(&[("README", "elsewhere")])?;
-    bed.ok(1, "follow poll shop")?;
+    bed.ok(1, "service update -d --label-add by=hand shop_web")?;
+    contains(&bed.ok(1, "follow poll shop")?, "changes nothing")?;
+    let typo = format!("stack follow '{}#mian:app' shop", git.url("shop"));
+    bed.refused(1, &typo, "with its earlier options")?;
     let bad = git.push(&[("app/Dockerfile", "FROM web:v1\nCOPY gone /\n")])?;
     contains(
         &bed.refused(1, "follow poll shop", "the build of service shop_web failed")?

@@ -33,7 +33,7 @@ const ELECTION_MAX: Duration = Duration::from_secs(60);
 /// Deploy a Compose project from a git repository, now and after each new commit
 #[derive(clap::Args)]
 #[command(
-    after_help = "The cluster does what `rswarm up` does, with your rights. The command waits for the first deploy. Run again, it replaces all options and deploys the newest commit anew. `rswarm follow` shows and steers the following."
+    after_help = "The cluster does what `rswarm up` does, with your rights. The command waits for the first deploy. Run again, it replaces all options and deploys the newest commit anew; if that fails, the earlier source and options stay. `rswarm follow` shows and steers the following."
 )]
 pub(crate) struct FollowArgs {
     /// Repository, with a branch or tag and the folder of the project, such as git@example.com:team/shop.git#main:deploy
@@ -74,6 +74,9 @@ pub(crate) struct FollowArgs {
     /// Let the first deploy replace a stack of another origin or reading; data in its project folder does not come along
     #[arg(long)]
     change_origin: bool,
+    /// Deploy a branch also after its history was rewritten
+    #[arg(long)]
+    allow_force_push: bool,
     #[command(flatten)]
     wait: Wait,
 }
@@ -118,7 +121,7 @@ pub(crate) enum Command {
     },
     /// Stop deploying new commits or images
     Pause(FollowName),
-    /// Continue after a pause or a rollback; the version that was rolled back is not deployed again
+    /// Continue after a pause or a rollback, or accept a rewritten branch; the version that was rolled back is not deployed again
     Resume {
         #[command(flatten)]
         of: FollowName,
@@ -193,6 +196,7 @@ pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail
         prune: args.prune,
         build: args.build,
         take_over: args.change_origin,
+        allow_force_push: args.allow_force_push,
     };
     let mut host_keys = String::new();
     if let Some(file) = &args.known_hosts {
@@ -220,7 +224,7 @@ pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail
         reply.warnings.iter().for_each(|text| render::warn(text));
         Ok::<(), Fail>(())
     };
-    ask_and_wait(client, &of, "", ask, args.wait).await
+    ask_and_wait(client, &of, &Follow::default(), ask, args.wait).await
 }
 
 pub(super) async fn unfollow(client: &Client, name: String) -> Result<(), Fail> {
@@ -243,7 +247,7 @@ async fn steer(client: &Client, of: &FollowName, verb: FollowVerb) -> Result<(),
 
 async fn poll(client: &Client, of: &FollowName, verb: FollowVerb, wait: Wait) -> Result<u8, Fail> {
     let (known, ..) = one(client, of).await?;
-    ask_and_wait(client, of, &known.deployed, steer(client, of, verb), wait).await
+    ask_and_wait(client, of, &known, steer(client, of, verb), wait).await
 }
 
 /// A record, its services that have failed, and the end of its token.
@@ -289,11 +293,11 @@ async fn answer(client: &Client, of: &FollowName) -> Result<Follow, Fail> {
     }
 }
 
-/// Asks for a poll, and shows its result as `up` does. `known` is the version that was deployed before.
+/// Asks for a poll, and shows its result as `up` does. `known` is the record before the poll.
 async fn ask_and_wait(
     client: &Client,
     of: &FollowName,
-    known: &str,
+    known: &Follow,
     ask: impl Future<Output = Result<(), Fail>>,
     mut wait: Wait,
 ) -> Result<u8, Fail> {
@@ -324,7 +328,24 @@ async fn ask_and_wait(
         return Ok(TIMED_OUT);
     };
     let record = record?;
+    if !record.rejected.is_empty() {
+        return Err(Fail::new(format!(
+            "{}: {}\nNothing was deployed, and the stack keeps {} with its earlier options",
+            record.subject(),
+            record.rejected,
+            record.source()
+        )));
+    }
     let (state, cause) = state_of(&record, &[]);
+    if record.paused.is_empty()
+        && record.poll_error.is_empty()
+        && record.failure.as_ref().is_some_and(|f| !f.waits_for.is_empty())
+    {
+        return Err(Fail::new(format!(
+            "{}: {state}: {cause}\nThe cluster deploys this version when the wait is over",
+            record.subject()
+        )));
+    }
     if !cause.is_empty() {
         return Err(Fail::new(format!(
             "{}: {state}: {cause}\nNothing was deployed, and the following stays: `{}` tries again",
@@ -336,8 +357,16 @@ async fn ask_and_wait(
             })
         )));
     }
-    if record.deployed == known || record.deployed.is_empty() {
-        render::line(format!("{} has nothing new", record.source()));
+    if record.deployed_at == known.deployed_at || record.deployed.is_empty() {
+        render::line(if of.service || record.deployed == known.deployed {
+            format!("{} has nothing new", record.source())
+        } else {
+            format!(
+                "Commit {} of {} changes nothing of the stack",
+                short(&record.deployed),
+                record.source()
+            )
+        });
         let (_, failed_services, _) = one(client, of).await?;
         // A version without a time was rolled back by a user.
         if failed_services.is_empty() || record.deployed_at.is_none() {
@@ -410,7 +439,13 @@ fn state_of(record: &Follow, failed_services: &[String]) -> (&'static str, Strin
         ("cannot poll", record.poll_error.clone())
     } else if let Some(failure) = &record.failure {
         let word = if record.is_service() { "image" } else { "commit" };
-        let state = if failure.is_final { "failed" } else { "retrying" };
+        let state = if failure.is_final {
+            "failed"
+        } else if failure.waits_for.is_empty() {
+            "retrying"
+        } else {
+            "waiting"
+        };
         (
             state,
             format!("{word} {}: {}", short(&failure.version), failure.cause),
@@ -423,7 +458,7 @@ fn state_of(record: &Follow, failed_services: &[String]) -> (&'static str, Strin
     } else {
         (
             if record.is_asked() { "polling" } else { "following" },
-            String::new(),
+            record.rejected.clone(),
         )
     }
 }
@@ -433,7 +468,7 @@ fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
     let options = record.repository.as_ref().map(|r| {
         json!({
             "Secret": r.secret, "WebhookSecret": r.webhook_secret, "HostKeys": record.host_keys, "Files": r.files, "EnvFiles": r.env_files,
-            "Profiles": r.profiles, "Variables": r.variables, "Prune": r.prune, "Build": r.build,
+            "Profiles": r.profiles, "Variables": r.variables, "Prune": r.prune, "Build": r.build, "AllowForcePush": r.allow_force_push,
         })
     });
     let version = if is_whole {

@@ -14,6 +14,8 @@ use super::{remove_histories, supervise, temporary_file};
 const LISTED_BYTES: u64 = 512;
 /// Most bytes that `git` allocates at once. A small download can unpack to a huge object.
 const ALLOCATION_MAX: &str = "256m";
+/// The steps of the search for an ancestor, in commits. Most pushes have few, and some servers send all files of each.
+const DEPTHS: [u32; 4] = [8, 64, 512, 4096];
 /// With these, the download is one file whose size can be watched, and `git` starts no other work.
 const SETTINGS: [&str; 6] = [
     "fetch.unpackLimit=1",
@@ -58,6 +60,8 @@ pub struct CommitFetch<'a> {
     pub commit: &'a str,
     /// The whole name of a branch or tag at the commit, for servers that find no commit by its ID.
     pub reference: Option<&'a str>,
+    /// The commits of which the history should contain one; empty: it is not searched.
+    pub ancestors: &'a [String],
     /// A file with settings of `git`, such as the login.
     pub settings: &'a str,
     /// The limits.
@@ -69,11 +73,11 @@ pub struct CommitFetch<'a> {
 }
 
 impl CommitFetch<'_> {
-    /// Blocks until the files are there. Returns the paths of the submodules, which stay empty.
+    /// Blocks until the files are there. Returns the paths of the submodules, which stay empty, and why no ancestor was found.
     ///
     /// # Errors
     /// [`CommitError`]; the folder may contain a part of the files.
-    pub fn run(&self) -> Result<Vec<PathBuf>, CommitError> {
+    pub fn run(&self) -> Result<(Vec<PathBuf>, Option<&'static str>), CommitError> {
         use CommitError::{Interrupted, Refused};
         self.git(&["init", "-q", "--template="], Interrupted)?;
         // These attributes make a file much larger than its listed size.
@@ -82,24 +86,60 @@ impl CommitFetch<'_> {
             self.into.join(".git/info/attributes"),
             "* -ident -working-tree-encoding\n",
         )?;
-        let fetch = |name: &str| {
-            self.git(
-                &["fetch", "-q", "--depth=1", "--no-tags", "--", self.address, name],
-                Interrupted,
-            )
-        };
-        match (fetch(self.commit), self.reference) {
-            (Err(Interrupted(_)), Some(name)) => fetch(name)?,
-            (result, _) => result?,
-        };
+        self.fetch(&["--depth=1"])?;
         let gone = |_: String| Interrupted("the server no longer has this commit".into());
         self.git(&["cat-file", "-e", self.commit], gone)?;
         let submodules = self.check_size()?;
         self.git(&["read-tree", self.commit], Refused)?;
         self.git(&["checkout-index", "--all"], Interrupted)?;
+        let gap = match self.history_gap() {
+            Err(Refused(_)) => Some("that history is too large to search"),
+            gap => gap?,
+        };
         remove_histories(self.into, false)?;
         set_modes(self.into)?;
-        Ok(submodules)
+        Ok((submodules, gap))
+    }
+
+    fn fetch(&self, options: &[&str]) -> Result<(), CommitError> {
+        let fetch = |name: &str| {
+            let mut arguments = vec!["fetch", "-q", "--no-tags"];
+            arguments.extend_from_slice(options);
+            arguments.extend(["--", self.address, name]);
+            self.git(&arguments, CommitError::Interrupted).map(drop)
+        };
+        match (fetch(self.commit), self.reference) {
+            (Err(CommitError::Interrupted(_)), Some(name)) => fetch(name),
+            (result, _) => result,
+        }
+    }
+
+    /// Says why no ancestor was found. A commit names its parents, so the push of a single one needs no further download.
+    fn history_gap(&self) -> Result<Option<&'static str>, CommitError> {
+        let is_ancestor = |id: &[u8]| self.ancestors.iter().any(|known| known.as_bytes() == id);
+        if self.ancestors.is_empty() || is_ancestor(self.commit.as_bytes()) {
+            return Ok(None);
+        }
+        let mut depths = DEPTHS.into_iter();
+        loop {
+            // The lines of messages are indented.
+            let commits = self.git(
+                &["rev-list", "--header", self.commit, "--"],
+                CommitError::Interrupted,
+            )?;
+            for line in BufReader::new(commits).split(b'\n') {
+                if line?.strip_prefix(b"parent ").is_some_and(is_ancestor) {
+                    return Ok(None);
+                }
+            }
+            if !fs::exists(self.into.join(".git/shallow"))? {
+                return Ok(Some("the branch was rewritten"));
+            }
+            let Some(depth) = depths.next() else {
+                return Ok(Some("the branch was rewritten, or has thousands of new commits"));
+            };
+            self.fetch(&[format!("--depth={depth}").as_str(), "--filter=tree:0"])?;
+        }
     }
 
     /// Checks the size of the commit before a file is written. Returns its submodules.

@@ -28,7 +28,7 @@ use crate::state::{AGE_SEED_ID, Kind, State, follow_id, stack_of_service};
 use crate::txn::Action;
 
 pub use consequences::add_consequences;
-pub use results::{deploy_once, keep_stopped, report, update_image};
+pub use results::{deploy_once, keep_stopped, must_wait, report, update_image};
 
 /// Maximum number of stacks that follow. The leader polls for all of them.
 const STACKS_MAX: usize = 1_000;
@@ -47,7 +47,7 @@ pub enum FollowOrder {
     Pushed,
     /// Deploy nothing.
     Pause,
-    /// End a pause. The rights change only as `takes_over` says.
+    /// End a pause, or else accept the history of the failed commit. The rights change only as `takes_over` says.
     Resume,
     /// Forget the record.
     End,
@@ -67,7 +67,13 @@ fn write(state: &State, admitted: &mut Admitted, id: AccessId, entry: Option<Acc
     });
 }
 
-fn put(state: &State, admitted: &mut Admitted, follow: Follow) {
+fn put(state: &State, admitted: &mut Admitted, mut follow: Follow) {
+    // The return of the earlier following must not end a pause.
+    if let Some(earlier) = &mut follow.earlier
+        && !follow.paused.is_empty()
+    {
+        earlier.paused.clone_from(&follow.paused);
+    }
     let id = follow_id(follow.is_service(), &follow.name);
     write(state, admitted, id, Some(AccessEntry::Follow(Box::new(follow))));
 }
@@ -323,11 +329,19 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
             "{STACKS_MAX} stacks follow already: end one with `rswarm stack unfollow`"
         )));
     }
-    if let Some(old) = old.filter(|old| old.repository.as_ref().is_some_and(|r| r.url == repository.url))
+    let proven = old.map(|old| old.earlier.as_deref().unwrap_or(old));
+    if let Some(old) = proven.filter(|old| old.repository.as_ref().is_some_and(|r| r.url == repository.url))
         && wanted.host_keys.is_empty()
     {
         wanted.host_keys.clone_from(&old.host_keys);
     }
+    // A new token alone needs no proof, so a bad commit does not prevent its renewal.
+    wanted.earlier = proven
+        .filter(|old| {
+            !old.deployed.is_empty()
+                && (&old.repository, &old.host_keys) != (&wanted.repository, &wanted.host_keys)
+        })
+        .map(|old| Box::new(old.clone()));
     // The index keeps a poll for an ended following from answering for this one.
     wanted.asked = old.map_or(0, |old| old.asked).max(state.index()) + 1;
     wanted.stack = Some(name);
@@ -378,6 +392,14 @@ pub fn steer(
                 follow.owner.clone_from(by);
                 warn_of_end(sight.state, &mut admitted, &follow);
             }
+            // Pipelines poll after each push, so a poll accepts nothing.
+            if order == FollowOrder::Resume
+                && follow.paused.is_empty()
+                && let Some(failure) = follow.failure.as_ref().filter(|failure| failure.is_final)
+            {
+                follow.accepted.clone_from(&failure.version);
+            }
+            follow.rejected.clear();
             follow.paused.clear();
             follow.asked += 1;
         }

@@ -160,7 +160,7 @@ pub(super) fn check_dependencies(before: &State, after: &State, id: ServiceId) -
             let (name, other) = (&found.spec.name, &dependency.service);
             let text =
                 format!("service {name} would wait for {other}, which is stopped: start that service too");
-            return Err(Refusal::new(RefusalKind::InUse, text));
+            return Err(Refusal::until(other, text));
         }
         let untouched = after.service(other).filter(|s| before.service(other) == Some(*s));
         if dependency.condition == DependencyCondition::Completed

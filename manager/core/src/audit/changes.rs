@@ -261,6 +261,7 @@ fn of_access(entry: &AccessEntry) -> Settings {
                 ("variables", joined(&Vec::from_iter(repository.variables.keys()))),
                 ("paused", follow.paused.clone()),
                 ("deployed", follow.deployed.clone()),
+                ("accepted", follow.accepted.clone()),
             ])
         }
         AccessEntry::Spent(_) | AccessEntry::AgeSeed(_) => Settings::new(),

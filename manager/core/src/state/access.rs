@@ -151,7 +151,11 @@ impl State {
     }
     /// Whether a following needs this secret for its repository or its webhooks.
     pub(crate) fn is_secret_of_follow(&self, name: &str) -> bool {
-        let mut repositories = self.follows().filter_map(|follow| follow.repository.as_ref());
+        let earlier = self.follows().filter_map(|follow| follow.earlier.as_deref());
+        let mut repositories = self
+            .follows()
+            .chain(earlier)
+            .filter_map(|follow| follow.repository.as_ref());
         repositories.any(|r| r.secret == name || r.webhook_secret == name)
             && self.named(Kind::Secret, name).is_some()
     }

@@ -26,12 +26,15 @@ pub(crate) struct FollowsRpc(pub(crate) Manager);
 
 fn listed(sight: Sight<'_>, mut record: Follow) -> wire::ListedFollow {
     record.owner.address = None;
+    record.earlier = None;
+    record.specs.clear();
     // The stored cause may be an older one, and the next poll may be days away.
     if let Err(refusal) = follow::rights_of(sight.state, &record, wall_clock()) {
         record.poll_error = refusal.to_string();
     }
     if !sight.rights.has(Role::Deploy, record.stack.as_deref()) {
         record.warnings.clear();
+        record.rejected.clear();
         // A cause can quote the files and their variables.
         let values = record
             .repository

@@ -26,7 +26,13 @@ pub(super) fn refused(refusal: &Refusal) -> Status {
         RefusalKind::NotFound => Status::not_found(text),
         RefusalKind::AlreadyExists => Status::already_exists(text),
         RefusalKind::Invalid => Status::invalid_argument(text),
-        RefusalKind::InUse => Status::failed_precondition(text),
+        RefusalKind::InUse => {
+            let mut error = Status::failed_precondition(text);
+            if let Some(Ok(service)) = refusal.awaited().map(str::parse) {
+                error.metadata_mut().insert(status::WAITS_FOR, service);
+            }
+            error
+        }
         RefusalKind::Conflict => Status::aborted(text),
         RefusalKind::Forbidden | RefusalKind::Policy => Status::permission_denied(text),
         RefusalKind::Denied => Status::unauthenticated(text),

@@ -25,7 +25,7 @@ fn still(state: &State, seen: &Follow) -> Option<Follow> {
 }
 
 /// Decides about the deploy of a version, and marks the version as deployed in the same transaction. So no leader repeats it.
-/// `seen` has the builds of this version, and the warnings about its files.
+/// `seen` has the builds and specs of this version, and the warnings about its files. A commit with the deployed specs is only marked.
 ///
 /// # Errors
 /// [`RefusalKind::Conflict`] if the record has changed, is paused or has this version; else the refusal of `deploy`, or one
@@ -44,7 +44,8 @@ pub fn deploy_once(
         );
         return Err(Refusal::new(RefusalKind::Conflict, message));
     };
-    let mut admitted = deploy()?;
+    let is_same = !seen.specs.is_empty() && seen.specs == follow.specs && follow.deployed_at.is_some();
+    let mut admitted = if is_same { Admitted::default() } else { deploy()? };
     check_services_remain(state, seen, &admitted.txn.actions)?;
     // The first deploy after `stack follow` is the way past a migration that hangs.
     if seen.is_service() || !seen.deployed.is_empty() {
@@ -57,7 +58,17 @@ pub fn deploy_once(
             service.spec.name
         )
     }));
-    (follow.deployed, follow.deployed_at) = (version.to_owned(), Some(now));
+    if let Some(source) = follow.earlier.take().map(|earlier| earlier.source())
+        && source != follow.source()
+    {
+        admitted.warnings.push(format!("{} no longer follows {source}: to go back, run `rswarm stack follow` with that source and its options", seen.subject()));
+    }
+    version.clone_into(&mut follow.deployed);
+    if !is_same {
+        follow.deployed_at = Some(now);
+    }
+    follow.accepted.clear();
+    follow.specs.clone_from(&seen.specs);
     follow.builds.clone_from(&seen.builds);
     let of_files = seen.warnings.iter().filter(|_| !seen.is_service());
     let warnings = admitted.warnings.iter().chain(of_files).take(WARNINGS_MAX);
@@ -100,7 +111,18 @@ fn check_services_remain(state: &State, seen: &Follow, actions: &[Action]) -> Re
     Ok(())
 }
 
-/// A migration that is killed leaves half of its work. Jobs with a schedule do not count, because they may never rest.
+/// Jobs with a schedule do not count, because they may never rest.
+fn has_unfinished_run(state: &State, service: &Service) -> bool {
+    service.spec.schedule.is_none()
+        && (state.tasks_of_service(service.id)).any(|t| t.is_live() && t.is_running() && runs_once(state, t))
+}
+
+/// Whether a version that waits for this service would still be refused.
+pub fn must_wait(state: &State, service: &str) -> bool {
+    service_named(state, service).is_some_and(|found| found.is_stopped || has_unfinished_run(state, &found))
+}
+
+/// A migration that is killed leaves half of its work.
 fn check_no_run_is_cut(state: &State, seen: &Follow, actions: &[Action]) -> Result<(), Refusal> {
     for action in actions {
         let old = if let Action::Put(Object::Service(new)) = action {
@@ -113,18 +135,20 @@ fn check_no_run_is_cut(state: &State, seen: &Follow, actions: &[Action]) -> Resu
             None
         };
         if let Some(old) = old
-            && old.spec.schedule.is_none()
-            && (state.tasks_of_service(old.id)).any(|t| t.is_live() && t.is_running() && runs_once(state, t))
+            && has_unfinished_run(state, old)
         {
             let command = if seen.is_service() {
                 "service update --image"
             } else {
                 "stack follow"
             };
-            return Err(Refusal::not_now(format!(
-                "service {} has not finished its run, and this version would interrupt it: wait for its end, or deploy now with `rswarm {command}`",
-                old.spec.name
-            )));
+            return Err(Refusal::until(
+                &old.spec.name,
+                format!(
+                    "service {} has not finished its run, and this version would interrupt it: wait for its end, or deploy now with `rswarm {command}`",
+                    old.spec.name
+                ),
+            ));
         }
     }
     Ok(())
@@ -158,6 +182,18 @@ pub fn report(state: &State, seen: &Follow, report: &FollowReport) -> Admitted {
     let mut follow = old.clone();
     let cut = |text: &str| -> String { text.chars().take(CAUSE_MAX).collect() };
     follow.answered = old.answered.max(seen.asked);
+    if let FollowReport::PollFailed(cause) | FollowReport::Failed { cause, .. } = report
+        && let Some(earlier) = follow.earlier.take()
+    {
+        let back = Follow {
+            rejected: cut(&format!("the change to {} has failed: {cause}", follow.source())),
+            asked: follow.asked,
+            answered: follow.answered,
+            ..*earlier
+        };
+        put(state, &mut admitted, back);
+        return admitted;
+    }
     match report {
         FollowReport::HostKeys(keys) => {
             follow.answered = old.answered;
@@ -189,6 +225,22 @@ pub fn report(state: &State, seen: &Follow, report: &FollowReport) -> Admitted {
                 cause: cut(cause),
                 count,
                 is_final: !is_passing || count >= FOLLOW_ATTEMPTS_MAX,
+                waits_for: String::new(),
+            });
+        }
+        FollowReport::Waits {
+            version,
+            cause,
+            service,
+        } => {
+            // The files have reached the managers, so the source is proven.
+            follow.earlier = None;
+            follow.poll_error.clear();
+            follow.failure = Some(FollowFailure {
+                version: cut(version),
+                cause: cut(cause),
+                waits_for: service.clone(),
+                ..FollowFailure::default()
             });
         }
     }

@@ -154,8 +154,88 @@ fn a_commit_interrupts_no_migration_and_removes_not_all_services() {
             .as_ref()
             .map_or_else(ToString::to_string, |_| "admitted".into());
         assert!(said.contains(wanted), "{commit}: {said}");
+        let awaited = decision.as_ref().err().and_then(Refusal::awaited);
+        assert_eq!(
+            awaited.is_some_and(|name| must_wait(&sim.state, name)),
+            commit == "2"
+        );
         written(&mut sim, decision, false);
     }
+}
+
+fn failure_of(version: &str) -> FollowReport {
+    FollowReport::Failed {
+        version: version.into(),
+        cause: "bad".into(),
+        is_passing: false,
+    }
+}
+
+#[test]
+fn a_waiting_commit_is_never_given_up() {
+    let mut sim = following();
+    let waits = FollowReport::Waits {
+        version: "a".into(),
+        cause: "stopped".into(),
+        service: "shop_db".into(),
+    };
+    for attempt in 0..=FOLLOW_ATTEMPTS_MAX {
+        assert_eq!(reports(&mut sim, &waits), attempt == 0);
+        assert!(shop(&sim).wants("a"));
+    }
+}
+
+#[test]
+fn a_commit_with_the_deployed_specs_is_only_marked() {
+    let mut sim = following();
+    for (commit, specs, image) in [("a", "1", "a"), ("b", "1", "a"), ("c", "2", "c")] {
+        let mut seen = shop(&sim);
+        seen.specs = specs.into();
+        assert!(deploys(&mut sim, &seen, commit) && !shop(&sim).wants(commit));
+        let service = service_named(&sim.state, "shop_web").unwrap();
+        assert_eq!(service.spec.task.container.image, image);
+    }
+}
+
+#[test]
+fn only_a_resume_accepts_a_rewritten_branch() {
+    let mut sim = following();
+    let seen = shop(&sim);
+    assert!(seen.ancestors().is_empty() && deploys(&mut sim, &seen, "a"));
+    reports(&mut sim, &failure_of("b"));
+    for (order, ancestors) in [(FollowOrder::Poll, "a"), (FollowOrder::Resume, "ab")] {
+        assert!(orders(&mut sim, "deploy:shop", order));
+        assert_eq!(shop(&sim).ancestors().concat(), ancestors);
+    }
+    let seen = shop(&sim);
+    assert!(deploys(&mut sim, &seen, "b") && shop(&sim).ancestors() == ["b"]);
+}
+
+#[test]
+fn another_source_replaces_a_working_one_only_by_a_deploy() {
+    let mut sim = following();
+    let first = shop(&sim);
+    assert!(deploys(&mut sim, &first, "a"));
+    let change = |sim: &mut Sim, url: &str| {
+        let begun = begin(sim, "deploy:shop", url, "");
+        sim.admit(begun);
+    };
+    for result in [FollowReport::PollFailed("bad".into()), failure_of("b")] {
+        change(&mut sim, "https://git.test/shpo");
+        change(&mut sim, "https://git.test/sohp");
+        reports(&mut sim, &result);
+        let back = shop(&sim);
+        assert!(back.repository == first.repository && !back.wants("a") && !back.is_asked());
+        assert!(back.rejected.contains("sohp") && orders(&mut sim, "operate:shop", FollowOrder::Poll));
+    }
+    change(&mut sim, "https://git.test/new");
+    assert!(
+        orders(&mut sim, "operate:shop", FollowOrder::Pause)
+            && orders(&mut sim, "admin", FollowOrder::Resume)
+    );
+    let seen = shop(&sim);
+    assert!(deploys(&mut sim, &seen, "b") && reports(&mut sim, &failure_of("c")));
+    assert_eq!(shop(&sim).repository, seen.repository);
 }
 
 #[test]
@@ -169,6 +249,7 @@ fn a_commit_starts_no_stopped_service() {
     assert_eq!(started, ["web", "new"]);
     keep_stopped(&scratch, &mut started);
     assert_eq!(started, ["new"]);
+    assert!(must_wait(&scratch, "web") && !must_wait(&sim.state, "web"));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! 1. [`Follower::credentials`], and the question to the server. After an error: [`FollowReport::PollFailed`].
 //! 2. If [`Follow::wants`] declines the version: [`FollowReport::Unchanged`].
 //! 3. Otherwise the deploy is prepared by calls as [`FollowCredentials::user`], and made by [`Follower::deploy`] or
-//!    [`Follower::update_image`]. After any error: [`FollowReport::Failed`].
+//!    [`Follower::update_image`]. After an error: [`FollowReport::Failed`] or [`FollowReport::Waits`].
 //!
 //! The managers drop the results of a poll that a command or another leader has overtaken, and find failed rollouts by themselves.
 
@@ -165,12 +165,11 @@ impl Follower {
         prost::Message::decode(login.as_slice()).ok()
     }
 
-    /// Completes a request as [`Self::deploy`] does, for its plan.
-    ///
-    /// # Errors
-    /// The request is for another stack.
-    pub fn complete(&self, seen: &Follow, request: &mut DeployStackRequest) -> Result<(), Status> {
-        complete(&self.0.require_cluster()?.log.read(), seen, request).map_err(|refusal| refused(&refusal))
+    /// Whether a version that waits for this service would still be refused. It only reads memory.
+    pub fn must_wait(&self, service: &str) -> bool {
+        self.0
+            .known_state()
+            .is_some_and(|state| follow::must_wait(&state, service))
     }
 
     /// The key with which the webhooks of a stack are signed, without white space at its ends; `None`: the stack takes none. Every
@@ -207,7 +206,8 @@ impl Follower {
         mut request: DeployStackRequest,
     ) -> Result<DeployStackReply, Status> {
         let origin = self.origin(seen, Kind::Stack, "/rswarm.control.Control/DeployStack")?;
-        self.complete(seen, &mut request)?;
+        complete(&self.0.require_cluster()?.log.read(), seen, &mut request)
+            .map_err(|refusal| refused(&refusal))?;
         let control = ControlRpc::new(self.0.clone());
         let mut deploy = control.deploy_decision(request, &origin)?;
         let (seen, commit) = (seen.clone(), commit.to_owned());
