@@ -7,9 +7,8 @@ use client::stack::{
 };
 use deploy::{Converted, ProjectNode, PullPolicy};
 use model::object::{Follow, FollowedRepository};
-use model::spec::{Labels, Reading, StackOrigin};
+use model::spec::{Labels, Reading, StackOrigin, StackSpec};
 use prost::Message;
-use proto::control::DeployStackRequest;
 use ring::digest;
 
 use crate::builds::{CommitFrontend, folder_in_checkout};
@@ -68,8 +67,15 @@ pub(crate) async fn deploy(
     };
     let request = prepare(client, frontend, &mut project, &options).await?;
     let request = request.ok_or_else(|| Setback::passing("this node is in no cluster"))?;
+    let prepared = StackSpec::try_from(request.stack.clone().unwrap_or_default())?;
+    let mounts = Vec::from_iter(
+        prepared
+            .services
+            .iter()
+            .flat_map(|spec| spec.task.container.mounts.clone()),
+    );
     let converted = project
-        .convert(ProjectNode::Repository, &[])
+        .convert(ProjectNode::Repository, &mounts)
         .map_err(StackError::Problems)?;
     if let Some(error) = frontend.checkout.disk_error() {
         return Err(Setback::passing(format!(
@@ -84,7 +90,7 @@ pub(crate) async fn deploy(
         .map(|text| frontend.checkout.without_secrets(text))
         .collect();
     let seen = Follow {
-        specs: digest_of_specs(&converted, &builds, &request),
+        specs: digest_of_specs(&converted, &builds, &prepared),
         builds,
         warnings,
         ..seen.clone()
@@ -95,17 +101,15 @@ pub(crate) async fn deploy(
     Ok(())
 }
 
-/// The digest of all that a commit asks for. The request depends on the running stack, so it only gives the images that are always pulled.
-fn digest_of_specs(converted: &Converted, builds: &Labels, request: &DeployStackRequest) -> String {
+/// The digest of all that a commit asks for. The prepared stack depends on the running one, so it only gives the images that are always pulled.
+fn digest_of_specs(converted: &Converted, builds: &Labels, prepared: &StackSpec) -> String {
     let mut sum = digest::Context::new(&digest::SHA256);
     sum.update(&proto::types::StackSpec::from(&converted.stack).encode_length_delimited_to_vec());
     sum.update(format!("{:?}", (builds, &converted.image_mounts)).as_bytes());
-    for spec in request.stack.iter().flat_map(|stack| &stack.services) {
+    for spec in &prepared.services {
         let mut images = converted.images.iter();
-        if images.any(|image| image.service == spec.name && image.pull == Some(PullPolicy::Always))
-            && let Some(container) = spec.task.as_ref().and_then(|task| task.container.as_ref())
-        {
-            sum.update(container.image.as_bytes());
+        if images.any(|image| image.service == spec.name && image.pull == Some(PullPolicy::Always)) {
+            sum.update(spec.task.container.image.as_bytes());
         }
     }
     base64::engine::general_purpose::STANDARD.encode(sum.finish())
