@@ -80,6 +80,7 @@ pub struct State {
     by_node: tasks_by_node::TasksByNode,
     unplaced: OrdSet<TaskId>,
     with_affinity: OrdSet<ServiceId>,
+    with_login_moves: OrdSet<ServiceId>,
     /// The volumes that nodes report.
     files: OrdSet<(VolumeId, NodeId)>,
     /// The volumes that reserve space or that their homes must adopt, by their homes.
@@ -461,6 +462,13 @@ impl State {
         !self.dependencies.is_empty()
     }
 
+    /// Services with a login that waits for its new port.
+    pub(crate) fn with_login_moves(&self) -> impl Iterator<Item = &Arc<Service>> {
+        self.with_login_moves
+            .iter()
+            .filter_map(|id| self.services.get(id))
+    }
+
     /// Services that have affinities.
     pub(crate) fn with_affinity(&self) -> impl Iterator<Item = &Arc<Service>> {
         self.with_affinity.iter().filter_map(|id| self.services.get(id))
@@ -604,6 +612,9 @@ impl State {
                 self.dependencies.put_service(&o);
                 if !o.spec.task.placement.affinity.is_empty() {
                     self.with_affinity.insert(o.id);
+                }
+                if !o.login_moves.is_empty() {
+                    self.with_login_moves.insert(o.id);
                 }
                 if self
                     .service(o.id)
@@ -761,6 +772,7 @@ impl State {
         if let Object::Service(old) = old {
             self.dependencies.remove_service(&old);
             self.with_affinity.remove(&old.id);
+            self.with_login_moves.remove(&old.id);
             for vip in &old.endpoint.vips {
                 release(&mut self.addresses, vip, &id);
                 self.released.release(*vip, self.time);
@@ -807,6 +819,7 @@ impl State {
             || rebuilt.by_node != self.by_node
             || rebuilt.unplaced != self.unplaced
             || rebuilt.with_affinity != self.with_affinity
+            || rebuilt.with_login_moves != self.with_login_moves
             || rebuilt.files != self.files
             || rebuilt.replication != self.replication
             || rebuilt.dependencies != self.dependencies

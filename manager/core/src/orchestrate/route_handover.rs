@@ -15,20 +15,15 @@ use crate::state::{Scratch, State, login_moves};
 /// Time after the switch in which the proxies still reach the earlier service: the default timeout of a request.
 const LINGER: Duration = Duration::from_secs(60);
 
-/// Advances the moves of all logins, if this service has one or may answer one.
+/// Advances the moves of the logins that this service has or answers.
 fn drive_logins(scratch: &mut Scratch, id: ServiceId) {
-    let has_ports = |task: &Task| {
-        task.status
-            .container
-            .as_ref()
-            .is_some_and(|c| c.route_ports.is_some())
-    };
-    let is_involved = scratch.service(id).is_some_and(|s| !s.login_moves.is_empty())
-        || scratch.tasks_of_service(id).any(|task| has_ports(task));
-    if !is_involved {
-        return;
-    }
-    let owners = Vec::from_iter(scratch.services().filter(|s| !s.login_moves.is_empty()).cloned());
+    let involved = scratch.with_login_moves().filter(|s| {
+        s.id == id
+            || s.login_moves
+                .iter()
+                .any(|known| login_moves::concerns(scratch, known, id))
+    });
+    let owners = Vec::from_iter(involved.cloned());
     for owner in owners {
         let moves = Vec::from_iter(
             owner

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::ServiceId;
 use model::object::{Key, LoginMove, Service, UpdateState};
 use model::route_ports::PortStanding;
 use model::spec::{LoginAddress, RouteAuth, ServiceMode, TaskPort};
@@ -85,6 +86,12 @@ pub(crate) fn advanced(state: &State, known: &LoginMove) -> Option<LoginMove> {
         has_failed: is_closed || matches!(rollout, Some(UpdateState::Paused | UpdateState::RollbackPaused)),
         ..known.clone()
     })
+}
+
+/// Whether the plan of a service advances a move. Any plan ends a move whose server is gone.
+pub(crate) fn concerns(state: &State, known: &LoginMove, id: ServiceId) -> bool {
+    let found = LoginAddress::parse(&known.url).and_then(|at| server(state, at));
+    found.is_none_or(|server| server.id == id)
 }
 
 fn server<'a>(state: &'a State, at: LoginAddress<'_>) -> Option<&'a Service> {
