@@ -88,6 +88,13 @@ impl Service {
         port.resolved(exposed, &self.endpoint.ports)
     }
 
+    /// Whether one of the tasks has failed the check of each of these ports.
+    pub fn fails_all_ports(&self, task: &Task, ports: &BTreeSet<TaskPort>) -> bool {
+        ports
+            .iter()
+            .all(|port| self.port_standing(task, [port]) > PortStanding::Pending)
+    }
+
     /// The worst result of one of the tasks at these ports of routes.
     pub fn port_standing<'a>(
         &self,

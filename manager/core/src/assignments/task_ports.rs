@@ -186,15 +186,10 @@ fn needed_ports(
         NeededPorts::All
     } else if have_run().next().is_some() {
         // A rollback must not replace tasks that serve all routes by tasks that have served none.
-        let is_faulty = |task: &Task| {
-            ports
-                .iter()
-                .all(|port| service.port_standing(task, [port]) > PortStanding::Pending)
-        };
         let would_end_routes = service.is_between_specs()
             && access.fallback_ports.is_empty()
             && access.moved_ports.is_empty()
-            && have_run().any(|task| is_faulty(task))
+            && have_run().any(|task| service.fails_all_ports(task, ports))
             && state
                 .tasks_of_service(service.id)
                 .any(|task| task.is_ready() && service.port_standing(task, ports) == PortStanding::Open);

@@ -165,12 +165,9 @@ fn may_run_twice(spec: &TaskSpec) -> bool {
 pub(super) fn has_failed_all_routes(state: &State, service: &Service) -> bool {
     let ports = checked_ports(&service.spec.effective_routes());
     !ports.is_empty()
-        && state.tasks_of_service(service.id).any(|task| {
-            service.is_current(task)
-                && ports
-                    .iter()
-                    .all(|port| service.port_standing(task, [port]) > PortStanding::Pending)
-        })
+        && state
+            .tasks_of_service(service.id)
+            .any(|task| service.is_current(task) && service.fails_all_ports(task, &ports))
 }
 
 /// Whether the only task behind a route runs until its successor is ready, although the user has written no order.
