@@ -717,6 +717,8 @@ fn a_replaced_authority_is_trusted_until_its_rollout_is_complete() {
         ("a rollout that hangs", "unready", "3", "32", false),
         ("a correction of the secret alone", "unready", "4", "423", false),
         ("a complete rollout", "b", "4", "4", false),
+        ("the authority 4 is withdrawn", "b", "5", "5", true),
+        ("new tasks with a new authority", "c", "6", "6", false),
     ] {
         let mut web = routed("s_web", image, &[80]);
         web.routes[0].task_tls = Some(TaskTls {
@@ -746,5 +748,37 @@ fn a_replaced_authority_is_trusted_until_its_rollout_is_complete() {
             for_new_tasks.as_ref(),
             "{name}"
         );
+    }
+    let web = |sim: &Sim| sim.state.services().next().unwrap().clone();
+    for (name, change, trusted, warns) in [
+        ("a rollback", None, "65", true),
+        ("a change of routes keeps the tasks", Some("b"), "65", false),
+        ("an update", Some("d"), "6", false),
+        ("the second rollback", None, "65", true),
+    ] {
+        let decision = if let Some(tag) = change {
+            let mut spec = routed("s_web", tag, &[]);
+            spec.routes.clone_from(&web(&sim).spec.routes);
+            spec.routes[0].host = "other.test".into();
+            let stack = StackSpec {
+                namespace: "s".into(),
+                services: vec![spec],
+                secrets: vec![SecretSpec {
+                    name: "s_ca".into(),
+                    data: pem("6").into_bytes(),
+                    ..SecretSpec::default()
+                }],
+                ..StackSpec::default()
+            };
+            admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids)
+        } else {
+            admit::rollback_service(&sim.state, "s_web", None, None, sim.now)
+        };
+        let warnings = sim.admit(decision).warnings.concat();
+        assert_eq!(warnings.contains("earlier content"), warns, "{name}");
+        sim.run(60);
+        let access = assignments::endpoints(&sim.state, &web(&sim)).access;
+        assert_eq!(access.authorities["s_ca"], pem(trusted), "{name}");
+        assert!(access.new_authorities.is_empty(), "{name}");
     }
 }

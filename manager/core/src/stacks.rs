@@ -123,6 +123,15 @@ pub(crate) fn as_earlier(mut object: Object) -> Option<Object> {
     Some(object).filter(Object::is_earlier)
 }
 
+/// Brings a missing secret or config back under its id, as an earlier version. A deploy of its content makes it current.
+pub(crate) fn restore_version(scratch: &mut Scratch, object: &Object) {
+    if scratch.object(object.key()).is_none()
+        && let Some(earlier) = as_earlier(object.clone())
+    {
+        scratch.put(earlier);
+    }
+}
+
 /// Turns a secret or a config into an earlier version, and deletes any other object.
 pub(crate) fn retire(scratch: &mut Scratch, key: Key) {
     match scratch.object(key).and_then(as_earlier) {

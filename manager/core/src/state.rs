@@ -5,7 +5,7 @@ mod apply;
 mod budget;
 mod certificates;
 mod dependencies;
-mod earlier_authorities;
+pub(crate) mod earlier_authorities;
 mod find;
 pub(crate) mod login_moves;
 pub(crate) mod moved_routes;

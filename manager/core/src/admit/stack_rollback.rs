@@ -12,7 +12,7 @@ use super::secrets_and_configs::has_same_content;
 use super::stack::{StackUpdate, with_files_by_name};
 use super::{Admitted, Refusal, RefusalKind, level};
 use crate::stacks::{self, StackObjects};
-use crate::state::{Kind, Scratch, State, references};
+use crate::state::{Kind, State, references};
 
 /// Checks that the cluster keeps the history of stacks.
 ///
@@ -121,7 +121,7 @@ pub fn rollback_stack(
             stack.configs.push((*config.spec).clone());
         }
         if !has_content_of(state, object) {
-            restore_version(&mut change.scratch, object);
+            stacks::restore_version(&mut change.scratch, object);
         }
     }
     let mut services: Vec<Arc<Service>> = objects.values().cloned().filter_map(Service::of).collect();
@@ -143,15 +143,6 @@ fn has_content_of(state: &State, object: &Object) -> bool {
     }
 }
 
-/// Brings a missing secret or config back under its id, as an earlier version. A deploy of its content makes it current.
-fn restore_version(scratch: &mut Scratch, object: &Object) {
-    if scratch.object(object.key()).is_none()
-        && let Some(earlier) = stacks::as_earlier(object.clone())
-    {
-        scratch.put(earlier);
-    }
-}
-
 /// Adds a service of a revision to `stack`, with references that are valid today.
 fn restore_service(
     change: &mut StackUpdate<'_>,
@@ -161,7 +152,7 @@ fn restore_service(
 ) {
     let used = references(&service.spec.task).filter_map(|key| objects.get(&key));
     for version in used.filter(|o| o.is_earlier()) {
-        restore_version(&mut change.scratch, version);
+        stacks::restore_version(&mut change.scratch, version);
     }
     let scratch = &change.scratch;
     // An object outside the stack may have been created again under its name.

@@ -69,7 +69,7 @@ pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Opt
         && service
             .update
             .as_ref()
-            .is_none_or(|update| update.state == UpdateState::Completed)
+            .is_some_and(|update| update.state == UpdateState::Completed)
         && handovers.iter().all(|handover| handover.is_switched)
     {
         scratch.edit_service(id, |s| s.earlier_authorities.clear());
