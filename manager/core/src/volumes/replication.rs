@@ -37,7 +37,7 @@ use model::{Level, NodeId, Timestamp, VolumeId};
 pub use assignments::{assignments, nodes_with_new_assignments};
 pub use details::{VolumeCopy, VolumeDetails, describe, why};
 pub(crate) use group::Group;
-pub use group::HomeLoss;
+pub use group::{HomeLoss, ROOM_WAIT};
 pub(crate) use handover::refuse_during;
 pub(crate) use promotion::in_seconds;
 pub use promotion::{BestCopy, is_being_proven};

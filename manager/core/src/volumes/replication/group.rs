@@ -18,7 +18,7 @@ use crate::state::{Scratch, State, has_replication, is_closed};
 use crate::volumes::users::{Users, VolumeUser};
 
 /// Time between two searches for a node while none has room.
-const ROOM_WAIT: Duration = Duration::from_secs(15);
+pub const ROOM_WAIT: Duration = Duration::from_secs(15);
 
 /// Why the home of a group cannot give its data any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
