@@ -161,6 +161,8 @@ fn role_for(change: &Change) -> Role {
         {
             Role::Operate
         }
+        // A rollback brings back the authority of its tasks. No name refers to an earlier version.
+        (None, Some(Object::Secret(new))) if new.is_earlier => Role::Operate,
         // A rebalance marks tasks, and each change of a stack is a revision.
         (Some(Object::Task(_)), Some(_)) | (_, Some(Object::Stack(_))) => Role::Operate,
         (Some(Object::Volume(old)), Some(Object::Volume(new))) => role_for_volume(old, new),
