@@ -24,6 +24,7 @@ pub mod task_state;
 // What users may do, and what they did.
 pub mod access;
 pub mod audit;
+pub mod notify;
 pub mod policy;
 
 // The information that one node gets.

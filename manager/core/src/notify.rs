@@ -1,0 +1,115 @@
+//! Decides what the receivers of notifications are told.
+//!
+//! The leader takes these steps:
+//! 1. Each second it writes [`plan`], unless that is empty. This goes on while receivers hang or fail.
+//! 2. For each receiver of [`callable`], it sends `outbox.due`, or the heartbeat.
+//! 3. It writes the result with [`record`], unless that is empty.
+//!
+//! A message is in the log before it is sent, so a new leader repeats it with the same ID and content.
+
+pub mod admission;
+mod deploys;
+mod outbox;
+#[cfg(test)]
+mod tests;
+
+use model::Timestamp;
+use model::notify::{Notice, NoticeEvent, Notification, Receiver};
+
+use crate::access::{Sight, follow};
+use crate::admit::{Admitted, Refusal};
+use crate::state::{State, receiver_id};
+use admission::{put, rights_of};
+
+/// Maximum number of receivers in one log entry. A full outbox has some hundred KiB.
+const WRITES_MAX: usize = 8;
+
+/// Whether a receiver may have an address that only the host reaches.
+///
+/// # Errors
+/// [`Refusal`] if the receiver must not be called at all: in a drill, and after the end of its owner's rights.
+pub fn may_reach_host(state: &State, receiver: &Receiver, wall_clock: Timestamp) -> Result<bool, Refusal> {
+    let rights = rights_of(state, receiver, wall_clock)?;
+    Ok(follow::may_reach_host(Sight::new(state, &rights), receiver.stack.as_deref()))
+}
+
+/// The receivers that the leader may call, each with the answer of [`may_reach_host`].
+pub fn callable(state: &State, wall_clock: Timestamp) -> impl Iterator<Item = (&Receiver, bool)> {
+    (state.receivers()).filter_map(move |r| Some((r, may_reach_host(state, r, wall_clock).ok()?)))
+}
+
+/// Puts the news into the outboxes, and makes messages due. `now` is the time of the log.
+pub fn plan(state: &State, now: Timestamp, wall_clock: Timestamp) -> Admitted {
+    let mut admitted = Admitted::default();
+    let mut receivers: Vec<&Receiver> = state.receivers().filter(|_| !state.is_drill()).collect();
+    // Busy receivers must not keep the others out of the entry.
+    receivers.sort_by_cached_key(|r| state.access(receiver_id(&r.name)).map(|record| record.meta.version));
+    for receiver in receivers {
+        let mut next = receiver.clone();
+        if let Err(refusal) = rights_of(state, receiver, wall_clock) {
+            next.failure = refusal.to_string();
+            next.failing_since.get_or_insert(now);
+        } else if receiver.heartbeat.is_none() {
+            outbox::note_problems(&mut next.outbox, problems(state, receiver), receiver.is_critical_only, now);
+            if receiver.wants_deploys {
+                deploys::note(state, receiver.stack.as_deref(), &mut next.outbox, now);
+            }
+            outbox::seal(&mut next.outbox, envelope(state, receiver, now));
+        }
+        put(state, &mut admitted, next);
+        if admitted.txn.actions.len() == WRITES_MAX {
+            break;
+        }
+    }
+    admitted
+}
+
+/// The open problems in the scope of a receiver.
+fn problems(state: &State, receiver: &Receiver) -> Vec<Notice> {
+    Vec::new()
+}
+
+/// A message without notices.
+fn envelope(state: &State, receiver: &Receiver, now: Timestamp) -> Notification {
+    let id = state.cluster().map(|cluster| cluster.id.short()).unwrap_or_default();
+    Notification {
+        id: format!("{id}-{}-{}-{}", receiver_id(&receiver.name).short(), state.index(), now.0),
+        cluster: state.api().map_or(id, |api| api.host.clone()),
+        at: now,
+        ..Notification::default()
+    }
+}
+
+/// The message of `rswarm notify test`.
+pub fn test_message(state: &State, receiver: &Receiver, by: &str, now: Timestamp) -> Notification {
+    let notice = Notice {
+        event: NoticeEvent::Test,
+        kind: "test".into(),
+        subject: receiver.name.clone(),
+        summary: format!("{by:.128} tests the receiver {}", receiver.name),
+        since: now,
+        ..Notice::default()
+    };
+    Notification { notices: vec![notice], ..envelope(state, receiver, now) }
+}
+
+/// Records the result of sending `seen.outbox.due`, or a heartbeat. All users of the stack read the cause of a failure, so it
+/// must contain neither the address nor the body of an answer. A result without news gives an empty transaction.
+pub fn record(state: &State, seen: &Receiver, result: &Result<(), String>, now: Timestamp) -> Admitted {
+    let mut admitted = Admitted::default();
+    let is_same = |r: &&Receiver| (&r.address, &r.login, &r.outbox.due) == (&seen.address, &seen.login, &seen.outbox.due);
+    let Some(mut next) = state.receiver(&seen.name).filter(is_same).cloned() else {
+        return admitted;
+    };
+    if let Err(cause) = result {
+        next.failure = format!("{cause:.400}");
+        next.failing_since.get_or_insert(now);
+    } else {
+        (next.failure, next.failing_since) = (String::new(), None);
+        if next.outbox.due.take().is_some() {
+            next.outbox.told_at = Some(now);
+        }
+    }
+    put(state, &mut admitted, next);
+    admitted
+}
