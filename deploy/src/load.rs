@@ -72,6 +72,7 @@ pub struct Compose {
     new_secrets: Vec<String>,
     /// The secrets of the files, also those that no active service uses.
     declared_secrets: Vec<YamlNode>,
+    profiles: profiles::ServiceProfiles,
     warnings: Vec<Problem>,
 }
 
@@ -126,7 +127,9 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
             .iter()
             .map(|secret| secret.node.clone()),
     );
-    profiles::select(&mut tree, project.profiles, &loader.bases, &mut loader.report);
+    let profiles = profiles::ServiceProfiles::of(&tree);
+    let inactive = profiles.inactive(project.profiles);
+    profiles::select(&mut tree, &inactive, &loader.bases, &mut loader.report);
     without_effect(&tree, &mut loader.report);
     Ok(Compose {
         tree,
@@ -137,6 +140,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
         data_variables: loader.data_variables,
         new_secrets: Vec::new(),
         declared_secrets,
+        profiles,
         warnings: loader.report.finish()?,
     })
 }
@@ -293,6 +297,11 @@ impl Compose {
     /// The top-level `name`, if a file has one.
     pub fn name(&self) -> Option<&str> {
         self.name.as_deref()
+    }
+
+    /// The keys of the services that a load with these profiles leaves out.
+    pub fn inactive_services(&self, profiles: &[String]) -> BTreeSet<String> {
+        self.profiles.inactive(profiles)
     }
 
     /// The keys of the services of the active profiles.

@@ -123,6 +123,23 @@ impl Rights {
     pub fn is_admin(&self) -> bool {
         self.has(Role::Admin, None)
     }
+
+    /// The message for a user who lacks a role in `stack`; without a stack, in any stack.
+    pub fn refusal(&self, role: Role, stack: Option<&str>) -> String {
+        let needed = match stack {
+            Some(stack) if role != Role::Admin => format!("{}:{stack:.64}", role.as_str()),
+            Some(_) | None => role.as_str().to_owned(),
+        };
+        let grants: Vec<String> = self.0.iter().take(8).map(Grant::to_string).collect();
+        format!(
+            "E_ROLE: this needs the role {needed}, and you have {}: ask an administrator for a token or a grant with it",
+            if grants.is_empty() {
+                "none".into()
+            } else {
+                grants.join(", ")
+            }
+        )
+    }
 }
 
 #[cfg(test)]

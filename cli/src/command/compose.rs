@@ -179,7 +179,7 @@ async fn preview(
         }
     };
     let deployed = Deployed::read(client, project, true).await?;
-    let (verb, members) = if removes && deployed.of_other_profile(project).is_none() {
+    let (verb, members) = if removes && deployed.of_other_profile(project)?.is_none() {
         ("remove", deployed.choose(keys, true)?)
     } else {
         (verb, deployed.active(keys, false)?)
@@ -207,7 +207,7 @@ async fn down_in_part(
     options: &DownOptions,
 ) -> Result<Option<u8>, Fail> {
     let deployed = Deployed::read(client, project, !options.change_origin).await?;
-    let Some(other) = deployed.of_other_profile(project) else {
+    let Some(other) = deployed.of_other_profile(project)? else {
         return Ok(None);
     };
     if options.volumes {

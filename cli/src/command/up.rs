@@ -1,6 +1,6 @@
 //! `up` and `down`: run and remove the Compose project of the working folder.
 
-use client::stack::{FoundProject, Machine, ProjectOptions, StackError, StackVolumes};
+use client::stack::{FoundProject, Machine, ProjectOptions, StackVolumes, UnreadProject};
 use model::spec::Reading;
 
 use crate::client::{Client, Fail};
@@ -108,21 +108,11 @@ pub(super) async fn up(client: &Client, mut project: ProjectOptions, args: UpOpt
 pub(super) async fn down(client: &Client, options: ProjectOptions, args: DownOptions) -> Result<u8, Fail> {
     let machine = Machine::of_process()?;
     let has_profiles = !options.profiles.is_empty();
-    let all_profiles = ProjectOptions {
-        profiles: vec!["*".into()],
-        ..options.clone()
-    };
-    let found = FoundProject::find(&machine, &all_profiles, &Terminal::default());
-    let given = (found.as_ref().ok().and_then(FoundProject::given_name)).or(options.name.clone());
-    let has_files = !matches!(found, Err(StackError::Refused(_)));
-    // A service of a profile that was never deployed may have a mistake.
-    let loaded = found.and_then(|found| {
-        (found.load()).or_else(|_| FoundProject::find(&machine, &options, &Terminal::default())?.load())
-    });
+    let loaded = FoundProject::load_whole(&machine, &options, &Terminal::default());
     let mut volumes = StackVolumes::default();
     let mut removed = None;
-    let name = match (loaded, given) {
-        (Ok(mut project), _) => {
+    let name = match loaded {
+        Ok(mut project) => {
             if !args.change_origin {
                 removed = Some(project.for_removal(client, args.volumes).await?);
             }
@@ -135,8 +125,12 @@ pub(super) async fn down(client: &Client, options: ProjectOptions, args: DownOpt
             project.name
         }
         // Files with a mistake must not keep a stack alive. But only they know which volumes are external.
-        (Err(_), Some(name)) if !(args.volumes && has_files) => name,
-        (Err(error), _) => {
+        Err(UnreadProject {
+            name: Some(name),
+            has_files,
+            ..
+        }) if !(args.volumes && has_files) => name,
+        Err(UnreadProject { error, has_files, .. }) => {
             let place = if args.volumes && has_files {
                 " in another folder"
             } else {

@@ -1,6 +1,6 @@
 //! Finds the files, the variables and the name of a project as Compose does, and loads it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use deploy::{Compose, Converted, Files, Problem, ProjectNode, Source, StackEnvironment};
@@ -242,17 +242,39 @@ impl<'a> FoundProject<'a> {
     ///
     /// # Errors
     /// All mistakes of the files, or a name that no stack can have.
-    pub fn load(mut self) -> Result<LoadedProject<'a>, StackError> {
-        let (mut sources, mut problems) = (Vec::new(), Vec::new());
-        for name in &self.files {
-            match self.source(name) {
-                Ok(source) => sources.push(source),
-                Err(problem) => problems.push(problem),
-            }
+    pub fn load(self) -> Result<LoadedProject<'a>, StackError> {
+        let compose = self.merge(&self.profiles())?;
+        Ok(self.with_name(compose))
+    }
+
+    /// Finds a project, and loads the services of all profiles, because any of them may be deployed.
+    ///
+    /// # Errors
+    /// There are no files, or they have mistakes outside of the inactive profiles.
+    pub fn load_whole(
+        machine: &'a Machine,
+        options: &'a ProjectOptions,
+        out: &impl Messages,
+    ) -> Result<LoadedProject<'a>, UnreadProject> {
+        let found = Self::find(machine, options, out).map_err(|error| UnreadProject {
+            name: options.name.clone(),
+            has_files: !matches!(error, StackError::Refused(_)),
+            error,
+        })?;
+        // A service of a profile that was never deployed may have a mistake.
+        let merged = (found.merge(&["*".into()])).or_else(|_| found.merge(&found.profiles()));
+        match merged {
+            Ok(compose) => Ok(found.with_name(compose)),
+            Err(error) => Err(UnreadProject {
+                name: found.given_name(),
+                has_files: true,
+                error,
+            }),
         }
-        if !problems.is_empty() {
-            return Err(StackError::Problems(problems));
-        }
+    }
+
+    /// The profiles that the user has chosen.
+    fn profiles(&self) -> Vec<String> {
         let mut profiles = self.options.profiles.clone();
         if profiles.is_empty() {
             let list = self.variable("COMPOSE_PROFILES").unwrap_or_default();
@@ -265,6 +287,20 @@ impl<'a> FoundProject<'a> {
         }
         let named = self.options.selection.keys.iter();
         profiles.extend(named.map(|key| format!("{}{key}", deploy::PROFILES_OF)));
+        profiles
+    }
+
+    fn merge(&self, profiles: &[String]) -> Result<Compose, StackError> {
+        let (mut sources, mut problems) = (Vec::new(), Vec::new());
+        for name in &self.files {
+            match self.source(name) {
+                Ok(source) => sources.push(source),
+                Err(problem) => problems.push(problem),
+            }
+        }
+        if !problems.is_empty() {
+            return Err(StackError::Problems(problems));
+        }
         let compose = deploy::load(&deploy::Project {
             reading: self.options.reading,
             sources: &sources,
@@ -272,23 +308,37 @@ impl<'a> FoundProject<'a> {
             home: &self.machine.home,
             vars: &|name| self.variable(name),
             interpolate: !self.options.skip_interpolation,
-            profiles: &profiles,
+            profiles,
             files: &self.recorder,
         });
-        let compose = compose.map_err(StackError::Problems)?;
+        compose.map_err(StackError::Problems)
+    }
+
+    fn with_name(mut self, compose: Compose) -> LoadedProject<'a> {
         let has_default_name = self.given_name().is_none() && compose.name().is_none();
         let name = (self.given_name().or_else(|| compose.name().map(str::to_owned)))
             .unwrap_or_else(|| deploy::project_name(&self.folder));
         if self.options.reading == Reading::Compose {
             self.variables.insert(NAME_VARIABLE.into(), name.clone());
         }
-        Ok(LoadedProject {
+        LoadedProject {
             found: self,
             has_default_name,
             name,
             compose,
-        })
+        }
     }
+}
+
+/// A project whose files are missing or have mistakes.
+#[derive(Debug)]
+pub struct UnreadProject {
+    /// The name that the command or a variable gives to the stack.
+    pub name: Option<String>,
+    /// Whether there are files.
+    pub has_files: bool,
+    /// Why the project was not loaded.
+    pub error: StackError,
 }
 
 /// A project whose files are merged.
@@ -305,6 +355,11 @@ impl LoadedProject<'_> {
     /// What the user said about the project.
     pub fn options(&self) -> &ProjectOptions {
         self.found.options
+    }
+
+    /// The keys of the services whose profiles the user has not chosen.
+    pub fn inactive_services(&self) -> BTreeSet<String> {
+        self.compose.inactive_services(&self.found.profiles())
     }
 
     pub(super) fn is_commit(&self) -> bool {

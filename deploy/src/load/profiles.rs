@@ -14,29 +14,45 @@ fn profiles(service: &YamlNode) -> impl Iterator<Item = &str> {
     service.items_of("profiles").iter().filter_map(YamlNode::scalar)
 }
 
-fn is_active(service: &YamlNode, active: &[String]) -> bool {
-    // Compose takes the empty name as the profile that is active when no other is.
-    service.items_of("profiles").is_empty()
-        || (active.is_empty() && profiles(service).any(str::is_empty))
-        || profiles(service).any(|own| active.iter().any(|name| name == own || name == "*"))
+/// The profiles of each service that has some, by its key.
+#[derive(Debug)]
+pub(super) struct ServiceProfiles(BTreeMap<String, Vec<String>>);
+
+impl ServiceProfiles {
+    pub(super) fn of(tree: &YamlNode) -> Self {
+        let services =
+            (tree.entries_of("services").iter()).filter(|s| !s.node.items_of("profiles").is_empty());
+        let all = services.map(|s| (s.key.clone(), profiles(&s.node).map(str::to_owned).collect()));
+        Self(all.collect())
+    }
+
+    /// The keys of the services that have none of the `chosen` profiles.
+    pub(super) fn inactive(&self, chosen: &[String]) -> BTreeSet<String> {
+        let named = (chosen.iter()).filter_map(|name| self.0.get(name.strip_prefix(PROFILES_OF)?));
+        let given = chosen.iter().filter(|name| !name.starts_with(PROFILES_OF));
+        let active = BTreeSet::from_iter(named.flatten().chain(given).map(String::as_str));
+        // Compose takes the empty name as the profile that is active when no other is.
+        let is_active = |own: &String| {
+            active.contains(own.as_str()) || active.contains("*") || (active.is_empty() && own.is_empty())
+        };
+        let inactive = self.0.iter().filter(|(_, own)| !own.iter().any(is_active));
+        inactive.map(|(key, _)| key.clone()).collect()
+    }
 }
 
-/// Keeps the services without profiles and those with an active one. `bases` are the services that others extend.
-pub(super) fn select(tree: &mut YamlNode, active: &[String], bases: &BTreeSet<String>, report: &mut Report) {
-    let named = active
-        .iter()
-        .filter_map(|name| tree.get("services")?.get(name.strip_prefix(PROFILES_OF)?));
-    let given = active
-        .iter()
-        .filter(|name| !name.starts_with(PROFILES_OF))
-        .cloned();
-    let active = &Vec::from_iter(named.flat_map(profiles).map(str::to_owned).chain(given));
+/// Removes the `inactive` services. `bases` are the services that others extend.
+pub(super) fn select(
+    tree: &mut YamlNode,
+    inactive: &BTreeSet<String>,
+    bases: &BTreeSet<String>,
+    report: &mut Report,
+) {
     let mut disabled = Vec::new();
     tree.edit(&["services"], &mut |services| {
         let YamlValue::Map(enabled) = &mut services.value else {
             return;
         };
-        disabled.extend(enabled.extract_if(.., |service| !is_active(&service.node, active)));
+        disabled.extend(enabled.extract_if(.., |service| inactive.contains(&service.key)));
         forget_messages(&disabled, enabled, bases, report);
         let disabled: BTreeMap<_, _> = disabled.iter().map(|s| (s.key.as_str(), &s.node)).collect();
         for service in enabled.iter_mut() {

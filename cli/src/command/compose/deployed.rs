@@ -1,12 +1,14 @@
 //! The services that a project has in the cluster, by their keys, and their tasks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use client::stack::{self, FoundProject, Machine, Messages, ProjectOptions};
+use client::stack::{self, FoundProject, Machine, Messages, ProjectOptions, StackError, UnreadProject};
 use model::access::{Rights, Role};
 use model::object::{Service, SlotKey, Task};
-use proto::control::GetStackSourceRequest;
+use model::spec::StackSource;
+use proto::control::{GetStackSourceRequest, RemovedProject};
+use tonic::Code;
 
 use crate::client::{Client, Fail};
 use crate::locate::has_process;
@@ -29,19 +31,37 @@ pub(super) fn active_keys(options: &ProjectOptions) -> Result<Vec<String>, Fail>
     Ok(project.compose.service_names())
 }
 
-/// The rights of the user. If the daemon does not tell them, it judges each call.
-pub(super) async fn known_rights(client: &Client) -> Rights {
-    (client.rights().await).unwrap_or_else(|_| Rights::everywhere(Role::Admin))
+/// Whether an error is an answer: there is no such thing, or none for this level, release, node or user.
+fn means_none(code: Code) -> bool {
+    matches!(
+        code,
+        Code::NotFound | Code::FailedPrecondition | Code::Unimplemented | Code::PermissionDenied
+    )
 }
 
-/// Lists leave out a foreign project, so a command would find nothing to do, and succeed.
-fn check_visible(rights: &Rights, project: &str) -> Result<(), Fail> {
-    if rights.has(Role::Read, Some(project)) {
-        return Ok(());
+/// The rights of the user. If the daemon has none to tell, it judges each call.
+pub(super) async fn known_rights(client: &Client) -> Result<Rights, Fail> {
+    match client.rights().await {
+        Err(error) if error.code.is_some_and(means_none) => Ok(Rights::everywhere(Role::Admin)),
+        rights => rights,
     }
-    Err(Fail::new(format!(
-        "E_ROLE: you have no role in project {project}: choose another one with -p, or ask an administrator for a token or a grant with a role in it"
-    )))
+}
+
+/// The source of a stack, if it has one. The manager refuses a `project` that only has the same name.
+pub(super) async fn stored_source(
+    client: &Client,
+    stack: &str,
+    project: Option<RemovedProject>,
+) -> Result<Option<StackSource>, Fail> {
+    let request = GetStackSourceRequest {
+        project,
+        namespace: stack.to_owned(),
+        ..GetStackSourceRequest::default()
+    };
+    match client.control().get_stack_source(request).await {
+        Err(status) if means_none(status.code()) => Ok(None),
+        reply => Ok(reply?.into_inner().source.map(StackSource::from)),
+    }
 }
 
 /// A service of a project, or a job of `compose run`.
@@ -78,8 +98,8 @@ pub(super) struct Deployed {
     pub(super) name: String,
     /// The keys of the files, in all profiles; none without files.
     pub(super) keys: Vec<String>,
-    /// The keys whose profiles are not active.
-    inactive: Vec<String>,
+    /// The keys whose profiles are not active, or the mistakes of the files that hide them.
+    inactive: Result<BTreeSet<String>, StackError>,
     members: Vec<Member>,
 }
 
@@ -87,36 +107,48 @@ impl Deployed {
     /// Reads the services. If the command or a variable names the project, it needs no files. A command that `acts` refuses a namesake.
     pub(super) async fn read(client: &Client, options: &ProjectOptions, acts: bool) -> Result<Self, Fail> {
         let machine = Machine::of_process()?;
-        let all = ProjectOptions {
-            profiles: vec!["*".into()],
-            ..options.clone()
-        };
-        let found = FoundProject::find(&machine, &all, &NoMessages);
-        let given = (found.as_ref().ok().and_then(FoundProject::given_name)).or(options.name.clone());
-        let loaded = (found.and_then(FoundProject::load))
-            .or_else(|_| FoundProject::find(&machine, options, &NoMessages)?.load());
-        let rights = known_rights(client).await;
-        let (name, keys) = match (loaded, given) {
-            (Ok(mut project), _) => {
-                if acts && options.name.is_none() && rights.has(Role::Deploy, Some(&project.name)) {
-                    let request = GetStackSourceRequest {
-                        project: Some(project.for_removal(client, false).await?),
-                        namespace: project.name.clone(),
-                        point: None,
-                    };
-                    // An older daemon gives no verdict.
-                    if let Err(status) = client.control().get_stack_source(request).await
-                        && status.code() == tonic::Code::AlreadyExists
-                    {
-                        return Err(status.into());
-                    }
-                }
-                (project.name, project.compose.service_names())
+        let loaded = FoundProject::load_whole(&machine, options, &NoMessages);
+        let may_be_namesake = acts && options.name.is_none();
+        let (name, keys, inactive, here) = match loaded {
+            Ok(mut project) => {
+                let here = if may_be_namesake {
+                    Some(project.for_removal(client, false).await?)
+                } else {
+                    None
+                };
+                let (keys, inactive) = (project.compose.service_names(), project.inactive_services());
+                (project.name, keys, Ok(inactive), here)
             }
-            (Err(_), Some(name)) => (name, Vec::new()),
-            (Err(error), None) => return Err(error.into()),
+            Err(UnreadProject {
+                name: None, error, ..
+            }) => return Err(error.into()),
+            Err(UnreadProject {
+                name: Some(name),
+                has_files,
+                error,
+            }) => {
+                if may_be_namesake {
+                    return Err(Fail::new(format!(
+                        "{error}\nnothing was done: correct the files, or add -p {name} if you mean that stack"
+                    )));
+                }
+                let inactive = if has_files {
+                    Err(error)
+                } else {
+                    Ok(BTreeSet::new())
+                };
+                (name, Vec::new(), inactive, None)
+            }
         };
-        check_visible(&rights, &name)?;
+        let rights = known_rights(client).await?;
+        // Lists leave out a foreign project, so a command would find nothing to do, and succeed.
+        if !rights.has(Role::Read, Some(&name)) {
+            let role = if acts { Role::Deploy } else { Role::Read };
+            return Err(Fail::new(rights.refusal(role, Some(&name))));
+        }
+        if here.is_some() && rights.has(Role::Deploy, Some(&name)) {
+            stored_source(client, &name, here).await?;
+        }
         let by_name = BTreeMap::from_iter(
             keys.iter()
                 .map(|key| (deploy::service_name(&name, key), key.as_str())),
@@ -129,8 +161,6 @@ impl Deployed {
             members.push(Member { key, service });
         }
         members.sort_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
-        let active = active_keys(options).unwrap_or_else(|_| keys.clone());
-        let inactive = keys.iter().filter(|key| !active.contains(key)).cloned().collect();
         Ok(Self {
             name,
             keys,
@@ -139,21 +169,38 @@ impl Deployed {
         })
     }
 
+    fn inactive(&self) -> Result<&BTreeSet<String>, Fail> {
+        self.inactive.as_ref().map_err(|error| {
+            Fail::new(format!(
+                "{error}\nnothing was done, because the profiles of project {} are unknown: correct the files, or name the services, as in `rswarm compose -p {0} COMMAND SERVICE`",
+                self.name
+            ))
+        })
+    }
+
     /// As [`Self::choose`], but a service of an inactive profile must be named. It may restore a backup each time that it starts.
     pub(super) fn active(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
         let mut members = self.choose(keys, one_offs)?;
-        members.retain(|member| !keys.is_empty() || !self.inactive.contains(&member.key));
+        if keys.is_empty() {
+            let inactive = self.inactive()?;
+            members.retain(|member| !inactive.contains(&member.key));
+        }
         Ok(members)
     }
 
     /// The key of a service that `down --profile` must leave running.
-    pub(super) fn of_other_profile(&self, options: &ProjectOptions) -> Option<&str> {
+    pub(super) fn of_other_profile(&self, options: &ProjectOptions) -> Result<Option<&str>, Fail> {
+        if options.profiles.is_empty() {
+            return Ok(None);
+        }
+        let inactive = self.inactive()?;
         let mut started = self
             .members
             .iter()
             .filter(|m| !m.is_one_off() && !m.service.is_stopped);
-        let other = started.find(|m| self.inactive.contains(&m.key))?;
-        (!options.profiles.is_empty()).then_some(other.key.as_str())
+        Ok(started
+            .find(|m| inactive.contains(&m.key))
+            .map(|m| m.key.as_str()))
     }
 
     /// Returns the services with these keys, or all without keys. With `one_offs`, also their jobs of `compose run`.
@@ -227,10 +274,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_foreign_project_does_not_pass_for_an_empty_one() {
-        for (grant, wanted) in [("deploy:shop", false), ("read:*", true), ("admin", true)] {
-            let rights = Rights(vec![grant.parse().unwrap()]);
-            assert_eq!(check_visible(&rights, "shop_hr").is_ok(), wanted, "{grant}");
-        }
+    fn with_broken_files_the_services_must_be_named() {
+        let project = Deployed {
+            name: "shop".into(),
+            keys: vec!["web".into()],
+            inactive: Err(StackError::Problems(Vec::new())),
+            members: Vec::new(),
+        };
+        assert!(project.active(&[], false).is_err());
+        assert!(project.active(&project.keys, false).is_ok());
+        let mut options = ProjectOptions::default();
+        assert!(project.of_other_profile(&options).is_ok());
+        options.profiles.push("debug".into());
+        assert!(project.of_other_profile(&options).is_err());
+    }
+
+    #[test]
+    fn a_profile_is_inactive_also_if_no_service_is_left() {
+        let options = ProjectOptions {
+            files: vec![stack::STANDARD_INPUT.into()],
+            standard_input: b"services: {restore: {image: app, profiles: [tools]}}".to_vec(),
+            ..ProjectOptions::default()
+        };
+        let machine = Machine::of_process().unwrap();
+        let project = FoundProject::load_whole(&machine, &options, &NoMessages).unwrap();
+        assert_eq!(project.compose.service_names(), ["restore"]);
+        assert!(project.inactive_services().contains("restore"));
+    }
+
+    #[tokio::test]
+    async fn a_failed_call_is_no_answer() {
+        let folder = tempfile::tempdir().unwrap();
+        let client = Client::new(folder.path().join("absent"));
+        assert!(known_rights(&client).await.is_err());
+        assert!(stored_source(&client, "shop", None).await.is_err());
     }
 }

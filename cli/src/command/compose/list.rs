@@ -9,7 +9,6 @@ use futures::{StreamExt, stream};
 use model::object::{Service, Task};
 use model::spec::{ImageRef, PortSpec, PublishMode, STACK_LABEL};
 use model::task_state::TaskState;
-use proto::control::GetStackSourceRequest;
 use proto::host::{Container, ContainerRequest};
 use serde_json::{Value, json};
 
@@ -205,20 +204,13 @@ pub(super) async fn images(
     print_array(&Vec::from_iter(images), &columns, list)
 }
 
-/// The paths of the compose files of a stack; absent if it has no source, or the user may not read it.
+/// The paths of the compose files of a stack; absent if it has no source, or after a warning.
 async fn config_files(client: &Client, stack: &str) -> Option<String> {
-    let request = GetStackSourceRequest {
-        project: None,
-        namespace: stack.to_owned(),
-        point: None,
-    };
-    let source = client
-        .control()
-        .get_stack_source(request)
-        .await
-        .ok()?
-        .into_inner()
-        .source?;
+    let source = super::deployed::stored_source(client, stack, None).await;
+    let source = source.unwrap_or_else(|error| {
+        render::warn(&format!("the files of {stack} are unknown: {}", error.message));
+        None
+    })?;
     let paths = source
         .compose_files
         .iter()
@@ -239,7 +231,7 @@ pub(super) async fn ls(client: &Client, all: bool, list: &ListArgs) -> Result<u8
         }
     }
     let mut rows = Vec::new();
-    let rights = super::deployed::known_rights(client).await;
+    let rights = super::deployed::known_rights(client).await?;
     for (name, states) in &stacks {
         // A refused call would appear in the audit log.
         let files = if rights.has(model::access::Role::Deploy, Some(name)) {

@@ -11,7 +11,7 @@ use model::spec::{NAME_MAX, STACK_LABEL, ServiceSpec};
 use proto::control::{Change, ListFollowsRequest, StackChange};
 use proto::types::Kind;
 
-use super::deployed::{Deployed, NoMessages, STAND_IN_LABEL, active_keys};
+use super::deployed::{Deployed, Member, NoMessages, STAND_IN_LABEL, active_keys};
 use super::files;
 use super::one_off::{self, OneOffFlags, Surroundings};
 use super::terminal::{is_at_terminal, on_by_default};
@@ -106,23 +106,30 @@ pub(super) async fn run(
     options.selection.keys.push(key.clone());
     options.selection.no_deps = args.no_deps;
     options.selection.job = Some(key.clone());
+    let named = FoundProject::load_whole(&Machine::of_process()?, &options, &NoMessages)
+        .map(|project| (project.compose.volume_names(&project.name), project.name));
     if info.manager && !args.stands_in {
-        let name = options.name.clone().map_or_else(|| project_name(&options), Ok)?;
+        let name = match &named {
+            Ok((_, name)) => name.clone(),
+            Err(unread) => (options.name.clone()).ok_or_else(|| Fail::new(unread.error.to_string()))?,
+        };
         // A clone may have another commit, and lacks the variables of the following.
         options.selection.no_recreate = is_followed(client, name).await?;
         let wants_files = args.change.build
             || options.folder.is_some()
             || !options.files.is_empty()
             || !options.env_files.is_empty();
-        let has_no_files = matches!(
-            FoundProject::find(&Machine::of_process()?, &options, &NoMessages),
-            Err(stack::StackError::Refused(_))
-        );
+        let has_no_files = named.as_ref().is_err_and(|unread| !unread.has_files);
         if !wants_files && (has_no_files || options.selection.no_recreate) {
             let project = Deployed::read(client, &options, true).await?;
             let members = project.choose(&[], false)?;
             if let Some(own) = members.iter().find(|member| member.key == key) {
-                return run_as_deployed(client, &options, &project, &own.service, &args).await;
+                let mounts = members.iter().flat_map(|m| &m.service.spec.task.container.mounts);
+                let volumes = named.map_or_else(
+                    |_| one_off::mounted_volumes(&project.name, mounts),
+                    |(volumes, _)| volumes,
+                );
+                return run_as_deployed(client, volumes, &project, own, &args).await;
             }
             if has_no_files {
                 return Err(Fail::new(format!(
@@ -164,7 +171,7 @@ pub(super) async fn run(
         service: known.iter().find(|s| s.spec.name == service).map(|s| &**s),
         task: tasks.first().map(|task| &**task),
         node: (!client.is_remote()).then_some(node.as_str()),
-        volumes: volume_names(&options)?,
+        volumes: named.map_err(|unread| unread.error)?.0,
     };
     let how = args.follow();
     let mut spec = one_off::job(&ServiceSpec::try_from(sent.clone())?, name.clone(), &around, &how);
@@ -207,22 +214,22 @@ pub(super) async fn run(
 /// Runs a job with the stored spec of a service, and changes nothing else of its stack.
 async fn run_as_deployed(
     client: &Client,
-    options: &ProjectOptions,
+    volumes: Vec<(String, String)>,
     project: &Deployed,
-    service: &Service,
+    own: &Member,
     args: &ComposeRunArgs,
 ) -> Result<u8, Fail> {
+    let service = &*own.service;
     let members = project.choose(&[], false)?;
     let tasks = running_tasks(client, &service.spec.name)
         .await?
         .unwrap_or_default();
     let node = client.info().await?.node_id;
-    let mounts = members.iter().flat_map(|m| &m.service.spec.task.container.mounts);
     let around = Surroundings {
         service: Some(service),
         task: tasks.first().map(|task| &**task),
         node: (!client.is_remote()).then_some(node.as_str()),
-        volumes: volume_names(options).unwrap_or_else(|_| one_off::mounted_volumes(&project.name, mounts)),
+        volumes,
     };
     let (name, how) = (args.job_name(&project.name, &service.spec.name), args.follow());
     let mut spec = one_off::job(&service.spec, name, &around, &how);
@@ -348,20 +355,8 @@ async fn is_followed(client: &Client, name: String) -> Result<bool, Fail> {
         is_service: false,
     };
     match client.follows().list_follows(request).await {
-        Err(status) if status.code() == tonic::Code::Unavailable => Err(status.into()),
-        reply => Ok(reply.is_ok()),
+        Ok(_) => Ok(true),
+        Err(status) if status.code() == tonic::Code::NotFound => Ok(false),
+        Err(status) => Err(status.into()),
     }
-}
-
-fn project_name(options: &ProjectOptions) -> Result<String, Fail> {
-    let machine = Machine::of_process()?;
-    let project = FoundProject::find(&machine, options, &NoMessages)?.load()?;
-    Ok(project.name)
-}
-
-/// The keys of the volumes of the files, each with its name in the cluster.
-fn volume_names(options: &ProjectOptions) -> Result<Vec<(String, String)>, Fail> {
-    let machine = Machine::of_process()?;
-    let project = FoundProject::find(&machine, options, &NoMessages)?.load()?;
-    Ok(project.compose.volume_names(&project.name))
 }

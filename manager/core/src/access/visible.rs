@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::NodeId;
-use model::access::{Grant, Rights, Role};
+use model::access::{Rights, Role};
 use model::object::{Key, Object, Service, Task};
 use model::spec::STACK_LABEL;
 
@@ -39,19 +39,7 @@ pub fn stack_of<'a>(state: &'a State, object: &'a Object) -> Option<&'a str> {
 
 /// The refusal of a request for which a user lacks a role in `stack`; without a stack, in any stack.
 pub fn lacks_role(rights: &Rights, role: Role, stack: Option<&str>) -> Refusal {
-    let needed = match stack {
-        Some(stack) if role != Role::Admin => format!("{}:{stack:.64}", role.as_str()),
-        Some(_) | None => role.as_str().to_owned(),
-    };
-    let grants: Vec<String> = rights.0.iter().take(8).map(Grant::to_string).collect();
-    Refusal::forbidden(format!(
-        "E_ROLE: this needs the role {needed}, and you have {}: ask an administrator for a token or a grant with it",
-        if grants.is_empty() {
-            "none".into()
-        } else {
-            grants.join(", ")
-        }
-    ))
+    Refusal::forbidden(rights.refusal(role, stack))
 }
 
 /// The state as one user sees it.
