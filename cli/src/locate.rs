@@ -100,7 +100,10 @@ pub(crate) async fn locate_in_projects(
         found => return found,
     };
     // A worker knows no tasks of the cluster.
-    let mut tasks = client.tasks(&[]).await.unwrap_or_default();
+    let mut tasks = match client.tasks(&[]).await {
+        Err(_) if !client.info().await?.manager => return Err(missing),
+        tasks => tasks?,
+    };
     tasks.retain(|task| has_process(task) && has_compose_name(task, reference));
     match tasks.as_slice() {
         [] => Err(missing),

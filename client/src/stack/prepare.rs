@@ -9,7 +9,7 @@ use model::spec::{ImageId, ImageRef, Mount, Reading, ServiceSpec, StackSpec};
 use prost::Message;
 use proto::control::plan_stack_request::Subject;
 use proto::control::{DeployStackRequest, Info, InitClusterRequest, PlanStackRequest, ResolveImage};
-use proto::host::{ListImagesRequest, PullImageRequest};
+use proto::host::{Image, ListImagesRequest, PullImageRequest};
 
 use super::builds::{self, BuildJob};
 use super::frontend::{Frontend, Messages, StackError};
@@ -158,7 +158,7 @@ pub async fn prepare<F: Frontend>(
     if reading == Reading::Compose {
         let services = &mut converted.stack.services;
         check_external(client, frontend, services, &project.compose.external_volumes()).await?;
-        super::renamed_volume::warn(client, frontend, services, &stored).await;
+        super::renamed_volume::warn(client, frontend, services, &stored).await?;
     }
     let deploy = Deploy {
         image_mounts: &converted.image_mounts,
@@ -273,9 +273,17 @@ impl<F: Frontend> Deploy<'_, F> {
             self.ask_manager(&built).await?;
         }
         self.use_logins(&built).await?;
+        let mut held = Vec::new();
+        if !jobs.is_empty() && self.options.images.build.is_none() {
+            held = self.held_images().await?;
+        }
         for job in jobs {
             let name = &self.stack.services[job.services[0]].name;
-            let id = match self.kept_image(name, &job).await {
+            // An earlier build of this deploy may have replaced the base of an image that was built by hand.
+            if job.built_by_hand(&held, || None).is_some() {
+                held = self.held_images().await?;
+            }
+            let id = match self.kept_image(name, &job, &held) {
                 Some(id) => id,
                 None => {
                     self.frontend
@@ -292,19 +300,19 @@ impl<F: Frontend> Deploy<'_, F> {
         Ok(self.request(&built))
     }
 
-    /// Returns the image of `compose build --build-arg`, if it takes the place of this build.
-    async fn kept_image(&self, service: &str, job: &BuildJob<'_>) -> Option<ImageId> {
-        if self.options.images.build.is_some() {
-            return None;
-        }
+    async fn held_images(&self) -> Result<Vec<Image>, F::Error> {
         let listed = self
             .client
             .host()
             .list_images(ListImagesRequest::default())
-            .await
-            .ok()?;
+            .await?;
+        Ok(listed.into_inner().images)
+    }
+
+    /// Returns the image of `compose build --build-arg`, if it takes the place of this build.
+    fn kept_image(&self, service: &str, job: &BuildJob<'_>, held: &[Image]) -> Option<ImageId> {
         let fingerprint = || self.frontend.fingerprint(&job.build.inputs);
-        let (image, is_current) = job.built_by_hand(&listed.get_ref().images, fingerprint)?;
+        let (image, is_current) = job.built_by_hand(held, fingerprint)?;
         if !is_current {
             self.frontend.warn(&format!(
                 "service {service} is built without the last values of --build-arg, because its files may have changed: repeat `rswarm compose build`, or write them under `args`"

@@ -14,7 +14,7 @@ pub(super) async fn warn<F: Frontend>(
     out: &F,
     services: &[ServiceSpec],
     stored: &[Arc<ServiceSpec>],
-) {
+) -> Result<(), F::Error> {
     for new in services {
         let Some(old) = stored.iter().find(|old| old.name == new.name) else {
             continue;
@@ -23,7 +23,7 @@ pub(super) async fn warn<F: Frontend>(
             let Some((was, is)) = replaced(&old.task.container.mounts, mount) else {
                 continue;
             };
-            let known = cluster_volumes(client).await.unwrap_or_default();
+            let known = cluster_volumes(client).await?;
             if known.iter().all(|volume| volume.name != is) {
                 out.warn(&format!(
                     "service {} gets the new volume {is} at {}, so it starts without the data of volume {was}: to use that data, write `name: {was}` under the volume, and deploy again",
@@ -32,6 +32,7 @@ pub(super) async fn warn<F: Frontend>(
             }
         }
     }
+    Ok(())
 }
 
 /// The names of the old and the new volume at the target of `mount`, if they differ. A template is not the name of one volume.

@@ -38,12 +38,7 @@ pub(super) async fn check<F: Frontend>(
             let lists = async {
                 let containers = host.list_containers(request).await?.into_inner().containers;
                 let volumes = host.list_volumes(ListVolumesRequest::default()).await;
-                Ok::<_, tonic::Status>((
-                    containers,
-                    volumes
-                        .map(|reply| reply.into_inner().volumes)
-                        .unwrap_or_default(),
-                ))
+                Ok::<_, tonic::Status>((containers, volumes))
             };
             (
                 hostname,
@@ -60,7 +55,15 @@ pub(super) async fn check<F: Frontend>(
         match answer {
             Some(Ok((containers, volumes))) => {
                 refuse_containers(name, &host, &containers)?;
+                let volumes = volumes.map_err(|status| {
+                    StackError::Refused(format!(
+                        "nothing was deployed, because {host} cannot list its volumes, and may have data of project {name}: {}",
+                        status.message()
+                    ))
+                })?;
                 let own = volumes
+                    .into_inner()
+                    .volumes
                     .into_iter()
                     .filter(|v| v.is_reported && v.labels.get(PROJECT_LABEL) == Some(name));
                 filled.extend(own.map(|volume| volume.name));
