@@ -177,6 +177,18 @@ impl Followed {
         })
     }
 
+    /// Names a wanted task if all of them are on `silent` nodes, so that nobody knows whether the service runs.
+    pub(super) fn find_unheard(&self, silent: &BTreeMap<NodeId, String>) -> Option<String> {
+        let mut text = None;
+        for task in self.tasks.values().filter(|t| t.is_live()) {
+            let (host, name) = (silent.get(&task.node?)?, task.name());
+            text = Some(format!(
+                "{name} may not run, because its node {host} does not answer"
+            ));
+        }
+        text
+    }
+
     /// Names a wanted task whose state is only the last report of one of the `disconnected` nodes.
     pub(super) fn find_unconfirmed(&self, disconnected: &BTreeMap<NodeId, String>) -> Option<String> {
         self.tasks.values().filter(|t| t.is_live()).find_map(|task| {

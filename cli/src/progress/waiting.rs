@@ -62,6 +62,8 @@ pub(super) struct Waiting<'a> {
     owners: BTreeMap<TaskId, ServiceId>,
     /// The host names of the nodes whose daemons are away.
     disconnected: BTreeMap<NodeId, String>,
+    /// The same, with the nodes that are down.
+    silent: BTreeMap<NodeId, String>,
     output: &'a ProgressOutput,
     summary: Summary,
     on_crashes: OnCrashes,
@@ -79,6 +81,7 @@ impl<'a> Waiting<'a> {
             entries: BTreeMap::new(),
             owners: BTreeMap::new(),
             disconnected: BTreeMap::new(),
+            silent: BTreeMap::new(),
             output,
             on_crashes,
         }
@@ -126,16 +129,24 @@ impl<'a> Waiting<'a> {
 
     /// Applies one event of the watch of the nodes.
     pub(super) fn apply_nodes(&mut self, changed: &[Object]) {
-        let before = self.disconnected.clone();
+        let mut has_changed = false;
         for object in changed {
             let Object::Node(node) = object else { continue };
-            if node.status.state == NodeState::Disconnected {
-                (self.disconnected).insert(node.id, node.description.hostname.clone());
-            } else {
-                self.disconnected.remove(&node.id);
+            for (hosts, belongs) in [
+                (
+                    &mut self.disconnected,
+                    node.status.state == NodeState::Disconnected,
+                ),
+                (&mut self.silent, node.status.is_silent()),
+            ] {
+                has_changed |= if belongs {
+                    hosts.insert(node.id, node.description.hostname.clone()).is_none()
+                } else {
+                    hosts.remove(&node.id).is_some()
+                };
             }
         }
-        if self.disconnected != before {
+        if has_changed {
             for id in Vec::from_iter(self.entries.keys().copied()) {
                 self.review(id);
             }
@@ -241,12 +252,16 @@ impl<'a> Waiting<'a> {
             standing,
             Standing::Running | Standing::Ended(Outcome { code: 0, .. })
         );
+        let is_project = self.on_crashes != OnCrashes::KeepWaiting;
+        let unheard = || followed.find_unheard(&self.silent).filter(|_| is_project);
         let stranded = (succeeds && !followed.service.spec.mode.is_job())
-            .then(|| followed.find_stranded(&self.disconnected))
+            .then(|| followed.find_stranded(&self.disconnected).or_else(unheard))
             .flatten();
         if let Some(text) = stranded {
             if followed.stranded.as_ref() != Some(&text) {
-                (self.output).warn(&format!("{text}: start the daemon there, so that the task stops"));
+                (self.output).warn(&format!(
+                    "{text}: start the daemon there, so that this command can end"
+                ));
             }
             (entry.followed.stranded, entry.stable_at) = (Some(text), None);
             return;

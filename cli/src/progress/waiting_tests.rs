@@ -410,3 +410,35 @@ fn a_wanted_task_on_a_disconnected_node_is_unconfirmed() {
         assert_eq!(followed.find_unconfirmed(&nodes).is_some(), is_named);
     }
 }
+
+#[test]
+fn up_waits_while_all_tasks_of_a_service_are_on_silent_nodes() {
+    let db = services((Any, 0), None).remove(0);
+    let target = Target {
+        service: "db",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    let output = ProgressOutput::Quiet;
+    let mut waiting = Waiting::new([(db.id, &target)].into(), &output, OnCrashes::GiveUp);
+    let (mut only, mut node) = (task(&db, 0, Running, 0), model::object::Node::default());
+    if let Object::Task(task) = &mut only {
+        Arc::make_mut(task).node = Some(node.id);
+    }
+    assert!(
+        waiting
+            .apply(true, vec![only, Object::Service(Arc::new(db))], &[])
+            .is_ok()
+    );
+    for (state, code) in [
+        (NodeState::Disconnected, None),
+        (NodeState::Down, None),
+        (NodeState::Ready, Some(0)),
+    ] {
+        node.status.state = state;
+        waiting.apply_nodes(&[Object::Node(Arc::new(node.clone()))]);
+        waiting.pass_time(Instant::now());
+        assert_eq!(waiting.result().map(|waited| waited.code), code);
+    }
+}

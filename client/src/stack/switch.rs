@@ -1,8 +1,9 @@
 //! Stops, starts and restarts services, which are given by their full names or IDs. Each function returns the manager's warnings.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use model::object::Service;
+use model::object::{Node, Service, Task};
 use proto::control::{Switch, SwitchServicesRequest};
 use tonic::{Code, Status};
 
@@ -10,8 +11,10 @@ use crate::calls::{CallError, Client};
 
 /// Time between two looks at tasks that stop.
 const POLL: Duration = Duration::from_millis(100);
-/// Longest wait for tasks beyond their grace period. Their node may be away.
+/// Longest wait for tasks beyond their grace period. Their node may be slow.
 const STOP_MARGIN: Duration = Duration::from_secs(60);
+/// Time between two looks at the nodes of these tasks. A daemon that only restarts is back before the first one.
+const NODE_POLL: Duration = Duration::from_secs(5);
 
 async fn switch<E: CallError>(
     client: &Client<E>,
@@ -57,11 +60,19 @@ pub async fn stop<E: CallError>(client: &Client<E>, services: &[String]) -> Resu
 async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -> Result<(), E> {
     let limit = STOP_MARGIN.saturating_add(service.spec.task.container.stop_grace.unwrap_or_default());
     let (began, filter) = (std::time::Instant::now(), [format!("service={}", service.id)]);
+    let mut next_look = NODE_POLL;
     loop {
         let tasks = client.tasks(&filter).await?;
         let Some(task) = tasks.iter().find(|t| !t.status.state.is_terminal()) else {
             return Ok(());
         };
+        if began.elapsed() > next_look {
+            next_look += NODE_POLL;
+            let nodes = client.nodes(&[]).await?;
+            if let Some(text) = nodes.iter().find_map(|(node, _)| stranded(node, &tasks)) {
+                return Err(Status::failed_precondition(text).into());
+            }
+        }
         if began.elapsed() > limit {
             let (task, name) = (task.name(), &service.spec.name);
             let text = format!(
@@ -71,6 +82,15 @@ async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -
         }
         tokio::time::sleep(POLL).await;
     }
+}
+
+/// Names a task that cannot learn of its stop, because this node is silent.
+fn stranded(node: &Node, tasks: &[Arc<Task>]) -> Option<String> {
+    let task = (tasks.iter()).find(|t| t.node == Some(node.id) && !t.status.state.is_terminal())?;
+    let (name, host) = (task.name(), &node.description.hostname);
+    node.status.is_silent().then(|| format!(
+        "{name} may still run, because its node {host} does not answer. It stops when the daemon there is back: repeat the command then, to stop the remaining services"
+    ))
 }
 
 /// Starts services that are stopped or have ended. Does not wait for their tasks.
@@ -96,4 +116,24 @@ pub async fn restart<E: CallError>(
         Switch::RestartAlone
     };
     switch(client, services, how).await
+}
+
+#[cfg(test)]
+mod tests {
+    use model::object::NodeState::{Disconnected, Down, Ready};
+
+    use super::*;
+
+    #[test]
+    fn a_stop_names_a_task_on_a_silent_node() {
+        let mut node = Node::default();
+        let tasks = [Arc::new(Task {
+            node: Some(node.id),
+            ..Task::default()
+        })];
+        for (state, is_named) in [(Ready, false), (Disconnected, true), (Down, true)] {
+            node.status.state = state;
+            assert_eq!(stranded(&node, &tasks).is_some(), is_named);
+        }
+    }
 }
