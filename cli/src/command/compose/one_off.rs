@@ -6,14 +6,20 @@ use model::spec::{
     ONE_OFF_REMOVE_LABEL, RestartCondition, ServiceMode, ServiceSpec,
 };
 use model::{ServiceId, template};
+use proto::control::ClusterVolume;
 
 use crate::caller::Caller;
-use crate::client::Fail;
+use crate::client::{Client, Fail};
 use crate::command::container::job::Follow;
 use crate::command::container::volume;
 
-/// The way to exchange files with a job on another node.
-const USE_STREAMS: &str = "pass the data through standard input or output, as in `rswarm compose run --rm SERVICE tar c /data >data.tar`";
+/// The way to exchange the files in `folder` with a job on another node.
+fn use_streams(key: &str, folder: &str) -> String {
+    let tar = format!("rswarm compose run --rm --no-deps --entrypoint tar {key}");
+    format!(
+        "pass the data through standard input or output. `{tar} cf - -C {folder} . >data.tar` saves it, and `{tar} xf - -C {folder} <data.tar` restores it"
+    )
+}
 
 /// The options in which the job differs from its service.
 #[derive(clap::Args, Default)]
@@ -59,6 +65,10 @@ pub(super) struct OneOffFlags {
 /// What the cluster and the files say about the place of a job.
 #[derive(Default)]
 pub(super) struct Surroundings<'a> {
+    /// The key of the service in the files.
+    pub(super) key: &'a str,
+    /// See [`OneOffFlags::homes`].
+    pub(super) homes: Vec<ClusterVolume>,
     /// The service as it is deployed.
     pub(super) service: Option<&'a Service>,
     /// Its first running task.
@@ -160,15 +170,26 @@ impl OneOffFlags {
         }
     }
 
+    fn has_path(&self) -> bool {
+        (self.volume.iter()).any(|text| text.starts_with(['.', '/']) && text.contains(':'))
+    }
+
+    /// The volumes that have a home, if a path of `--volume` binds the job to this node.
+    pub(super) async fn homes(&self, client: &Client) -> Result<Vec<ClusterVolume>, Fail> {
+        if !self.has_path() {
+            return Ok(Vec::new());
+        }
+        let mut volumes = client::stack::cluster_volumes(client).await?;
+        volumes.retain(|volume| !volume.home_id.is_empty());
+        Ok(volumes)
+    }
+
     /// Adds to the error of a job that did not start that a path of `--volume` has bound it to this node.
     pub(super) fn with_way_out(&self, mut error: Fail) -> Fail {
-        if self
-            .volume
-            .iter()
-            .any(|text| text.starts_with(['.', '/']) && text.contains(':'))
-        {
+        if self.has_path() {
             error.message += &format!(
-                ". --volume binds the command to this node: if the service is on another, {USE_STREAMS}"
+                ". --volume binds the command to this node: if the service is on another, {}",
+                use_streams("SERVICE", "FOLDER")
             );
         }
         error
@@ -189,6 +210,8 @@ impl OneOffFlags {
         for joined in &mut job.task.networks {
             joined.aliases.retain(|_| self.use_aliases);
         }
+        let data = (job.task.container.mounts.iter()).min_by_key(|mount| mount.disk_volume().is_none());
+        let streams = use_streams(around.key, data.map_or("FOLDER", |mount| &mount.target));
         for text in &self.volume {
             let mut mount = volume(text, "", &Caller::this())?;
             match (&mut mount.kind, around.node) {
@@ -197,13 +220,13 @@ impl OneOffFlags {
                     Some(bound) if bound == node => {}
                     Some(_) => {
                         return Err(Fail::new(format!(
-                            "--volume {text}: the path is on this node, and the data of the service on another: {USE_STREAMS}"
+                            "--volume {text}: the path is on this node, and the data of the service on another: {streams}"
                         )));
                     }
                 },
                 (MountKind::Bind { .. }, None) => {
                     return Err(Fail::new(format!(
-                        "--volume {text}: this machine is no node, so no container can mount its paths: {USE_STREAMS}"
+                        "--volume {text}: this machine is no node, so no container can mount its paths: {streams}"
                     )));
                 }
                 (MountKind::Volume { name, .. }, _) => {
@@ -218,6 +241,22 @@ impl OneOffFlags {
                 .mounts
                 .retain(|known| known.target != mount.target);
             job.task.container.mounts.push(mount);
+        }
+        for far in (around.homes.iter()).filter(|volume| Some(volume.home_id.as_str()) != around.node) {
+            let mut mounts = job.task.container.mounts.iter();
+            if let Some(mount) = mounts.find(|m| m.disk_volume().is_some_and(|v| v.name == far.name)) {
+                let service = format!("-v {}:{} {}", far.name, mount.target, around.key);
+                let is_given = self
+                    .volume
+                    .iter()
+                    .any(|text| text.split(':').nth(1) == Some(mount.target.as_str()));
+                return Err(Fail::new(format!(
+                    "--volume: the path is on this node, and volume {} on {}: {}",
+                    far.name,
+                    far.home,
+                    use_streams(if is_given { &service } else { around.key }, &mount.target)
+                )));
+            }
         }
         Ok(())
     }
@@ -341,6 +380,21 @@ mod tests {
             ..Task::default()
         };
         around.task = Some(&task);
-        assert!(made(&flags, &around).unwrap_err().contains(USE_STREAMS));
+        around.key = "web";
+        let way_out = "tar web cf - -C /data .";
+        assert!(made(&flags, &around).unwrap_err().contains(way_out));
+        // A stopped service has no task that shows the node of its data.
+        around.task = None;
+        for (home, is_refused) in [("n1", false), ("n2", true)] {
+            around.homes = vec![ClusterVolume {
+                name: "shop_web-data".into(),
+                home_id: home.into(),
+                ..ClusterVolume::default()
+            }];
+            assert_eq!(
+                made(&flags, &around).is_err_and(|e| e.contains(way_out)),
+                is_refused
+            );
+        }
     }
 }

@@ -168,6 +168,8 @@ pub(super) async fn run(
     // The deploy may just have made the cluster.
     let node = client.info().await?.node_id;
     let around = Surroundings {
+        key: &key,
+        homes: args.flags.homes(client).await?,
         service: known.iter().find(|s| s.spec.name == service).map(|s| &**s),
         task: tasks.first().map(|task| &**task),
         node: (!client.is_remote()).then_some(node.as_str()),
@@ -226,6 +228,8 @@ async fn run_as_deployed(
         .unwrap_or_default();
     let node = client.info().await?.node_id;
     let around = Surroundings {
+        key: &own.key,
+        homes: args.flags.homes(client).await?,
         service: Some(service),
         task: tasks.first().map(|task| &**task),
         node: (!client.is_remote()).then_some(node.as_str()),
