@@ -18,7 +18,6 @@ const EXCUSED: &[(&str, &[&str])] = &[
         "volume ls", "volume inspect", "volume history", "secret ls", "secret inspect", "secret history",
         "config ls", "config inspect", "config history", "image ls", "image inspect", "image history", "image save",
         "system df", "system info", "system events", "system dial-stdio", "policy ls", "policy inspect", "token ls",
-        "compose version", "follow inspect",
     ]),
     ("Each run types it while it sets the cluster up.", &[
         "daemon", "swarm init", "swarm join", "swarm update", "image build", "policy allow", "token create",
@@ -28,15 +27,13 @@ const EXCUSED: &[(&str, &[&str])] = &[
     ("It needs no daemon, or makes hosts of its own.", &["oci", "demo"]),
     ("It needs a server that the hosts lack: ssh, a registry, an authority or a provider of logins.", &[
         "swarm add", "swarm upgrade", "pull", "push", "image pull", "image push", "route renew", "issuer", "grant",
-        "compose pull",
     ]),
     ("It changes one container or the images of one host. The simulation of single containers and the tests of one host cover that.", &[
         "create", "rename", "update", "attach", "cp", "commit", "network connect", "network disconnect",
         "rmi", "tag", "load", "import", "image load", "image import", "image tag", "image rm",
     ]),
-    ("No workload has what it changes: a lock, a schedule, people, an encrypted file or a full network.", &[
+    ("No workload has what it changes: a lock, a schedule, people or a full network.", &[
         "swarm unlock", "swarm unlock-key", "service run", "user", "token rm", "policy deny", "policy enforce", "network update",
-        "follow recipient",
     ]),
 ];
 

@@ -60,6 +60,8 @@ pub(crate) const STEPS: &[Action] = &[
             "compose images",
             "compose config",
             "compose ls",
+            "compose version",
+            "compose pull",
         ],
         run: read,
         ..ANYWHERE
@@ -162,6 +164,9 @@ fn read(turn: &Turn) -> Outcome {
         ("images store", STORE, 1),
         ("config --services", "migrate", 1),
         ("ls", "notes", 1),
+        ("version", "compose version", 1),
+        // Nothing listens at the registry of the image.
+        ("pull --ignore-pull-failures store 2>&1", "was not pulled", 1),
     ] {
         turn.wait_until(|| {
             let output = turn.world.attempt(turn.desk(), &format!("{COMPOSE} {words}"))?;

@@ -60,6 +60,13 @@ pub(crate) const STEPS: &[Action] = &[
         run: take_a_break,
         ..FOLLOW
     },
+    Action {
+        name: "follow-read",
+        harm: Harm::None,
+        commands: &["follow inspect", "follow recipient"],
+        run: read,
+        ..FOLLOW
+    },
 ];
 
 /// A good commit in the repository.
@@ -129,6 +136,17 @@ fn shows(turn: &Turn, symptom: &'static str, is_right: impl Fn(&Value) -> bool) 
         row if is_right(&row) => Ok(()),
         row => Err(Check::ItTellsTheTruth.broken(symptom, BLOG, row.to_string())),
     }
+}
+
+/// The recipient must never change, because files are encrypted for it.
+fn read(turn: &Turn) -> Outcome {
+    turn.insist("rswarm follow inspect blog | grep blog.git")?;
+    let ask = || turn.insist("rswarm follow recipient blog | grep ^age1");
+    let (first, second) = (ask()?.out, ask()?.out);
+    if first == second {
+        return Ok(());
+    }
+    Err(Check::ItTellsTheTruth.broken("recipient-changes", BLOG, format!("{first} {second}")))
 }
 
 fn push(turn: &Turn) -> Outcome {
