@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use model::Timestamp;
-use model::object::{Activity, ContainerStatus, Meta, RouteHandover, Service, Task};
+use model::object::{
+    Activity, ContainerStatus, Meta, Node, NodeDescription, NodeIdentity, NodeSpec, NodeStatus,
+    RouteHandover, Service, Task,
+};
 use model::spec::{Dependency, RestartCondition, Route, ServiceSpec, TaskPort};
 use model::task_state::{DesiredState, TaskState};
 
@@ -422,7 +425,15 @@ fn up_waits_while_all_tasks_of_a_service_are_on_silent_nodes() {
     };
     let output = ProgressOutput::Quiet;
     let mut waiting = Waiting::new([(db.id, &target)].into(), &output, OnCrashes::GiveUp);
-    let (mut only, mut node) = (task(&db, 0, Running, 0), model::object::Node::default());
+    let mut only = task(&db, 0, Running, 0);
+    let mut node = Node {
+        id: NodeId(1),
+        meta: Meta::default(),
+        spec: NodeSpec::default(),
+        description: NodeDescription::default(),
+        status: NodeStatus::default(),
+        identity: NodeIdentity::default(),
+    };
     if let Object::Task(task) = &mut only {
         Arc::make_mut(task).node = Some(node.id);
     }

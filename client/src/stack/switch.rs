@@ -120,13 +120,22 @@ pub async fn restart<E: CallError>(
 
 #[cfg(test)]
 mod tests {
+    use model::NodeId;
     use model::object::NodeState::{Disconnected, Down, Ready};
+    use model::object::{Meta, NodeDescription, NodeIdentity, NodeSpec, NodeStatus};
 
     use super::*;
 
     #[test]
     fn a_stop_names_a_task_on_a_silent_node() {
-        let mut node = Node::default();
+        let mut node = Node {
+            id: NodeId(1),
+            meta: Meta::default(),
+            spec: NodeSpec::default(),
+            description: NodeDescription::default(),
+            status: NodeStatus::default(),
+            identity: NodeIdentity::default(),
+        };
         let tasks = [Arc::new(Task {
             node: Some(node.id),
             ..Task::default()
