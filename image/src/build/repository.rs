@@ -11,6 +11,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 use std::{fmt, fs};
 
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::process::{Pid, PidfdFlags, pidfd_open};
+
 use crate::tether::Tether;
 
 pub use untrusted::{CommitError, CommitFetch, CommitLimits};
@@ -349,12 +352,22 @@ fn supervise(
                 end_group(tether.as_ref(), &mut process);
                 return Err("its server sends messages without end".to_owned());
             }
-            None => thread::sleep(CHECK_EVERY),
+            None => pause_for(&process),
         }
     };
     let errors = text_of(&mut errors)?;
     let lines: Vec<&str> = errors.lines().filter(|line| !line.trim().is_empty()).collect();
     Ok((status, lines[lines.len().saturating_sub(LINES)..].join("; ")))
+}
+
+/// Waits until the next check, or until the process ends. Most commands of `git` take only a few milliseconds.
+fn pause_for(process: &Child) {
+    let limit = Timespec::try_from(CHECK_EVERY).expect("the interval is short");
+    let waited = pidfd_open(Pid::from_child(process), PidfdFlags::empty())
+        .and_then(|end| poll(&mut [PollFd::new(&end, PollFlags::IN)], Some(&limit)));
+    if waited.is_err() {
+        thread::sleep(CHECK_EVERY);
+    }
 }
 
 /// Ends `git` and the programs that it has started, which would go on without it.
