@@ -2,6 +2,7 @@
 //!
 //! A host name is looked up here. Polls, `ssh` and `git` connect only to the addresses that were checked, or to the HTTP proxy.
 
+mod history;
 mod refs;
 mod ssh;
 mod web;
@@ -20,10 +21,13 @@ use image::{CommitError, CommitFetch, CommitLimits, Tether, proxy_for};
 use manager_server::GitAddress;
 use parking_lot::Mutex;
 use rustix::fs::{MemfdFlags, memfd_create};
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::checkout::Checkout;
+
+pub use history::KeptHistory;
 
 /// Longest poll.
 const POLL_LIMIT: Duration = Duration::from_secs(30);
@@ -55,6 +59,8 @@ pub struct GitAccess {
     pub ca: String,
     /// The addresses that the server may have; `None`: all.
     pub may_reach: Option<AddressRule>,
+    /// The earlier downloads from this repository; `None`: nothing is kept.
+    pub history: Option<KeptHistory>,
 }
 
 impl GitAccess {
@@ -200,6 +206,7 @@ pub struct Git {
     /// By server and authority.
     servers: Mutex<BTreeMap<(String, String), KnownServer>>,
     limits: CommitLimits,
+    history_room: Arc<Semaphore>,
 }
 
 impl Git {
@@ -221,6 +228,7 @@ impl Git {
             tether: Mutex::default(),
             servers: Mutex::default(),
             limits: LIMITS,
+            history_room: Arc::new(Semaphore::new(history::ROOM_KIB)),
         })
     }
 
@@ -400,6 +408,8 @@ impl Git {
             GitAddress::Ssh(place) => ssh::for_git(place, listing.peer, access, &mut memory)?,
         };
         let (folder, limits) = (tempfile::tempdir_in(&self.folder)?, self.limits);
+        let kept = access.history.clone().unwrap_or_default();
+        let (history, room) = (kept.take(&self.folder)?, self.history_room.clone());
         let dropped = CancellationToken::new();
         let _guard = dropped.clone().drop_guard();
         let download = tokio::task::spawn_blocking(move || -> Result<Checkout, CommitError> {
@@ -412,9 +422,11 @@ impl Git {
                 settings: &settings,
                 limits,
                 into: folder.path(),
+                history: history.path(),
                 cancelled: &|| dropped.is_cancelled(),
             }
             .run()?;
+            kept.keep(history, room)?;
             let mut checkout = Checkout::new(folder, submodules);
             checkout.history_gap = history_gap;
             Ok(checkout)

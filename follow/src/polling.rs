@@ -20,7 +20,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::answers::{SharedAnswer, SharedAnswers, VersionQuestion};
 use crate::builds::CommitFrontend;
-use crate::git::{AddressRule, Git, GitAccess};
+use crate::git::{AddressRule, Git, GitAccess, KeptHistory};
 use crate::pace::{self, PollEnd, PollPace};
 use crate::setback::Setback;
 use crate::up;
@@ -101,6 +101,7 @@ impl RunningWorker {
             poller,
             pace: PollPace::default(),
             answer: None,
+            history: KeptHistory::default(),
             awaited: None,
         };
         Self {
@@ -116,6 +117,7 @@ struct PollWorker {
     pace: PollPace,
     /// Keeps the last answer for the workers with the same question.
     answer: Option<Arc<SharedAnswer>>,
+    history: KeptHistory,
     /// The service for which the version of the last poll waits.
     awaited: Option<String>,
 }
@@ -171,7 +173,10 @@ impl PollWorker {
             }
             Ok(version) => {
                 self.pace.attempt(&seen, &version);
-                let deploy = self.poller.clone().deploy(seen.clone(), version.clone());
+                let deploy = self
+                    .poller
+                    .clone()
+                    .deploy(seen.clone(), version.clone(), self.history.clone());
                 let deployed = tokio::select! {
                     result = deploy => result,
                     true = self.is_overtaken(seen.clone(), &version, requests) => return PollEnd::Settled,
@@ -338,7 +343,12 @@ impl Poller {
         Client::inside(self.services.clone(), Some(credentials.user.clone()))
     }
 
-    async fn deploy(self: Arc<Self>, seen: Follow, version: String) -> Result<(), Setback> {
+    async fn deploy(
+        self: Arc<Self>,
+        seen: Follow,
+        version: String,
+        history: KeptHistory,
+    ) -> Result<(), Setback> {
         let Some(repository) = seen.repository.clone() else {
             return Ok(self.follower.update_image(&seen, &version).await?);
         };
@@ -351,7 +361,7 @@ impl Poller {
                 tokio::select! {
                     biased;
                     _ = unwanted => Err(Setback::passing("the deploy was cancelled")),
-                    result = Box::pin(self.deploy_commit(&seen, &repository, &version)) => result,
+                    result = Box::pin(self.deploy_commit(&seen, &repository, &version, history)) => result,
                 }
             })
         });
@@ -363,9 +373,13 @@ impl Poller {
         seen: &Follow,
         repository: &FollowedRepository,
         commit: &str,
+        history: KeptHistory,
     ) -> Result<(), Setback> {
         let credentials = self.follower.credentials(seen)?;
-        let access = git_access(seen, &credentials);
+        let access = GitAccess {
+            history: Some(history),
+            ..git_access(seen, &credentials)
+        };
         let mut checkout = self
             .git
             .check_out(

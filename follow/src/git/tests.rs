@@ -238,7 +238,8 @@ async fn only_a_branch_without_the_deployed_commit_is_rewritten() {
         folder.path(),
         "git branch back v1; git commit -qm three --allow-empty; git branch next",
     );
-    let (port, access) = (http_server(&folder).0, token("me:s3cret"));
+    let (port, mut access) = (http_server(&folder).0, token("me:s3cret"));
+    access.history = Some(KeptHistory::default());
     for row @ (version, reference, deployed, is_rewritten) in [
         (2, "next", "HEAD~", false),
         (2, "next", "HEAD~2", false),
@@ -255,6 +256,44 @@ async fn only_a_branch_without_the_deployed_commit_is_rewritten() {
             .await;
         assert_eq!(files.unwrap().history_gap.is_some(), is_rewritten, "{row:?}");
     }
+}
+
+#[tokio::test]
+async fn the_next_commit_downloads_only_its_changes() {
+    let (folder, mut git) = repository();
+    let address = format!("http://127.0.0.1:{}/2", http_server(&folder).0);
+    let mut access = token("me:s3cret");
+    access.history = Some(KeptHistory::default());
+    git.history_room = Arc::new(Semaphore::new(300));
+    for (change, has_page, large_packs) in [
+        (
+            "head -c 100000 /dev/urandom > zeros; git commit -qam a",
+            true,
+            "1",
+        ),
+        ("git rm -q page; git commit -qm b", false, "1"),
+        ("git reset -q --hard HEAD~", true, "1"),
+        (
+            "head -c 100000 /dev/urandom > zeros; git commit -qam c --amend",
+            true,
+            "2",
+        ),
+        (
+            "head -c 100000 /dev/urandom > zeros; git commit -qam full",
+            true,
+            "0",
+        ),
+    ] {
+        let commit = shell(folder.path(), &format!("{change}; git rev-parse HEAD"));
+        let files = git
+            .check_out(&address, "main", &commit, &[], &access)
+            .await
+            .unwrap();
+        assert_eq!(files.entry("/repository/page").is_ok(), has_page, "{change}");
+        let found = shell(&git.folder, "find . -name '*.pack' -size +50k | wc -l");
+        assert_eq!(found, large_packs, "{change}");
+    }
+    assert_eq!(git.history_room.available_permits(), 300);
 }
 
 #[tokio::test]

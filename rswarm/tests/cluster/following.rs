@@ -94,6 +94,7 @@ pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
     follow("--interval 1s")?;
     git.push(&[("app/page", "three")])?;
     page("three")?;
+    bed.ok(1, "stack unfollow shop")?;
     let checkouts = bed.host(1).data().join("checkouts");
     until("no checkout is left", PATIENCE, || {
         Ok(is(fs::read_dir(&checkouts)?.count(), 0))

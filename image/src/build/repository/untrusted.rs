@@ -16,8 +16,9 @@ const LISTED_BYTES: u64 = 512;
 const ALLOCATION_MAX: &str = "256m";
 /// The steps of the search for an ancestor, in commits. Most pushes have few, and some servers send all files of each.
 const DEPTHS: [u32; 4] = [8, 64, 512, 4096];
-/// With these, the download is one file whose size can be watched, and `git` starts no other work.
-const SETTINGS: [&str; 6] = [
+/// With these, the download is one file whose size can be watched, and `git` starts no other work. No download outlives a restart.
+const SETTINGS: [&str; 7] = [
+    "core.fsync=none",
     "fetch.unpackLimit=1",
     "fetch.recurseSubmodules=false",
     "http.followRedirects=false",
@@ -68,6 +69,9 @@ pub struct CommitFetch<'a> {
     pub limits: CommitLimits,
     /// An empty folder for the files.
     pub into: &'a Path,
+    /// The absolute path of a folder on the same disk, which gets the objects. If it has those of an earlier download, the server
+    /// sends only the changes. After an error, it is of no use.
+    pub history: &'a Path,
     /// Ends the download when it returns true.
     pub cancelled: &'a dyn Fn() -> bool,
 }
@@ -79,67 +83,100 @@ impl CommitFetch<'_> {
     /// [`CommitError`]; the folder may contain a part of the files.
     pub fn run(&self) -> Result<(Vec<PathBuf>, Option<&'static str>), CommitError> {
         use CommitError::{Interrupted, Refused};
-        self.git(&["init", "-q", "--template="], Interrupted)?;
-        // These attributes make a file much larger than its listed size.
-        fs::create_dir_all(self.into.join(".git/info"))?;
-        fs::write(
-            self.into.join(".git/info/attributes"),
-            "* -ident -working-tree-encoding\n",
-        )?;
+        let own = self.into.join(".git");
+        fs::rename(self.history, &own)?;
+        if !fs::exists(own.join("HEAD"))? {
+            self.init()?;
+        }
         self.fetch(&["--depth=1"])?;
-        let gone = |_: String| Interrupted("the server no longer has this commit".into());
-        self.git(&["cat-file", "-e", self.commit], gone)?;
         let submodules = self.check_size()?;
         self.git(&["read-tree", self.commit], Refused)?;
         self.git(&["checkout-index", "--all"], Interrupted)?;
-        let gap = match self.history_gap() {
-            Err(Refused(_)) => Some("that history is too large to search"),
-            gap => gap?,
+        let needs_search = !self.ancestors.is_empty() && !self.has_ancestor()?;
+        fs::remove_file(own.join("index"))?;
+        fs::rename(&own, self.history)?;
+        let gap = match needs_search.then(|| self.history_gap()) {
+            None => None,
+            Some(Err(Refused(_))) => Some("that history is too large to search"),
+            Some(gap) => gap?,
         };
         remove_histories(self.into, false)?;
         set_modes(self.into)?;
         Ok((submodules, gap))
     }
 
+    fn init(&self) -> Result<(), CommitError> {
+        self.git(&["init", "-q", "--template="], CommitError::Interrupted)?;
+        // These attributes make a file much larger than its listed size.
+        fs::create_dir_all(self.into.join(".git/info"))?;
+        fs::write(
+            self.into.join(".git/info/attributes"),
+            "* -ident -working-tree-encoding\n",
+        )?;
+        Ok(())
+    }
+
     fn fetch(&self, options: &[&str]) -> Result<(), CommitError> {
         let fetch = |name: &str| {
+            // The next download tells the server only of commits that have a name.
+            let names = format!("+{name}:refs/fetched/last");
             let mut arguments = vec!["fetch", "-q", "--no-tags"];
             arguments.extend_from_slice(options);
-            arguments.extend(["--", self.address, name]);
+            arguments.extend(["--", self.address, names.as_str()]);
             self.git(&arguments, CommitError::Interrupted).map(drop)
         };
         match (fetch(self.commit), self.reference) {
-            (Err(CommitError::Interrupted(_)), Some(name)) => fetch(name),
+            (Err(CommitError::Interrupted(_)), Some(name)) => {
+                fetch(name)?;
+                let gone =
+                    |_: String| CommitError::Interrupted("the server no longer has this commit".into());
+                self.git(&["cat-file", "-e", self.commit], gone).map(drop)
+            }
             (result, _) => result,
         }
     }
 
-    /// Says why no ancestor was found. A commit names its parents, so the push of a single one needs no further download.
-    fn history_gap(&self) -> Result<Option<&'static str>, CommitError> {
+    /// Searches the downloaded commits. A commit names its parents, so the push of a single one needs no further download.
+    fn has_ancestor(&self) -> Result<bool, CommitError> {
         let is_ancestor = |id: &[u8]| self.ancestors.iter().any(|known| known.as_bytes() == id);
-        if self.ancestors.is_empty() || is_ancestor(self.commit.as_bytes()) {
-            return Ok(None);
-        }
-        let mut depths = DEPTHS.into_iter();
-        loop {
-            // The lines of messages are indented.
-            let commits = self.git(
-                &["rev-list", "--header", self.commit, "--"],
-                CommitError::Interrupted,
-            )?;
-            for line in BufReader::new(commits).split(b'\n') {
-                if line?.strip_prefix(b"parent ").is_some_and(is_ancestor) {
-                    return Ok(None);
-                }
+        // The lines of messages are indented.
+        let commits = self.git(
+            &["rev-list", "--header", self.commit, "--"],
+            CommitError::Interrupted,
+        )?;
+        for line in BufReader::new(commits).split(b'\n') {
+            if line?.strip_prefix(b"parent ").is_some_and(is_ancestor) {
+                return Ok(true);
             }
-            if !fs::exists(self.into.join(".git/shallow"))? {
+        }
+        Ok(is_ancestor(self.commit.as_bytes()))
+    }
+
+    /// Downloads older commits, and says why no ancestor was found. They come without files, so they stay out of [`Self::history`].
+    fn history_gap(&self) -> Result<Option<&'static str>, CommitError> {
+        self.init()?;
+        let (shallow, objects) = (self.into.join(".git/shallow"), self.history.join("objects"));
+        fs::write(&shallow, format!("{}\n", self.commit))?;
+        fs::write(
+            self.into.join(".git/objects/info/alternates"),
+            objects.as_os_str().as_bytes(),
+        )?;
+        // The steps share the limit of one download.
+        let limits = CommitLimits {
+            bytes: self.limits.bytes / DEPTHS.len() as u64,
+            ..self.limits
+        };
+        let step = Self { limits, ..*self };
+        for depth in DEPTHS {
+            step.fetch(&[format!("--depth={depth}").as_str(), "--filter=tree:0"])?;
+            if self.has_ancestor()? {
+                return Ok(None);
+            }
+            if !fs::exists(&shallow)? {
                 return Ok(Some("the branch was rewritten"));
             }
-            let Some(depth) = depths.next() else {
-                return Ok(Some("the branch was rewritten, or has thousands of new commits"));
-            };
-            self.fetch(&[format!("--depth={depth}").as_str(), "--filter=tree:0"])?;
         }
+        Ok(Some("the branch was rewritten, or has thousands of new commits"))
     }
 
     /// Checks the size of the commit before a file is written. Returns its submodules.
@@ -191,10 +228,14 @@ impl CommitFetch<'_> {
             .arg(format!("include.path={}", self.settings))
             .args(arguments)
             .current_dir(self.into);
-        let is_too_large = || {
+        let packed = || {
             let packs = files::entries_in(self.into.join(".git/objects/pack")).unwrap_or_default();
             let sizes = packs.iter().filter_map(|pack| Some(pack.metadata().ok()?.len()));
-            sizes.sum::<u64>() > self.limits.bytes
+            sizes.sum::<u64>()
+        };
+        let earlier = packed();
+        let is_too_large = || {
+            packed().saturating_sub(earlier) > self.limits.bytes
                 || output
                     .metadata()
                     .is_ok_and(|list| list.len() > self.limits.files * LISTED_BYTES)
