@@ -174,7 +174,7 @@ fn setting(section: &str, name: &str, value: &str) -> String {
 struct KnownServer {
     since: Instant,
     addresses: Vec<IpAddr>,
-    client: Option<reqwest::Client>,
+    client: Option<web::WebServer>,
 }
 
 /// Looks up a server. The result is empty if only its proxy can do so.

@@ -85,6 +85,7 @@ fn serve_http(stream: impl Read + Write, folder: &Path) -> Option<()> {
                     .args(["upload-pack", "--stateless-rpc"])
                     .env("GIT_PROTOCOL", format!("version={version}"));
                 let kind = if request.is_empty() {
+                    fs::write(folder.join("greeted"), "").ok()?;
                     command.arg("--advertise-refs");
                     body.extend_from_slice(b"001e# service=git-upload-pack\n0000");
                     "advertisement"
@@ -163,8 +164,9 @@ async fn http_polls_keep_their_connection_and_failures_say_whether_they_pass() {
         |path: &str| format!("http://127.0.0.1:{port}/{path}"),
         token("me:s3cret\n"),
     );
-    for _ in 0..5 {
+    for round in 0..5 {
         git.commit_of(&at("2"), "main", &access).await.unwrap();
+        assert_eq!(fs::remove_file(folder.path().join("greeted")).is_ok(), round == 0);
     }
     assert!(connections.load(Ordering::SeqCst) <= 2);
     for path in ["0", "renamed"] {

@@ -1,5 +1,6 @@
 //! Reaches a repository over HTTP. A poll starts no process.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -10,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use image::{ServerVerifier, proxy_for};
 use manager_server::GitAddress;
+use parking_lot::Mutex;
 use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, Response, Url};
 use rustls::pki_types::CertificateDer;
@@ -24,8 +26,16 @@ const REDIRECTS_MAX: usize = 5;
 /// Most idle connections to one server.
 const IDLE_MAX: usize = 4;
 
+/// The connections to one server. They are replaced after [`SERVER_KEPT`].
+#[derive(Clone)]
+pub(super) struct WebServer {
+    client: Client,
+    /// The repositories that gave their last answer in version 2, without a redirect. Their next poll needs only one request.
+    greeted: Arc<Mutex<BTreeSet<Url>>>,
+}
+
 /// Creates a client that connects only to these addresses, or to the proxy of the daemon.
-pub(super) fn client(host: &str, addresses: &[IpAddr], ca: &str) -> Result<Client, GitError> {
+pub(super) fn client(host: &str, addresses: &[IpAddr], ca: &str) -> Result<WebServer, GitError> {
     let mut verifier = ServerVerifier::of_system();
     let certificates = CertificateDer::pem_slice_iter(ca.as_bytes()).map_while(Result::ok);
     let trusted = certificates
@@ -52,7 +62,7 @@ pub(super) fn client(host: &str, addresses: &[IpAddr], ca: &str) -> Result<Clien
         }
     });
     let addresses: Vec<_> = addresses.iter().map(|ip| SocketAddr::new(*ip, 0)).collect();
-    resolver::http_client()
+    let client = resolver::http_client()
         .resolve_to_addrs(host, &addresses)
         .tls_backend_preconfigured(tls)
         .proxy(reqwest::Proxy::custom(proxy_for))
@@ -63,7 +73,11 @@ pub(super) fn client(host: &str, addresses: &[IpAddr], ca: &str) -> Result<Clien
         // Some servers show their web pages to all other programs.
         .user_agent(concat!("git/2 rswarm/", env!("CARGO_PKG_VERSION")))
         .build()
-        .map_err(no_answer)
+        .map_err(no_answer)?;
+    Ok(WebServer {
+        client,
+        greeted: Arc::default(),
+    })
 }
 
 /// The user and token for basic authentication, encoded.
@@ -150,7 +164,7 @@ async fn body(mut response: Response) -> Result<Vec<u8>, GitError> {
 
 /// Asks for the references with these names. An older server sends all.
 pub(super) async fn list(
-    client: &Client,
+    server: &WebServer,
     url: &Url,
     names: &[String],
     access: &GitAccess,
@@ -160,27 +174,52 @@ pub(super) async fn list(
             "the secret has several lines: HTTP needs a token, and a deploy key needs an SSH address",
         ));
     }
-    let below = |url: &Url, rest: &str| format!("{}/{rest}", url.as_str().trim_end_matches('/'));
-    let response = send(
-        client.get(below(url, "info/refs?service=git-upload-pack")),
-        access,
-    )
-    .await?;
+    let client = &server.client;
+    let ask = |at: &Url| {
+        client
+            .post(below(at, "git-upload-pack"))
+            .header("content-type", "application/x-git-upload-pack-request")
+            .body(refs::request(names))
+    };
+    let is_greeted = server.greeted.lock().remove(url);
+    // After a failure, the greeting finds the new place of the repository, or the cause.
+    if is_greeted
+        && let Ok(response) = send(ask(url), access).await
+        && response.url().as_str() == below(url, "git-upload-pack")
+        && let Ok(listing) = listing_of(response, url).await
+    {
+        server.greeted.lock().insert(url.clone());
+        return Ok(listing);
+    }
+    let greeting = below(url, "info/refs?service=git-upload-pack");
+    let response = send(client.get(&greeting), access).await?;
+    let is_direct = response.url().as_str() == greeting;
+    let mut place = url.clone();
+    place.set_path(response.url().path().trim_end_matches("/info/refs"));
+    let mut listing = listing_of(response, &place).await?;
+    if refs::lines(&listing.packets)?.contains(&"version 2") {
+        listing = listing_of(send(ask(&place), access).await?, &place).await?;
+        if is_direct {
+            server.greeted.lock().insert(url.clone());
+        }
+    }
+    Ok(listing)
+}
+
+fn below(url: &Url, rest: &str) -> String {
+    format!("{}/{rest}", url.as_str().trim_end_matches('/'))
+}
+
+/// Reads an answer, and checks that it is whole.
+async fn listing_of(response: Response, url: &Url) -> Result<RefListing, GitError> {
     let peer = response
         .remote_addr()
         .ok_or_else(|| GitError::passing("the connection has ended"))?;
-    let mut url = url.clone();
-    url.set_path(response.url().path().trim_end_matches("/info/refs"));
-    let mut packets = body(response).await?;
-    if refs::lines(&packets)?.contains(&"version 2") {
-        let request = client
-            .post(below(&url, "git-upload-pack"))
-            .header("content-type", "application/x-git-upload-pack-request");
-        packets = body(send(request.body(refs::request(names)), access).await?).await?;
-    }
+    let packets = body(response).await?;
+    refs::lines(&packets)?;
     Ok(RefListing {
         packets,
-        address: GitAddress::Web(url),
+        address: GitAddress::Web(url.clone()),
         peer: peer.ip(),
     })
 }
