@@ -2,6 +2,7 @@
 //!
 //! `cargo bench --bench cluster` prints one JSON object at the end; figures are of one run, ratios where they compare.
 //! Needs root, as daemons do. `--only NAME` runs one part: writes, tokens, failover, follow, reconnect, flap or large.
+//! `RSWARM=PATH` measures another program. A release ignores the slower syncs of the part `writes`.
 //!
 //! The part `large` takes `--agents 5000`, `--tasks 100000` and `--replicas 1000` (tasks of each service). Lists such as
 //! `--agents 500,5000 --tasks 10000,100000` measure several sizes.

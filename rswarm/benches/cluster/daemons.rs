@@ -9,9 +9,13 @@ use proto::control::{self, GetInfoRequest};
 use proto::{channel, types};
 use tonic::transport::Channel;
 
-pub(crate) const RSWARM: &str = env!("CARGO_BIN_EXE_rswarm");
 /// Nothing in here takes longer.
 pub(crate) const LIMIT: Duration = Duration::from_secs(120);
+
+/// The program that is measured.
+pub(crate) fn program() -> PathBuf {
+    std::env::var_os("RSWARM").map_or(env!("CARGO_BIN_EXE_rswarm").into(), PathBuf::from)
+}
 
 pub(crate) struct Daemon {
     name: String,
@@ -43,7 +47,7 @@ impl Daemon {
             .open(dir.join("log"))
             .unwrap();
         #[allow(clippy::disallowed_methods, reason = "a bench starts the real binary")]
-        Command::new(RSWARM)
+        Command::new(program())
             .arg("-H")
             .arg(dir.join("sock"))
             .args(["daemon", "--hostname", name, "--dataplane", name, "--data-dir"])
@@ -73,7 +77,7 @@ impl Daemon {
 
     pub(crate) fn cli(&self, args: &[&str]) -> String {
         #[allow(clippy::disallowed_methods, reason = "a bench runs the real command line")]
-        let output = Command::new(RSWARM)
+        let output = Command::new(program())
             .arg("-H")
             .arg(self.socket())
             .args(args)
@@ -152,7 +156,7 @@ impl Drop for Daemon {
     fn drop(&mut self) {
         // So that it takes its namespaces down; then it is ended whatever became of that.
         #[allow(clippy::disallowed_methods, reason = "a bench runs the real command line")]
-        let _ = Command::new(RSWARM)
+        let _ = Command::new(program())
             .arg("-H")
             .arg(self.socket())
             .args(["swarm", "leave", "--force"])

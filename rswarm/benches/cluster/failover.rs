@@ -1,6 +1,5 @@
 //! How long a write waits when the leader of three managers is killed, cut off or stopped. Each manager has a network namespace.
 
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use hosts::{Host, Hosts};
@@ -9,7 +8,7 @@ use proto::control::GetInfoRequest;
 use proto::control::control_client::ControlClient;
 use tonic::transport::Channel;
 
-use crate::daemons::{LIMIT, RSWARM, config, percentile};
+use crate::daemons::{LIMIT, config, percentile, program};
 
 /// Leaders that are lost in each way.
 const ROUNDS: u32 = 20;
@@ -42,7 +41,7 @@ const LOSSES: [(Loss, &str, &str, &str); 3] = [
 
 /// Makes a cluster whose first host leads.
 pub(crate) async fn three_managers() -> Hosts {
-    let hosts = Hosts::make(Path::new(RSWARM), 3, "info,openraft=error").unwrap();
+    let hosts = Hosts::make(&program(), 3, "info,openraft=error").unwrap();
     let first = hosts.host(1);
     cli(first, &["swarm", "init"]);
     let token = cli(first, &["swarm", "join-token", "-q", "manager"]);

@@ -12,9 +12,12 @@ use crate::failover::{cli, three_managers};
 use crate::git_http::HttpRepository;
 
 const ROUNDS: u32 = 7;
-const IDLE_STACKS: u32 = 200;
+const IDLE_STACKS: usize = 200;
 /// The default interval, so each stack polls once in a measurement.
 const IDLE_TIME: Duration = Duration::from_secs(60);
+const FLOOR_TIME: Duration = Duration::from_secs(30);
+/// Time in which the daemon ends the work of the last deploy.
+const REST: Duration = Duration::from_secs(5);
 
 const PROJECT: &str = "
 services:
@@ -73,25 +76,49 @@ pub(crate) async fn measure() -> Vec<(&'static str, f64)> {
     let (by_hand, pushed) = (percentile(&mut by_hand, 0.5), percentile(&mut pushed, 0.5));
     println!("three hosts serve a push after {pushed:.2} s plus the interval, and `up` after {by_hand:.2} s");
 
-    let names = Vec::from_iter((0..IDLE_STACKS).map(|n| format!("idle{n}")));
-    for name in &names {
-        cli(
-            leader,
-            &["stack", "follow", &format!("{}#main:idle", git.url(name)), name],
-        );
-    }
-    let with = cpu_percent(leader).await;
-    for name in &names {
-        cli(leader, &["stack", "unfollow", name]);
-    }
-    let without = cpu_percent(leader).await;
+    let (floor, with) = idle(leader, &git).await;
     println!(
-        "the leader takes {with:.2} % of a CPU while {IDLE_STACKS} stacks follow, and {without:.2} % while they do not"
+        "the leader takes {with:.2} % of a CPU while {IDLE_STACKS} stacks follow, and {floor:.2} % without these stacks"
     );
     vec![
         ("push_over_up", pushed / by_hand),
-        ("follow_200_cpu_percent", with - without),
+        ("follow_200_cpu_percent", with - floor),
+        ("follow_200_leader_cpu_percent", with),
+        ("follow_floor_cpu_percent", floor),
     ]
+}
+
+/// Returns the leader's share of a CPU while nothing follows, and with the idle stacks.
+async fn idle(leader: &Host, git: &HttpRepository) -> (f64, f64) {
+    cli(leader, &["stack", "unfollow", "shop"]);
+    let floor = cpu_percent(leader, FLOOR_TIME).await;
+    // Only the first deploys would download this file, and they are not measured.
+    git.push(&[("busybox", "")]).unwrap();
+    for n in 0..IDLE_STACKS {
+        let name = format!("idle{n}");
+        cli(
+            leader,
+            &[
+                "stack",
+                "follow",
+                "-d",
+                &format!("{}#main:idle", git.url(&name)),
+                &name,
+            ],
+        );
+    }
+    let all_follow = || {
+        let states = cli(leader, &["follow", "ls", "--format", "{{.State}}"]);
+        states.lines().filter(|state| *state == "following").count() == IDLE_STACKS
+    };
+    let began = Instant::now();
+    while !all_follow() {
+        assert!(began.elapsed() < LIMIT, "{}", cli(leader, &["follow", "ls"]));
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    let with = cpu_percent(leader, IDLE_TIME).await;
+    assert!(all_follow(), "{}", cli(leader, &["follow", "ls"]));
+    (floor, with)
 }
 
 /// Types a line on the leader. Returns the seconds until the task of each host has the page.
@@ -126,7 +153,7 @@ async fn served_after(hosts: &Hosts, folder: &Path, line: &str, port: u16, page:
 }
 
 /// The share of one CPU that a daemon and its ended children take.
-async fn cpu_percent(host: &Host) -> f64 {
+async fn cpu_percent(host: &Host, time: Duration) -> f64 {
     let hundredths = || -> f64 {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", host.pid().unwrap())).unwrap();
         let fields = stat.rsplit_once(") ").unwrap().1.split(' ');
@@ -136,7 +163,8 @@ async fn cpu_percent(host: &Host) -> f64 {
             .map(|field| field.parse::<f64>().unwrap())
             .sum()
     };
+    tokio::time::sleep(REST).await;
     let before = hundredths();
-    tokio::time::sleep(IDLE_TIME).await;
-    (hundredths() - before) / IDLE_TIME.as_secs_f64()
+    tokio::time::sleep(time).await;
+    (hundredths() - before) / time.as_secs_f64()
 }
