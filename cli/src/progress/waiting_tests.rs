@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use model::Timestamp;
-use model::object::{Activity, ContainerStatus, Meta, RouteHandover, Service, Task};
+use model::object::{
+    Activity, ContainerStatus, Meta, Node, NodeDescription, NodeIdentity, NodeSpec, NodeStatus,
+    RouteHandover, Service, Task,
+};
 use model::spec::{Dependency, RestartCondition, Route, ServiceSpec, TaskPort};
 use model::task_state::{DesiredState, TaskState};
 
@@ -408,5 +411,45 @@ fn a_wanted_task_on_a_disconnected_node_is_unconfirmed() {
     for (away, is_named) in [(1, false), (2, true)] {
         let nodes = BTreeMap::from([(NodeId(away), "host".to_owned())]);
         assert_eq!(followed.find_unconfirmed(&nodes).is_some(), is_named);
+    }
+}
+
+#[test]
+fn up_waits_while_all_tasks_of_a_service_are_on_silent_nodes() {
+    let db = services((Any, 0), None).remove(0);
+    let target = Target {
+        service: "db",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    let output = ProgressOutput::Quiet;
+    let mut waiting = Waiting::new([(db.id, &target)].into(), &output, OnCrashes::GiveUp);
+    let mut only = task(&db, 0, Running, 0);
+    let mut node = Node {
+        id: NodeId(1),
+        meta: Meta::default(),
+        spec: NodeSpec::default(),
+        description: NodeDescription::default(),
+        status: NodeStatus::default(),
+        identity: NodeIdentity::default(),
+    };
+    if let Object::Task(task) = &mut only {
+        Arc::make_mut(task).node = Some(node.id);
+    }
+    assert!(
+        waiting
+            .apply(true, vec![only, Object::Service(Arc::new(db))], &[])
+            .is_ok()
+    );
+    for (state, code) in [
+        (NodeState::Disconnected, None),
+        (NodeState::Down, None),
+        (NodeState::Ready, Some(0)),
+    ] {
+        node.status.state = state;
+        waiting.apply_nodes(&[Object::Node(Arc::new(node.clone()))]);
+        waiting.pass_time(Instant::now());
+        assert_eq!(waiting.result().map(|waited| waited.code), code);
     }
 }
