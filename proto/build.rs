@@ -19,6 +19,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "follows",
         "audit",
         "usage",
+        "problems",
         "volumes",
         "copies",
         "dispatch",

@@ -41,6 +41,13 @@ pub use switches::parse;
 /// Any command that calls a daemon.
 pub struct Command(Box<command::Command>);
 
+impl Command {
+    /// The exit code for the errors of this command, if it is not the usual one.
+    pub fn error_code(&self) -> Option<u8> {
+        matches!(*self.0, command::Command::Status(_)).then_some(command::status::CANNOT_TELL)
+    }
+}
+
 impl FromArgMatches for Command {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         command::Command::from_arg_matches(matches).map(|command| Self(Box::new(command)))

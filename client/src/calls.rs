@@ -17,6 +17,7 @@ use proto::control::control_client::ControlClient;
 use proto::control::follows_client::FollowsClient;
 use proto::control::logins_client::LoginsClient;
 use proto::control::policies_client::PoliciesClient;
+use proto::control::problems_client::ProblemsClient;
 use proto::control::tokens_client::TokensClient;
 use proto::control::usage_client::UsageClient;
 use proto::control::volumes_client::VolumesClient;
@@ -389,6 +390,11 @@ impl<E: CallError> Client<E> {
     /// Returns a client for calls about the past use of services and nodes.
     pub fn usage(&self) -> UsageClient<Transport> {
         UsageClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// Returns a client for the list of problems.
+    pub(crate) fn problems(&self) -> ProblemsClient<Transport> {
+        ProblemsClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
     }
 
     /// Returns a client for calls about the copies of volumes.

@@ -31,6 +31,7 @@ pub mod build_requests;
 pub mod images;
 pub mod logs;
 pub mod nodes;
+pub mod problems;
 pub mod process_table;
 pub mod routes;
 pub mod stack;

@@ -224,7 +224,7 @@ mod tests {
         assert_eq!(
             names.join(" "),
             "CompareStack DescribeVolumes DiskUse Events FindContainer Get GetInfo InspectContainer InspectImage InspectProxy List ListClusterVolumes \
-             ListContainers ListHostNetworks ListImages ListRoutes ListVolumes ServiceHistory ServiceWhy StackHistory Stats Top \
+             ListContainers ListHostNetworks ListImages ListProblems ListRoutes ListVolumes ServiceHistory ServiceWhy StackHistory Stats Top \
              UsageHistory VolumeHistory Watch"
         );
     }

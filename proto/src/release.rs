@@ -23,6 +23,7 @@ const LATER_CALLS: &[(&str, Level)] = &[
     ("/rswarm.control.Follows/", Level::FOLLOW),
     ("/rswarm.control.Logins/", Level::ACCESS),
     ("/rswarm.control.Policies/", Level::ACCESS),
+    ("/rswarm.control.Problems/", Level::FOLLOW),
     ("/rswarm.control.Tokens/", Level::ACCESS),
     ("/rswarm.control.Usage/", Level::ACCESS),
     ("/rswarm.control.Volumes/", Level::COPIES),

@@ -367,6 +367,10 @@ impl Classified for types::Access {
 }
 
 classify! {
+    control::ListProblemsReply { problems, restarts }
+    control::ListedProblem { kind, subject, is_critical, summary, cause, since_ms, affected, more_affected, command }
+    control::ProblemObject { kind, name, stack }
+    control::RecentRestarts { service, count, first_ms, last_ms }
     control::UsageHistoryReply { step_ms, first_ms, points }
     control::UsagePoint { is_known, cpus, memory_bytes, requests_per_second, errors_per_second }
 }

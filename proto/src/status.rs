@@ -11,6 +11,8 @@ pub const NODE: &str = "rswarm-node";
 pub const OPERATOR: &str = "rswarm-operator";
 /// Key of the gRPC metadata that tells the client to try the same request again.
 pub const RETRY: &str = "rswarm-retry";
+/// Key of the metadata that marks the error of a manager which has waited in vain for a leader or a quorum.
+pub const NO_LEADER: &str = "rswarm-no-leader";
 /// Key of the gRPC metadata by which a client accepts the last known state if there is no quorum.
 pub const ACCEPT_OLD: &str = "rswarm-accept-old";
 /// Key of the gRPC metadata that marks an error as one of the caller's token. A registry or a wrong key cause the same code.

@@ -23,7 +23,7 @@ const SOCKET: &str = "/run/rswarm/rswarm.sock";
 #[command(
     name = "rswarm",
     version,
-    after_help = "Exit codes: 0 success, 1 failure, 2 rolled back, 3 paused, 4 timed out, 5 a preview found changes, 70 internal error of the daemon, 74 the daemon cannot write its log, 125 wrong usage, 130 interrupted; exec and run exit with the code of their command."
+    after_help = "Exit codes: 0 success, 1 failure, 2 rolled back, 3 paused, 4 timed out, 5 a preview found changes, 70 internal error of the daemon, 74 the daemon cannot write its log, 125 wrong usage, 130 interrupted; exec and run exit with the code of their command, and status has the codes of monitors."
 )]
 struct Cli {
     /// Socket of the daemon, ssh://[USER@]HOST[:PORT] for the daemon of another host, or https://HOST:PORT with the token in
@@ -101,6 +101,10 @@ fn main() -> ExitCode {
         Err(e) => return cli::fail(&Fail::new(format!("start: {e}"))),
     };
     let daemon = matches!(cli.command, Command::Daemon(_));
+    let error_code = match &cli.command {
+        Command::Ask(command) => command.error_code(),
+        _ => None,
+    };
     let result = runtime.block_on(run(cli));
     if !daemon {
         // A thread may be reading standard input, and would be waited for until somebody types.
@@ -108,7 +112,10 @@ fn main() -> ExitCode {
     }
     match result {
         Ok(code) => ExitCode::from(code),
-        Err(error) => cli::fail(&error),
+        Err(error) => {
+            let usual = cli::fail(&error);
+            error_code.map_or(usual, ExitCode::from)
+        }
     }
 }
 

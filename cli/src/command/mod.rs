@@ -38,6 +38,7 @@ pub(crate) mod service_flags;
 pub(crate) mod service_list;
 pub(crate) mod stack;
 pub(crate) mod stats;
+pub(crate) mod status;
 pub(crate) mod swarm;
 pub(crate) mod system;
 mod token;
@@ -55,6 +56,7 @@ pub(crate) enum Command {
     Up(Box<up::UpArgs>),
     Down(up::DownArgs),
     Compose(Box<compose::ComposeArgs>),
+    Status(status::Args),
     Console(console::Args),
     /// Manage the cluster
     #[command(subcommand)]
@@ -168,6 +170,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Up(a) => up::up(client, a.project.options()?, a.options).await,
         Command::Down(a) => compose::down(client, a.project.options()?, a.options).await,
         Command::Compose(a) => Box::pin(compose::run(client, *a)).await,
+        Command::Status(a) => status::run(client, a).await,
         Command::Console(a) => console::run(client, a).await,
         Command::Swarm(c) => swarm::run(client, c).await,
         Command::Info(a) => swarm::info(client, a).await,

@@ -80,6 +80,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("ListRoutes", "route ls"),
     ("InspectProxy", "route check"),
     ("ListPolicies", "policy ls"),
+    ("ListProblems", "status"),
     ("UsageHistory", "console"),
     ("ListLoginProviders", LOGIN),
     ("BeginLogin", LOGIN),

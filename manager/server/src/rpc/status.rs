@@ -3,6 +3,7 @@
 use manager_core::{FindError, Refusal, RefusalKind};
 use proto::status;
 use tonic::Status;
+use tonic::metadata::MetadataValue;
 
 use crate::ca::CaError;
 use crate::leader::write_queue::WriteError;
@@ -48,10 +49,14 @@ impl From<ProposeError> for Status {
             ProposeError::NotLeader { .. } | ProposeError::Unknown => {
                 status::may_retry(Self::unavailable(text))
             }
-            ProposeError::NoQuorum { .. }
-            | ProposeError::NoLeader { .. }
-            | ProposeError::DiskFull { .. }
-            | ProposeError::Stopped { .. } => Self::unavailable(text),
+            ProposeError::NoQuorum { .. } | ProposeError::NoLeader { .. } => {
+                let mut error = Self::unavailable(text);
+                error
+                    .metadata_mut()
+                    .insert(status::NO_LEADER, MetadataValue::from_static("1"));
+                error
+            }
+            ProposeError::DiskFull { .. } | ProposeError::Stopped { .. } => Self::unavailable(text),
         }
     }
 }

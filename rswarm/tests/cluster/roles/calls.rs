@@ -91,6 +91,8 @@ fn reads(aim: &Aim) -> Vec<Row> {
         row("CompareStack", In(Read), m!(c::CompareStackRequest { namespace: stack, point: first }), "KEY="),
         row("ListRoutes", Any(Read), (), "shop.test"),
         row("ListClusterVolumes", Any(Read), (), "shop_data"),
+        row("ListProblems", Any(Read), (), ""),
+        row("ListProblems", In(Read), m!(c::ListProblemsRequest { stack: stack }), ""),
         row("UsageHistory", In(Read), m!(c::UsageHistoryRequest { kind: Kind::Service, reference: name("web") }), ""),
         row("ListAudit", Any(Operate), (), "shop"),
         row("ListPolicies", Any(Read), (), ""),

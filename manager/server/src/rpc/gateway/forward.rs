@@ -19,6 +19,8 @@ use crate::rpc::writes::{REQUEST, RequestOrigin};
 
 /// Maximum time that a write request waits for a leader. Several elections fit into this time.
 const WRITE_LIMIT: Duration = Duration::from_secs(15);
+/// The call for which a missing leader is an answer, and the time that it waits for one. An election takes less.
+const HURRIED_CALL: (&str, Duration) = ("/rswarm.control.Problems/ListProblems", Duration::from_secs(5));
 /// The calls that wait until a node has read a repository of backups, and the time in which the leader answers them.
 const SLOW_CALLS: ([&str; 2], Duration) = (
     [
@@ -136,6 +138,11 @@ impl Gateway {
         let content = [token.as_bytes(), parts.uri.path().as_bytes(), &body];
         let id = identify(parts.headers.get(REQUEST), content)?;
         parts.headers.insert(REQUEST, id);
+        let limit = if parts.uri.path() == HURRIED_CALL.0 {
+            HURRIED_CALL.1
+        } else {
+            WRITE_LIMIT
+        };
         let began = Instant::now();
         loop {
             let cluster = self.manager.require_cluster()?;
@@ -163,12 +170,10 @@ impl Gateway {
                 return Ok(answer);
             }
             // The role has already changed, so the next attempt starts at once.
-            if *log.role().borrow() != role && began.elapsed() < WRITE_LIMIT {
+            if *log.role().borrow() != role && began.elapsed() < limit {
                 continue;
             }
-            if let Err(error) = log.wait_before_retry(role, began, WRITE_LIMIT).await {
-                return Err(Status::unavailable(error.to_string()));
-            }
+            log.wait_before_retry(role, began, limit).await?;
         }
     }
 }

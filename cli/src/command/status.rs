@@ -1,0 +1,185 @@
+//! `status`: shows the problems of the cluster, and tells a monitor by its exit code.
+
+use std::time::Duration;
+
+use client::problems::{self, severity};
+use client::{time, words};
+use proto::control::ListedProblem;
+use serde_json::{Value, json};
+
+use crate::client::{Client, Fail};
+use crate::render::{self, ListArgs, one_line};
+use crate::terminal_text::escape;
+
+/// The exit code for every error. Monitors read 1 as a warning.
+pub(crate) const CANNOT_TELL: u8 = 3;
+/// Time limit for the answer of the daemon. Many monitors end a check after 10 s.
+const ANSWER_LIMIT: Duration = Duration::from_secs(9);
+/// Maximum number of affected objects that the text names for one problem.
+const NAMED_MAX: usize = 8;
+const COLUMNS: [(&str, &str); 4] = [
+    ("SEVERITY", "Severity"),
+    ("SINCE", "Since"),
+    ("PROBLEM", "Summary"),
+    ("RUN", "Command"),
+];
+
+/// Show the problems of the cluster, each with its cause and the command that helps
+#[derive(clap::Args)]
+#[command(
+    after_help = "Exit codes: 0 no problem, 1 only warnings, 2 a critical problem, 3 the command cannot tell. \
+                  Fields of templates: Kind, Subject, Severity, Summary, Cause, Since, Affected, MoreAffected, Command."
+)]
+pub(crate) struct Args {
+    /// Show only problems that affect this stack
+    #[arg(value_name = "STACK")]
+    stack: Option<String>,
+    /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<String>,
+    /// Print only the first line, which counts the problems and names the most severe one
+    #[arg(long, short, conflicts_with = "format")]
+    quiet: bool,
+}
+
+pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
+    let answer = tokio::time::timeout(ANSWER_LIMIT, problems::list(client, args.stack.as_deref())).await;
+    let silent = |_| {
+        Fail::new(format!(
+            "the daemon has not listed the problems within {} s: ask another manager, or run `systemctl status rswarm` on its host",
+            ANSWER_LIMIT.as_secs()
+        ))
+    };
+    let all = answer.map_err(silent)??.problems;
+    if args.format.is_some() {
+        let how = ListArgs {
+            format: args.format,
+            ..ListArgs::default()
+        };
+        render::list(&all.iter().map(row).collect::<Vec<_>>(), &COLUMNS, &how)?;
+    } else {
+        let mut text = headline(&all);
+        if !args.quiet {
+            text.extend(all.iter().map(paragraph));
+        }
+        // A reader that takes only the first line must not change the exit code.
+        render::text(&escape(&text));
+    }
+    Ok(exit_code(&all))
+}
+
+fn exit_code(all: &[ListedProblem]) -> u8 {
+    all.iter()
+        .map(|problem| 1 + u8::from(problem.is_critical))
+        .max()
+        .unwrap_or(0)
+}
+
+/// The line that monitors show.
+fn headline(all: &[ListedProblem]) -> String {
+    let Some(worst) = all.first() else {
+        return "OK: no problems\n".into();
+    };
+    let more = match all.len() - 1 {
+        0 => String::new(),
+        1 => " (and 1 more problem)".into(),
+        more => format!(" (and {more} more problems)"),
+    };
+    format!(
+        "{}: {}{more}\n",
+        severity(worst).to_uppercase(),
+        one_line(&worst.summary)
+    )
+}
+
+fn paragraph(problem: &ListedProblem) -> String {
+    let began = match problem.since_ms {
+        0 => String::new(),
+        ms => time::ago(ms).to_lowercase(),
+    };
+    let others = problem
+        .affected
+        .iter()
+        .filter(|object| object.name != problem.subject);
+    let mut names = others.map(|object| format!("{} {}", object.kind, object.name));
+    let named: Vec<String> = names.by_ref().take(NAMED_MAX).collect();
+    let more = u32::try_from(names.count())
+        .unwrap_or(u32::MAX)
+        .saturating_add(problem.more_affected);
+    let mut text = format!("\n{:<11}{}\n", severity(problem), one_line(&problem.summary));
+    for (label, value) in [
+        ("Began:", &began),
+        ("Cause:", &problem.cause),
+        ("Affects:", &words::names(named, more)),
+        ("Run:", &problem.command),
+    ] {
+        if !value.is_empty() {
+            text.push_str(&format!("  {label:<9}{}\n", one_line(value)));
+        }
+    }
+    text
+}
+
+fn row(problem: &ListedProblem) -> Value {
+    let affected: Vec<Value> = (problem.affected.iter())
+        .map(|object| json!({"Kind": object.kind, "Name": object.name, "Stack": object.stack}))
+        .collect();
+    json!({
+        "Kind": problem.kind,
+        "Subject": problem.subject,
+        "Severity": severity(problem),
+        "Summary": problem.summary,
+        "Cause": problem.cause,
+        "Since": (problem.since_ms > 0).then(|| time::shown(problem.since_ms)),
+        "Affected": affected,
+        "MoreAffected": problem.more_affected,
+        "Command": problem.command,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::control::ProblemObject;
+
+    use super::*;
+
+    fn lost_host(is_critical: bool) -> ListedProblem {
+        let object = |kind: &str, name: &str| ProblemObject {
+            kind: kind.into(),
+            name: name.into(),
+            stack: String::new(),
+        };
+        ListedProblem {
+            is_critical,
+            subject: "h3".into(),
+            summary: "Node h3\nis down".into(),
+            affected: vec![object("node", "h3"), object("service", "db")],
+            more_affected: 2,
+            command: "rswarm node ps h3".into(),
+            ..ListedProblem::default()
+        }
+    }
+
+    #[test]
+    fn the_first_line_and_the_exit_code_follow_the_most_severe_problem() {
+        for (all, code, line) in [
+            (vec![], 0, "OK: no problems\n"),
+            (vec![lost_host(false)], 1, "WARNING: Node h3 is down\n"),
+            (
+                vec![lost_host(true), lost_host(false)],
+                2,
+                "CRITICAL: Node h3 is down (and 1 more problem)\n",
+            ),
+        ] {
+            assert_eq!((exit_code(&all), headline(&all).as_str()), (code, line));
+        }
+    }
+
+    #[test]
+    fn a_paragraph_has_no_empty_field() {
+        assert_eq!(
+            paragraph(&lost_host(true)),
+            "\ncritical   Node h3 is down\n  Affects: service db and 2 more\n  Run:     rswarm node ps h3\n"
+        );
+    }
+}
