@@ -18,6 +18,7 @@ pub mod spec;
 mod done;
 pub mod job;
 pub mod object;
+pub mod problem;
 pub mod route_ports;
 pub mod task_state;
 

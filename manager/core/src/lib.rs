@@ -8,6 +8,9 @@
 // A copy of the state shows what a request would do.
 pub mod preview;
 
+// The conditions that need a person.
+pub mod problems;
+
 // A transaction gets the record that says who asked for it.
 pub mod audit;
 

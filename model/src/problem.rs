@@ -1,0 +1,195 @@
+//! The problems of a cluster, as `rswarm status`, the console, the metrics and the notifications show them.
+
+use std::time::Duration;
+
+use crate::Timestamp;
+
+/// A condition that needs a person.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ClusterProblem {
+    /// The rule that has found the problem.
+    pub kind: ProblemKind,
+    /// The name of the object. With `kind`, it identifies the problem from its beginning to its end.
+    pub subject: String,
+    /// How urgent the problem is.
+    pub severity: Severity,
+    /// One line that names the object.
+    pub summary: String,
+    /// The cause; empty: the managers know none. It contains no output of a container.
+    pub cause: String,
+    /// The beginning, by the clock of the log.
+    pub since: Timestamp,
+    /// The object itself, and then the objects that suffer from the problem.
+    pub affected: Vec<AffectedObject>,
+    /// Number of further objects for which `affected` has no room.
+    pub omitted: u32,
+    /// The command that helps.
+    pub command: String,
+}
+
+/// An object that suffers from a [`ClusterProblem`].
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct AffectedObject {
+    /// `node`, `manager`, `service`, `volume`, `stack`, `route` or `receiver`.
+    pub kind: String,
+    /// Name of the object.
+    pub name: String,
+    /// The stack to which the object belongs.
+    pub stack: Option<String>,
+    /// How urgent the problem is for this object.
+    pub severity: Severity,
+}
+
+/// How urgent a problem is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Severity {
+    /// The problem can wait for working hours.
+    #[default]
+    Warning,
+    /// Clients get no answer, or data is in danger.
+    Critical,
+}
+
+impl Severity {
+    /// The name in lower case.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+impl ClusterProblem {
+    /// The problem that a manager reports in place of the list while no leader answers. It concerns every user.
+    pub fn no_leader(cause: String, since: Timestamp) -> Self {
+        Self {
+            kind: ProblemKind::NoLeader,
+            subject: "cluster".into(),
+            severity: Severity::Critical,
+            summary: "The cluster has no leader: tasks continue, but nothing replaces lost ones".into(),
+            cause,
+            since,
+            command: "rswarm doctor".into(),
+            ..Self::default()
+        }
+    }
+
+    /// The problem for a user or receiver that sees only some stacks; `None` if it affects none of them. The argument of `sees` is
+    /// absent for the objects outside of stacks, which only those see who see everything.
+    pub fn seen_by(&self, sees: &dyn Fn(Option<&str>) -> bool) -> Option<Self> {
+        if sees(None) || self.kind == ProblemKind::NoLeader {
+            return Some(self.clone());
+        }
+        let is_seen = |object: &&AffectedObject| sees(object.stack.as_deref());
+        let affected = Vec::from_iter(self.affected.iter().filter(is_seen).cloned());
+        Some(Self {
+            severity: affected.iter().map(|object| object.severity).max()?,
+            affected,
+            omitted: 0,
+            ..self.clone()
+        })
+    }
+}
+
+/// Defines the kinds, each with its name and its waiting time in seconds.
+macro_rules! kinds {
+    ($($(#[$about:meta])* $kind:ident = $name:literal, $wait:literal;)*) => {
+        /// The rule that has found a [`ClusterProblem`]. Causes come before their usual consequences.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+        pub enum ProblemKind {
+            /// A kind that only a later release knows.
+            #[default]
+            Other,
+            $($(#[$about])* $kind,)*
+        }
+
+        impl ProblemKind {
+            /// All kinds that this release finds.
+            pub const ALL: &[Self] = &[$(Self::$kind),*];
+
+            /// The name in messages, files and metrics.
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    Self::Other => "other",
+                    $(Self::$kind => $name,)*
+                }
+            }
+
+            /// The time for which a problem must last before receivers are told.
+            pub const fn wait(self) -> Duration {
+                const SECONDS: &[u64] = &[0, $($wait),*];
+                Duration::from_secs(SECONDS[self as usize])
+            }
+        }
+    };
+}
+
+kinds! {
+    /// The managers have no leader, or the leader has no quorum.
+    NoLeader = "no_leader", 0;
+    /// The daemon of a node is silent.
+    NodeDown = "node_down", 60;
+    /// Containers of other nodes cannot reach those of a node.
+    NodeCutOff = "node_cut_off", 60;
+    /// A second host uses the identity of a node.
+    NodeDuplicate = "node_duplicate", 0;
+    /// A manager lacks entries of the log.
+    ManagerLags = "manager_lags", 60;
+    /// The clock of a node differs from that of the leader.
+    ClockWrong = "clock_wrong", 300;
+    /// The disk of a node is nearly full.
+    DiskShort = "disk_short", 300;
+    /// A node serves no routes.
+    ProxyDown = "proxy_down", 60;
+    /// No task can use a volume.
+    VolumeUnavailable = "volume_unavailable", 60;
+    /// No task of a service is ready.
+    ServiceDown = "service_down", 60;
+    /// A service has fewer ready tasks than it wants.
+    ServiceLacksTasks = "service_lacks_tasks", 600;
+    /// Tasks of a service get no node.
+    TasksUnplaced = "tasks_unplaced", 60;
+    /// Tasks of a service end again and again.
+    CrashLoop = "crash_loop", 60;
+    /// The last run of a job has failed.
+    JobFailed = "job_failed", 0;
+    /// A rollout has paused, or was rolled back, because of its failures.
+    RolloutFailed = "rollout_failed", 60;
+    /// A task is near its memory limit.
+    MemoryNearLimit = "memory_near_limit", 600;
+    /// A new commit or image cannot be fetched or deployed.
+    FollowFailed = "follow_failed", 300;
+    /// Many requests of a route fail.
+    RouteFails = "route_fails", 300;
+    /// A certificate ends soon, or browsers refuse it.
+    CertificateEnds = "certificate_ends", 600;
+    /// The authority issues no certificate.
+    CertificateNotIssued = "certificate_not_issued", 600;
+    /// A volume lacks a current standby.
+    StandbyLate = "standby_late", 600;
+    /// A check has found damage in a standby.
+    StandbyDamaged = "standby_damaged", 60;
+    /// The last backup of a volume has failed.
+    BackupFailed = "backup_failed", 60;
+    /// The newest backup of a volume could not be read back.
+    BackupNotProven = "backup_not_proven", 60;
+    /// The schedule of a volume has not given a backup for too long.
+    BackupOld = "backup_old", 600;
+    /// A volume is near its size.
+    VolumeNearSize = "volume_near_size", 600;
+    /// A copy of a volume has writes that its home lacks.
+    CopyDiverged = "copy_diverged", 600;
+    /// A setting that should protect a volume has no effect.
+    ProtectionIneffective = "protection_ineffective", 600;
+    /// A receiver of notifications accepts none.
+    ReceiverFails = "receiver_fails", 300;
+}
+
+impl ProblemKind {
+    /// The kind with this name.
+    pub fn named(name: &str) -> Self {
+        let found = Self::ALL.iter().find(|kind| kind.as_str() == name);
+        found.copied().unwrap_or(Self::Other)
+    }
+}
