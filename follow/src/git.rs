@@ -17,9 +17,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use image::{CommitError, CommitFetch, CommitLimits, Tether, proxy_for};
+use image::{CommitError, CommitFetch, CommitLimits, Tether};
 use manager_server::GitAddress;
 use parking_lot::Mutex;
+use resolver::proxy_for;
 use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;

@@ -36,7 +36,7 @@ pub use reference::{Reference, ReferenceError};
 pub use registry::{
     DownloadError, FoundRepository, LayerPeers, LayerProgress, LayerStream, OnProgress, Progress,
     PullRequest, PulledImage, PushRequest, PushedImage, Registries, RegistryError, RegistryImage,
-    RegistryLogin, RegistrySettings, ServerVerifier, own_certificate, proxy_for, split_search,
+    RegistryLogin, RegistrySettings, ServerVerifier, own_certificate, split_search,
 };
 pub use store::{
     ContextFile, Disk, DiskShare, HistoryLine, Image, ImageOffer, ImageStore, ImageSummary, InventoryImage,

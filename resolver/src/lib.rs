@@ -8,6 +8,7 @@
 
 #![forbid(unsafe_code)]
 
+mod proxy;
 mod sources;
 
 use std::io;
@@ -16,6 +17,7 @@ use std::net::{IpAddr, SocketAddr};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::net::TcpStream;
 
+pub use proxy::proxy_for;
 use sources::NameSources;
 
 /// Returns the addresses of a host name or an IP address: at least one, and the most promising first.

@@ -9,11 +9,12 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use image::{ServerVerifier, proxy_for};
+use image::ServerVerifier;
 use manager_server::GitAddress;
 use parking_lot::Mutex;
 use reqwest::redirect::Policy;
 use reqwest::{Client, RequestBuilder, Response, Url};
+use resolver::proxy_for;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 

@@ -12,11 +12,11 @@ use reqwest::header::{
     RANGE, RETRY_AFTER, WWW_AUTHENTICATE,
 };
 use reqwest::{Body, Method, Response, StatusCode, Url};
+use resolver::proxy_for;
 use serde::Deserialize;
 
 use super::auth::{Authorization, Challenge, RegistryLogin, TokenReply};
 use super::error::RegistryError;
-use super::proxy::proxy_for;
 use super::settings::{RegistryHost, RegistrySettings, is_loopback};
 use super::tls::{self, CertificateFiles};
 

@@ -1,4 +1,6 @@
-//! The HTTP client for the servers that an operator has named: ACME authorities and providers of logins.
+//! The HTTP client for the servers that an operator has named: ACME authorities, providers of logins and receivers.
+
+use std::time::{Duration, SystemTime};
 
 use rustls::RootCertStore;
 use rustls_pki_types::CertificateDer;
@@ -20,6 +22,18 @@ pub(crate) fn given_roots(pem: &str, option: &str) -> Result<RootCertStore, Stri
         return Err(wrong(&"it contains no certificate"));
     }
     Ok(roots)
+}
+
+/// Reads the header `Retry-After`: seconds, or a date.
+pub(crate) fn retry_after(headers: &http::HeaderMap) -> Option<Duration> {
+    let text = headers.get(http::header::RETRY_AFTER)?.to_str().ok()?.trim();
+    let until = || {
+        httpdate::parse_http_date(text)
+            .ok()?
+            .duration_since(SystemTime::now())
+            .ok()
+    };
+    text.parse().ok().map(Duration::from_secs).or_else(until)
 }
 
 /// Begins a client that trusts `roots` and those of the host, and follows no redirect.

@@ -21,6 +21,9 @@ mod leader;
 // Agents get their tasks and report what happens on their nodes.
 mod dispatcher;
 
+// The leader sends notifications by HTTP and SMTP.
+mod delivery;
+
 // The leader asks the providers of logins, and verifies their tokens.
 mod oidc;
 

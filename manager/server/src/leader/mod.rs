@@ -6,6 +6,7 @@ mod certificate_pem;
 pub(crate) mod certificates;
 pub(crate) mod control_loop;
 pub(crate) mod member_changes;
+pub(crate) mod notify_loop;
 pub(crate) mod traffic_loop;
 pub(crate) mod volume_loop;
 pub(crate) mod write_queue;

@@ -3,7 +3,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -79,7 +79,7 @@ impl AcmeTransport {
             content_type: text(&parts.headers, &CONTENT_TYPE)
                 .unwrap_or("no content type")
                 .to_owned(),
-            retry_after: text(&parts.headers, &RETRY_AFTER).and_then(delay),
+            retry_after: https_client::retry_after(&parts.headers),
         });
         let body = Box::new(body.to_bytes());
         Ok(BytesResponse {
@@ -91,7 +91,7 @@ impl AcmeTransport {
 
 /// `instant_acme` adds `Retry-After` to the present time, and panics if the sum overflows.
 fn without_retry_overflow(mut parts: http::response::Parts) -> http::response::Parts {
-    if let Some(delay) = text(&parts.headers, &RETRY_AFTER).and_then(delay) {
+    if let Some(delay) = https_client::retry_after(&parts.headers) {
         parts
             .headers
             .insert(RETRY_AFTER, delay.as_secs().min(u32::MAX.into()).into());
@@ -101,17 +101,6 @@ fn without_retry_overflow(mut parts: http::response::Parts) -> http::response::P
 
 fn text<'a>(headers: &'a HeaderMap, name: &http::HeaderName) -> Option<&'a str> {
     Some(headers.get(name)?.to_str().ok()?.trim())
-}
-
-/// Reads a `Retry-After`: seconds, or a date.
-fn delay(text: &str) -> Option<Duration> {
-    let until = || {
-        httpdate::parse_http_date(text)
-            .ok()?
-            .duration_since(SystemTime::now())
-            .ok()
-    };
-    text.parse().ok().map(Duration::from_secs).or_else(until)
 }
 
 impl HttpClient for AcmeTransport {

@@ -5,8 +5,6 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use reqwest::Url;
 
-use super::settings::is_loopback;
-
 /// Returns the proxy for an address; `None` if the request goes directly to the server.
 pub fn proxy_for(url: &Url) -> Option<Url> {
     choose(url, &|name| std::env::var(name).ok())
@@ -23,7 +21,8 @@ fn choose(url: &Url, environment: &dyn Fn(&str) -> Option<String>) -> Option<Url
     let proxy = variable(&format!("{}_proxy", url.scheme())).or_else(|| variable("all_proxy"))?;
     let (host, port) = (url.host_str()?, url.port_or_known_default()?);
     let exceptions = variable("no_proxy").unwrap_or_default().to_ascii_lowercase();
-    if is_loopback(host)
+    if host == "localhost"
+        || address(host).is_some_and(|ip| ip.is_loopback())
         || exceptions
             .split(',')
             .any(|entry| covers(entry.trim(), host, port))
@@ -34,9 +33,12 @@ fn choose(url: &Url, environment: &dyn Fn(&str) -> Option<String>) -> Option<Url
     format!("{scheme}{proxy}").parse().ok()
 }
 
+fn address(text: &str) -> Option<IpAddr> {
+    text.trim_matches(['[', ']']).parse().ok()
+}
+
 /// Whether an entry of `NO_PROXY` applies to a host and its port.
 fn covers(entry: &str, host: &str, port: u16) -> bool {
-    let address = |text: &str| text.trim_matches(['[', ']']).parse::<IpAddr>().ok();
     if let Ok(network) = entry.parse::<IpNet>() {
         return address(host).is_some_and(|ip| network.contains(&ip));
     }

@@ -1,0 +1,104 @@
+//! Hands a mail to an SMTP server. A login is sent only over TLS with a verified certificate.
+
+use std::time::Duration;
+
+use lettre::address::{Address, Envelope};
+use lettre::transport::smtp::Error;
+use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
+use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, TlsParameters};
+use lettre::transport::smtp::extension::ClientId;
+use model::notify::{Notification, Receiver};
+
+use super::destination::{self, CheckedServer};
+use super::formats;
+
+/// Longest wait for a connection to one of the addresses, and for the answer to `QUIT`.
+const STEP_LIMIT: Duration = Duration::from_secs(4);
+
+pub(super) fn envelope(receiver: &Receiver) -> Result<Envelope, String> {
+    // The texts also stand in headers.
+    let read = |text: &String| match text.parse::<Address>() {
+        Ok(address) if text.bytes().all(|b| b.is_ascii_graphic() && b != b'"') => Ok(address),
+        _ => Err(format!("{text:?} is no mail address: write NAME@DOMAIN in ASCII")),
+    };
+    let to = receiver.mail_to.iter().map(read).collect::<Result<_, _>>()?;
+    Envelope::new(Some(read(&receiver.mail_from)?), to)
+        .map_err(|_| "a mail needs a recipient: give --to".to_owned())
+}
+
+pub(super) fn credentials(receiver: &Receiver) -> Result<Option<Credentials>, String> {
+    match receiver.login.0.split_once(':') {
+        Some((user, password)) => Ok(Some(Credentials::new(user.into(), password.into()))),
+        None if receiver.login.0.is_empty() => Ok(None),
+        None => Err("the login of a mail server has no user: write USER:PASSWORD".into()),
+    }
+}
+
+pub(super) async fn send(
+    receiver: &Receiver,
+    to: &CheckedServer,
+    message: &Notification,
+) -> Result<(), String> {
+    let (envelope, login) = (envelope(receiver)?, credentials(receiver)?);
+    let begins_with_tls = to.url.scheme() == "smtps";
+    let needs_tls = begins_with_tls || login.is_some() || !receiver.roots.is_empty();
+    // Where plain text would do, any certificate does too, as between mail servers (RFC 7435). Most relays sign their own.
+    let mut tls = TlsParameters::builder(to.host.clone())
+        .dangerous_accept_invalid_certs(!needs_tls)
+        .dangerous_accept_invalid_hostnames(!needs_tls);
+    if !receiver.roots.is_empty() {
+        tls = tls.add_root_certificate(
+            Certificate::from_pem(receiver.roots.as_bytes()).map_err(causes::innermost)?,
+        );
+    }
+    // This reads the authorities of the host.
+    let tls = tokio::task::spawn_blocking(|| tls.build_rustls()).await;
+    let tls = tls.map_err(causes::chain)?.map_err(causes::innermost)?;
+
+    let own_name = ClientId::Domain(formats::sender_domain(receiver).to_owned());
+    let at_once = begins_with_tls.then(|| tls.clone());
+    let connected = AsyncSmtpConnection::connect_tokio1(
+        to.addresses.as_slice(),
+        Some(STEP_LIMIT),
+        &own_name,
+        at_once,
+        None,
+    )
+    .await;
+    let mut server = connected.map_err(|e| failure(&e, "the connection", "check the scheme and the port"))?;
+    if server.can_starttls() {
+        let secured = server.starttls(tls, &own_name).await;
+        secured.map_err(|e| failure(&e, "STARTTLS", "see the log of the server"))?;
+    }
+    if needs_tls && !server.is_encrypted() {
+        return Err("the mail server offers no STARTTLS, which a login and --ca-cert require: use its port 587, or smtps://".into());
+    }
+    if let Some(login) = &login {
+        let accepted = server.auth(DEFAULT_MECHANISMS, login).await;
+        accepted.map_err(|e| {
+            failure(
+                &e,
+                "the login",
+                "check the password, and that the server offers PLAIN or LOGIN",
+            )
+        })?;
+    }
+    let sent = server
+        .send(&envelope, formats::mail(receiver, message).as_bytes())
+        .await;
+    sent.map_err(|e| failure(&e, "the mail", "check the sender, the recipients and the login"))?;
+    // The server has the mail, so a late answer must not count as a failure.
+    tokio::spawn(async move { tokio::time::timeout(STEP_LIMIT, server.abort()).await });
+    Ok(())
+}
+
+/// Describes an error without the words of the server.
+fn failure(error: &Error, step: &str, advice: &str) -> String {
+    match error.status() {
+        Some(code) => format!("the mail server refuses {step} with the code {code}: {advice}"),
+        None if error.is_response() || error.is_client() => {
+            format!("the mail server does not accept {step}: {advice}")
+        }
+        None => destination::broken(error),
+    }
+}
