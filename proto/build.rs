@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "logins",
         "policies",
         "follows",
+        "receivers",
         "audit",
         "usage",
         "problems",

@@ -18,6 +18,7 @@ use proto::control::follows_client::FollowsClient;
 use proto::control::logins_client::LoginsClient;
 use proto::control::policies_client::PoliciesClient;
 use proto::control::problems_client::ProblemsClient;
+use proto::control::receivers_client::ReceiversClient;
 use proto::control::tokens_client::TokensClient;
 use proto::control::usage_client::UsageClient;
 use proto::control::volumes_client::VolumesClient;
@@ -380,6 +381,11 @@ impl<E: CallError> Client<E> {
     /// Returns a client for calls about the stacks and services that follow.
     pub fn follows(&self) -> FollowsClient<Transport> {
         FollowsClient::new(self.transport(None)).max_decoding_message_size(ANSWER_MAX)
+    }
+
+    /// The calls about the receivers of notifications.
+    pub fn receivers(&self) -> ReceiversClient<Transport> {
+        ReceiversClient::new(self.transport(None))
     }
 
     /// Returns a client for calls about the audit log.

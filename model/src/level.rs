@@ -124,6 +124,8 @@ impl Level {
     pub const FLOATING: Self = Self(6);
     /// Lowest level at which stacks follow repositories, and services their images. An older manager could not read the records.
     pub const FOLLOW: Self = Self(6);
+    /// Receivers of notifications.
+    pub const NOTIFY: Self = Self(6);
     /// Lowest level at which a volume has an owner, and remembers that it had a backup. An older manager would lose both.
     pub const VOLUME_OWNERS: Self = Self(6);
     /// Lowest level at which the managers have the files of a removed volume deleted. An older agent would confirm, and keep them.

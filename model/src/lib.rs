@@ -25,7 +25,6 @@ pub mod task_state;
 // What users may do, and what they did.
 pub mod access;
 pub mod audit;
-pub mod notify;
 pub mod policy;
 
 // The information that one node gets.
@@ -45,5 +44,6 @@ pub mod merge;
 
 pub use ids::*;
 pub use level::Level;
+pub use object::notify;
 pub use time::Timestamp;
 pub use units::{self, Bytes, NanoCpus};

@@ -6,6 +6,7 @@ mod cluster;
 mod follow;
 mod kind;
 mod node;
+pub mod notify;
 mod route_handover;
 mod service;
 mod stack;

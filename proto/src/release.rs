@@ -24,6 +24,7 @@ const LATER_CALLS: &[(&str, Level)] = &[
     ("/rswarm.control.Logins/", Level::ACCESS),
     ("/rswarm.control.Policies/", Level::ACCESS),
     ("/rswarm.control.Problems/", Level::FOLLOW),
+    ("/rswarm.control.Receivers/", Level::NOTIFY),
     ("/rswarm.control.Tokens/", Level::ACCESS),
     ("/rswarm.control.Usage/", Level::ACCESS),
     ("/rswarm.control.Volumes/", Level::COPIES),
@@ -41,6 +42,7 @@ const LATER_SUBJECTS: &[(&str, &str)] = &[
         "stacks and services that follow",
     ),
     ("/rswarm.control.Policies/ListPolicies", "policies"),
+    ("/rswarm.control.Receivers/ListReceivers", "notifications"),
     ("/rswarm.control.Tokens/ListAccess", "tokens and issuers"),
     ("/rswarm.control.Volumes/DescribeVolumes", "homes of volumes"),
     (

@@ -24,6 +24,7 @@ const EXCUSED: &[(&str, &[&str])] = &[
     ]),
     ("It is another name of a command in this list or in a step.", &["container", "build", "builder build", "service exec"]),
     ("It changes only files of the person who types it.", &["login", "logout", "context", "auth"]),
+    ("It changes no workload, and needs a server that receives the messages.", &["notify"]),
     ("It needs no daemon, or makes hosts of its own.", &["oci", "demo"]),
     ("It needs a server that the hosts lack: ssh, a registry, an authority or a provider of logins.", &[
         "swarm add", "swarm upgrade", "pull", "push", "image pull", "image push", "route renew", "issuer", "grant",

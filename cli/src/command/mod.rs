@@ -23,6 +23,7 @@ pub(crate) mod logs;
 mod migrate;
 pub(crate) mod network;
 pub(crate) mod node;
+mod notify;
 mod policy;
 mod prune;
 pub(crate) mod registry;
@@ -73,6 +74,8 @@ pub(crate) enum Command {
     Stack(stack::Command),
     #[command(subcommand)]
     Follow(stack::follow::Command),
+    #[command(subcommand)]
+    Notify(notify::Command),
     #[command(subcommand)]
     Route(route::Command),
     #[command(subcommand)]
@@ -209,6 +212,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Issuer(c) => issuer::run_issuer(client, c).await,
         Command::Grant(c) => issuer::run_grant(client, c).await,
         Command::Follow(c) => stack::follow::run(client, c).await,
+        Command::Notify(c) => notify::run(client, c).await,
         Command::Policy(c) => policy::run(client, c).await,
         Command::Auth(c) => auth::run(client, c).await,
         Command::Token(c) => c.run(client).await,

@@ -138,6 +138,7 @@ fn weight(object: &Object, was: Option<&Object>, after: Option<&Object>, at: Tim
         | AccessEntry::Api(_)
         | AccessEntry::Provider(_)
         | AccessEntry::Binding(_)
+        | AccessEntry::Receiver(_)
         | AccessEntry::Follow(_)
         | AccessEntry::Policy(_) => Weight::Main,
     }

@@ -5,6 +5,9 @@
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]
 
+// Problems and deploys become messages to receivers.
+pub mod notify;
+
 // A copy of the state shows what a request would do.
 pub mod preview;
 

@@ -15,6 +15,7 @@ mod tests;
 
 use model::Timestamp;
 use model::notify::{Notice, NoticeEvent, Notification, Receiver};
+use model::problem::{ClusterProblem, Severity};
 
 use crate::access::{Sight, follow};
 use crate::admit::{Admitted, Refusal};
@@ -22,7 +23,7 @@ use crate::state::{State, receiver_id};
 use admission::{put, rights_of};
 
 /// Maximum number of receivers in one log entry. A full outbox has some hundred KiB.
-const WRITES_MAX: usize = 8;
+const WRITES_MAX: usize = 4;
 
 /// Whether a receiver may have an address that only the host reaches.
 ///
@@ -30,7 +31,10 @@ const WRITES_MAX: usize = 8;
 /// [`Refusal`] if the receiver must not be called at all: in a drill, and after the end of its owner's rights.
 pub fn may_reach_host(state: &State, receiver: &Receiver, wall_clock: Timestamp) -> Result<bool, Refusal> {
     let rights = rights_of(state, receiver, wall_clock)?;
-    Ok(follow::may_reach_host(Sight::new(state, &rights), receiver.stack.as_deref()))
+    Ok(follow::may_reach_host(
+        Sight::new(state, &rights),
+        receiver.stack.as_deref(),
+    ))
 }
 
 /// The receivers that the leader may call, each with the answer of [`may_reach_host`].
@@ -43,14 +47,23 @@ pub fn plan(state: &State, now: Timestamp, wall_clock: Timestamp) -> Admitted {
     let mut admitted = Admitted::default();
     let mut receivers: Vec<&Receiver> = state.receivers().filter(|_| !state.is_drill()).collect();
     // Busy receivers must not keep the others out of the entry.
-    receivers.sort_by_cached_key(|r| state.access(receiver_id(&r.name)).map(|record| record.meta.version));
+    receivers.sort_by_cached_key(|r| {
+        state
+            .access(receiver_id(&r.name))
+            .map(|record| record.meta.version)
+    });
     for receiver in receivers {
         let mut next = receiver.clone();
         if let Err(refusal) = rights_of(state, receiver, wall_clock) {
             next.failure = refusal.to_string();
             next.failing_since.get_or_insert(now);
         } else if receiver.heartbeat.is_none() {
-            outbox::note_problems(&mut next.outbox, problems(state, receiver), receiver.is_critical_only, now);
+            outbox::note_problems(
+                &mut next.outbox,
+                problems(state, receiver),
+                receiver.is_critical_only,
+                now,
+            );
             if receiver.wants_deploys {
                 deploys::note(state, receiver.stack.as_deref(), &mut next.outbox, now);
             }
@@ -66,14 +79,46 @@ pub fn plan(state: &State, now: Timestamp, wall_clock: Timestamp) -> Admitted {
 
 /// The open problems in the scope of a receiver.
 fn problems(state: &State, receiver: &Receiver) -> Vec<Notice> {
-    Vec::new()
+    let sees = |stack: Option<&str>| receiver.stack.is_none() || receiver.stack.as_deref() == stack;
+    state
+        .problems()
+        .filter_map(|problem| problem.seen_by(&sees))
+        .map(beginning)
+        .collect()
+}
+
+fn beginning(problem: ClusterProblem) -> Notice {
+    let named = problem.affected.iter().take(outbox::NAMED_MAX);
+    let more = problem.affected.len() - named.len() + problem.omitted as usize;
+    let affected = named.map(|object| format!("{} {}", object.kind, object.name));
+    Notice {
+        affected: affected
+            .chain((more > 0).then(|| format!("{more} more")))
+            .collect(),
+        kind: problem.kind.as_str().into(),
+        subject: problem.subject,
+        is_critical: problem.severity == Severity::Critical,
+        summary: problem.summary,
+        cause: problem.cause,
+        command: problem.command,
+        since: problem.since,
+        ..Notice::default()
+    }
 }
 
 /// A message without notices.
 fn envelope(state: &State, receiver: &Receiver, now: Timestamp) -> Notification {
-    let id = state.cluster().map(|cluster| cluster.id.short()).unwrap_or_default();
+    let id = state
+        .cluster()
+        .map(|cluster| cluster.id.short())
+        .unwrap_or_default();
     Notification {
-        id: format!("{id}-{}-{}-{}", receiver_id(&receiver.name).short(), state.index(), now.0),
+        id: format!(
+            "{id}-{}-{}-{}",
+            receiver_id(&receiver.name).short(),
+            state.index(),
+            now.0
+        ),
         cluster: state.api().map_or(id, |api| api.host.clone()),
         at: now,
         ..Notification::default()
@@ -90,14 +135,19 @@ pub fn test_message(state: &State, receiver: &Receiver, by: &str, now: Timestamp
         since: now,
         ..Notice::default()
     };
-    Notification { notices: vec![notice], ..envelope(state, receiver, now) }
+    Notification {
+        notices: vec![notice],
+        ..envelope(state, receiver, now)
+    }
 }
 
 /// Records the result of sending `seen.outbox.due`, or a heartbeat. All users of the stack read the cause of a failure, so it
 /// must contain neither the address nor the body of an answer. A result without news gives an empty transaction.
 pub fn record(state: &State, seen: &Receiver, result: &Result<(), String>, now: Timestamp) -> Admitted {
     let mut admitted = Admitted::default();
-    let is_same = |r: &&Receiver| (&r.address, &r.login, &r.outbox.due) == (&seen.address, &seen.login, &seen.outbox.due);
+    let is_same = |r: &&Receiver| {
+        (&r.address, &r.login, &r.outbox.due) == (&seen.address, &seen.login, &seen.outbox.due)
+    };
     let Some(mut next) = state.receiver(&seen.name).filter(is_same).cloned() else {
         return admitted;
     };

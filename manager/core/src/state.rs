@@ -36,6 +36,7 @@ use sha2::{Digest, Sha256};
 use crate::calendar::CalendarOffset;
 use crate::txn::Answer;
 
+pub(crate) use access::receiver_id;
 pub use access::{AGE_SEED_ID, API_ID, follow_id, policy_id, provider_id, spent_id};
 pub(crate) use budget::Budget;
 pub use find::FindError;

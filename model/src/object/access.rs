@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::notify::Receiver;
 use super::{Confidential, Follow, Meta};
 use crate::access::Grant;
 use crate::policy::Policy;
@@ -33,6 +34,8 @@ pub enum AccessEntry {
     Policy(Policy),
     /// The mark that the identity token of a pipeline was exchanged. It is needed until this time of the wall clock.
     Spent(Timestamp),
+    /// The rights that a user lends to notifications.
+    Receiver(Box<Receiver>),
     /// The rights that a user lends to the deploys of new commits or images.
     Follow(Box<Follow>),
     /// The secret from which the age identities of stacks are derived. A cluster has at most one such record.
@@ -49,6 +52,15 @@ impl AccessEntry {
         }
     }
 
+    /// The content, if it is that of a receiver.
+    pub fn receiver(&self) -> Option<&Receiver> {
+        if let Self::Receiver(receiver) = self {
+            Some(receiver)
+        } else {
+            None
+        }
+    }
+
     /// The name by which users know the record; empty for a binding and a mark.
     pub fn name(&self) -> &str {
         match self {
@@ -57,6 +69,7 @@ impl AccessEntry {
             Self::Provider(provider) => &provider.name,
             Self::Binding(_) | Self::Spent(_) | Self::AgeSeed(_) => "",
             Self::Follow(follow) => &follow.name,
+            Self::Receiver(receiver) => &receiver.name,
             Self::Policy(policy) => &policy.stack,
         }
     }

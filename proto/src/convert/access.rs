@@ -2,6 +2,7 @@
 
 use model::access::Grant;
 use model::audit::{Actor, AuditRecord, AuditedObject};
+use model::notify::{Notice, NoticeEvent, NoticeOutbox, Notification, Receiver, ReceiverFormat};
 use model::object as m;
 use model::policy::{Allowance, Policy};
 
@@ -16,6 +17,10 @@ checked_messages! {
     };
     b: m::Binding, w::Binding { grant, provider, claims };
     r: AuditRecord, w::AuditRecord { actor, action, objects, refusal; at: at_ms };
+    r: Receiver, w::Receiver {
+        name, stack, format, address, login, roots, mail_from, mail_to, is_critical_only, wants_deploys, owner, failure, outbox;
+        heartbeat: heartbeat_ns, failing_since: failing_since_ms
+    };
     a: Actor, w::Actor { name, token, address };
     f: m::Follow, w::Follow {
         name, stack, repository, image, owner, host_keys, paused, deployed, failure, poll_error, asked, answered, builds, warnings,
@@ -25,6 +30,13 @@ checked_messages! {
 }
 
 messages! {
+    o: NoticeOutbox, w::NoticeOutbox {
+        known, deploys, waiting, omitted, due; deploys_from: deploys_from_ms, busy_until: busy_until_ms, told_at: told_at_ms
+    };
+    n: Notification, w::Notification { id, cluster, notices, omitted; at: at_ms };
+    n: Notice, w::Notice {
+        event, kind, subject, is_critical, summary, cause, affected, command; since: since_ms, ended_at: ended_at_ms, returns: comebacks
+    };
     s: m::Subject, w::Subject { provider, id };
     p: m::IdProvider, w::IdProvider { name, url, client_id, client_secret, audience, scopes, roots };
     p: Policy, w::Policy { stack, is_enforced, allowed };
@@ -37,6 +49,8 @@ messages! {
 }
 
 enums! {
+    ReceiverFormat, w::ReceiverFormat { Webhook: Webhook, Ntfy: Ntfy, Slack: Slack, Mail: Mail }
+    NoticeEvent, w::NoticeEvent { Began: Began, Ended: Ended, Deployed: Deployed, DeployFailed: DeployFailed, Test: Test }
     m::TokenKind, w::TokenKind {
         Invitation: Invitation, Created: Created, Session: Session, CommandLine: CommandLine, Pipeline: Pipeline, Certificate: Certificate
     }
@@ -60,6 +74,7 @@ fn entry_to_wire(entry: &m::AccessEntry) -> w::access::Entry {
         m::AccessEntry::Binding(x) => w::access::Entry::Binding(x.into()),
         m::AccessEntry::Policy(x) => w::access::Entry::Policy(x.into()),
         m::AccessEntry::Spent(until) => w::access::Entry::SpentUntilMs(until.0),
+        m::AccessEntry::Receiver(x) => w::access::Entry::Receiver((&**x).into()),
         m::AccessEntry::Follow(x) => w::access::Entry::Follow((&**x).into()),
         m::AccessEntry::AgeSeed(x) => w::access::Entry::AgeSeed(x.0.clone()),
     }
@@ -73,6 +88,7 @@ fn entry_of(entry: w::access::Entry) -> Result<m::AccessEntry, WireError> {
         w::access::Entry::Binding(x) => m::AccessEntry::Binding(x.try_into()?),
         w::access::Entry::Policy(x) => m::AccessEntry::Policy(x.into()),
         w::access::Entry::SpentUntilMs(until) => m::AccessEntry::Spent(model::Timestamp(until)),
+        w::access::Entry::Receiver(x) => m::AccessEntry::Receiver(Box::new(x.try_into()?)),
         w::access::Entry::Follow(x) => m::AccessEntry::Follow(Box::new(x.try_into()?)),
         w::access::Entry::AgeSeed(x) => m::AccessEntry::AgeSeed(m::Confidential(x)),
     })

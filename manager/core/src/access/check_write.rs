@@ -140,7 +140,7 @@ pub(super) fn require_for(
                 stacks.into_iter().find(|stack| !has_role(stack)).flatten(),
             )
         }
-        Object::Access(access) if access.entry.follow().is_some() => {
+        Object::Access(access) if access.entry.follow().is_some() || stack_of(state, object).is_some() => {
             require(rights, role, stack_of(state, object))
         }
         Object::Cluster(_) | Object::Node(_) | Object::Issuers(_) | Object::Access(_) => {

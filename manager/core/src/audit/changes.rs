@@ -250,6 +250,20 @@ fn of_access(entry: &AccessEntry) -> Settings {
                 .map(|name| (name.trim_end().into(), String::new())))
             .collect()
         }
+        AccessEntry::Receiver(receiver) => named([
+            ("format", receiver.format.as_str().to_owned()),
+            ("to", joined(&receiver.mail_to)),
+            ("critical_only", receiver.is_critical_only.to_string()),
+            ("deploys", receiver.wants_deploys.to_string()),
+            (
+                "heartbeat",
+                receiver
+                    .heartbeat
+                    .map(model::units::format_duration)
+                    .unwrap_or_default(),
+            ),
+            ("owner", receiver.owner.name.clone()),
+        ]),
         AccessEntry::Follow(follow) => {
             let repository = follow.repository.clone().unwrap_or_default();
             named([

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use model::AccessId;
+use model::notify::Receiver;
 use model::object::{Access, AccessEntry, ApiSettings, Binding, Confidential, Follow, IdProvider, Token};
 use model::policy::Policy;
 
@@ -32,6 +33,7 @@ impl AccessTables {
             AccessEntry::Spent(_) => &mut self.spent,
             AccessEntry::Api(_)
             | AccessEntry::Provider(_)
+            | AccessEntry::Receiver(_)
             | AccessEntry::Binding(_)
             | AccessEntry::Follow(_)
             | AccessEntry::AgeSeed(_)
@@ -61,6 +63,11 @@ pub const AGE_SEED_ID: AccessId = AccessId(2);
 /// The id of the record of a service or a stack that follows.
 pub fn follow_id(is_service: bool, name: &str) -> AccessId {
     id_of(if is_service { "image" } else { "repository" }, name)
+}
+
+/// The id of the record of the receiver with this whole name.
+pub(crate) fn receiver_id(name: &str) -> AccessId {
+    id_of("receiver", name)
 }
 
 /// The id of the record with the policy of a stack.
@@ -148,6 +155,14 @@ impl State {
     /// The stored records of all services and stacks that follow.
     pub fn follows(&self) -> impl Iterator<Item = &Follow> {
         (self.access.others.values()).filter_map(|record| record.entry.follow())
+    }
+    /// The receiver of notifications with this whole name.
+    pub fn receiver(&self, name: &str) -> Option<&Receiver> {
+        self.access.others.get(&receiver_id(name))?.entry.receiver()
+    }
+    /// All receivers of notifications.
+    pub fn receivers(&self) -> impl Iterator<Item = &Receiver> {
+        (self.access.others.values()).filter_map(|record| record.entry.receiver())
     }
     /// Whether a following needs this secret for its repository or its webhooks.
     pub(crate) fn is_secret_of_follow(&self, name: &str) -> bool {

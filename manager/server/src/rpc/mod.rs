@@ -11,6 +11,7 @@ pub(crate) mod dispatcher;
 mod follows;
 mod logins;
 mod policies;
+mod receivers;
 pub(crate) mod tokens;
 mod usage;
 mod volumes;
@@ -32,6 +33,7 @@ use proto::control::control_server::ControlServer;
 use proto::control::follows_server::FollowsServer;
 use proto::control::logins_server::LoginsServer;
 use proto::control::policies_server::PoliciesServer;
+use proto::control::receivers_server::ReceiversServer;
 use proto::control::tokens_server::TokensServer;
 use proto::control::usage_server::UsageServer;
 use proto::control::volumes_server::VolumesServer;
@@ -62,6 +64,7 @@ impl Manager {
             .add_service(TokensServer::new(tokens::TokensRpc::new(self.clone())))
             .add_service(LoginsServer::new(logins::LoginsRpc::new(self.clone())))
             .add_service(PoliciesServer::new(policies::PoliciesRpc::new(self.clone())))
+            .add_service(ReceiversServer::new(receivers::ReceiversRpc(self.clone())))
             .add_service(FollowsServer::new(follows::FollowsRpc(self.clone())))
             .add_service(AuditServer::new(audit::AuditRpc::new(self.clone())))
             .add_service(UsageServer::new(usage::UsageRpc::new(self.clone())))

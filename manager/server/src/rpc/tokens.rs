@@ -134,7 +134,11 @@ fn shown(object: &Object) -> Option<types::Access> {
         AccessEntry::Token(token) => token.digest = TokenDigest::default(),
         AccessEntry::Provider(provider) => provider.client_secret.0.clear(),
         AccessEntry::Api(_) | AccessEntry::Binding(_) => {}
-        AccessEntry::Policy(_) | AccessEntry::Spent(_) | AccessEntry::Follow(_) | AccessEntry::AgeSeed(_) => {
+        AccessEntry::Policy(_)
+        | AccessEntry::Spent(_)
+        | AccessEntry::Follow(_)
+        | AccessEntry::Receiver(_)
+        | AccessEntry::AgeSeed(_) => {
             return None;
         }
     }

@@ -155,6 +155,8 @@ fn writes(aim: &Aim) -> Vec<Row> {
     let labels = [(model::spec::STACK_LABEL.to_owned(), aim.stack.clone())];
     let config = m!(types::ConfigSpec { name: format!("{stack}_more"), labels: labels, data: "text" });
     let service = spec(c::spec::Spec::Service(aim.idle.clone().unwrap_or_default()));
+    let receiver = m!(types::Receiver { name: "team", stack: stack, address: "http://localhost:1/hook" });
+    let team = || m!(c::ReceiverRequest { name: format!("{stack}/team") });
     let repository = m!(types::FollowedRepository { url: "http://localhost:1/project" });
     let empty = m!(c::DeployStackRequest { stack: m!(types::StackSpec { namespace: stack, configs: [config.clone()] }) });
     vec![
@@ -172,6 +174,11 @@ fn writes(aim: &Aim) -> Vec<Row> {
         row("GetStackSource", In(Deploy), m!(c::GetStackSourceRequest { namespace: stack }), ""),
         row("PlanStack", In(Deploy), m!(c::PlanStackRequest { subject: c::plan_stack_request::Subject::Deploy(empty.clone()) }), "_more"),
         row("DeployStack", In(Deploy), empty, "_more"),
+        row("CreateReceiver", In(Deploy), m!(c::CreateReceiverRequest { receiver: receiver }), "your token"),
+        row("ListReceivers", In(Read), team(), "localhost"),
+        row("ListReceivers", Any(Read), (), "shop/team"),
+        failing("TestReceiver", In(Deploy), team(), FailedPrecondition),
+        row("RemoveReceiver", In(Deploy), team(), ""),
         row("AgeRecipient", In(Deploy), m!(c::AgeRecipientRequest { stack: stack }), "age1"),
         row("FollowStack", In(Deploy), m!(c::FollowStackRequest { stack: stack, repository: repository, interval_ns: 1u64 << 40 }), ""),
         row("SteerFollow", In(Operate), m!(c::SteerFollowRequest { name: stack, verb: c::FollowVerb::Pause }), ""),
@@ -353,8 +360,11 @@ pub(super) fn check(team: &Team<'_>) -> Outcome {
         let (port, [shop, blog]) = (Port { channel, worker }, tasks);
         let shop = table(&port.aim(admin, "shop", shop).await?);
         let blog = table(&port.aim(admin, "blog", blog).await?);
-        // No user may make the foreign following, and one may read it.
-        for row in blog.iter().filter(|row| row.0 == "FollowStack") {
+        // No user may make the foreign following and receiver, and one may read them.
+        for row in blog
+            .iter()
+            .filter(|row| matches!(row.0, "FollowStack" | "CreateReceiver"))
+        {
             port.call(Some(admin), row.0, &row.2).await?;
         }
         let mut problems = Vec::new();

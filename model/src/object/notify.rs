@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use super::Confidential;
 use crate::Timestamp;
 use crate::audit::Actor;
-use crate::object::Confidential;
 
 /// An address outside the cluster that the leader calls with the rights of one user.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -15,7 +15,7 @@ pub struct Receiver {
     pub stack: Option<String>,
     /// The format of the messages.
     pub format: ReceiverFormat,
-    /// The URL, for mail that of the SMTP server. Clients get only its scheme and host.
+    /// The URL, for mail that of the SMTP server. Clients get only its scheme and domain.
     pub address: Confidential,
     /// `TOKEN` or `USER:PASSWORD`; empty: none.
     pub login: Confidential,
@@ -81,7 +81,7 @@ pub struct NoticeOutbox {
     pub deploys_from: Timestamp,
     /// The notices for the next message.
     pub waiting: Vec<Notice>,
-    /// Number of notices for which `waiting` had no room.
+    /// Number of beginnings and ends that wait for room in this outbox.
     pub omitted: u32,
     /// The message that is due. It stays as it is until the receiver has accepted it.
     pub due: Option<Notification>,

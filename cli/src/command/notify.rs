@@ -1,0 +1,258 @@
+//! `notify`: the receivers that the cluster tells about problems and deploys.
+
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use client::time;
+use model::Timestamp;
+use model::notify::{Receiver, ReceiverFormat};
+use model::object::Confidential;
+use model::units::{format_duration, parse_duration};
+use proto::control::{CreateReceiverRequest, ListedReceiver, ReceiverRequest};
+use serde_json::{Value, json};
+
+use crate::client::{Client, Fail};
+use crate::render::{self, ListArgs};
+use crate::settings_file;
+
+/// Maximum number of bytes that are read from standard input. It is more than the managers accept, so no cut text is stored.
+const INPUT_MAX: u64 = 64 << 10;
+
+/// Manage the receivers that are told about problems and deploys
+#[derive(clap::Subcommand)]
+pub(crate) enum Command {
+    Create(Box<ReceiverArgs>),
+    /// List receivers
+    #[command(alias = "list")]
+    Ls {
+        /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
+        #[arg(long, value_name = "FORMAT")]
+        format: Option<String>,
+        /// Show names only
+        #[arg(long, short)]
+        quiet: bool,
+        /// Do not truncate output
+        #[arg(long)]
+        no_trunc: bool,
+    },
+    /// Show the settings and the state of a receiver, without its secrets
+    Inspect {
+        /// Format output: json, yaml, or a Go template
+        #[arg(long, short, value_name = "FORMAT")]
+        format: Option<String>,
+        /// Name of the receiver
+        name: String,
+    },
+    /// Remove receivers
+    #[command(alias = "remove")]
+    Rm {
+        /// Names of the receivers
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// Let the leader send a test message, and show the answer
+    Test {
+        /// Name of the receiver
+        name: String,
+    },
+}
+
+/// Create a receiver: a webhook, a topic of ntfy, a chat, a mailbox or a heartbeat
+#[derive(clap::Args)]
+pub(crate) struct ReceiverArgs {
+    /// Name of the receiver
+    name: String,
+    /// URL to call; for mail, smtp://HOST:PORT or smtps://HOST:PORT
+    #[arg(required_unless_present = "address_file", conflicts_with = "address_file")]
+    address: Option<String>,
+    /// Read the address from this file, or from standard input with -
+    #[arg(long, value_name = "FILE")]
+    address_file: Option<PathBuf>,
+    /// Send messages in this format [default: mail for smtp, slack for hooks.slack.com, ntfy for ntfy.sh, else webhook]
+    #[arg(long, value_name = "FORMAT", value_parser = ReceiverFormat::ALL.map(ReceiverFormat::as_str))]
+    format: Option<String>,
+    /// Read TOKEN or USER:PASSWORD from this file, or from standard input with -
+    #[arg(long, value_name = "FILE")]
+    login_file: Option<PathBuf>,
+    /// Trust also the authorities in this PEM file
+    #[arg(long, value_name = "FILE")]
+    ca_cert: Option<PathBuf>,
+    /// Send mails from this address
+    #[arg(long, value_name = "ADDRESS")]
+    from: Option<String>,
+    /// Send mails to this address (repeatable)
+    #[arg(long, value_name = "ADDRESS")]
+    to: Vec<String>,
+    /// Tell only about this stack [default: the whole cluster]
+    #[arg(long, value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    stack: Option<String>,
+    /// Tell only problems of at least this severity
+    #[arg(long, value_name = "SEVERITY", value_parser = ["warning", "critical"], default_value = "warning")]
+    severity: String,
+    /// Tell also the result of each deploy
+    #[arg(long)]
+    deploys: bool,
+    /// Send no messages, but call the address at this interval while the cluster has a leader
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration)]
+    heartbeat: Option<Duration>,
+    /// Replace all settings of a receiver with this name; it keeps its unsent messages
+    #[arg(long)]
+    replace: bool,
+}
+
+pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
+    match command {
+        Command::Create(args) => {
+            let (replaces, receiver) = (args.replace, wanted(*args)?);
+            let request = CreateReceiverRequest {
+                receiver: Some((&receiver).into()),
+                replaces,
+            };
+            let reply = client.receivers().create_receiver(request).await?.into_inner();
+            reply.warnings.iter().for_each(|text| render::warn(text));
+            render::line(match receiver.stack {
+                Some(stack) => format!("{stack}/{}", receiver.name),
+                None => receiver.name,
+            });
+        }
+        Command::Ls {
+            format,
+            quiet,
+            no_trunc,
+        } => {
+            let columns = [
+                ("NAME", "Name"),
+                ("FORMAT", "Format"),
+                ("ADDRESS", "Address"),
+                ("GETS", "Gets"),
+                ("LAST MESSAGE", "LastMessage"),
+                ("STATE", "State"),
+                ("CAUSE", "Cause"),
+            ];
+            let how = ListArgs {
+                format,
+                quiet,
+                no_trunc,
+                ..ListArgs::default()
+            };
+            render::list(&rows(client, String::new()).await?, &columns, &how)?;
+        }
+        Command::Inspect { format, name } => {
+            render::formatted(&rows(client, name).await?, format.as_deref())?
+        }
+        Command::Rm { names } => {
+            let mut code = 0;
+            for name in names {
+                let request = ReceiverRequest { name: name.clone() };
+                if let Err(status) = client.receivers().remove_receiver(request).await {
+                    _ = render::fail(&status.into());
+                    code = 1;
+                } else {
+                    render::line(name);
+                }
+            }
+            return Ok(code);
+        }
+        Command::Test { name } => {
+            let reply = client.receivers().test_receiver(ReceiverRequest { name }).await?;
+            render::line(reply.into_inner().answer);
+        }
+    }
+    Ok(0)
+}
+
+/// The text of a file or of standard input, without its line end; empty without a path.
+fn text_of(path: Option<&Path>) -> Result<String, Fail> {
+    let Some(path) = path else {
+        return Ok(String::new());
+    };
+    let text = if path == Path::new("-") {
+        std::io::read_to_string(std::io::stdin().take(INPUT_MAX))
+    } else {
+        settings_file::read_text(path)
+    };
+    let no = |why: &str| Fail::new(format!("cannot read {}: {why}", path.display()));
+    let text = text.map_err(|error| no(&error.to_string()))?;
+    match text.trim_end_matches(['\r', '\n']) {
+        "" => Err(no("it is empty; standard input serves only one flag")),
+        text => Ok(text.to_owned()),
+    }
+}
+
+fn wanted(args: ReceiverArgs) -> Result<Receiver, Fail> {
+    let address = match args.address {
+        Some(address) => address,
+        None => text_of(args.address_file.as_deref())?,
+    };
+    let known = [
+        ("smtp", ReceiverFormat::Mail),
+        ("https://hooks.slack.com/", ReceiverFormat::Slack),
+        ("https://ntfy.sh/", ReceiverFormat::Ntfy),
+    ];
+    let usual = known.into_iter().find(|(start, _)| address.starts_with(start));
+    let chosen =
+        (ReceiverFormat::ALL.into_iter()).find(|format| Some(format.as_str()) == args.format.as_deref());
+    Ok(Receiver {
+        name: args.name,
+        stack: args.stack,
+        format: chosen.or(usual.map(|(_, format)| format)).unwrap_or_default(),
+        address: Confidential(address),
+        login: Confidential(text_of(args.login_file.as_deref())?),
+        roots: text_of(args.ca_cert.as_deref())?,
+        mail_from: args.from.unwrap_or_default(),
+        mail_to: args.to,
+        is_critical_only: args.severity == "critical",
+        wants_deploys: args.deploys,
+        // In the request, 0 would stand for no heartbeat, and escape the refusal.
+        heartbeat: args.heartbeat.map(|every| every.max(Duration::from_nanos(1))),
+        ..Receiver::default()
+    })
+}
+
+async fn rows(client: &Client, name: String) -> Result<Vec<Value>, Fail> {
+    let reply = client
+        .receivers()
+        .list_receivers(ReceiverRequest { name })
+        .await?;
+    reply.into_inner().receivers.into_iter().map(row).collect()
+}
+
+fn row(listed: ListedReceiver) -> Result<Value, Fail> {
+    let r = Receiver::try_from(listed.receiver.unwrap_or_default())?;
+    let problems = if r.is_critical_only {
+        "critical problems"
+    } else {
+        "problems"
+    };
+    let gets = match r.heartbeat {
+        Some(every) => format!("heartbeat every {}", format_duration(every)),
+        None if r.wants_deploys => format!("{problems}, deploys"),
+        None => problems.to_owned(),
+    };
+    let state = if listed.is_off {
+        "off"
+    } else if r.failing_since.is_some() {
+        "failing"
+    } else {
+        "active"
+    };
+    Ok(json!({
+        "ID": r.name,
+        "Name": r.name,
+        "Stack": r.stack,
+        "Format": r.format.as_str(),
+        "Address": r.address.0,
+        "Login": r.login.0,
+        "From": r.mail_from,
+        "To": r.mail_to,
+        "Gets": gets,
+        "Owner": r.owner.name,
+        "Until": (listed.rights_end_ms > 0).then(|| Timestamp(listed.rights_end_ms).rfc3339()),
+        "LastMessage": r.outbox.told_at.map(|at| time::ago(at.0)),
+        "Unsent": listed.unsent,
+        "State": state,
+        "FailingSince": r.failing_since.map(Timestamp::rfc3339),
+        "Cause": r.failure,
+    }))
+}

@@ -1,0 +1,112 @@
+//! Turns the difference between the open problems and those that a receiver knows into few messages.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use model::Timestamp;
+use model::notify::{Notice, NoticeEvent, NoticeOutbox, Notification};
+
+/// Maximum number of notices in a message. Further news stays a difference, until the next message has room.
+pub(super) const NOTICES_MAX: usize = 50;
+/// Maximum number of objects that a notice names. People read it on a phone.
+pub(super) const NAMED_MAX: usize = 10;
+/// Maximum number of problems that a receiver knows. Warnings get half of it, so that they keep no critical problem out.
+pub(super) const KNOWN_MAX: usize = 200;
+/// Time after its end within which a problem counts as returning.
+const MEMORY: Duration = Duration::from_secs(3600);
+/// Number of returns from which a problem is flapping.
+const FLAPPING_RETURNS: u32 = 2;
+/// Time for which a flapping problem must stay away before its end is told. Beginnings never wait.
+const FLAPPING_HOLD: Duration = Duration::from_secs(30 * 60);
+/// Number of messages that may follow each other at once.
+pub(super) const BURST: u32 = 20;
+/// Time between two messages after a burst.
+pub(super) const PACE: Duration = Duration::from_secs(60);
+
+/// Notes the beginnings and ends. `open` has a beginning for each open problem.
+pub(super) fn note_problems(
+    outbox: &mut NoticeOutbox,
+    mut open: Vec<Notice>,
+    is_critical_only: bool,
+    now: Timestamp,
+) {
+    outbox.omitted = 0;
+    let keys: BTreeSet<_> = open.iter().map(|p| (&p.kind, &p.subject)).collect();
+    for known in outbox
+        .known
+        .iter_mut()
+        .filter(|known| known.event == NoticeEvent::Began)
+    {
+        if keys.contains(&(&known.kind, &known.subject)) {
+            known.ended_at = None;
+            continue;
+        }
+        let away = now.since(*known.ended_at.get_or_insert(now));
+        if known.returns >= FLAPPING_RETURNS && away < FLAPPING_HOLD {
+            continue;
+        }
+        if outbox.waiting.len() < NOTICES_MAX {
+            known.event = NoticeEvent::Ended;
+            outbox.waiting.push(known.clone());
+        } else {
+            outbox.omitted += 1;
+        }
+    }
+    outbox
+        .known
+        .retain(|known| known.event == NoticeEvent::Began || known.ended_at > Some(now - MEMORY));
+    open.retain(|problem| problem.is_critical || !is_critical_only);
+    open.sort_by_key(|problem| (!problem.is_critical, problem.since));
+    for problem in open {
+        begin(outbox, problem);
+    }
+}
+
+fn begin(outbox: &mut NoticeOutbox, mut problem: Notice) {
+    let is_open = |known: &Notice| known.event == NoticeEvent::Began;
+    let place = (outbox.known.iter())
+        .position(|known| known.subject == problem.subject && known.kind == problem.kind);
+    let earlier = place.map(|at| &outbox.known[at]);
+    if earlier.is_some_and(|known| is_open(known) && (known.is_critical || !problem.is_critical)) {
+        return;
+    }
+    let room = if problem.is_critical {
+        KNOWN_MAX
+    } else {
+        KNOWN_MAX / 2
+    };
+    let fits =
+        earlier.is_some_and(is_open) || outbox.known.iter().filter(|known| is_open(known)).count() < room;
+    if !fits || outbox.waiting.len() >= NOTICES_MAX {
+        outbox.omitted += 1;
+        return;
+    }
+    problem.returns = earlier.map_or(0, |known| {
+        known.returns.saturating_add(u32::from(!is_open(known)))
+    });
+    let forgettable =
+        (outbox.known.iter().position(|known| !is_open(known))).filter(|_| outbox.known.len() >= KNOWN_MAX);
+    if let Some(at) = place.or(forgettable) {
+        outbox.known.remove(at);
+    }
+    outbox.known.push(Notice {
+        cause: String::new(),
+        affected: Vec::new(),
+        command: String::new(),
+        ..problem.clone()
+    });
+    outbox.waiting.push(problem);
+}
+
+/// Makes the waiting notices the message that is due, if the receiver has the last one and the pace allows it.
+pub(super) fn seal(outbox: &mut NoticeOutbox, envelope: Notification) {
+    let now = envelope.at;
+    if outbox.due.is_none() && !outbox.waiting.is_empty() && outbox.busy_until <= now + PACE * (BURST - 1) {
+        outbox.busy_until = outbox.busy_until.max(now) + PACE;
+        outbox.due = Some(Notification {
+            notices: std::mem::take(&mut outbox.waiting),
+            omitted: outbox.omitted,
+            ..envelope
+        });
+    }
+}

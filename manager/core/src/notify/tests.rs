@@ -1,0 +1,246 @@
+//! Notifications: each beginning and end once, no flood, deploys, rights and drills.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::AccessId;
+use model::access::{Rights, Role};
+use model::notify::NoticeOutbox;
+use model::object::{Confidential, Object};
+
+use super::outbox::{BURST, KNOWN_MAX, NOTICES_MAX, PACE};
+use super::*;
+use crate::access::decide_as;
+use crate::admit::RefusalKind;
+use crate::orchestrate_tests::{START, Sim, image, spec};
+
+fn problem(number: usize, is_critical: bool) -> Notice {
+    Notice {
+        subject: number.to_string(),
+        is_critical,
+        ..Notice::default()
+    }
+}
+
+fn step(outbox: &mut NoticeOutbox, open: &[Notice], now: Timestamp) {
+    outbox::note_problems(outbox, open.to_vec(), false, now);
+    outbox::seal(
+        outbox,
+        Notification {
+            id: now.0.to_string(),
+            at: now,
+            ..Notification::default()
+        },
+    );
+}
+
+#[test]
+fn each_beginning_and_end_arrives_whatever_leaders_and_receivers_do() {
+    const TICK: Duration = Duration::from_secs(20);
+    for seed in 0..100_u64 {
+        let mut random = seed;
+        let mut one_in = |count: u64| {
+            random = random
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
+            (random >> 33).is_multiple_of(count)
+        };
+        let (mut outbox, mut now) = (NoticeOutbox::default(), START);
+        let (mut is_open, mut is_away, mut was_killed) = ([false; 4], false, false);
+        let (mut began, mut got) = (Vec::new(), Vec::<Notification>::new());
+        for tick in 0..700 {
+            now = now + TICK;
+            let is_wild = tick < 500;
+            for (number, rarity) in [2, 10, 100, 200].into_iter().enumerate() {
+                let was = is_open[number];
+                is_open[number] = is_wild && was != one_in(rarity);
+                began.extend((is_open[number] && !was).then_some((number.to_string(), now)));
+            }
+            is_away = is_wild && is_away != one_in(40);
+            let open = Vec::from_iter((0..4).filter(|n| is_open[*n]).map(|n| Notice {
+                since: now,
+                ..problem(n, true)
+            }));
+            step(&mut outbox, &open, now);
+            let planned = outbox.clone();
+            step(&mut outbox, &open, now);
+            assert_eq!(outbox, planned, "seed {seed}: planned again");
+            if let Some(message) = outbox.due.clone().filter(|_| !is_away) {
+                got.push(message);
+                // The leader dies between sending and recording.
+                was_killed = !was_killed && one_in(4);
+                outbox.due.take_if(|_| !was_killed);
+            }
+        }
+        assert!(
+            got.windows(3).all(|three| three[0].id != three[2].id),
+            "seed {seed}"
+        );
+        got.dedup();
+        assert!(
+            got.windows(2).all(|two| two[0].id != two[1].id),
+            "seed {seed}: a repeated message differs"
+        );
+        let mut told: BTreeMap<&str, Vec<&Notice>> = BTreeMap::new();
+        for notice in got.iter().flat_map(|message| &message.notices) {
+            told.entry(&notice.subject).or_default().push(notice);
+        }
+        for pair in told.values().flat_map(|notices| notices.chunks(2)) {
+            let events = Vec::from_iter(pair.iter().map(|notice| notice.event));
+            assert_eq!(events, [NoticeEvent::Began, NoticeEvent::Ended], "seed {seed}");
+        }
+        for (subject, at) in began {
+            let covers = |end: &&Notice| end.since <= at && Some(at) < end.ended_at;
+            assert!(
+                told[subject.as_str()].iter().any(covers),
+                "seed {seed}: {subject} at {at:?}"
+            );
+        }
+        assert_eq!(
+            told["0"].len(),
+            6,
+            "seed {seed}: the problem that flaps all the time"
+        );
+    }
+}
+
+#[test]
+fn ever_new_problems_are_paced() {
+    let (mut outbox, mut messages) = (NoticeOutbox::default(), 0);
+    for second in 0..600 {
+        step(
+            &mut outbox,
+            &[problem(second, true)],
+            START + Duration::from_secs(second as u64),
+        );
+        messages += u64::from(outbox.due.take().is_some());
+        assert!(outbox.known.len() <= KNOWN_MAX && outbox.waiting.len() <= NOTICES_MAX);
+    }
+    assert_eq!(messages, u64::from(BURST) + 599 / PACE.as_secs());
+}
+
+#[test]
+fn a_thousand_warnings_are_two_messages_and_hide_nothing_critical() {
+    let mut outbox = NoticeOutbox::default();
+    let mut open = Vec::from_iter((0..1000).map(|n| problem(n, false)));
+    let mut next = |open: &[Notice]| {
+        step(&mut outbox, open, START);
+        outbox
+            .due
+            .take()
+            .map(|message| (message.notices.len(), message.omitted))
+    };
+    assert_eq!(
+        [next(&open), next(&open), next(&open)],
+        [Some((50, 950)), Some((50, 900)), None]
+    );
+    (open[0].is_critical, open[999].is_critical) = (true, true);
+    assert_eq!(next(&open), Some((2, 899)));
+    open[0].is_critical = false;
+    assert_eq!(next(&open), None);
+}
+
+fn wanted(stack: Option<&str>) -> Receiver {
+    Receiver {
+        name: "team".into(),
+        stack: stack.map(str::to_owned),
+        address: Confidential("https://chat.test/s3cret".into()),
+        login: Confidential("s3cret".into()),
+        wants_deploys: true,
+        ..Receiver::default()
+    }
+}
+
+fn create(sim: &mut Sim, grant: &str, wanted: &Receiver, replaces: bool) -> Result<(), RefusalKind> {
+    let rights = Rights(vec![grant.parse().unwrap()]);
+    let decision = decide_as(&sim.state, &rights, Role::Deploy, |state| {
+        admission::create(
+            Sight::new(state, &rights),
+            wanted.clone(),
+            replaces,
+            sim.now,
+            sim.now,
+        )
+    });
+    sim.commit(decision.map_err(|refusal| refusal.kind())?.txn);
+    Ok(())
+}
+
+/// Runs the cluster, and returns what its receivers are told.
+fn told(sim: &mut Sim, seconds: u64) -> Vec<NoticeEvent> {
+    let mut events = Vec::new();
+    for _ in 0..seconds {
+        sim.run(1);
+        sim.commit(plan(&sim.state, sim.now, sim.now).txn);
+        assert!(plan(&sim.state, sim.now, sim.now).txn.is_empty());
+        let state = sim.state.clone();
+        for (seen, _) in callable(&state, sim.now) {
+            events.extend(seen.outbox.due.iter().flat_map(|m| &m.notices).map(|n| n.event));
+            sim.commit(record(&sim.state, seen, &Ok(()), sim.now).txn);
+            assert!(record(&sim.state, seen, &Ok(()), sim.now).txn.is_empty());
+        }
+    }
+    events
+}
+
+#[test]
+fn a_deploy_is_told_once_with_its_result_and_not_to_another_stack() {
+    let mut sim = Sim::new(2);
+    create(&mut sim, "admin", &wanted(None), false).unwrap();
+    create(&mut sim, "admin", &wanted(Some("shop")), false).unwrap();
+    sim.create(spec("a", 2));
+    assert_eq!(told(&mut sim, 20), [NoticeEvent::Deployed]);
+    sim.scale(1);
+    assert!(told(&mut sim, 20).is_empty());
+    sim.update(image("b"));
+    assert_eq!(told(&mut sim, 60), [NoticeEvent::Deployed]);
+    sim.update(image("crash"));
+    assert_eq!(told(&mut sim, 60), [NoticeEvent::DeployFailed]);
+}
+
+#[test]
+fn a_team_has_receivers_only_for_its_stack() {
+    let mut sim = Sim::new(1);
+    for (grant, stack, replaces, is_admitted) in [
+        ("deploy", None, false, false),
+        ("deploy:blog", Some("shop"), false, false),
+        ("operate:shop", Some("shop"), false, false),
+        ("deploy:shop", Some("shop"), false, true),
+        ("admin", Some("blog"), false, true),
+        ("admin", Some("blog"), false, false),
+        ("deploy:blog", Some("blog"), true, false),
+        ("admin", Some("blog"), true, true),
+    ] {
+        let result = create(&mut sim, grant, &wanted(stack), replaces);
+        assert_eq!(result.is_ok(), is_admitted, "{grant} {stack:?}: {result:?}");
+    }
+    let rights = Rights(vec!["read:shop".parse().unwrap()]);
+    let sight = Sight::new(&sim.state, &rights);
+    assert_eq!(admission::find(sight, "team").unwrap().name, "shop/team");
+    assert!(
+        admission::find(sight, "blog/team").is_err() && admission::remove(sight, "team", sim.now).is_err()
+    );
+}
+
+#[test]
+fn nobody_is_called_without_the_token_or_in_a_drill() {
+    let mut sim = Sim::new(1);
+    let mut ended = wanted(Some("shop"));
+    ended.owner.token = Some(AccessId(99));
+    create(&mut sim, "admin", &ended, false).unwrap();
+    create(&mut sim, "admin", &wanted(None), false).unwrap();
+    told(&mut sim, 1);
+    assert!(sim.state.receiver("shop/team").unwrap().failing_since.is_some());
+    assert_eq!(callable(&sim.state, sim.now).count(), 1);
+
+    let mut cluster = (**sim.state.cluster().unwrap()).clone();
+    cluster.is_drill = true;
+    let mut scratch = crate::state::Scratch::new(&sim.state);
+    scratch.put(Object::Cluster(Arc::new(cluster)));
+    sim.commit(scratch.into_txn());
+    sim.create(spec("a", 1));
+    sim.run(20);
+    assert!(plan(&sim.state, sim.now, sim.now).txn.is_empty());
+    assert_eq!(callable(&sim.state, sim.now).count(), 0);
+}

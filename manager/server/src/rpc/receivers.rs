@@ -1,0 +1,205 @@
+//! The Receivers service: users create, list, test and remove the receivers of notifications.
+
+use std::time::Duration;
+
+use manager_core::access::Sight;
+use manager_core::notify::{self, admission};
+use manager_core::{Admitted, Kind, Refusal, State};
+use model::audit::AuditedObject;
+use model::notify::Receiver;
+use proto::control as wire;
+use proto::control::receivers_server::Receivers;
+use reqwest::Url;
+use tonic::{Request, Response, Status};
+
+use super::RpcResult;
+use super::status::refused;
+use super::writes::RequestOrigin;
+use crate::clock::wall_clock;
+use crate::delivery;
+use crate::node::Manager;
+
+/// Longest wait for the answer to a test. A manager that has forwarded the call waits 15 s.
+const TEST_LIMIT: Duration = Duration::from_secs(12);
+
+/// The Receivers service of a manager.
+pub(crate) struct ReceiversRpc(pub(crate) Manager);
+
+/// The part of an address that is no secret. Some services put the key into the host name, so only its last two labels stay.
+fn shown(address: &str) -> String {
+    let Ok(url) = Url::parse(address) else {
+        return "(hidden)".into();
+    };
+    let (scheme, host) = (url.scheme(), url.host_str().unwrap_or_default());
+    match host.rmatch_indices('.').nth(1) {
+        Some((dot, _)) if host.parse::<std::net::Ipv4Addr>().is_err() => {
+            format!("{scheme}://*{}", &host[dot..])
+        }
+        _ => format!("{scheme}://{host}"),
+    }
+}
+
+fn listed(state: &State, stored: &Receiver) -> wire::ListedReceiver {
+    let mut receiver = stored.clone();
+    let outbox = std::mem::take(&mut receiver.outbox);
+    receiver.outbox.told_at = outbox.told_at;
+    receiver.owner.address = None;
+    receiver.address.0 = shown(&stored.address.0);
+    // The file of an authority may also contain its key.
+    for text in [&mut receiver.login.0, &mut receiver.roots] {
+        if !text.is_empty() {
+            *text = "(hidden)".into();
+        }
+    }
+    let refusal = notify::may_reach_host(state, stored, wall_clock()).err();
+    if let Some(refusal) = &refusal {
+        receiver.failure = refusal.to_string();
+    }
+    wire::ListedReceiver {
+        receiver: Some((&receiver).into()),
+        is_off: refusal.is_some(),
+        unsent: (outbox.waiting.len() + outbox.due.map_or(0, |message| message.notices.len())) as u64,
+        rights_end_ms: (stored.owner.token.and_then(|id| state.token(id)))
+            .map_or(0, |token| token.expires_at.0),
+    }
+}
+
+impl Receivers for ReceiversRpc {
+    async fn create_receiver(
+        &self,
+        request: Request<wire::CreateReceiverRequest>,
+    ) -> RpcResult<wire::UpdateReply> {
+        let origin = RequestOrigin::of(&request);
+        let wire::CreateReceiverRequest { receiver, replaces } = request.into_inner();
+        let mut receiver = receiver.unwrap_or_default();
+        receiver.owner = Some((&origin.actor).into());
+        let wanted =
+            Receiver::try_from(receiver).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let (rights, checked) = (origin.rights.clone(), delivery::check(&wanted));
+        let origin = origin.naming(Kind::Stack, &wanted.stack);
+        let written = self.0.write(origin, move |state, now, _| {
+            let admitted = admission::create(
+                Sight::new(state, &rights),
+                wanted.clone(),
+                replaces,
+                now,
+                wall_clock(),
+            )?;
+            match &checked {
+                Ok(()) => Ok(admitted),
+                Err(why) => Err(Refusal::invalid(format!(
+                    "cannot create receiver {}: {why}",
+                    wanted.name
+                ))),
+            }
+        });
+        let (Admitted { warnings, .. }, version) = written.await?;
+        Ok(Response::new(wire::UpdateReply { version, warnings }))
+    }
+
+    async fn remove_receiver(&self, request: Request<wire::ReceiverRequest>) -> RpcResult<wire::UpdateReply> {
+        let origin = RequestOrigin::of(&request).naming(Kind::Access, [&request.get_ref().name]);
+        let (name, rights) = (request.into_inner().name, origin.rights.clone());
+        let written = self.0.write(origin, move |state, _, _| {
+            admission::remove(Sight::new(state, &rights), &name, wall_clock())
+        });
+        let (Admitted { warnings, .. }, version) = written.await?;
+        Ok(Response::new(wire::UpdateReply { version, warnings }))
+    }
+
+    async fn list_receivers(
+        &self,
+        request: Request<wire::ReceiverRequest>,
+    ) -> RpcResult<wire::ListReceiversReply> {
+        let (origin, name) = (RequestOrigin::of(&request), request.into_inner().name);
+        let state = self.0.require_cluster()?.log.read_latest().await?;
+        let rights = origin.rights_in(&state).map_err(|refusal| refused(&refusal))?;
+        let sight = Sight::new(&state, &rights);
+        let mut found: Vec<&Receiver> = match name.as_str() {
+            "" => state
+                .receivers()
+                .filter(|r| sight.sees_stack(r.stack.as_deref()))
+                .collect(),
+            name => vec![admission::find(sight, name).map_err(|refusal| refused(&refusal))?],
+        };
+        found.sort_by(|a, b| a.name.cmp(&b.name));
+        let receivers = found.into_iter().map(|r| listed(&state, r)).collect();
+        Ok(Response::new(wire::ListReceiversReply { receivers }))
+    }
+
+    async fn test_receiver(
+        &self,
+        request: Request<wire::ReceiverRequest>,
+    ) -> RpcResult<wire::TestReceiverReply> {
+        let origin = RequestOrigin::of(&request).naming(Kind::Access, [&request.get_ref().name]);
+        let state = self.0.require_cluster()?.log.read_latest().await?;
+        let no = |refusal: Refusal| {
+            self.0.audit_if_about_rights(&origin, &state, &refusal);
+            refused(&refusal)
+        };
+        let (rights, now) = (origin.rights_in(&state).map_err(no)?, wall_clock());
+        let receiver =
+            admission::find_own(Sight::new(&state, &rights), &request.get_ref().name, now).map_err(no)?;
+        let may_reach_host = notify::may_reach_host(&state, receiver, now).map_err(no)?;
+        let name = &receiver.name;
+        let object = AuditedObject {
+            kind: "receiver".into(),
+            name: name.clone(),
+            stack: receiver.stack.clone(),
+            changes: Vec::new(),
+        };
+        self.0
+            .audit_start(&origin.actor, origin.path, vec![object])
+            .await?;
+        let message = notify::test_message(&state, receiver, &origin.actor.name, now);
+        let sent = delivery::deliver(
+            receiver,
+            receiver.heartbeat.is_none().then_some(&message),
+            may_reach_host,
+        );
+        let why = match tokio::time::timeout(TEST_LIMIT, sent).await {
+            Ok(Ok(())) => {
+                let answer = format!("Receiver {name} has accepted the test");
+                return Ok(Response::new(wire::TestReceiverReply { answer }));
+            }
+            Ok(Err(error)) if origin.actor.token.is_none() => error.to_string(),
+            Ok(Err(error)) => error.cause,
+            Err(_) => {
+                format!("the server has not answered within {TEST_LIMIT:?}: check its port and the firewall")
+            }
+        };
+        // With the code `Unavailable`, clients would repeat the call.
+        Err(Status::failed_precondition(format!(
+            "the test of receiver {name} has failed: {why}"
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::object::Confidential;
+
+    use super::*;
+
+    #[test]
+    fn a_list_shows_no_secret() {
+        for (address, public) in [
+            (
+                "https://u:s3cret@chat.test/s3cret?s3cret#s3cret",
+                "https://chat.test",
+            ),
+            ("https://s3cret.hooks.test", "https://*.hooks.test"),
+            ("smtp://192.0.2.1:25", "smtp://192.0.2.1"),
+            ("s3cret", "(hidden)"),
+        ] {
+            let receiver = Receiver {
+                address: Confidential(address.into()),
+                login: Confidential("s3cret".into()),
+                roots: "s3cret".into(),
+                ..Receiver::default()
+            };
+            let text = format!("{:?}", listed(&State::new(), &receiver));
+            assert!(text.contains(public) && !text.contains("s3cret"), "{text}");
+        }
+    }
+}
