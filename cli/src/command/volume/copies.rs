@@ -1,10 +1,8 @@
 //! The commands for the copies of a volume: `move`, `snapshot`, `backup`, `verify`, `history`, `restore`, `promote` and `update`.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
 use client::time;
-use client::volumes::{saved_kind, size, span};
+use client::volume_work::FinishedWork;
+use client::volumes::{saved_kind, size};
 use model::object::LATEST;
 use proto::control::{
     BackUpVolumeRequest, ClusterVolume, MoveVolumeRequest, PromoteVolumeRequest, RemoveSnapshotRequest,
@@ -15,7 +13,7 @@ use proto::types::{SavedContents, SavedKind};
 use serde_json::{Value, json};
 
 use super::cluster;
-use super::work::{Done, WaitArgs, follow};
+use super::work::{WaitArgs, follow};
 use crate::client::{Client, Fail};
 use crate::render::{self, ListArgs};
 
@@ -185,48 +183,9 @@ fn setting(text: &str) -> Result<(String, String), String> {
     Ok((key.into(), value.into()))
 }
 
-impl Done {
-    fn names(&self) -> String {
-        Vec::from_iter(self.volumes.iter().map(|volume| volume.name.as_str())).join(", ")
-    }
-
-    fn time(&self) -> String {
-        span(Duration::from_nanos(self.outcome.time_ns))
-    }
-
-    /// A sentence about the pause of the tasks; empty if none ran.
-    fn pause(&self) -> String {
-        match self.outcome.time_ns {
-            0 => String::new(),
-            _ => format!(" The tasks were paused for {}.", self.time()),
-        }
-    }
-
-    /// A sentence about the stop of the services; empty if none ran.
-    fn downtime(&self) -> String {
-        let services = BTreeSet::from_iter(
-            self.volumes
-                .iter()
-                .flat_map(|volume| &volume.services)
-                .map(String::as_str),
-        );
-        let verb = match services.len() {
-            _ if self.outcome.time_ns == 0 => return String::new(),
-            0 => return String::new(),
-            1 => "was",
-            _ => "were",
-        };
-        format!(
-            " {} {verb} down for {}.",
-            Vec::from_iter(services).join(", "),
-            self.time()
-        )
-    }
-}
-
 pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fail> {
     let mut calls = client.volumes();
-    let id_or = |is_quiet: bool, done: &Done, sentence: String| {
+    let id_or = |is_quiet: bool, done: &FinishedWork, sentence: String| {
         if is_quiet {
             done.outcome.id.clone()
         } else {
@@ -253,14 +212,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
                 });
                 return Ok(0);
             }
-            let result = |done: &Done| {
-                format!(
-                    "Moved to {}: {} sent, checksums equal.{}",
-                    work.node,
-                    size(done.outcome.bytes),
-                    done.downtime()
-                )
-            };
+            let result = |done: &FinishedWork| done.moved(&work.node);
             follow(client, &work, wait, result).await
         }
         CopyCommand::Snapshot {
@@ -277,7 +229,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
                 node: node.unwrap_or_default(),
             };
             let work = calls.remove_snapshot(request).await?.into_inner();
-            let result = |done: &Done| {
+            let result = |done: &FinishedWork| {
                 id_or(
                     quiet,
                     done,
@@ -299,7 +251,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
                 id: id.unwrap_or_default(),
             };
             let work = calls.snapshot_volume(request).await?.into_inner();
-            let sentence = |done: &Done| {
+            let sentence = |done: &FinishedWork| {
                 format!(
                     "Took snapshot {} of {} on {}.{}",
                     work.id,
@@ -325,15 +277,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
                 render::line(format!("Cancelled backup {} of {volume}.", work.id));
                 return Ok(0);
             }
-            let sentence = |done: &Done| {
-                format!(
-                    "Made backup {} of {}: {} stored.{}",
-                    work.id,
-                    done.names(),
-                    size(done.outcome.bytes),
-                    done.pause()
-                )
-            };
+            let sentence = |done: &FinishedWork| done.backed_up(&work.id);
             follow(client, &work, wait, |done| id_or(quiet, done, sentence(done))).await
         }
         CopyCommand::Verify {
@@ -377,7 +321,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
             };
             let work = calls.restore_volume(request).await?.into_inner();
             follow(client, &work, args.wait, |done| {
-                restored(done, &work.id, &work.node)
+                done.restored(&work.id, &work.node)
             })
             .await
         }
@@ -393,14 +337,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
                 accept_loss,
             };
             let work = calls.promote_volume(request).await?.into_inner();
-            let result = |done: &Done| {
-                format!(
-                    "Promoted the copy of {} on {}. It lacks up to {} of writes.",
-                    done.names(),
-                    work.node,
-                    done.time()
-                )
-            };
+            let result = |done: &FinishedWork| done.promoted(&work.node);
             follow(client, &work, wait, result).await
         }
         CopyCommand::Update {
@@ -422,7 +359,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
 }
 
 /// A line for each standby of each volume.
-fn verified(done: &Done) -> String {
+fn verified(done: &FinishedWork) -> String {
     let mut lines = Vec::new();
     for volume in &done.volumes {
         let copies = volume.details.iter().flat_map(|details| &details.copies);
@@ -437,14 +374,6 @@ fn verified(done: &Done) -> String {
         }
     }
     lines.join("\n")
-}
-
-fn restored(done: &Done, id: &str, node: &str) -> String {
-    format!(
-        "Restored {} from {id} on {node}.{}",
-        done.names(),
-        done.downtime()
-    )
 }
 
 async fn history(client: &Client, name: String, place: PlaceArgs, list: &ListArgs) -> Result<u8, Fail> {
@@ -570,7 +499,7 @@ async fn restore_lost(client: &Client, args: &RestoreArgs) -> Result<u8, Fail> {
     }
     for work in &begun {
         match follow(client, work, args.wait, |done| {
-            restored(done, &work.id, &work.node)
+            done.restored(&work.id, &work.node)
         })
         .await
         {

@@ -3,11 +3,11 @@
 use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use client::volumes::{size, step, work_kind};
+use client::volume_work::{FinishedWork, WorkStanding, standing};
+use client::volumes::{size, work_kind};
 use indicatif::{ProgressBar, ProgressStyle};
 use model::units::{format_duration, parse_duration};
-use proto::control::{ClusterVolume, DescribeVolumesRequest, VolumeDetails, VolumeWork};
-use proto::types::{WorkKind, WorkOutcome};
+use proto::control::{DescribeVolumesRequest, VolumeDetails, VolumeWork};
 use tonic::Code;
 
 use crate::client::{Client, Fail};
@@ -33,67 +33,6 @@ pub(crate) struct WaitArgs {
     /// Stop waiting after this time, such as 10m, and exit with code 4; the work goes on [default: no limit]
     #[arg(long, value_name = "DURATION", conflicts_with = "detach", value_parser = parse_duration)]
     timeout: Option<Duration>,
-}
-
-/// Work that has succeeded.
-pub(super) struct Done {
-    pub(super) outcome: WorkOutcome,
-    /// The volumes of the work, as they are at its end.
-    pub(super) volumes: Vec<ClusterVolume>,
-}
-
-/// What one answer says about a work.
-#[derive(Debug, PartialEq)]
-enum Standing {
-    /// The step in progress.
-    Busy(String),
-    Ended(WorkOutcome),
-    Unknown,
-}
-
-/// The work has ended when all its volumes have an outcome. The outcome has the errors and the bytes of all of them.
-fn standing(volumes: &[ClusterVolume], number: u64) -> Standing {
-    let all = || {
-        volumes
-            .iter()
-            .filter_map(|volume| Some((volume, volume.details.as_ref()?)))
-    };
-    if let Some(step) = all().find_map(|(_, details)| step(details, number)) {
-        return Standing::Busy(step);
-    }
-    let mut ended: Option<WorkOutcome> = None;
-    let mut errors = Vec::new();
-    for (volume, details) in all() {
-        let Some(own) = details.outcomes.iter().rfind(|outcome| outcome.number == number) else {
-            continue;
-        };
-        let has_new_home = matches!(
-            own.kind(),
-            WorkKind::Move | WorkKind::Restore | WorkKind::Promotion
-        );
-        if own.error.is_empty() && has_new_home && !details.is_taken {
-            if details.is_lost {
-                let error = format!(
-                    "its new home {} is lost: `rswarm volume inspect --cluster {}` shows the way out",
-                    volume.home, volume.name
-                );
-                return Standing::Ended(WorkOutcome { error, ..own.clone() });
-            } else if !volume.is_blocked {
-                return Standing::Busy(format!("waiting for {} to take over", volume.home));
-            }
-        }
-        errors.extend((!own.error.is_empty() && !errors.contains(&&own.error)).then_some(&own.error));
-        match &mut ended {
-            Some(sum) => {
-                (sum.bytes, sum.time_ns) = (sum.bytes.saturating_add(own.bytes), sum.time_ns.max(own.time_ns))
-            }
-            None => ended = Some(own.clone()),
-        }
-    }
-    let error = Vec::from_iter(errors.into_iter().map(String::as_str)).join("; ");
-    ended.map_or(Standing::Unknown, |outcome| {
-        Standing::Ended(WorkOutcome { error, ..outcome })
-    })
 }
 
 /// The progress on standard error: a bar on a terminal, and otherwise a line for each step.
@@ -166,7 +105,7 @@ impl Drop for WorkDisplay {
     }
 }
 
-async fn poll(client: &Client, work: &VolumeWork, name: &str) -> Result<Done, Fail> {
+async fn poll(client: &Client, work: &VolumeWork, name: &str) -> Result<FinishedWork, Fail> {
     let mut display = WorkDisplay::new();
     let (mut answered_at, mut seen_at) = (Instant::now(), Instant::now());
     loop {
@@ -177,17 +116,17 @@ async fn poll(client: &Client, work: &VolumeWork, name: &str) -> Result<Done, Fa
             Ok(reply) => {
                 let volumes = reply.into_inner().volumes;
                 match standing(&volumes, work.number) {
-                    Standing::Ended(outcome) if outcome.error.is_empty() => {
-                        return Ok(Done { outcome, volumes });
+                    WorkStanding::Ended(outcome) if outcome.error.is_empty() => {
+                        return Ok(FinishedWork { outcome, volumes });
                     }
-                    Standing::Ended(outcome) => {
+                    WorkStanding::Ended(outcome) => {
                         return Err(Fail::new(format!(
                             "the {} of volume {name} failed: {}",
                             work_kind(outcome.kind()),
                             outcome.error
                         )));
                     }
-                    Standing::Busy(step) => {
+                    WorkStanding::Busy(step) => {
                         let all = volumes.iter().filter_map(|volume| volume.details.as_ref());
                         display.show(
                             format!("{name}: {step}"),
@@ -195,12 +134,12 @@ async fn poll(client: &Client, work: &VolumeWork, name: &str) -> Result<Done, Fa
                         );
                         seen_at = Instant::now();
                     }
-                    Standing::Unknown if answered_at.saturating_duration_since(seen_at) > ABSENCE_MAX => {
+                    WorkStanding::Unknown if answered_at.saturating_duration_since(seen_at) > ABSENCE_MAX => {
                         return Err(Fail::new(format!(
                             "volume {name} has no result of this work, as after a reset: `rswarm volume inspect --cluster {name}` shows its state"
                         )));
                     }
-                    Standing::Unknown => {}
+                    WorkStanding::Unknown => {}
                 }
                 answered_at = Instant::now();
             }
@@ -236,7 +175,7 @@ pub(super) async fn follow(
     client: &Client,
     work: &VolumeWork,
     args: WaitArgs,
-    result: impl FnOnce(&Done) -> String,
+    result: impl FnOnce(&FinishedWork) -> String,
 ) -> Result<u8, Fail> {
     work.warnings.iter().for_each(|text| render::warn(text));
     let name = work.volumes.join(", ");
@@ -256,67 +195,4 @@ pub(super) async fn follow(
     };
     render::progress(&format!("{why}{}", goes_on(first)));
     Ok(code)
-}
-
-#[cfg(test)]
-mod tests {
-    use proto::types::VolumeOrder;
-
-    use super::*;
-
-    fn volume(kind: WorkKind, error: Option<&str>, is_taken: bool) -> ClusterVolume {
-        let outcome = |error: &str| WorkOutcome {
-            number: 7,
-            kind: kind.into(),
-            error: error.into(),
-            bytes: 5,
-            ..WorkOutcome::default()
-        };
-        let order = VolumeOrder {
-            number: 7,
-            kind: kind.into(),
-            id: "b1".into(),
-            ..VolumeOrder::default()
-        };
-        let details = VolumeDetails {
-            outcomes: Vec::from_iter(error.map(outcome)),
-            orders: Vec::from_iter(error.is_none().then_some(order)),
-            is_taken,
-            ..VolumeDetails::default()
-        };
-        ClusterVolume {
-            home: "h3".into(),
-            details: Some(details),
-            ..ClusterVolume::default()
-        }
-    }
-
-    #[test]
-    fn a_work_ends_with_its_last_volume_and_fails_with_any() {
-        let backup = |error| volume(WorkKind::Backup, error, true);
-        let moved = |is_taken| volume(WorkKind::Move, Some(""), is_taken);
-        for (volumes, number, wanted) in [
-            ([backup(Some("")), backup(None)], 7, "making backup b1"),
-            ([backup(Some("")), backup(Some(""))], 7, "10 bytes, error \"\""),
-            (
-                [backup(Some("")), backup(Some("full"))],
-                7,
-                "10 bytes, error \"full\"",
-            ),
-            (
-                [backup(Some("full")), backup(Some("full"))],
-                7,
-                "10 bytes, error \"full\"",
-            ),
-            ([backup(Some("")), backup(None)], 8, "unknown"),
-            ([moved(true), moved(false)], 7, "waiting for h3 to take over"),
-        ] {
-            let found = match standing(&volumes, number) {
-                Standing::Busy(step) => step,
-                Standing::Ended(outcome) => format!("{} bytes, error {:?}", outcome.bytes, outcome.error),
-                Standing::Unknown => "unknown".into(),
-            };
-            assert_eq!(found, wanted);
-        }
-    }
 }
