@@ -22,7 +22,7 @@ mod renamed_folder;
 mod renamed_volume;
 mod selection;
 mod takeover;
-pub use edit::OpenedStack;
+pub use edit::{OpenedStack, ServiceSetting};
 pub use image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
 pub use images::ImageOptions;
 pub use node_volumes::cluster_volumes;

@@ -53,6 +53,10 @@ pub use print::to_yaml;
 // The other direction: specs of a Swarm as stack files.
 pub mod export;
 
+// One setting, changed in the text of a file.
+mod rewrite;
+pub use rewrite::rewrite_service;
+
 // Short forms that files and command line flags share.
 pub mod grammar;
 pub mod healthcheck;

@@ -2,6 +2,7 @@
 
 mod change;
 mod merge;
+mod setting;
 mod stand_ins;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use super::project::{FoundProject, ProjectOptions, STANDARD_INPUT};
 use super::selection::ServiceSelection;
 use super::{host_paths, node_volumes};
 use crate::calls::{CallError, Client};
+pub use setting::ServiceSetting;
 use stand_ins::{STAND_IN, SourceFiles, StandIns};
 
 const NO_BUILDS: ImageOptions = ImageOptions {
@@ -277,6 +279,55 @@ impl OpenedStack {
         let edited = self.convert_one(edited, files(edited, false), &named, out)?;
         change::check_builds(&opened.converted, &edited.converted)?;
         Ok([opened, edited])
+    }
+
+    /// Returns the source with a setting of one service, and all other bytes as they are. `None` if the files have this setting already,
+    /// or lack the service.
+    ///
+    /// # Errors
+    /// No file has a place where the value changes this setting and no other.
+    pub fn with_setting(
+        &self,
+        service: &str,
+        setting: &ServiceSetting,
+    ) -> Result<Option<StackSource>, StackError> {
+        let [opened, _] = self.convert(&self.source, &NoMessages)?;
+        let (was, keys) = (&opened.converted.stack, opened.compose.service_names());
+        let key = keys
+            .iter()
+            .find(|key| deploy::service_name(&self.name, key) == service);
+        let Some(key) = key.filter(|_| !setting.is_only_change(service, was, was)) else {
+            return Ok(None);
+        };
+        let mut why =
+            "its files share the place with other settings, or write it as a block of text".to_owned();
+        // The first file that has the effect is the one that sets the value now.
+        let mut files = Vec::from_iter(&self.source.files);
+        files.sort_by_key(|(path, _)| {
+            self.source
+                .compose_files
+                .iter()
+                .position(|file| file == *path)
+                .unwrap_or(usize::MAX)
+        });
+        for (path, text) in files {
+            let Some(text) = deploy::rewrite_service(text, key, setting.variable.as_deref(), &setting.value)
+            else {
+                continue;
+            };
+            let mut source = self.source.clone();
+            source.files.insert(path.clone(), text);
+            match self.convert(&source, &NoMessages) {
+                Ok([_, is]) if setting.is_only_change(service, was, &is.converted.stack) => {
+                    return Ok(Some(source));
+                }
+                Ok(_) => {}
+                Err(error) => why = error.to_string(),
+            }
+        }
+        Err(StackError::Refused(format!(
+            "service {service} cannot get this value here, so correct it or edit the files of the stack: {why}"
+        )))
     }
 
     /// Returns the request that deploys the difference between [`Self::source`] and `edited`. It builds and pulls nothing.

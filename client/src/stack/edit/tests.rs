@@ -221,3 +221,34 @@ fn a_running_service_of_an_inactive_profile_is_edited() {
     let (made, _) = edit(&stack, "A: one", "A: two").unwrap();
     assert_eq!(made.services[0].task.container.env[0], "A=two");
 }
+
+#[test]
+fn a_setting_is_written_only_where_it_changes_nothing_else() {
+    let set = |stack: &OpenedStack, service: &str, variable: Option<&str>, value: &str| {
+        let setting = ServiceSetting {
+            variable: variable.map(str::to_owned),
+            value: value.into(),
+        };
+        let source = stack.with_setting(service, &setting);
+        source.map(|source| source.map(|source| source.files[&source.compose_files[0]].clone()))
+    };
+    let mut stack = deployed();
+    for (service, variable, value, wanted) in [
+        (
+            "shop_web",
+            Some("A"),
+            "{{$a}}",
+            Some(FILE.replace("A: one", "A: \"{{$$a}}\"")),
+        ),
+        ("shop_once", None, "tool:2", Some(FILE.replace("tool", "tool:2"))),
+        ("shop_web", Some("A"), "one", None),
+        ("shop_absent", None, "tool:2", None),
+    ] {
+        assert_eq!(set(&stack, service, variable, value).unwrap(), wanted);
+    }
+    for text in stack.source.files.values_mut() {
+        *text = text.replace("A: one", "A: &a one, C: *a");
+    }
+    assert!(set(&stack, "shop_web", Some("A"), "two").is_err());
+    assert!(set(&stack, "shop_web", Some("C"), "two").is_ok());
+}
