@@ -1,5 +1,8 @@
 //! Carries out the actions of pages. A GET request of an action's path only asks for a confirmation.
 
+mod removal;
+mod volumes;
+
 use axum::Router;
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -9,7 +12,7 @@ use client::stack::ShownPlan;
 use maud::{Markup, html};
 use model::Level;
 use model::object::{Availability, Drain};
-use model::spec::UpdateOrder;
+use model::spec::{ServiceSpec, UpdateOrder};
 use proto::control::plan_stack_request::Subject;
 use proto::control::stack_point::Point;
 use proto::control::{self as wire, spec};
@@ -23,8 +26,8 @@ use crate::view::layout::{self, Section};
 use crate::view::parts::{self, Tone};
 use crate::visit::{Daemon, Visit};
 
-/// Number of attempts at a restart. A rollout changes its service all the time, so the version that was read can be outdated.
-const RESTART_ATTEMPTS: usize = 10;
+/// Number of attempts at an update. A rollout changes its service all the time, so the version that was read can be outdated.
+const UPDATE_ATTEMPTS: usize = 10;
 
 /// Returns the routes of all actions.
 pub(crate) fn routes() -> Router {
@@ -38,7 +41,8 @@ pub(crate) fn routes() -> Router {
 
 fn page(visit: &Visit, order: &ActionOrder, content: Markup) -> Response {
     let (section, above) = match order.words.action {
-        PageAction::RollBackStack => (Section::Stacks, &*order.name),
+        PageAction::RollBackStack | PageAction::RemoveStack => (Section::Stacks, &*order.name),
+        PageAction::Volume(_) => (Section::Volumes, &*order.name),
         PageAction::Drain | PageAction::Activate => (Section::Nodes, &*order.name),
         PageAction::Revoke => (Section::Access, "Access"),
         _ => (Section::Services, &*order.name),
@@ -54,14 +58,19 @@ fn page(visit: &Visit, order: &ActionOrder, content: Markup) -> Response {
     layout::page(visit, section, &title, content).into_response()
 }
 
-fn refusal(visit: &Visit, order: &ActionOrder, error: &PageError) -> Response {
+/// The message that a change has failed.
+pub(crate) fn failure(error: &PageError) -> Markup {
     // Without an answer, the daemon may still have carried the action out.
     let result = match error.status.is_client_error() {
         true => "Nothing was changed. ",
         false => "The result is not known. ",
     };
     let message = html! { strong { (result) } span.lines { (parts::sentence(&error.message)) } };
-    let content = html! { div role="alert" { (parts::notice(Tone::Bad, message)) } (order.command()) };
+    html! { div role="alert" { (parts::notice(Tone::Bad, message)) } }
+}
+
+fn refusal(visit: &Visit, order: &ActionOrder, error: &PageError) -> Response {
+    let content = html! { (failure(error)) (order.command()) };
     (error.status, page(visit, order, content)).into_response()
 }
 
@@ -72,6 +81,9 @@ async fn confirm(visit: Visit, mut order: ActionOrder, fields: FormFields) -> Re
             PageAction::Scale if order.number.is_none() => Ok(replicas_field(None)),
             PageAction::RollBackStack => Ok(stack_plan(&visit.daemon, &mut order).await?.0),
             PageAction::Revoke => token_facts(&visit.daemon, &mut order).await,
+            PageAction::RemoveService => removal::service_form(&visit.daemon, &mut order).await,
+            PageAction::RemoveStack => removal::stack_form(&visit.daemon, &order).await,
+            PageAction::Volume(action) => volumes::form(&visit.daemon, action, &mut order, &fields).await,
             _ => Ok(html! {}),
         }
     };
@@ -148,8 +160,12 @@ async fn stack_plan(daemon: &Daemon, order: &mut ActionOrder) -> Result<(Markup,
 async fn act(visit: Visit, mut order: ActionOrder, fields: FormFields) -> Response {
     let error = match carry_out(&visit.daemon, &mut order, &fields).await {
         Ok(warnings) => {
-            receipts::keep(visit.key, &order.page(), order.receipt(&warnings));
-            return Redirect::to(&order.page()).into_response();
+            let next = match order.words.action {
+                PageAction::RemoveService | PageAction::RemoveStack => format!("/{}", order.words.section),
+                _ => order.page(),
+            };
+            receipts::keep(visit.key, &next, order.receipt(&warnings));
+            return Redirect::to(&format!("{next}{}", order.query)).into_response();
         }
         Err(error) => error,
     };
@@ -203,7 +219,10 @@ async fn carry_out(
                 .await?
         }
         PageAction::RunJob => control.run_job(wire::RunJobRequest { reference }).await?,
-        PageAction::Restart => return restart(daemon, &reference).await,
+        PageAction::Restart => return update_service(daemon, &reference, None, &restart).await,
+        PageAction::RemoveService => return removal::service(daemon, order, fields).await,
+        PageAction::RemoveStack => return removal::stack(daemon, reference, fields).await,
+        PageAction::Volume(action) => return volumes::begin(daemon, action, order, fields).await,
         PageAction::RollBackStack => {
             let request = stack_rollback(order, fields.number("index")?);
             return Ok(control.rollback_stack(request).await?.into_inner().warnings);
@@ -222,19 +241,35 @@ async fn carry_out(
     Ok(reply.into_inner().warnings)
 }
 
-/// Does what `service update --force` does. The daemon puts back the values that it has hidden from the visitor.
-async fn restart(daemon: &Daemon, reference: &str) -> Result<Vec<String>, PageError> {
-    for _ in 0..RESTART_ATTEMPTS {
+/// Does what `service update --force` does.
+fn restart(spec: &mut ServiceSpec) {
+    spec.task.force_update = spec.task.force_update.wrapping_add(1);
+}
+
+/// Changes a service, unless it has left `revision`. The daemon puts back the values that it has hidden from the visitor.
+pub(crate) async fn update_service(
+    daemon: &Daemon,
+    reference: &str,
+    revision: Option<u64>,
+    edit: &(dyn Fn(&mut ServiceSpec) + Sync),
+) -> Result<Vec<String>, PageError> {
+    for _ in 0..UPDATE_ATTEMPTS {
         let service = daemon.service(reference).await?;
+        if revision.is_some_and(|seen| seen != service.spec_version) {
+            return Err(PageError::new(
+                StatusCode::CONFLICT,
+                "The service has changed since you saw the plan: show the changes again.",
+            ));
+        }
         let mut new = (*service.spec).clone();
-        new.task.force_update = new.task.force_update.wrapping_add(1);
+        edit(&mut new);
         let request = wire::UpdateRequest {
             reference: service.id.to_string(),
             version: service.meta.version,
             spec: Some(wire::Spec {
                 spec: Some(spec::Spec::Service((&new).into())),
             }),
-            no_resolve_image: true,
+            no_resolve_image: new.task.container.image == service.spec.task.container.image,
         };
         match daemon.control().update(request).await {
             Err(status) if status.code() == Code::Aborted => {}

@@ -1,6 +1,8 @@
 //! The page that deploys a stack file: first it shows the plan, and then it applies exactly that plan.
 
+mod answer;
 mod form;
+mod setting;
 mod steps;
 mod texts;
 
@@ -8,25 +10,21 @@ use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::extract::Query;
 use axum::http::StatusCode;
-use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::response::{Html, Response};
 use axum::routing::get;
 use client::stack::OpenedStack;
-use maud::{Markup, html};
-use model::access::Role;
+use maud::html;
 use serde::Deserialize;
-use tokio::sync::Semaphore;
 
 use crate::error::PageError;
-use crate::view::layout::{self, Section};
-use crate::view::parts::{self, Tone};
+use crate::view::parts;
 use crate::visit::Visit;
-use steps::{DraftOutcome, FILE, FOLDER, StackDraft};
+use answer::{following, needs_role, page};
+use steps::{FILE, FOLDER, StackDraft};
 use texts::FormTexts;
 
 /// Maximum size of the form's request, in bytes. The encoding turns a line end into six bytes.
 const BODY_MAX: usize = 4 * form::TEXTS_MAX;
-/// Maximum number of files that are read at the same time. Each has a thread.
-static READERS: Semaphore = Semaphore::const_new(4);
 
 #[derive(Deserialize)]
 struct DeployQuery {
@@ -34,23 +32,12 @@ struct DeployQuery {
     stack: Option<String>,
 }
 
-/// Returns the route of the page.
+/// Returns the routes of the editor, and of its short form for one setting.
 pub(crate) fn routes() -> Router {
-    Router::new().route("/deploy", get(open).post(submit))
-}
-
-fn page(visit: &Visit, content: Markup) -> Html<String> {
-    let content = html! { (parts::heading(&[], "Deploy a stack", html! {})) (content) };
-    layout::page(visit, Section::Deploy, "Deploy", content)
-}
-
-/// Spares the console the work for a file that the daemon would refuse.
-fn needs_role(visit: &Visit) -> Result<(), PageError> {
-    if visit.rights.strongest() >= Some(Role::Deploy) {
-        return Ok(());
-    }
-    let message = "A deploy needs the role deploy for its stack. An administrator can grant it.";
-    Err(PageError::new(StatusCode::FORBIDDEN, message))
+    Router::new().route("/deploy", get(open).post(submit)).route(
+        "/services/{name}/change",
+        get(setting::open).post(setting::submit),
+    )
 }
 
 async fn open(visit: Visit, Query(query): Query<DeployQuery>) -> Result<Html<String>, PageError> {
@@ -85,25 +72,6 @@ async fn open(visit: Visit, Query(query): Query<DeployQuery>) -> Result<Html<Str
     ))
 }
 
-/// The warning for a stack that follows a repository.
-async fn following(visit: &Visit, name: &str) -> Markup {
-    let Some((follow, _)) = crate::pages::followed(&visit.daemon, name).await else {
-        return html! {};
-    };
-    let when = if follow.paused.is_empty() {
-        ""
-    } else {
-        " once the following is resumed"
-    };
-    parts::notice(
-        Tone::Warn,
-        format!(
-            "This stack follows {}. The next commit replaces your edit{when}.",
-            follow.source()
-        ),
-    )
-}
-
 async fn read_form(body: Body) -> Result<StackDraft, PageError> {
     let too_large = || {
         let most = form::TEXTS_MAX >> 10;
@@ -123,42 +91,7 @@ async fn read_form(body: Body) -> Result<StackDraft, PageError> {
 async fn submit(visit: Visit, body: Body) -> Result<Response, PageError> {
     needs_role(&visit)?;
     let draft = read_form(body).await?;
-    let (client, permit) = (visit.daemon.with_errors(), READERS.acquire().await);
-    // The parsers compute for a while without a pause.
-    let work = tokio::task::spawn_blocking(move || {
-        let _permit = permit;
-        let submitted = tokio::runtime::Handle::current().block_on(draft.submit(&client));
-        (draft, submitted)
-    });
-    let failed = |_| {
-        PageError::new(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "The console failed while it read the file.",
-        )
-    };
-    let (draft, (outcome, warnings)) = work.await.map_err(failed)?;
-    let (status, answer) = match &outcome {
-        DraftOutcome::Deployed => {
-            return Ok(Redirect::to(&parts::path("stacks", &draft.name)).into_response());
-        }
-        DraftOutcome::Unchanged => (
-            StatusCode::OK,
-            parts::card(&format!("Stack {}: nothing to do.", draft.name), html! {}),
-        ),
-        DraftOutcome::Planned { plan, index, saves } => (
-            draft.index.map_or(StatusCode::OK, |_| StatusCode::CONFLICT),
-            form::plan(&draft, plan, *index, *saves),
-        ),
-        DraftOutcome::Failed(error) => (StatusCode::UNPROCESSABLE_ENTITY, form::failure(&draft, error)),
-    };
-    let following = following(&visit, &draft.name).await;
-    let content = html! {
-        (following)
-        @for warning in &warnings { (parts::notice(Tone::Warn, parts::sentence(warning))) }
-        (answer)
-        (form::editor(&draft, true))
-    };
-    Ok((status, page(&visit, content)).into_response())
+    answer::respond(&visit, draft).await
 }
 
 #[cfg(test)]

@@ -19,8 +19,24 @@ impl FormFields {
 
     /// Returns the value of a field, without spaces around it; empty if the field is missing.
     pub(crate) fn get(&self, name: &str) -> &str {
+        self.exact(name).trim()
+    }
+
+    /// Refuses a form in which the visitor has not typed the name of the object.
+    pub(crate) fn confirm_name(&self, name: &str) -> Result<(), PageError> {
+        if self.get("confirm") == name {
+            return Ok(());
+        }
+        Err(PageError::new(
+            StatusCode::BAD_REQUEST,
+            format!("Type the name `{name}` to confirm."),
+        ))
+    }
+
+    /// Returns the value of a field as it was typed; empty if the field is missing.
+    pub(crate) fn exact(&self, name: &str) -> &str {
         let found = self.0.iter().find(|(key, _)| key == name);
-        found.map_or("", |(_, value)| value.trim())
+        found.map_or("", |(_, value)| value.as_str())
     }
 
     /// Returns the number in a field; absent if the field is empty.

@@ -1,10 +1,13 @@
 //! The pages that show the cluster. Each reads from the daemon, and leaves the HTML to `view`.
 
+mod belongings;
 mod lists;
 mod objects;
 mod overview;
 mod reads;
+mod resources;
 mod service;
+mod volume;
 
 use std::convert::Infallible;
 
@@ -14,6 +17,7 @@ use axum::http::request::Parts;
 use axum::routing::get;
 
 pub(crate) use reads::{followed, stack_of_task, task};
+pub(crate) use volume::find_volume;
 
 use crate::view::paging::PageQuery;
 
@@ -34,6 +38,10 @@ pub(crate) fn routes() -> Router {
         .route("/nodes/{id}", get(objects::node))
         .route("/routes", get(lists::routes))
         .route("/volumes", get(lists::volumes))
+        .route("/volumes/{name}", get(volume::overview))
+        .route("/volumes/{name}/history", get(volume::history))
+        .route("/stacks/{name}/source", get(belongings::source))
+        .merge(resources::routes())
 }
 
 impl<S: Sync> FromRequestParts<S> for PageQuery {

@@ -13,11 +13,13 @@ pub(crate) mod node;
 pub(crate) mod overview;
 pub(crate) mod paging;
 pub(crate) mod parts;
+pub(crate) mod resources;
 pub(crate) mod rollout;
 pub(crate) mod service;
 pub(crate) mod stack;
 pub(crate) mod task;
 pub(crate) mod trouble;
+pub(crate) mod volume;
 pub(crate) mod volumes;
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use maud::html;
 use proto::control::StackHistoryRequest;
 use proto::types::Kind;
 
+use super::belongings;
 use super::reads::{self, optional};
 use crate::error::PageError;
 use crate::live::LivePage;
@@ -23,7 +24,9 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
         let (daemon, filter) = (&visit.daemon, [format!("stack={name}")]);
         let (mut control, request) = (daemon.control(), StackHistoryRequest { namespace: name.clone(), to: None });
         let services = reads::services(daemon, &filter, query.offset(), PAGE_ROWS).await?;
-        let (followed, history, usage) = tokio::join!(
+        let (volumes, routes, followed, history, usage) = tokio::join!(
+            belongings::volumes(daemon, &services.rows, Some(name.as_str())),
+            belongings::routes(daemon, &services.rows, &name),
             reads::followed(daemon, &name),
             optional(daemon, control.stack_history(request)),
             reads::usage(daemon, Kind::Stack, &name, query.is_day),
@@ -37,6 +40,8 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
             ("head", stack::head(&name, &services.rows, &visit.rights)),
             ("origin", stack::origin(&history, followed.as_ref(), now())),
             ("services", list),
+            ("routes", routes),
+            ("volumes", volumes),
             ("charts", chart::charts(usage.as_ref(), query.is_day)),
             ("history", stack::history(&history, &visit.rights, now())),
         ])

@@ -65,6 +65,7 @@ async fn overview_parts(visit: Visit, (name, is_day): (String, bool)) -> Result<
         reads::usage(daemon, Kind::Service, &id, is_day),
     );
     let tasks = tasks?.rows;
+    let volumes = super::belongings::volumes(daemon, std::slice::from_ref(&counted), None).await;
     let reason = client::status::reason(
         shown.update.as_ref(),
         &Vec::from_iter(tasks.iter().map(|task| &**task)),
@@ -80,6 +81,7 @@ async fn overview_parts(visit: Visit, (name, is_day): (String, bool)) -> Result<
             "routes",
             html! { @if let Some(listed) = routes { (card("Routes", lists::routes(&listed.routes, now))) } },
         ),
+        ("volumes", volumes),
         ("runs", service::runs(shown, now)),
         ("tasks", service::tasks(shown, &tasks, &hosts, now)),
     ])

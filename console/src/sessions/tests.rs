@@ -94,6 +94,8 @@ async fn only_a_valid_cookie_and_our_own_pages_reach_the_daemon() {
         ("GET /logout", vec![valid], 200, "", "WhoAmI"),
         ("GET /login/callback?code=a&state=b", vec![], 401, "", list),
         (scale, vec![valid, OURS], 303, "/services/web", "WhoAmI ScaleServices"),
+        ("POST /stacks/shop/remove", vec![valid, OURS], 400, "", "WhoAmI"),
+        ("POST /volumes/data/promote", vec![valid, OURS], 400, "", "WhoAmI"),
         (scale, vec![OURS], 401, "", list),
         (scale, vec![valid], 403, "", ""),
         (scale, vec![valid, ("origin", "https://c.test")], 403, "", ""),

@@ -22,6 +22,18 @@ pub(crate) enum PageAction {
     Drain,
     Activate,
     Revoke,
+    RemoveService,
+    RemoveStack,
+    Volume(VolumeAction),
+}
+
+/// Work on a volume, which goes on after its call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum VolumeAction {
+    BackUp,
+    Restore,
+    Move,
+    Promote,
 }
 
 /// The URL and the words of an action. `{}` stands for the name of the object.
@@ -35,12 +47,13 @@ pub(crate) struct ActionWords {
     is_disruptive: bool,
     command: &'static str,
     effect: &'static str,
+    /// Empty: the next page follows the work, and tells its result.
     done: &'static str,
 }
 
 /// All actions.
 #[rustfmt::skip]
-pub(crate) static ACTIONS: [ActionWords; 12] = [
+pub(crate) static ACTIONS: [ActionWords; 18] = [
     ActionWords { action: PageAction::Scale, section: "services", verb: "scale", label: "Scale", is_disruptive: false,
         command: "service scale {}", effect: "A lower number stops tasks of {}.", done: "The service {} was scaled." },
     ActionWords { action: PageAction::Restart, section: "services", verb: "restart", label: "Restart", is_disruptive: true,
@@ -66,6 +79,24 @@ pub(crate) static ACTIONS: [ActionWords; 12] = [
         command: "node update --availability active {}", effect: "The node {} takes new tasks again. Running tasks do not move back.", done: "The node {} takes tasks again." },
     ActionWords { action: PageAction::Revoke, section: "tokens", verb: "revoke", label: "Revoke", is_disruptive: true,
         command: "token rm {}", effect: "The token ends at once, with its open connections and all tokens that were made from it.", done: "The token was revoked." },
+    ActionWords { action: PageAction::RemoveService, section: "services", verb: "remove", label: "Remove", is_disruptive: true,
+        command: "service rm {}", done: "The service {} is removed. Its tasks stop in the background.",
+        effect: "All tasks of {} stop, and the files in their containers are lost. Named volumes keep their data." },
+    ActionWords { action: PageAction::RemoveStack, section: "stacks", verb: "remove", label: "Remove", is_disruptive: true,
+        command: "stack rm {}", done: "The stack {} is removed. Its tasks stop in the background.",
+        effect: "All services, networks, secrets and configs of {} are removed, and the files in its containers are lost. Named volumes keep their data." },
+    ActionWords { action: PageAction::Volume(VolumeAction::BackUp), section: "volumes", verb: "backup", label: "Back up", is_disruptive: false,
+        command: "volume backup {}", done: "",
+        effect: "The tasks that use {} pause for a moment, and its contents go to the repository of its backups." },
+    ActionWords { action: PageAction::Volume(VolumeAction::Restore), section: "volumes", verb: "restore", label: "Restore", is_disruptive: true,
+        command: "volume restore {}", done: "",
+        effect: "The tasks that use {} restart with earlier contents, which lack all later writes." },
+    ActionWords { action: PageAction::Volume(VolumeAction::Move), section: "volumes", verb: "move", label: "Move", is_disruptive: true,
+        command: "volume move {}", done: "",
+        effect: "The files of {} are copied while its tasks run. The tasks stop for the last changes, and start on the new home. After a failure, the volume stays where it is." },
+    ActionWords { action: PageAction::Volume(VolumeAction::Promote), section: "volumes", verb: "promote", label: "Promote", is_disruptive: true,
+        command: "volume promote --accept-loss {}", done: "",
+        effect: "A copy becomes the home of {}, and the writes that it lacks are given up. If the old home returns, it keeps its files as a diverged copy." },
 ];
 
 /// An action on one object.
@@ -77,6 +108,10 @@ pub(crate) struct ActionOrder {
     pub(crate) name: String,
     /// The number of replicas, or the revision; absent: it is not chosen yet, or the revision is the previous one.
     pub(crate) number: Option<u64>,
+    /// The end of the command, quoted and with a space before it.
+    pub(crate) arguments: String,
+    /// The query of the page that shows the result.
+    pub(crate) query: String,
 }
 
 /// Quotes a word for a shell, because visitors paste the commands.
@@ -100,6 +135,8 @@ impl ActionOrder {
             reference: name.into(),
             name: name.into(),
             number,
+            arguments: String::new(),
+            query: String::new(),
         }
     }
 
@@ -141,7 +178,7 @@ impl ActionOrder {
             (PageAction::RollBackService | PageAction::RollBackStack, Some(to)) => {
                 format!("--to {to} {name}")
             }
-            _ => name,
+            _ => format!("{name}{}", self.arguments),
         };
         parts::command(&format!("rswarm {}", self.words.command.replace("{}", &object)))
     }
@@ -162,12 +199,15 @@ impl ActionOrder {
     /// The message that the action was carried out.
     pub(crate) fn receipt(&self, warnings: &[String]) -> Markup {
         let done = html! { p { (self.words.done.replace("{}", &self.name)) } (self.command()) };
-        html! {
-            #receipt role="status" {
-                (parts::notice(parts::Tone::Good, done))
-                @for warning in warnings { (parts::notice(parts::Tone::Warn, parts::sentence(warning))) }
-            }
-        }
+        receipt((!self.words.done.is_empty()).then_some(done), warnings)
+    }
+
+    /// The field in which the visitor types the name of the object.
+    pub(crate) fn name_field(&self, is_required: bool) -> Markup {
+        html! { label.field {
+            span { "Type " strong { (self.name) } " to confirm" }
+            input type="text" name="confirm" required[is_required] autocomplete="off" autocapitalize="off" spellcheck="false";
+        } }
     }
 
     /// A button that opens the form.
@@ -181,6 +221,16 @@ impl ActionOrder {
     pub(crate) fn link(&self) -> Markup {
         let query = self.number.map(|number| format!("?{}={number}", self.field()));
         html! { a href={ (self.path()) (query.unwrap_or_default()) } { (self.words.label) "…" } }
+    }
+}
+
+/// The message that something is done, with the warnings of the daemon.
+pub(crate) fn receipt(done: Option<Markup>, warnings: &[String]) -> Markup {
+    html! {
+        #receipt role="status" {
+            @if let Some(done) = done { (parts::notice(parts::Tone::Good, done)) }
+            @for warning in warnings { (parts::notice(parts::Tone::Warn, parts::sentence(warning))) }
+        }
     }
 }
 
@@ -226,7 +276,14 @@ pub(crate) fn of_service(service: &Service, rights: &Rights) -> Markup {
     };
     html! {
         @if rights.has(Role::Operate, service.owner.as_deref()) {
-            .actions { @for action in offered(service) { (ActionOrder::new(action, &service.spec.name, None).button(more(action))) } }
+            .actions {
+                @for action in offered(service) { (ActionOrder::new(action, &service.spec.name, None).button(more(action))) }
+                @if rights.has(Role::Deploy, service.owner.as_deref()) {
+                    @let page = parts::path("services", &service.spec.name);
+                    a.button href={ (page) "/change" } { "Change" }
+                    a.button href={ (page) "/remove" } { "Remove" }
+                }
+            }
         }
     }
 }
@@ -244,7 +301,11 @@ pub(crate) fn to_service_revision(service: &Service, number: u64, rights: &Right
 /// The buttons of a stack. A rollback has a page of its own, which shows its plan.
 pub(crate) fn of_stack(name: &str, rights: &Rights) -> Markup {
     let order = ActionOrder::new(PageAction::RollBackStack, name, None);
-    html! { @if rights.has(Role::Deploy, Some(name)) { .actions { a.button href=(order.path()) { (order.words.label) } } } }
+    html! { @if rights.has(Role::Deploy, Some(name)) { .actions {
+        a.button href={ (order.page()) "/source" } { "Source" }
+        a.button href=(order.path()) { (order.words.label) }
+        a.button href={ (order.page()) "/remove" } { "Remove" }
+    } } }
 }
 
 /// The link that returns a stack to one of its revisions.

@@ -56,7 +56,7 @@ pub(crate) fn concerns(volume: &ClusterVolume) -> Vec<((Tone, &'static str), Vec
 }
 
 /// The work in progress with its bar, and the problems that the nodes report.
-fn activity(volume: &ClusterVolume) -> Markup {
+pub(super) fn activity(volume: &ClusterVolume) -> Markup {
     let (Some(details), step) = (&volume.details, work(volume)) else {
         return html! {};
     };
@@ -72,16 +72,29 @@ fn activity(volume: &ClusterVolume) -> Markup {
     }
 }
 
+/// The state of a volume, in the tone of its worst concern.
+pub(super) fn state(volume: &ClusterVolume) -> Markup {
+    let usual = if volume.services.is_empty() {
+        Tone::Idle
+    } else {
+        Tone::Good
+    };
+    let tone = if volume.is_blocked {
+        Tone::Bad
+    } else {
+        concerns(volume).first().map_or(usual, |((tone, _), _)| *tone)
+    };
+    badge(tone, &volume.state)
+}
+
 /// The table of volumes.
 pub(crate) fn list(volumes: &[ClusterVolume]) -> Markup {
     let rows = html! {
         @for volume in volumes {
-            @let usual = if volume.services.is_empty() { Tone::Idle } else { Tone::Good };
-            @let tone = if volume.is_blocked { Tone::Bad } else { concerns(volume).first().map_or(usual, |((tone, _), _)| *tone) };
             @let error = volume.details.as_ref().filter(|details| details.has_backups).map_or("", |details| &details.backup_error);
             tr {
-                td { strong { (cut(&volume.name)) } }
-                td.wrap { (badge(tone, &volume.state)) (activity(volume)) }
+                td { (link("volumes", &volume.name)) }
+                td.wrap { (state(volume)) (activity(volume)) }
                 td { (volume.scope) }
                 td { @if !volume.home_id.is_empty() { a href=(path("nodes", &volume.home_id)) { (volume.home) } } }
                 td.num { (usage(volume)) }

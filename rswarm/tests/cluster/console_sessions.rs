@@ -102,6 +102,9 @@ pub(crate) fn people_act_within_their_roles(bed: &Bed) -> Outcome {
     ada.does_not_see("/audit", "blog")?;
     root.sees("/audit?who=ada&refused=on", "blog_web")?;
 
+    a_volume_is_restored(bed, &ada, &root)?;
+    settings_change_and_objects_go(bed, &ada, &root)?;
+
     laptop.ok("cp ada stolen", "")?;
     ada.sends("/logout", "", "You are logged out")?;
     laptop.ok("! grep RSWARM ada && cp stolen ada", "")?;
@@ -142,4 +145,61 @@ fn services_and_stacks_change(bed: &Bed, ada: &Person, root: &Person) -> Outcome
     contains(&spec()?, "\"Replicas\":2")?;
     root.sends("/stacks/shop/rollback", "to=1", "The rollback of shop has begun")?;
     contains(&spec()?, "\"Replicas\":0")
+}
+
+fn a_volume_is_restored(bed: &Bed, ada: &Person, root: &Person) -> Outcome {
+    bed.ok(
+        1,
+        "service create -d -q --name lone --stop-grace-period 1s --mount src=data,dst=/data web:v1",
+    )?;
+    bed.runs(1, "lone", 1)?;
+    root.sees("/services/lone", "/volumes/data")?;
+    ada.sees("/volumes/data", " 404 ")?;
+    bed.ok(1, "volume snapshot data first")?;
+    root.sees("/volumes/data/history", "/restore?id=first")?;
+    root.sends("/volumes/data/restore", "id=first&confirm=date", "Type the name")?;
+    let restore = root.post("/volumes/data/restore", "id=first&confirm=data");
+    root.laptop
+        .ok(&format!("{restore} | grep -o 'work=[0-9]*&of=data' >work"), "")?;
+    root.laptop.soon(
+        &root.curl("/volumes/data", "-G -d @work"),
+        true,
+        "Restored data from first",
+    )
+}
+
+fn settings_change_and_objects_go(bed: &Bed, ada: &Person, root: &Person) -> Outcome {
+    ada.sees("/networks", "shop_default")?;
+    ada.does_not_see("/networks", "blog")?;
+    ada.sees("/networks/shop_default", "shop_web")?;
+    ada.sees("/images", "web:v1")?;
+    root.sees("/nodes/h1/images", "web:v1")?;
+    root.sees("/secrets", "No secrets yet")?;
+    root.sees("/stacks/shop/source", "hunter2")?;
+    ada.sees("/stacks/shop/source", " 403 ")?;
+
+    let form = "variable=KEY&value=other";
+    ada.sends("/services/shop_web/change", form, " 403 ")?;
+    root.sends(
+        "/services/blog_web/change",
+        form,
+        "environment: {KEY: other}, deploy",
+    )?;
+    root.sends("/services/lone/change", form, "--env-add KEY=other lone")?;
+    let confirmed = format!("{form}&revision=1");
+    root.sends(
+        "/services/lone/change",
+        &confirmed,
+        "The update of lone has begun",
+    )?;
+    contains(&bed.ok(1, "service inspect lone")?, "KEY=other")?;
+    root.sends("/services/lone/change", &confirmed, " 409 ")?;
+
+    ada.sends("/stacks/shop/remove", "confirm=shop", " 403 ")?;
+    for (path, name) in [("/services/lone/remove", "lone"), ("/stacks/blog/remove", "blog")] {
+        root.sends(path, "confirm=shop", "Nothing was changed")?;
+        root.sends(path, &format!("confirm={name}"), "is removed")?;
+        equal(name, bed.ok(1, "service ls")?.contains(name), false)?;
+    }
+    Ok(())
 }

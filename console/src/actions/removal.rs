@@ -1,0 +1,76 @@
+//! Removes a service or a stack, once the visitor has typed its name. Volumes stay.
+
+use maud::{Markup, html};
+use proto::control::{RemoveRequest, RemoveStacksRequest};
+use proto::types::Kind;
+
+use crate::error::PageError;
+use crate::form::FormFields;
+use crate::view::actions::ActionOrder;
+use crate::view::{parts, volume};
+use crate::visit::Daemon;
+
+pub(super) async fn service_form(daemon: &Daemon, order: &mut ActionOrder) -> Result<Markup, PageError> {
+    let service = daemon.get(Kind::Service, &order.reference).await?;
+    order.name = service.name().into();
+    Ok(html! {
+        @if let Some(stack) = service.stack() {
+            p {
+                "The files of the stack stay as they are, so their next deploy brings the service back. "
+                a href={ "/deploy?stack=" (parts::encoded(stack)) } { "Edit the files" } " to remove it there too."
+            }
+        }
+        (order.name_field(true))
+    })
+}
+
+pub(super) async fn stack_form(daemon: &Daemon, order: &ActionOrder) -> Result<Markup, PageError> {
+    let services = client::stack::services_on_manager(daemon, &order.reference).await?;
+    let followed = crate::pages::followed(daemon, &order.reference).await;
+    let names = Vec::from_iter(services.iter().map(|service| service.spec.name.clone()));
+    let facts = [
+        ("Services", volume::links("services", &names)),
+        (
+            "Stops following",
+            html! { @if let Some((follow, _)) = followed { (follow.source()) } },
+        ),
+    ];
+    Ok(html! { (parts::facts(&facts)) (order.name_field(true)) })
+}
+
+/// Returns the warnings of the daemon.
+pub(super) async fn service(
+    daemon: &Daemon,
+    order: &mut ActionOrder,
+    fields: &FormFields,
+) -> Result<Vec<String>, PageError> {
+    // The reference may be the start of an ID.
+    let service = daemon.service(&order.reference).await?;
+    order.name.clone_from(&service.spec.name);
+    fields.confirm_name(&order.name)?;
+    let request = RemoveRequest {
+        kind: Kind::Service.into(),
+        references: vec![service.id.to_string()],
+        force: false,
+    };
+    Ok(daemon.control().remove(request).await?.into_inner().warnings)
+}
+
+/// Returns the warnings of the daemon.
+pub(super) async fn stack(
+    daemon: &Daemon,
+    name: String,
+    fields: &FormFields,
+) -> Result<Vec<String>, PageError> {
+    fields.confirm_name(&name)?;
+    let request = RemoveStacksRequest {
+        namespaces: vec![name],
+        ..Default::default()
+    };
+    Ok(daemon
+        .control()
+        .remove_stacks(request)
+        .await?
+        .into_inner()
+        .warnings)
+}
