@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::merge::{Merge, MergeTimeouts, Next};
-use model::object::{Key, Node, Object, Task};
+use model::object::{Key, Node, Object, SlotKey, Task};
 use model::{NodeId, ServiceId, TaskId};
 use proto::control::{WatchEvent, WatchRequest};
 use proto::host::{LogEntry, LogsRequest};
@@ -61,7 +61,7 @@ pub enum LogItem {
     Warning(String),
     /// A node is new or has changed.
     Node(Arc<Node>),
-    /// A task is new or has changed.
+    /// A task is new or has changed. A task that the managers have forgotten has only its IDs, its name and its node.
     Task(Arc<Task>),
     /// A task was removed. Its last lines may still come.
     TaskRemoved(TaskId),
@@ -69,9 +69,28 @@ pub enum LogItem {
     Idle,
 }
 
+impl Subject {
+    /// The value of [`LogsRequest::kept_of`] that adds the tasks which the managers have forgotten. All nodes are asked then.
+    pub fn kept_of(&self) -> String {
+        self.task
+            .map_or_else(|| self.service.to_string(), |_| String::new())
+    }
+}
+
+/// The error for a line that lacks [`LogEntry::matched`]. `host` is a text such as `node h2`.
+pub fn cannot_search(host: &str) -> Status {
+    Status::failed_precondition(format!(
+        "E_LEVEL: cannot search the logs on {host}, because this host or the manager has an older rswarm: upgrade the hosts with rswarm swarm upgrade"
+    ))
+}
+
 /// An event of a log stream or of the cluster. Streams have numbers.
 enum Event {
     Opened(u64),
+    /// The node is still reading old lines.
+    Searching(u64),
+    /// The node has sent a line without applying the pattern.
+    Unfiltered(u64),
     /// A line, and the permit that limits the waiting lines of its node.
     Line(u64, LogEntry, OwnedSemaphorePermit),
     Ended(u64, Result<(), Status>),
@@ -111,7 +130,7 @@ impl<E: CallError> Follower<E> {
         patience: MergeTimeouts,
     ) -> Result<Self, E> {
         let (events, queue) = mpsc::channel(QUEUE);
-        let follow = request.follow;
+        let (follow, until_ns) = (request.follow, request.until_ns);
         let mut follower = Self {
             client: client.clone(),
             subject,
@@ -126,6 +145,9 @@ impl<E: CallError> Follower<E> {
             due_ms: Some(0),
             is_idle: false,
         };
+        if until_ns > 0 {
+            (follower.plan).end_at(until_ns.saturating_sub(crate::time::now_ns()) / 1_000_000);
+        }
         let service = subject.service.to_string();
         if follow {
             follower.watch(vec![Kind::Node.into()], String::new()).await?;
@@ -224,10 +246,20 @@ impl<E: CallError> Follower<E> {
     fn take(&mut self, event: Event) -> Result<(), E> {
         match event {
             Event::Opened(stream) => self.plan.stream_opened(stream),
+            Event::Searching(stream) => self.merge.expect_item(stream, self.now()),
+            Event::Unfiltered(stream) => {
+                let node = self.nodes.get(&stream).map(|node| self.plan.hostname(*node));
+                return Err(cannot_search(&format!("node {}", node.unwrap_or_default())).into());
+            }
             Event::Line(stream, entry, permit) => {
                 if let Some(node) = self.nodes.get(&stream)
                     && self.plan.accept_line(stream, &entry)
                 {
+                    if let Some(task) = kept_task(self.subject.service, *node, &entry)
+                        && !self.plan.knows(task.id)
+                    {
+                        self.news.push_back(LogItem::Task(Arc::new(task)));
+                    }
                     let time = entry.time_ns;
                     self.merge
                         .push(stream, time, (LogItem::Line(*node, entry), permit));
@@ -237,7 +269,9 @@ impl<E: CallError> Follower<E> {
             Event::Ended(_, Err(status))
                 if matches!(
                     status.code(),
-                    tonic::Code::PermissionDenied | tonic::Code::Unauthenticated
+                    tonic::Code::PermissionDenied
+                        | tonic::Code::Unauthenticated
+                        | tonic::Code::InvalidArgument
                 ) =>
             {
                 return Err(status.into());
@@ -326,6 +360,19 @@ impl<E: CallError> Follower<E> {
     }
 }
 
+/// The task that the first line of a kept log names.
+fn kept_task(service: ServiceId, node: NodeId, entry: &LogEntry) -> Option<Task> {
+    let (service_name, slot) = entry.task_name.rsplit_once('.')?;
+    Some(Task {
+        id: entry.task.parse().ok()?,
+        service,
+        service_name: service_name.into(),
+        slot: slot.parse().map_or(SlotKey::Node(node), SlotKey::Replica),
+        node: Some(node),
+        ..Task::default()
+    })
+}
+
 /// Reads a log stream of a node to its end. The message of the error is the reason in the warning about this node.
 async fn read(
     mut host: Host,
@@ -333,6 +380,7 @@ async fn read(
     stream: u64,
     events: &mpsc::Sender<Event>,
 ) -> Result<(), Status> {
+    let has_pattern = !request.grep.is_empty();
     let opened = tokio::time::timeout(OPEN_TIMEOUT, host.logs(request)).await;
     let silent = |_| Status::unavailable(format!("no answer within {} s", OPEN_TIMEOUT.as_secs()));
     let mut entries = opened.map_err(silent)??.into_inner();
@@ -341,9 +389,16 @@ async fn read(
     while let Ok(permit) = permits.clone().acquire_owned().await
         && let Some(entry) = entries.message().await?
     {
-        if entry.absent.is_empty() {
-            let _ = events.send(Event::Line(stream, entry, permit)).await;
-        }
+        let event = if entry.searching {
+            Event::Searching(stream)
+        } else if !entry.absent.is_empty() {
+            continue;
+        } else if has_pattern && !entry.matched {
+            Event::Unfiltered(stream)
+        } else {
+            Event::Line(stream, entry, permit)
+        };
+        let _ = events.send(event).await;
     }
     Ok(())
 }

@@ -295,6 +295,7 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
         peers: Some(Arc::new(manager.keychain().clone())),
         registries: settings.registries,
         containers: settings.containers,
+        logs: settings.logs,
         ingress,
         floating_driver_dir: std::path::absolute(&args.floating_driver_dir)?,
         secrets: (args.secret_driver_dir)

@@ -3,7 +3,7 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use agent_worker::{ContainerSettings, RegistrySettings, SecretSettings};
+use agent_worker::{ContainerSettings, LogSettings, RegistrySettings, SecretSettings};
 use serde::Deserialize;
 
 use crate::DaemonError;
@@ -37,6 +37,8 @@ pub(crate) struct Settings {
     pub(crate) registries: RegistrySettings,
     /// Settings for all containers.
     pub(crate) containers: ContainerSettings,
+    /// Bounds for the logs of ended tasks.
+    pub(crate) logs: LogSettings,
     /// Settings for secrets with drivers.
     pub(crate) secrets: SecretSettings,
 }

@@ -30,6 +30,8 @@ pub enum Next<T> {
 struct MergeStream<T> {
     queue: VecDeque<(u64, T)>,
     ended: bool,
+    /// Maximum wait for each item after the first.
+    later_ms: u64,
     /// Time until which the merge waits for an item of this stream. `None` while the stream has items, and after it has
     /// ended or the time is over.
     awaited: Option<u64>,
@@ -66,9 +68,33 @@ impl<T> Merge<T> {
         let new = MergeStream {
             queue: VecDeque::new(),
             ended: false,
+            later_ms: self.timeouts.later_ms,
             awaited: Some(until),
         };
         self.streams.insert(stream, new);
+    }
+
+    /// Adds a stream that surely ends, such as a file. The merge waits up to `patience_ms` for each of its items.
+    pub fn add_finite(&mut self, stream: u64, now_ms: u64, patience_ms: u64) {
+        self.add(stream, now_ms);
+        self.streams
+            .entry(stream)
+            .and_modify(|new| new.later_ms = patience_ms);
+        self.expect_item(stream, now_ms);
+    }
+
+    /// Records that the source of a stream works on its next item, so the wait for this item begins again.
+    pub fn expect_item(&mut self, stream: u64, now_ms: u64) {
+        let Some(known) = self.streams.get_mut(&stream).filter(|s| s.queue.is_empty()) else {
+            return;
+        };
+        let until = now_ms
+            .saturating_add(known.later_ms)
+            .max(known.awaited.unwrap_or(0));
+        if let Some(earlier) = known.awaited.replace(until) {
+            self.awaited.remove(&(earlier, stream));
+        }
+        self.awaited.insert((until, stream));
     }
 
     /// Adds the next item of a stream, with its time. Items of unknown and ended streams are ignored.
@@ -131,7 +157,7 @@ impl<T> Merge<T> {
         } else if known.ended {
             self.streams.remove(&stream);
         } else {
-            let until = now_ms.saturating_add(self.timeouts.later_ms);
+            let until = now_ms.saturating_add(known.later_ms);
             known.awaited = Some(until);
             self.awaited.insert((until, stream));
         }
@@ -225,5 +251,19 @@ mod tests {
         assert_eq!(all(&mut merge, 0), (vec!["a"], Some(Next::End)));
         merge.end(7);
         assert_eq!(merge.next(0), Next::End);
+    }
+
+    #[test]
+    fn a_stream_that_is_still_searched_keeps_its_place() {
+        let mut merge = Merge::new(TIMEOUTS);
+        merge.add_finite(1, 0, 5000);
+        merge.add(2, 0);
+        merge.push(2, 20, "b");
+        assert!(all(&mut merge, 4000).0.is_empty());
+        merge.expect_item(1, 4000);
+        assert!(all(&mut merge, 8000).0.is_empty());
+        merge.push(1, 10, "a");
+        assert_eq!(all(&mut merge, 8000).0, ["a"]);
+        assert_eq!(all(&mut merge, 13_000).0, ["b"]);
     }
 }

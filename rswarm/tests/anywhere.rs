@@ -687,6 +687,22 @@ fn logs(c: &mut Cluster) -> Result<(), Failed> {
     equal(one.lines().count(), 3)?;
     let one = c.ok(1, &format!("logs --tail 4 {two}"))?;
     equal((one.lines().count(), one.starts_with("tick ")), (4, true))?;
+    let found = c.ok(
+        1,
+        "service logs --raw -f --until 1s --tail 1 -i --grep ^TICK.[12]$ web",
+    )?;
+    equal(Vec::from_iter(found.lines()), vec!["tick 2"; 2])?;
+    c.ok(1, "service create -q --name gone --stop-signal KILL --constraint node.hostname==h3 box sh -c 'echo last words; sleep 600'")?;
+    let has_words = || -> Result<bool, Failed> {
+        Ok(c.ok(1, "service logs --no-task-ids gone")?.trim_end() == "gone.1@h3    | last words")
+    };
+    until("the task has written its line", has_words)?;
+    c.ok(1, "service scale -d gone=0")?;
+    until("its container is removed", || {
+        Ok(!c.ok(3, "ps -a")?.contains("gone.1"))
+    })?;
+    equal(has_words()?, true)?;
+    c.ok(1, "service rm gone")?;
     c.refused("service logs nosuch", "no such task or service")
 }
 

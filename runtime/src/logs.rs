@@ -1,17 +1,20 @@
 //! Writes the logs of containers: one JSON record per line, as the json-file driver of Docker writes them. Rotation limits
 //! their size.
 
+mod pattern;
 mod reader;
 
 use std::fs::{self, File};
-use std::io::Write;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use crate::config::LogConfig;
 
+pub use pattern::LogPattern;
 pub(crate) use reader::read;
+pub use reader::read_linked_log;
 
 /// Maximum length of a log line in bytes. Longer lines are split, as in Docker.
 pub const LOG_LINE_MAX: usize = 16 << 10;
@@ -93,6 +96,27 @@ fn file_of(dir: &Path, age: u32) -> PathBuf {
     } else {
         dir.join(format!("{FILE}.{age}"))
     }
+}
+
+/// Gives the files of a log further names in the folder `to`. An empty log gets no folder.
+pub(crate) fn link(dir: &Path, to: &Path) -> io::Result<()> {
+    let (mut count, mut bytes) = (0, 0);
+    while let Some(found) = files::unless_missing(fs::metadata(file_of(dir, count)))? {
+        (count, bytes) = (count + 1, bytes + found.len());
+    }
+    if bytes == 0 {
+        return Ok(());
+    }
+    fs::create_dir_all(to)?;
+    for age in 0..count {
+        let (old, new) = (file_of(dir, age), file_of(to, age));
+        files::unless_missing(fs::remove_file(&new))?;
+        match fs::hard_link(&old, &new) {
+            Err(error) if error.kind() == io::ErrorKind::CrossesDevices => fs::copy(&old, &new).map(drop)?,
+            other => other?,
+        }
+    }
+    Ok(())
 }
 
 /// Writes the output of a container to its log.

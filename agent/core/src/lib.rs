@@ -32,6 +32,7 @@ pub mod fetch;
 pub mod floating;
 
 // All tasks of the host: their network, their statuses and their use of the host.
+pub mod kept_logs;
 pub mod network;
 pub mod network_access;
 pub mod older_proxy;

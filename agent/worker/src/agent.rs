@@ -30,6 +30,7 @@ use crate::floating::{FloatingAddress, FloatingFolders};
 use crate::host_api::{ControlService, HostService};
 use crate::images::Images;
 use crate::ingress::{Ingress, IngressAddresses};
+use crate::kept_logs::{KeptLogs, LogSettings};
 use crate::leases::Leases;
 use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
@@ -94,6 +95,8 @@ pub struct AgentConfig {
     pub registries: RegistrySettings,
     /// Settings for all containers of this host.
     pub containers: ContainerSettings,
+    /// Bounds for the logs of ended tasks.
+    pub logs: LogSettings,
     /// Settings for secrets with drivers.
     pub secrets: SecretSettings,
     /// Where this node serves routes.
@@ -228,6 +231,7 @@ impl Agent {
                 config.hostname.clone(),
                 private(data("log-positions"))?,
             ),
+            kept_logs: KeptLogs::new(private(data("kept-logs"))?, config.logs),
             cache: AssignmentCache::new(data("assigned")),
             workers: TaskTracker::new(),
             start_limits: StartLimits::default(),
@@ -283,6 +287,7 @@ impl Agent {
             volumes.clone(),
             containers.clone(),
             tasks.ingress.clone(),
+            tasks.kept_logs.clone(),
         );
         Ok(Self {
             parts: Arc::new(Parts {
@@ -399,6 +404,7 @@ impl Agent {
             () = tasks.ingress.run() => {}
             () = tasks.ingress.floating().run() => {}
             () = tasks.cache.run() => {}
+            () = tasks.kept_logs.run() => {}
             () = tasks.follow_resolvers() => {}
             () = containers.clone().follow_attachments() => {}
         }
@@ -489,6 +495,9 @@ impl Agent {
                 );
             }
             tasks.logs.forget_if_removed(&container.id);
+        }
+        if let Err(error) = crate::blocking::in_place(|| tasks.kept_logs.prune(u64::MAX)) {
+            tracing::warn!(%error, "cannot delete the logs of ended tasks while the node leaves its cluster");
         }
         if containers.list().is_empty() {
             network.tasks.destroy().await?;

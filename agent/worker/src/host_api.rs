@@ -39,6 +39,7 @@ use crate::chunk_streams::ChunkReader;
 use crate::containers::HostContainers;
 use crate::images::Images;
 use crate::ingress::Ingress;
+use crate::kept_logs::KeptLogs;
 use crate::volumes::Volumes;
 use causes::chain;
 use exec_registry::ExecRegistry;
@@ -70,6 +71,7 @@ pub struct HostService {
     volumes: Arc<Volumes>,
     containers: Arc<HostContainers>,
     ingress: Ingress,
+    kept_logs: Arc<KeptLogs>,
     execs: Arc<ExecRegistry>,
     exec_slots: Arc<Semaphore>,
     copies: Arc<Semaphore>,
@@ -88,6 +90,7 @@ impl HostService {
         volumes: Arc<Volumes>,
         containers: Arc<HostContainers>,
         ingress: Ingress,
+        kept_logs: Arc<KeptLogs>,
     ) -> Self {
         Self {
             runtime,
@@ -95,6 +98,7 @@ impl HostService {
             volumes,
             containers,
             ingress,
+            kept_logs,
             execs: Arc::default(),
             exec_slots: Arc::new(Semaphore::new(EXECS_MAX)),
             copies: Arc::new(Semaphore::new(COPIES_MAX)),
@@ -577,7 +581,7 @@ impl Host for HostService {
     }
 
     async fn logs(&self, request: Request<w::LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {
-        logs::start(self, &request.into_inner())
+        crate::blocking::in_place(|| logs::start(self, &request.into_inner()))
     }
 
     async fn inspect_proxy(

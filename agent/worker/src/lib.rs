@@ -42,6 +42,7 @@ mod ingress;
 // The tasks of this host, and its containers without a service.
 mod containers;
 mod events;
+mod kept_logs;
 mod log_delivery;
 mod tasks;
 
@@ -65,6 +66,7 @@ pub use floating::run_address_keeper;
 pub use host_api::{ControlService, HostService};
 pub use images::ImagesService;
 pub use ingress::{IngressAddresses, run_ingress_proxy};
+pub use kept_logs::LogSettings;
 pub use net::{Encryption, Steering, run_name_stand_in};
 pub use peers::Peers;
 pub use secret_drivers::SecretSettings;

@@ -239,6 +239,10 @@ impl Tasks {
                 None if build_containers::is_running(&container.id) => {}
                 None if is_host_container(&container.id) => {}
                 None => {
+                    self.context
+                        .kept_logs
+                        .keep(&self.context.runtime, &container.id)
+                        .await;
                     if let Err(error) = self.context.runtime.remove(&container.id).await {
                         tracing::warn!(
                             error = causes::chain(error),

@@ -1,6 +1,6 @@
 //! `logs` and `service logs`: the logs of containers and tasks on any node.
 
-use client::logs::{Follower, LogItem, SOON, SORTED, Subject};
+use client::logs::{Follower, LogItem, SOON, SORTED, Subject, cannot_search};
 use client::time;
 use futures::{TryStreamExt, stream};
 use proto::host::{LogEntry, LogsRequest};
@@ -18,9 +18,6 @@ use crate::whole_lines::WholeLines;
 pub(crate) struct LogsArgs {
     #[command(flatten)]
     which: Which,
-    /// Show logs before a time, written as for --since: a time without a zone is UTC, and -10m is in ten minutes
-    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
-    until: Option<u64>,
     /// Search for the container only on this node, by hostname or ID
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
@@ -31,7 +28,7 @@ pub(crate) struct LogsArgs {
 /// Fetch the logs of a service or task from all nodes
 #[derive(clap::Args)]
 #[command(
-    after_help = "Lines are sorted by time. If a node is down, the command prints a warning and shows the logs of the other nodes. With --follow, it shows the missing logs when the node is back, and ends when the service is removed."
+    after_help = "Lines are sorted by time, and include those of ended tasks, which the nodes keep for some days. If a node is down, the command prints a warning and shows the logs of the other nodes. With --follow, it shows the missing logs when the node is back, and ends when the service is removed."
 )]
 pub(crate) struct ServiceLogsArgs {
     #[command(flatten)]
@@ -70,7 +67,11 @@ pub(super) fn time(text: &str) -> Result<u64, client::spec::SpecError> {
     time::parse(text, time::now_ns())
 }
 
-#[derive(clap::Args)]
+fn pattern(text: &str) -> Result<String, String> {
+    runtime::LogPattern::new(text, false).map(|_| text.to_owned())
+}
+
+#[derive(clap::Args, Default)]
 pub(super) struct Which {
     /// Follow log output
     #[arg(long, short)]
@@ -84,6 +85,15 @@ pub(super) struct Which {
     /// Show logs since a time: 2024-05-01T12:00:00Z (a time without a zone is UTC), 10m (ten minutes ago), or seconds since 1970
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     since: Option<u64>,
+    /// Show logs before a time, written as for --since: a time without a zone is UTC, and -10m is in ten minutes
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
+    until: Option<u64>,
+    /// Show only lines that match a regular expression, such as 'status=5..'; --tail counts these lines
+    #[arg(long, value_name = "PATTERN", value_parser = pattern, allow_hyphen_values = true)]
+    grep: Option<String>,
+    /// Let --grep ignore the case of letters
+    #[arg(long, short, requires = "grep")]
+    ignore_case: bool,
     /// Show the IDs of the node, service and task before each line
     #[arg(long)]
     details: bool,
@@ -95,6 +105,9 @@ impl Which {
             containers: Vec::new(),
             tail: self.tail,
             since_ns: self.since.unwrap_or(0),
+            until_ns: self.until.unwrap_or(0),
+            grep: self.grep.clone().unwrap_or_default(),
+            ignore_case: self.ignore_case,
             follow: self.follow,
             ..LogsRequest::default()
         }
@@ -104,7 +117,7 @@ impl Which {
 /// Runs `logs`, which shows the log of one container.
 pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<u8, Fail> {
     let mut request = args.which.request();
-    request.until_ns = args.until.unwrap_or(0);
+    let has_pattern = !request.grep.is_empty();
     let mut located = locate_in_projects(client, &args.container, args.node.as_deref()).await?;
     request.containers = vec![located.container.clone()];
     let details = if args.which.details {
@@ -146,8 +159,15 @@ pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<u8, Fail> {
                 )));
             }
         };
+        if has_pattern && !entry.matched {
+            return Err(cannot_search(&located.node_label).into());
+        }
         // An older host sends later lines too.
-        if args.until.is_some_and(|until| until > 0 && entry.time_ns > until) {
+        if args
+            .which
+            .until
+            .is_some_and(|until| until > 0 && entry.time_ns > until)
+        {
             break;
         }
         if lines.take(entry).is_some_and(|line| !show(&line, &mut out)) {
@@ -165,12 +185,8 @@ pub(crate) async fn follow(client: &Client, container: &str) -> Result<u8, Fail>
     let args = LogsArgs {
         which: Which {
             follow: true,
-            tail: None,
-            timestamps: false,
-            since: None,
-            details: false,
+            ..Which::default()
         },
-        until: None,
         node: None,
         container: container.to_owned(),
     };
@@ -206,21 +222,26 @@ pub(crate) async fn service_logs(client: &Client, args: ServiceLogsArgs) -> Resu
         no_resolve: args.no_resolve,
         ..LinePrefixes::default()
     };
-    of_services(client, &[subject], &args.which, None, prefixes).await
+    of_services(client, &[subject], &args.which, true, prefixes).await
 }
 
-/// Shows the logs of several services or tasks. The lines of each one are sorted by time.
+/// Shows the logs of several services or tasks. The lines of each one are sorted by time. `with_kept` adds the tasks that the
+/// managers have forgotten.
 pub(super) async fn of_services(
     client: &Client,
     subjects: &[Subject],
     which: &Which,
-    until: Option<u64>,
+    with_kept: bool,
     mut prefixes: LinePrefixes,
 ) -> Result<u8, Fail> {
     let mut followers = Vec::new();
     for subject in subjects {
         let request = LogsRequest {
-            until_ns: until.unwrap_or(0),
+            kept_of: if with_kept {
+                subject.kept_of()
+            } else {
+                String::new()
+            },
             ..which.request()
         };
         let patience = if which.follow { SOON } else { SORTED };

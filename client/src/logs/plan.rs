@@ -62,6 +62,8 @@ struct ReadPosition {
 #[derive(Debug)]
 struct OpenStream {
     node: NodeId,
+    /// Whether the stream also has the logs of tasks that the managers have forgotten.
+    has_kept: bool,
     /// For each task: its position at the start of the stream, and the number of repeated lines with that time so far.
     tasks: BTreeMap<TaskId, (ReadPosition, u64)>,
 }
@@ -87,6 +89,8 @@ pub(super) struct LogStreamPlan {
     read: BTreeMap<TaskId, ReadPosition>,
     /// Whether the service gets no further tasks.
     closed: bool,
+    /// The time after which no new lines are awaited.
+    end_ms: Option<u64>,
 }
 
 impl LogStreamPlan {
@@ -103,7 +107,23 @@ impl LogStreamPlan {
             retry_at: BTreeMap::new(),
             read: BTreeMap::new(),
             closed: false,
+            end_ms: None,
         }
+    }
+
+    /// Stops following the logs at this time.
+    pub(super) fn end_at(&mut self, end_ms: u64) {
+        self.end_ms = Some(end_ms);
+    }
+
+    /// Whether the managers know this task.
+    pub(super) fn knows(&self, id: TaskId) -> bool {
+        self.tasks.contains_key(&id)
+    }
+
+    /// The name of a node in messages.
+    pub(super) fn hostname(&self, node: NodeId) -> String {
+        (self.nodes.get(&node)).map_or_else(|| node.to_string(), |n| n.hostname.clone())
     }
 
     /// Adds or updates a task.
@@ -148,8 +168,12 @@ impl LogStreamPlan {
         let Ok(id) = entry.task.parse::<TaskId>() else {
             return false;
         };
-        let Some((start, repeated)) = open.tasks.get_mut(&id) else {
+        // An older node sends later lines too.
+        if (1..entry.time_ns).contains(&self.query.until_ns) {
             return false;
+        }
+        let Some((start, repeated)) = open.tasks.get_mut(&id) else {
+            return open.has_kept;
         };
         if start.lines > 0 && entry.time_ns <= start.time_ns {
             if entry.time_ns < start.time_ns {
@@ -193,19 +217,23 @@ impl LogStreamPlan {
         // A stream can end before its tasks: the daemon may restart, or the new state of a task may arrive later.
         self.retry_at.insert(open.node, now_ms + RETRY_MS);
         let reason = result.err()?;
-        self.warned
-            .insert(open.node)
+        (missing.is_empty() || self.warned.insert(open.node))
             .then(|| self.warning(open.node, &missing, reason.message()))
     }
 
     /// Returns the actions for the present state. A second call at the same time returns none.
     pub(super) fn next_actions(&mut self, now_ms: u64) -> Vec<Action> {
+        self.query.follow &= self.end_ms.is_none_or(|end| now_ms < end);
         let covered: BTreeSet<TaskId> = self
             .streams
             .values()
             .flat_map(|s| s.tasks.keys().copied())
             .collect();
         let mut wanted: BTreeMap<NodeId, Vec<TaskId>> = BTreeMap::new();
+        // Any node may have kept logs. Only the first streams ask for them, because all later tasks are known.
+        if !self.query.kept_of.is_empty() {
+            wanted.extend(self.nodes.keys().map(|node| (*node, Vec::new())));
+        }
         for (id, task) in &self.tasks {
             if let Some(node) = task.node.filter(|_| task.started)
                 && !self.finished.contains(id)
@@ -221,7 +249,7 @@ impl LogStreamPlan {
                 Some(view) => view.away.map(|state| format!("it is {}", state.as_str())),
             };
             if let Some(reason) = unreachable {
-                if self.warned.insert(node) {
+                if tasks.is_empty() || self.warned.insert(node) {
                     actions.push(self.warning(node, &tasks, &reason));
                 }
                 if !self.query.follow || !self.nodes.contains_key(&node) {
@@ -231,12 +259,18 @@ impl LogStreamPlan {
                 actions.push(self.open(node, &tasks));
             }
         }
+        self.query.kept_of.clear();
         actions
     }
 
     /// Returns the time of the next retry, when [`Self::next_actions`] must be called even without a change.
     pub(super) fn next_retry_ms(&self, now_ms: u64) -> Option<u64> {
-        self.retry_at.values().copied().filter(|at| *at > now_ms).min()
+        self.retry_at
+            .values()
+            .copied()
+            .chain(self.end_ms)
+            .filter(|at| *at > now_ms)
+            .min()
     }
 
     /// Whether all logs were read and no further lines can come.
@@ -255,11 +289,13 @@ impl LogStreamPlan {
         let positions = tasks.iter().map(|id| (*id, (position(id), 0)));
         let open = OpenStream {
             node,
+            has_kept: !self.query.kept_of.is_empty(),
             tasks: positions.collect(),
         };
         let mut request = LogsRequest {
             containers: tasks.iter().map(TaskId::to_string).collect(),
             lenient: true,
+            tells_progress: true,
             ..self.query.clone()
         };
         if tasks.iter().any(|id| position(id).lines > 0) {
@@ -289,11 +325,11 @@ impl LogStreamPlan {
         if tasks.len() > NAMED_MAX {
             names.push(format!("{} more", tasks.len() - NAMED_MAX));
         }
-        let node = self
-            .nodes
-            .get(&node)
-            .map_or_else(|| node.to_string(), |n| n.hostname.clone());
-        let until = if self.query.follow {
+        if tasks.is_empty() {
+            names.push("any earlier tasks there".into());
+        }
+        let node = self.hostname(node);
+        let until = if self.query.follow && !tasks.is_empty() {
             "is missing until it is back"
         } else {
             "is left out"
@@ -509,5 +545,39 @@ mod tests {
         let actions = plan.next_actions(0);
         let (_, warned) = opened_and_warnings(&actions);
         assert!(warned[0].contains("20 more"), "{warned:?}");
+    }
+
+    #[test]
+    fn each_node_is_asked_once_for_kept_logs() {
+        let mut plan = plan(true);
+        plan.query.kept_of = "service".into();
+        plan.update_node(NodeId(3), node("h3", false));
+        plan.update_node(NodeId(4), node("h4", true));
+        let actions = plan.next_actions(0);
+        let (opened, warned) = opened_and_warnings(&actions);
+        assert_eq!(opened, [(0, 1, 2), (1, 2, 1), (2, 3, 0)]);
+        assert!(warned[0].contains("node h4"), "{warned:?}");
+        assert!(plan.accept_line(2, &line(31, 5)));
+        plan.stream_ended(1, Ok(()), 0);
+        plan.stream_ended(2, Ok(()), 0);
+        assert_eq!(
+            opened_and_warnings(&plan.next_actions(1000)),
+            (vec![(3, 2, 1)], vec![])
+        );
+        assert!(!plan.accept_line(3, &line(29, 5)));
+    }
+
+    #[test]
+    fn a_followed_log_ends_at_its_last_time() {
+        let mut plan = plan(true);
+        plan.query.until_ns = 7;
+        plan.end_at(500);
+        plan.next_actions(0);
+        assert!(plan.accept_line(1, &line(21, 7)) && !plan.accept_line(1, &line(21, 8)));
+        assert_eq!(plan.next_retry_ms(0), Some(500));
+        assert_eq!(plan.next_actions(500), []);
+        plan.stream_ended(0, Ok(()), 501);
+        plan.stream_ended(1, Ok(()), 501);
+        assert!(plan.is_complete());
     }
 }

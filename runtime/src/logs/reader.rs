@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc;
 
+use super::pattern::LogPattern;
 use super::{LogLine, LogQuery, LogRecord, LogStream, file_of, now_ns};
 use crate::state::folder_changes::FolderChanges;
 
@@ -16,15 +17,41 @@ use crate::state::folder_changes::FolderChanges;
 const QUEUE: usize = 256;
 /// Maximum number of lines, and bytes of text, that are read at once.
 const BATCH: (usize, usize) = (1_024, 1 << 20);
+/// Bytes that are read and searched at once. They fit into the cache of a CPU.
+const BLOCK: usize = 128 << 10;
+/// Bytes that are read at once without a pattern. Each container with a log driver has such a reader.
+const SMALL_BLOCK: usize = 8 << 10;
+/// A longer line is searched in parts of this many bytes, which limits memory.
+const JOINED_MAX: usize = 1 << 20;
+/// Bytes for each wanted line that a tail reads first, at the end of the log. Most records are much shorter.
+const TAIL_GUESS: u64 = 2 << 10;
 /// Pause after which a follower looks again although no change was reported. Without reports from the kernel, it is shorter.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 const LOOK_AGAIN_UNTOLD: Duration = Duration::from_millis(50);
+
+/// Reads the log in a folder that [`crate::Runtime::link_log`] has filled.
+pub fn read_linked_log(
+    dir: PathBuf,
+    query: LogQuery,
+    pattern: Option<LogPattern>,
+) -> mpsc::Receiver<LogLine> {
+    read(
+        dir,
+        LogQuery {
+            follow: false,
+            ..query
+        },
+        pattern,
+        || true,
+    )
+}
 
 /// Reads a log and sends the lines through a channel. The channel closes at the end of the log. A reader that waits for new lines
 /// uses no thread.
 pub(crate) fn read(
     dir: PathBuf,
     query: LogQuery,
+    pattern: Option<LogPattern>,
     ended: impl Fn() -> bool + Send + 'static,
 ) -> mpsc::Receiver<LogLine> {
     let (sender, receiver) = mpsc::channel(QUEUE);
@@ -34,6 +61,9 @@ pub(crate) fn read(
         dir,
         query,
         tail: query.tail,
+        pattern,
+        pieces: Default::default(),
+        sender: sender.clone(),
         place: None,
         next: None,
         ended: Box::new(ended),
@@ -109,6 +139,11 @@ struct LogReader {
     query: LogQuery,
     /// Number of old lines that are still to be read from the end of the log.
     tail: Option<usize>,
+    pattern: Option<LogPattern>,
+    /// For each stream, the first pieces of a long line. The pattern needs the whole line.
+    pieces: [Vec<LogLine>; 2],
+    /// A long search ends when this channel is closed.
+    sender: mpsc::Sender<LogLine>,
     place: Option<BufReader<File>>,
     /// The log file after that of `place`. The present one is read to its end first.
     next: Option<File>,
@@ -121,6 +156,31 @@ impl LogReader {
         let Some(most) = self.tail.take() else {
             return self.read_on();
         };
+        if let Some(file) = self.near_end(most) {
+            self.next = Some(file);
+            let (batch, count) = self.last_lines(most);
+            // The first line of each stream may lack its beginning.
+            if most == 0 || count >= most.saturating_add(2) {
+                return batch;
+            }
+            (self.place, self.next, self.pieces) = (None, None, Default::default());
+        }
+        self.last_lines(most).0
+    }
+
+    /// Opens the newest file at a place after which it probably has enough lines. `None`: the whole log must be read.
+    fn near_end(&self, lines: usize) -> Option<File> {
+        let bytes = (lines as u64)
+            .saturating_mul(TAIL_GUESS)
+            .saturating_add(BLOCK as u64);
+        let mut file = File::open(file_of(&self.dir, 0)).ok()?;
+        let start = file.metadata().ok()?.len().checked_sub(bytes)?;
+        file.seek(SeekFrom::Start(start)).ok()?;
+        Some(file)
+    }
+
+    /// Reads to the end of the log. Returns the last selected lines, and the number of all selected lines.
+    fn last_lines(&mut self, most: usize) -> (Batch, usize) {
         // The pieces of a long line have the same number. The other stream may write between them.
         let mut kept: VecDeque<(usize, LogLine)> = VecDeque::new();
         let (mut count, mut unfinished) = (0_usize, [None; 2]);
@@ -145,10 +205,8 @@ impl LogReader {
             }
             if has_new || batch.then != Then::More {
                 let wanted = kept.into_iter().filter(|(number, _)| *number >= first);
-                return Batch {
-                    lines: wanted.map(|(_, line)| line).collect(),
-                    then: batch.then,
-                };
+                batch.lines = wanted.map(|(_, line)| line).collect();
+                return (batch, count);
             }
         }
     }
@@ -158,26 +216,76 @@ impl LogReader {
         let is_last = !self.query.follow || (self.ended)() || self.query.is_over(now_ns());
         let mut batch = Batch::default();
         let mut bytes = 0;
-        while batch.lines.len() < BATCH.0 && bytes < BATCH.1 {
-            if let Some(line) = self.place.as_mut().and_then(next_line) {
+        while batch.then == Then::More && batch.lines.len() < BATCH.0 && bytes < BATCH.1 {
+            self.skip_records();
+            if self.sender.is_closed() {
+                batch.then = Then::End;
+            } else if let Some(line) = self.place.as_mut().and_then(next_line) {
                 if self.query.selects(&line) {
-                    bytes += line.text.len();
-                    batch.lines.push(line);
+                    bytes += self.take(line, &mut batch.lines);
                 } else if self.query.is_over(line.time_ns) {
                     batch.then = Then::End;
-                    return batch;
                 }
             } else if let Some(next) = self.next.take() {
-                self.place = Some(BufReader::new(next));
+                let block = if self.pattern.is_some() {
+                    BLOCK
+                } else {
+                    SMALL_BLOCK
+                };
+                self.place = Some(BufReader::with_capacity(block, next));
             } else if let Some(newer) = self.newer() {
                 // Lines that were written between the last read and the rotation are still in the present file.
                 self.next = Some(newer);
             } else {
                 batch.then = if is_last { Then::End } else { Then::Wait };
-                return batch;
+            }
+        }
+        if batch.then == Then::End {
+            for stream in 0..self.pieces.len() {
+                self.end_line(stream, &mut batch.lines);
             }
         }
         batch
+    }
+
+    /// Skips the next records that cannot match the pattern, at most one block.
+    fn skip_records(&mut self) {
+        if let (Some(pattern), Some(place)) = (&self.pattern, &mut self.place)
+            && self.pieces.iter().all(Vec::is_empty)
+        {
+            let skipped = pattern.skippable(place.buffer());
+            place.consume(skipped);
+        }
+    }
+
+    /// Adds a record to `lines`, as soon as its line is known to match. Returns the number of added bytes.
+    fn take(&mut self, piece: LogLine, lines: &mut Vec<LogLine>) -> usize {
+        let stream = usize::from(piece.stream == LogStream::Stderr);
+        let waits = self.pattern.is_some() && piece.is_continued();
+        self.pieces[stream].push(piece);
+        if waits && size(&self.pieces[stream]) < JOINED_MAX {
+            return 0;
+        }
+        self.end_line(stream, lines)
+    }
+
+    /// Moves the pieces of a stream to `lines` if they match, and drops them otherwise. Returns the number of added bytes.
+    fn end_line(&mut self, stream: usize, lines: &mut Vec<LogLine>) -> usize {
+        let pieces = &mut self.pieces[stream];
+        let matches =
+            self.pattern
+                .as_ref()
+                .is_none_or(|pattern| match pieces.as_slice() {
+                    [whole] => pattern.matches(&whole.text),
+                    many => pattern
+                        .matches(&Vec::from_iter(many.iter().map(|piece| piece.text.as_slice())).concat()),
+                });
+        if !matches {
+            pieces.clear();
+        }
+        let bytes = size(pieces);
+        lines.append(pieces);
+        bytes
     }
 
     /// Returns the log file that was written directly after the present one, because a slow reader may be several files behind. If the
@@ -194,6 +302,10 @@ impl LogReader {
             .take_while(|file| held.is_none() || inode(file) != held)
             .last()
     }
+}
+
+fn size(pieces: &[LogLine]) -> usize {
+    pieces.iter().map(|piece| piece.text.len()).sum()
 }
 
 /// Returns the next complete record of a log file. `None` if there is none yet: an incomplete record is read again
@@ -225,7 +337,7 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use super::super::{LogWriter, record};
+    use super::super::{LOG_LINE_MAX, LogWriter, link, record};
     use super::*;
     use crate::config::LogConfig;
 
@@ -243,7 +355,7 @@ mod tests {
             record(&mut text, stream, line.as_bytes(), second);
         }
         std::fs::write(file_of(dir.path(), 0), text).expect("written");
-        let mut lines = read(dir.path().to_owned(), query, || false);
+        let mut lines = read(dir.path().to_owned(), query, None, || false);
         let mut seen = Vec::new();
         while let Some(line) = lines.recv().await {
             seen.push(String::from_utf8(line.text).expect("text"));
@@ -335,7 +447,7 @@ mod tests {
                 tail: Some(tail),
                 ..LogQuery::default()
             };
-            let (mut lines, mut seen) = (read(dir.path().to_owned(), query, || true), Vec::new());
+            let (mut lines, mut seen) = (read(dir.path().to_owned(), query, None, || true), Vec::new());
             while let Some(line) = lines.recv().await {
                 seen.extend(line.text);
             }
@@ -358,7 +470,7 @@ mod tests {
             follow: true,
             ..LogQuery::default()
         };
-        let mut lines = read(dir.path().to_owned(), query, move || {
+        let mut lines = read(dir.path().to_owned(), query, None, move || {
             write.borrow_mut()().is_none()
         });
         assert_eq!(lines.recv().await.expect("a line").text, b"first\n");
@@ -380,7 +492,9 @@ mod tests {
             follow: true,
             ..LogQuery::default()
         };
-        let mut lines = read(dir.path().to_owned(), query, move || ended.load(Ordering::SeqCst));
+        let mut lines = read(dir.path().to_owned(), query, None, move || {
+            ended.load(Ordering::SeqCst)
+        });
         let writing = std::thread::spawn(move || {
             for number in 0..LINES {
                 writer.write(LogStream::Stdout, format!("{number}\n").as_bytes());
@@ -394,5 +508,47 @@ mod tests {
         }
         assert_eq!(lines.recv().await, None);
         writing.join().expect("it wrote");
+    }
+
+    #[tokio::test]
+    async fn a_pattern_selects_whole_lines_of_a_linked_log_before_the_tail() {
+        let (dir, kept) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let config = LogConfig {
+            max_size: 400 << 10,
+            max_files: 9,
+            ..LogConfig::default()
+        };
+        let mut writer = LogWriter::open(dir.path(), config);
+        let (padding, noise) = ("x".repeat(LOG_LINE_MAX - 3), "noise\n".repeat(4000));
+        let (split, unended) = (format!("{padding}needle\n"), format!("{padding}end"));
+        for text in ["needle 1\n", &noise, &split, &noise, "a\nb\n", &unended] {
+            writer.write(LogStream::Stdout, text.as_bytes());
+        }
+        for _ in 0..2 {
+            link(dir.path(), kept.path()).unwrap();
+        }
+        drop(dir);
+        for (text, tail, want) in [
+            ("needle", None, format!("needle 1\n{split}")),
+            ("needle", Some(1), split.clone()),
+            ("dle$", None, split.clone()),
+            ("^dle|stdout", None, String::new()),
+            ("end$", None, unended.clone()),
+            ("^[abn]", Some(3), "noise\na\nb\n".into()),
+        ] {
+            let query = LogQuery {
+                tail,
+                ..LogQuery::default()
+            };
+            let pattern = LogPattern::new(text, false).unwrap();
+            let (mut lines, mut seen) = (
+                read_linked_log(kept.path().to_owned(), query, Some(pattern)),
+                Vec::new(),
+            );
+            while let Some(line) = lines.recv().await {
+                seen.extend(line.text);
+            }
+            assert!(seen == want.as_bytes(), "{text} selects {} bytes", seen.len());
+        }
     }
 }

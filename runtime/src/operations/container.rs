@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use crate::config::ContainerConfig;
 use crate::filesystem::{empty_mounts, mounts};
 use crate::launch::spawner::Spawner;
-use crate::logs::{self, LogLine, LogQuery};
+use crate::logs::{self, LogLine, LogPattern, LogQuery};
 use crate::operations::error::OpenError;
 use crate::plan::{HostFacts, LaunchPlan};
 use crate::resources::cgroup;
@@ -359,6 +359,24 @@ impl Runtime {
 
     /// Reads the log of a container.
     pub fn logs(&self, id: &str, query: LogQuery) -> mpsc::Receiver<LogLine> {
+        self.search_logs(id, query, None)
+    }
+
+    /// Puts the log of a container also into `folder`, where it outlasts the container. [`crate::read_linked_log`] reads it.
+    ///
+    /// # Errors
+    /// The error of the operating system.
+    pub fn link_log(&self, id: &str, folder: &Path) -> io::Result<()> {
+        logs::link(&self.dir(id), folder)
+    }
+
+    /// Reads the lines of a container that match `pattern`. The tail of the query counts only these.
+    pub fn search_logs(
+        &self,
+        id: &str,
+        query: LogQuery,
+        pattern: Option<LogPattern>,
+    ) -> mpsc::Receiver<LogLine> {
         let dir = self.dir(id);
         // A reader follows one run of a container. The record of the next run is another file.
         let record = |dir: &Path| {
@@ -370,7 +388,7 @@ impl Runtime {
             run.set(run.get().or_else(|| record(&of)));
             of.join(EXIT).exists() || !of.exists() || record(&of) != run.get()
         };
-        logs::read(dir, query, ended)
+        logs::read(dir, query, pattern, ended)
     }
 
     /// Returns the state of a container, even if its identity is missing. A container that does not exist has never run.

@@ -6,13 +6,14 @@ use std::time::{Duration, Instant};
 use agent_core::single::Phase;
 use model::merge::{Merge, MergeTimeouts, Next};
 use proto::host as w;
-use runtime::{ContainerInfo, LogLine, LogQuery, LogStream};
+use runtime::{ContainerInfo, ContainerState, LogLine, LogPattern, LogQuery, LogStream, read_linked_log};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 
 use super::{Events, HostService, QUEUE, admit};
 use crate::container_labels::TASK_LABEL;
+use crate::kept_logs::KeptLog;
 
 /// Maximum number of lines of one log that wait until earlier lines of other logs are sent; each line has at most 16
 /// KiB.
@@ -23,6 +24,19 @@ const PATIENCE: MergeTimeouts = MergeTimeouts {
     first_ms: 200,
     later_ms: 50,
 };
+/// How long they wait for the next line of a log that ends, in milliseconds. A search may read gigabytes before it finds one.
+const SEARCH_PATIENCE_MS: u64 = 60_000;
+/// Interval of the entries that make a client wait for this host. It is below the patience of clients.
+const PROGRESS_EVERY: Duration = Duration::from_millis(40);
+
+/// A log that is being read.
+struct OpenLog {
+    /// The fields that its first entry has beside the line.
+    origin: w::LogEntry,
+    lines: mpsc::Receiver<LogLine>,
+    /// Whether the log ends without a wait for its container.
+    is_finite: bool,
+}
 
 type Sender = mpsc::Sender<Result<w::LogEntry, Status>>;
 
@@ -37,6 +51,27 @@ fn discards_output(host: &HostService, container: &str) -> bool {
         None => (host.containers.task(container)).map(|task| task.spec.log.name.clone()),
     };
     driver.is_some_and(|name| name == "none")
+}
+
+/// The kept logs that a request asks for, without those of the containers in `found`, which are just being removed.
+fn kept_logs(
+    host: &HostService,
+    r: &w::LogsRequest,
+    found: &[ContainerInfo],
+) -> Result<Vec<KeptLog>, Status> {
+    if r.kept_of.is_empty() || r.tail == Some(0) {
+        return Ok(Vec::new());
+    }
+    let service = (r.kept_of.parse::<model::ServiceId>())
+        .map_err(|_| Status::invalid_argument("kept_of is not the ID of a service"))?;
+    let mut kept = (host.kept_logs.of_service(service))
+        .map_err(|error| Status::internal(format!("cannot list the logs of ended tasks: {error}")))?;
+    kept.retain(|log| {
+        !found
+            .iter()
+            .any(|info| info.created_ms == log.created_ms && info.id == log.task.to_string())
+    });
+    Ok(kept)
 }
 
 /// Sends the logs of containers to the client, until the logs end or the client disconnects.
@@ -55,7 +90,10 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
             Err(status) => return Err(status),
         }
     }
-    let places = admit(&host.readers, found.len(), "logs being read")?;
+    let pattern = (!r.grep.is_empty()).then(|| LogPattern::new(&r.grep, r.ignore_case));
+    let pattern = pattern.transpose().map_err(Status::invalid_argument)?;
+    let kept = kept_logs(host, r, &found)?;
+    let places = admit(&host.readers, found.len() + kept.len(), "logs being read")?;
     let query = LogQuery {
         tail: r.tail.map(|t| usize::try_from(t).unwrap_or(usize::MAX)),
         since_ns: r.since_ns,
@@ -64,24 +102,47 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         no_stderr: r.no_stderr,
         follow: r.follow,
     };
+    let origin = |container, task, task_name| w::LogEntry {
+        container,
+        task,
+        task_name,
+        matched: pattern.is_some(),
+        ..w::LogEntry::default()
+    };
+    let kept = kept.into_iter().map(|log| OpenLog {
+        origin: origin(log.task.to_string(), log.task.to_string(), log.name),
+        lines: read_linked_log(log.folder, query, pattern.clone()),
+        is_finite: true,
+    });
     let logs = found.into_iter().map(|info| {
         // As in Docker, nobody waits for the output of a container that was never started.
         let entry = host.containers.get(&info.id);
         let is_new = entry.is_some_and(|entry| entry.record().phase == Phase::Created);
         let follow = query.follow && !is_new;
-        let lines = host.runtime.logs(&info.id, LogQuery { follow, ..query });
-        (info, lines)
+        let task = info.labels.get(TASK_LABEL).cloned().unwrap_or_default();
+        OpenLog {
+            lines: (host.runtime).search_logs(&info.id, LogQuery { follow, ..query }, pattern.clone()),
+            is_finite: !follow || matches!(info.state, ContainerState::Exited(_)),
+            origin: origin(info.id, task, String::new()),
+        }
     });
     let (sender, receiver) = mpsc::channel(QUEUE);
-    tokio::spawn(send(logs.collect(), absent, sender, places));
+    tokio::spawn(send(
+        kept.chain(logs).collect(),
+        absent,
+        sender,
+        places,
+        r.tells_progress,
+    ));
     Ok(Response::new(ReceiverStream::new(receiver)))
 }
 
 async fn send(
-    logs: Vec<(ContainerInfo, mpsc::Receiver<LogLine>)>,
+    logs: Vec<OpenLog>,
     absent: Vec<String>,
     sender: Sender,
-    _places: OwnedSemaphorePermit,
+    places: OwnedSemaphorePermit,
+    tells_progress: bool,
 ) {
     for absent in absent {
         let entry = w::LogEntry {
@@ -93,7 +154,7 @@ async fn send(
         }
     }
     tokio::select! {
-        () = merge(logs, &sender) => {}
+        () = merge(logs, &sender, places, tells_progress) => {}
         // Dropping the readers ends them, even if their logs are silent.
         () = sender.closed() => {}
     }
@@ -103,16 +164,20 @@ async fn send(
 /// line has been sent.
 type LogEvent = (u64, Option<(w::LogEntry, OwnedSemaphorePermit)>);
 
-async fn merge(logs: Vec<(ContainerInfo, mpsc::Receiver<LogLine>)>, sender: &Sender) {
+async fn merge(logs: Vec<OpenLog>, sender: &Sender, mut places: OwnedSemaphorePermit, tells_progress: bool) {
     let (events, mut queue) = mpsc::channel::<LogEvent>(AHEAD);
     let began = Instant::now();
     let now = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
     let mut merge = Merge::new(PATIENCE);
     // Dropping this set ends the readers.
     let mut readers = tokio::task::JoinSet::new();
-    for (number, (info, lines)) in (0u64..).zip(logs) {
-        merge.add(number, now());
-        readers.spawn(read(number, info, lines, events.clone()));
+    for (number, log) in (0u64..).zip(logs) {
+        if log.is_finite {
+            merge.add_finite(number, now(), SEARCH_PATIENCE_MS);
+        } else {
+            merge.add(number, now());
+        }
+        readers.spawn(read(number, log, events.clone(), places.split(1)));
     }
     drop(events);
     let take = |merge: &mut Merge<_>, (number, line): LogEvent| match line {
@@ -132,12 +197,17 @@ async fn merge(logs: Vec<(ContainerInfo, mpsc::Receiver<LogLine>)>, sender: &Sen
             }
             Next::Wait { until_ms } => {
                 let late = until_ms.map(|at| Duration::from_millis(at.saturating_sub(now())));
+                // Only the wait for a finite log is this long.
+                let is_searching = tells_progress && late > Some(Duration::from_millis(PATIENCE.first_ms));
                 tokio::select! {
                     event = queue.recv() => match event {
                         Some(event) => take(&mut merge, event),
                         None => return,
                     },
                     () = tokio::time::sleep(late.unwrap_or_default()), if late.is_some() => {}
+                    () = tokio::time::sleep(PROGRESS_EVERY), if is_searching => {
+                        let _ = sender.try_send(Ok(w::LogEntry { searching: true, ..w::LogEntry::default() }));
+                    }
                 }
             }
             Next::End => return,
@@ -147,22 +217,20 @@ async fn merge(logs: Vec<(ContainerInfo, mpsc::Receiver<LogLine>)>, sender: &Sen
 
 async fn read(
     number: u64,
-    info: ContainerInfo,
-    mut lines: mpsc::Receiver<LogLine>,
+    mut log: OpenLog,
     events: mpsc::Sender<LogEvent>,
+    _place: Option<OwnedSemaphorePermit>,
 ) {
-    let task = info.labels.get(TASK_LABEL).cloned().unwrap_or_default();
     let ahead = Arc::new(Semaphore::new(AHEAD));
     while let Ok(place) = ahead.clone().acquire_owned().await
-        && let Some(line) = lines.recv().await
+        && let Some(line) = log.lines.recv().await
     {
         let entry = w::LogEntry {
-            container: info.id.clone(),
-            task: task.clone(),
+            task_name: std::mem::take(&mut log.origin.task_name),
             time_ns: line.time_ns,
             stderr: line.stream == LogStream::Stderr,
             line: line.text,
-            absent: String::new(),
+            ..log.origin.clone()
         };
         if events.send((number, Some((entry, place)))).await.is_err() {
             return;

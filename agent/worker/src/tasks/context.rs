@@ -20,6 +20,7 @@ use crate::blocking::with_permit;
 use crate::events::EventLog;
 use crate::images::Images;
 use crate::ingress::Ingress;
+use crate::kept_logs::KeptLogs;
 use crate::leases::Leases;
 use crate::log_delivery::LogDelivery;
 use crate::manager_contact::ManagerContact;
@@ -57,6 +58,7 @@ pub(crate) struct TaskContext {
     pub(crate) health: HealthReports,
     pub(crate) attachments: Attachments,
     pub(crate) logs: Arc<LogDelivery>,
+    pub(crate) kept_logs: Arc<KeptLogs>,
     pub(crate) events: Arc<EventLog>,
     pub(crate) cache: AssignmentCache,
     /// The workers of all tasks. When the agent stops, each worker ends after its current step.

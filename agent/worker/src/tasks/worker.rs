@@ -698,7 +698,9 @@ impl Worker {
 
     /// Restarts the task on this host, because no manager can be reached to replace it.
     async fn restart(&mut self) {
-        if let Err(error) = self.context.runtime.remove(&self.id.to_string()).await {
+        let name = self.id.to_string();
+        self.context.kept_logs.keep(&self.context.runtime, &name).await;
+        if let Err(error) = self.context.runtime.remove(&name).await {
             tracing::error!(error = chain(error), task = %self.id, "cannot remove the old container of a task that must be restarted, trying again");
             self.local.retry_at = Some(boottime() + RETRY);
             return;
@@ -720,6 +722,7 @@ impl Worker {
         let _ = self.context.network.detach(self.id).await;
         self.context.health.forget(self.id);
         crash::point("agent.mid_forget");
+        self.context.kept_logs.keep(&self.context.runtime, &name).await;
         if let Err(error) = self.context.runtime.remove(&name).await {
             tracing::error!(
                 error = chain(error),

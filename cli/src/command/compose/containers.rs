@@ -165,9 +165,6 @@ pub(super) async fn cp(
 pub(super) struct ComposeLogsArgs {
     #[command(flatten)]
     which: logs::Which,
-    /// Show logs before a time, written as for --since
-    #[arg(long, value_name = "TIME", value_parser = logs::time, allow_hyphen_values = true)]
-    until: Option<u64>,
     /// Show only this replica [default: all]
     #[arg(long, value_name = "NUMBER")]
     index: Option<u32>,
@@ -198,7 +195,7 @@ pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsA
         prefixes.keys.insert(service, member.key.clone());
         subjects.push(Subject { service, task });
     }
-    logs::of_services(client, &subjects, &args.which, args.until, prefixes).await
+    logs::of_services(client, &subjects, &args.which, false, prefixes).await
 }
 
 #[derive(clap::Args)]

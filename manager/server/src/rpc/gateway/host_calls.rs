@@ -11,7 +11,7 @@ use manager_core::{Refusal, State};
 use model::NodeId;
 use model::access::Role;
 use model::audit::AuditedObject;
-use model::object::{Object, Task};
+use model::object::{Key, Object, Task};
 use prost::Message;
 use proto::authz::{self, Rpc};
 use proto::channel::HOST_REQUEST_MAX;
@@ -280,7 +280,16 @@ impl HostCall<'_> {
             }
         }
         request.containers = kept;
+        match self.service(&request.kept_of) {
+            Some(service) if self.sight.sees(&service) => self.require(self.needs, service.stack())?,
+            // A removed service has no stack, so no token may read its logs. A foreign service looks the same.
+            _ => request.kept_of.clear(),
+        }
         Ok(())
+    }
+
+    fn service(&self, id: &str) -> Option<Object> {
+        self.sight.state.object(Key::Service(id.parse().ok()?))
     }
 
     fn check_volumes(&self, names: &[String]) -> Result<(), Status> {
@@ -374,7 +383,19 @@ impl HostCall<'_> {
             changes: Vec::from_iter(detail.clone()),
             ..audited_object(self.sight.state, self.node, kind, name)
         };
-        names.iter().take(NAMED_MAX).map(describe).collect()
+        let logs = (self.name == "Logs").then(|| decode::<w::LogsRequest>(message).unwrap_or_default());
+        let kept = logs
+            .and_then(|logs| self.service(&logs.kept_of))
+            .map(|service| AuditedObject {
+                kind: "service".into(),
+                name: service.name().to_owned(),
+                stack: service.stack().map(str::to_owned),
+                changes: Vec::new(),
+            });
+        kept.into_iter()
+            .chain(names.iter().map(describe))
+            .take(NAMED_MAX)
+            .collect()
     }
 }
 

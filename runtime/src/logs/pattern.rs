@@ -1,0 +1,194 @@
+//! Regular expressions for log lines. A second form of each expression searches the JSON of a file, so most records are never parsed.
+
+use memchr::memrchr;
+use regex_automata::Input;
+use regex_automata::meta::Regex;
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Class, ClassBytes, ClassBytesRange, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
+
+use super::LOG_LINE_MAX;
+
+/// Maximum length of an expression in bytes. Users with tokens send expressions to all nodes.
+const TEXT_MAX: usize = 1024;
+/// Maximum size of a compiled expression in bytes, which bounds the work for each byte of a log.
+const COMPILED_MAX: usize = 1 << 20;
+/// Maximum depth of groups and repetitions, because [`rewrite`] and the compiler are recursive.
+const DEPTH_MAX: u32 = 40;
+/// The ranges of characters that JSON escapes.
+const ESCAPED: [(u8, u8); 3] = [(0, 0x1f), (b'"', b'"'), (b'\\', b'\\')];
+
+/// A regular expression that selects log lines.
+#[derive(Debug, Clone)]
+pub struct LogPattern {
+    of_lines: Regex,
+    /// Matches inside the record of each line that `of_lines` matches, and inside some others.
+    of_records: Regex,
+}
+
+impl LogPattern {
+    /// Compiles an expression. Classes such as `\w` have only ASCII, because the program has no tables of Unicode.
+    ///
+    /// # Errors
+    /// A text that names the mistake in the expression.
+    pub fn new(text: &str, ignore_case: bool) -> Result<Self, String> {
+        let too_large = || "the regular expression is too large: use a simpler one".to_owned();
+        if text.len() > TEXT_MAX {
+            return Err(too_large());
+        }
+        let both_cases = |c: char| match ignore_case && !c.is_ascii() {
+            true => format!("(?:{c}|{}|{})", c.to_lowercase(), c.to_uppercase()),
+            false => c.to_string(),
+        };
+        let parsed = parse(&text.chars().map(both_cases).collect::<String>(), ignore_case)?;
+        let of_lines = rewrite(&parsed, &whole_characters);
+        let any_escape = parse(r#"\\(?:["\\bfnrt]|u00[01][0-9a-f])"#, false)?;
+        let of_records = rewrite(&of_lines, &|leaf| in_json(leaf, &any_escape));
+        let compile = |hir: &Hir| {
+            let config = Regex::config()
+                .utf8_empty(false)
+                .nfa_size_limit(Some(COMPILED_MAX));
+            (Regex::builder().configure(config).build_from_hir(hir)).map_err(|_| too_large())
+        };
+        Ok(Self {
+            of_lines: compile(&of_lines)?,
+            of_records: compile(&of_records)?,
+        })
+    }
+
+    /// Whether a whole line matches. Its line ending does not count.
+    pub(super) fn matches(&self, line: &[u8]) -> bool {
+        let line = line.strip_suffix(b"\n").unwrap_or(line);
+        self.of_lines.is_match(line.strip_suffix(b"\r").unwrap_or(line))
+    }
+
+    /// Returns the length of the first records of `block` that are whole lines and cannot match.
+    pub(super) fn skippable(&self, block: &[u8]) -> usize {
+        let found = self.of_records.search_half(&Input::new(block).earliest(true));
+        let end = found.map_or(block.len(), |found| found.offset());
+        let mut skipped = 0;
+        // A step cannot cross a piece of a long line, whose match may continue in the next piece.
+        while let Some(newline) = memrchr(b'\n', &block[skipped..end.min(skipped + LOG_LINE_MAX)]) {
+            skipped += newline + 1;
+        }
+        skipped
+    }
+}
+
+fn parse(text: &str, ignore_case: bool) -> Result<Hir, String> {
+    let mut parser = ParserBuilder::new();
+    parser
+        .unicode(false)
+        .utf8(false)
+        .nest_limit(DEPTH_MAX)
+        .case_insensitive(ignore_case);
+    parser.build().parse(text).map_err(|error| {
+        let cause = match &error {
+            regex_syntax::Error::Parse(error) => format!(
+                "{}: write \\ before a character such as ( or [ to search for it",
+                error.kind()
+            ),
+            _ => "a class can have only ASCII characters: write (ä|ö) for [äö]".to_owned(),
+        };
+        format!("the regular expression is not valid: {cause}")
+    })
+}
+
+/// Replaces each literal, class and assertion of an expression.
+fn rewrite(hir: &Hir, leaf: &dyn Fn(&Hir) -> Hir) -> Hir {
+    let each = |parts: &[Hir]| parts.iter().map(|part| rewrite(part, leaf)).collect();
+    match hir.kind() {
+        HirKind::Repetition(repeated) => Hir::repetition(repeated.with(rewrite(&repeated.sub, leaf))),
+        HirKind::Capture(group) => rewrite(&group.sub, leaf),
+        HirKind::Concat(parts) => Hir::concat(each(parts)),
+        HirKind::Alternation(parts) => Hir::alternation(each(parts)),
+        HirKind::Empty | HirKind::Literal(_) | HirKind::Class(_) | HirKind::Look(_) => leaf(hir),
+    }
+}
+
+/// Lets classes such as `.` and `[^a]` match a character instead of a byte.
+fn whole_characters(leaf: &Hir) -> Hir {
+    match leaf.kind() {
+        HirKind::Class(Class::Bytes(class))
+            if class.iter().any(|r| r.start() <= 0x80 && r.end() == u8::MAX) =>
+        {
+            let end = |byte: u8| if byte == u8::MAX { char::MAX } else { byte.into() };
+            let ranges = class
+                .iter()
+                .map(|r| ClassUnicodeRange::new(r.start().into(), end(r.end())));
+            Hir::class(Class::Unicode(ClassUnicode::new(ranges)))
+        }
+        _ => leaf.clone(),
+    }
+}
+
+/// Returns an expression that matches at least the JSON of each text that `leaf` matches, and never a newline.
+fn in_json(leaf: &Hir, any_escape: &Hir) -> Hir {
+    match leaf.kind() {
+        HirKind::Literal(literal) => {
+            let mut json = Vec::new();
+            for chunk in literal.0.utf8_chunks() {
+                let quoted = serde_json::to_vec(chunk.valid()).expect("each text has a form in JSON");
+                json.extend(&quoted[1..quoted.len() - 1]);
+                json.extend(chunk.invalid());
+            }
+            Hir::literal(json)
+        }
+        HirKind::Class(class) => {
+            let mut plain = class.clone();
+            match &mut plain {
+                Class::Bytes(plain) => {
+                    plain.difference(&ClassBytes::new(ESCAPED.map(|(a, b)| ClassBytesRange::new(a, b))))
+                }
+                Class::Unicode(plain) => plain.difference(&ClassUnicode::new(
+                    ESCAPED.map(|(a, b)| ClassUnicodeRange::new(a.into(), b.into())),
+                )),
+            }
+            if plain == *class {
+                return leaf.clone();
+            }
+            Hir::alternation(vec![Hir::class(plain), any_escape.clone()])
+        }
+        // Assertions such as `^` and `\b` would see the quotes and escapes.
+        _ => Hir::empty(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{LogStream, record};
+    use super::*;
+
+    #[test]
+    fn the_search_of_a_block_stops_at_the_record_of_a_matching_line() {
+        for (text, ignore_case, line) in [
+            ("^panic$", false, "panic\r\n"),
+            (r#""level":"warn""#, false, "{\"level\":\"warn\"}\n"),
+            (r"C:\\tmp", false, "C:\\tmp\n"),
+            (r"a\sb.c[^x]d", false, "a\tb\x1bc\"d\n"),
+            (r"\bword\b", false, "\tword\n"),
+            (r"\x1b\[31m", false, "\x1b[31m\n"),
+            ("M.ller", false, "Müller\n"),
+            ("ärger|x{3}", true, "ÄRGER\n"),
+            (r"\w+ 5\d\d", false, "GET 503"),
+        ] {
+            let pattern = LogPattern::new(text, ignore_case).unwrap();
+            let mut block = Vec::new();
+            record(&mut block, LogStream::Stdout, b"quiet\n", 1);
+            let first = block.len();
+            record(&mut block, LogStream::Stdout, line.as_bytes(), 2);
+            assert!(
+                pattern.matches(line.as_bytes()) && !pattern.matches(b"quiet\n"),
+                "{text}"
+            );
+            assert_eq!(pattern.skippable(&block), first, "{text}");
+        }
+    }
+
+    #[test]
+    fn wrong_and_huge_expressions_are_refused() {
+        let deep = format!("{}a{}", "(".repeat(200), ")".repeat(200));
+        for text in ["(", "[äö]", "(.{999}){999}", &deep, &"a".repeat(TEXT_MAX + 1)] {
+            assert!(LogPattern::new(text, false).is_err(), "{text}");
+        }
+    }
+}
