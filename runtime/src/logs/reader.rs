@@ -25,6 +25,8 @@ const SMALL_BLOCK: usize = 8 << 10;
 const JOINED_MAX: usize = 1 << 20;
 /// Bytes for each wanted line that a tail reads first, at the end of the log. Most records are much shorter.
 const TAIL_GUESS: u64 = 2 << 10;
+/// Maximum number of missing files between two files of a log. A rotation renames one after the other, so it leaves a gap for a moment.
+const GAP_MAX: u32 = 3;
 /// Pause after which a follower looks again although no change was reported. Without reports from the kernel, it is shorter.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 const LOOK_AGAIN_UNTOLD: Duration = Duration::from_millis(50);
@@ -297,8 +299,14 @@ impl LogReader {
         if held.is_some() && fs::metadata(file_of(&self.dir, 0)).map(|m| m.ino()).ok() == held {
             return None;
         }
-        let files = (0..).map_while(|age| File::open(file_of(&self.dir, age)).ok());
+        let mut missing = 0;
+        let files = (0..).map_while(|age| {
+            let file = File::open(file_of(&self.dir, age)).ok();
+            missing = if file.is_some() { 0 } else { missing + 1 };
+            (missing <= GAP_MAX).then_some(file)
+        });
         files
+            .flatten()
             .take_while(|file| held.is_none() || inode(file) != held)
             .last()
     }
@@ -550,5 +558,17 @@ mod tests {
             }
             assert!(seen == want.as_bytes(), "{text} selects {} bytes", seen.len());
         }
+    }
+
+    #[tokio::test]
+    async fn the_gap_of_a_rotation_hides_no_older_file() {
+        let dir = tempfile::tempdir().unwrap();
+        for (age, line) in [(2, b"old"), (0, b"new")] {
+            let mut text = Vec::new();
+            record(&mut text, LogStream::Stdout, line, 1);
+            fs::write(file_of(dir.path(), age), text).unwrap();
+        }
+        let mut lines = read_linked_log(dir.path().to_owned(), LogQuery::default(), None);
+        assert_eq!(lines.recv().await.unwrap().text, b"old");
     }
 }
