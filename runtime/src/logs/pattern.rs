@@ -1,6 +1,6 @@
 //! Regular expressions for log lines. A second form of each expression searches the JSON of a file, so most records are never parsed.
 
-use memchr::memrchr;
+use memchr::{memmem, memrchr};
 use regex_automata::Input;
 use regex_automata::meta::Regex;
 use regex_syntax::ParserBuilder;
@@ -23,6 +23,8 @@ pub struct LogPattern {
     of_lines: Regex,
     /// Matches inside the record of each line that `of_lines` matches, and inside some others.
     of_records: Regex,
+    /// A text in each match of `of_records`. The engine looks only for the first text of `a.*b`, which may be in every line.
+    later_text: Vec<u8>,
 }
 
 impl LogPattern {
@@ -52,6 +54,7 @@ impl LogPattern {
         Ok(Self {
             of_lines: compile(&of_lines)?,
             of_records: compile(&of_records)?,
+            later_text: later_text(&of_records),
         })
     }
 
@@ -63,7 +66,11 @@ impl LogPattern {
 
     /// Returns the length of the first records of `block` that are whole lines and cannot match.
     pub(super) fn skippable(&self, block: &[u8]) -> usize {
-        let found = self.of_records.search_half(&Input::new(block).earliest(true));
+        let text_at = memmem::find(block, &self.later_text).unwrap_or(block.len());
+        let start = memrchr(b'\n', &block[..text_at]).unwrap_or(0);
+        let found = self
+            .of_records
+            .search_half(&Input::new(block).range(start..).earliest(true));
         let end = found.map_or(block.len(), |found| found.offset());
         let mut skipped = 0;
         // A step cannot cross a piece of a long line, whose match may continue in the next piece.
@@ -91,6 +98,18 @@ fn parse(text: &str, ignore_case: bool) -> Result<Hir, String> {
         };
         format!("the regular expression is not valid: {cause}")
     })
+}
+
+/// The longest literal of a sequence after its first part; empty if there is none.
+fn later_text(hir: &Hir) -> Vec<u8> {
+    let HirKind::Concat(parts) = hir.kind() else {
+        return Vec::new();
+    };
+    let texts = parts.iter().skip(1).filter_map(|part| match part.kind() {
+        HirKind::Literal(literal) => Some(literal.0.to_vec()),
+        _ => None,
+    });
+    texts.max_by_key(Vec::len).unwrap_or_default()
 }
 
 /// Replaces each literal, class and assertion of an expression.
