@@ -68,6 +68,8 @@ mod monitoring;
 mod needs;
 #[path = "cluster/network.rs"]
 mod network;
+#[path = "cluster/notifications.rs"]
+mod notifications;
 #[path = "cluster/options.rs"]
 mod options;
 #[path = "cluster/order.rs"]
@@ -196,6 +198,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "one certificate is issued wherever the leader of three managers dies",
         Start::Cluster(3, 0),
         certificates::one_certificate_is_issued_wherever_the_leader_dies,
+    ),
+    (
+        notifications::SCENARIO,
+        Start::Cluster(3, 0),
+        notifications::receivers_are_told_although_the_leader_dies,
     ),
     (
         single_sign_on::SCENARIO,
@@ -837,10 +844,11 @@ fn main() -> ExitCode {
         .iter()
         .any(|(needy, program)| needy == name && traefik::program(program).is_none());
         let lacks_provider = *name == single_sign_on::SCENARIO && !single_sign_on::packages().exists();
+        let lacks_postfix = *name == notifications::SCENARIO && !notifications::packages().exists();
         let lacks_s3 = *name == volume_backups::S3_SCENARIO && volume_backups::rclone().is_none();
         let lacks_database =
             ON_DATABASES.iter().any(|(needy, ..)| needy == name) && !volume_databases::are_installed();
-        let lacks_something = lacks_program || lacks_provider || lacks_s3 || lacks_database;
+        let lacks_something = lacks_program || lacks_provider || lacks_postfix || lacks_s3 || lacks_database;
         let lacks_something = lacks_something || releases::lacks_program(name);
         trial.with_ignored_flag(!can_run || lacks_something || BEFORE_A_RELEASE.contains(name))
     });

@@ -17,7 +17,7 @@ const PROXIED_LOOKUP_LIMIT: Duration = Duration::from_secs(2);
 #[derive(Debug, thiserror::Error)]
 #[error("{cause}")]
 pub(crate) struct DeliveryError {
-    /// All users of the stack read it. So it contains no path of the URL, no login, and no text of an answer.
+    /// All users of the stack read it. So it contains no part of the URL, no login, and no text of an answer.
     pub(crate) cause: String,
     /// The pause that the server has asked for.
     pub(crate) retry_after: Option<Duration>,
@@ -80,7 +80,11 @@ pub(super) async fn find(receiver: &Receiver, may_reach_host: bool) -> Result<Ch
         let found = tokio::time::timeout(PROXIED_LOOKUP_LIMIT, resolver::lookup(&host)).await;
         found.ok().and_then(Result::ok).unwrap_or_default()
     } else {
-        resolver::lookup(&host).await.map_err(causes::chain)?
+        let found = resolver::lookup(&host).await;
+        found.map_err(|error| match error.kind() {
+            std::io::ErrorKind::NotFound => "the host name has no address: check its spelling",
+            _ => "the host name cannot be looked up: check the name servers of the leader",
+        })?
     };
     if !may_reach_host {
         guard(&url, &found, proxy.is_some())?;
@@ -115,6 +119,12 @@ pub(super) fn guard(url: &Url, found: &[IpAddr], has_proxy: bool) -> Result<(), 
 /// Describes the failure of a connection.
 pub(super) fn broken(error: &(dyn Error + 'static)) -> String {
     if let Some(rustls::Error::InvalidCertificate(why)) = error.downcast_ref::<rustls::Error>() {
+        // Some services have the key in the host name.
+        let why = match why {
+            rustls::CertificateError::NotValidForNameContext { .. } => "it has another name".to_owned(),
+            rustls::CertificateError::UnknownIssuer => "its authority is unknown".to_owned(),
+            other => other.to_string(),
+        };
         return format!(
             "the certificate of the server is not trusted ({why}): check the host name, or give its authority with --ca-cert"
         );
