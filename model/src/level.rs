@@ -91,6 +91,8 @@ impl Level {
     /// Lowest level with tokens, policies and the audit log. An older manager could not read them, and an older agent would
     /// let every user into every task.
     pub const ACCESS: Self = Self(5);
+    /// Lowest level with quotas. An older manager would lose them.
+    pub const QUOTAS: Self = Self(6);
     /// Lowest level at which stacks share hosts and named logins. An older manager would lose the logins.
     pub const SHARED_ROUTES: Self = Self(6);
     /// Lowest level at which volumes move, and have snapshots, backups and standbys. An older agent would start a task on a sealed

@@ -26,6 +26,7 @@ pub mod task_state;
 pub mod access;
 pub mod audit;
 pub mod policy;
+pub mod quota;
 
 // The information that one node gets.
 pub mod assignment;

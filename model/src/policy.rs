@@ -20,6 +20,8 @@ pub struct Policy {
     pub is_enforced: bool,
     /// The exceptions, sorted.
     pub allowed: Vec<Allowance>,
+    /// The bounds on the resources of the stack.
+    pub quota: crate::quota::Quota,
 }
 
 /// One exception of a [`Policy`], as a flag of `rswarm policy allow` gives it: `--bind /srv/media:ro`.

@@ -1,8 +1,9 @@
-//! `policy`: the exceptions that let the users of a stack reach beyond it.
+//! `policy`: the exceptions that let the users of a stack reach beyond it, and its quota.
 
 use clap::{Arg, ArgAction, ArgMatches};
 use model::policy::{Allowance, Policy, PolicySetting};
-use proto::control::{ListPoliciesRequest, UpdatePolicyRequest};
+use model::quota::{QuotaResource, quota_flags};
+use proto::control::{ListPoliciesRequest, QuotaUse, UpdatePolicyRequest};
 use serde_json::json;
 
 use crate::client::{Client, Fail};
@@ -42,7 +43,12 @@ pub(crate) enum Command {
         #[arg(long)]
         off: bool,
     },
-    /// List the stacks that have exceptions or an enforced policy
+    /// Show what a stack takes of its quota, or set the quota
+    #[command(
+        after_help = "The value none removes a bound. A quota also holds for administrators. Under a bound, new services need a limit and new volumes a size. A lower quota stops no task."
+    )]
+    Quota(QuotaArgs),
+    /// List the stacks that have exceptions, a quota or an enforced policy
     #[command(visible_alias = "list", after_help = "Filters: stack.")]
     Ls(ListArgs),
     /// Show the policies of one or more stacks
@@ -53,6 +59,27 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "STACK")]
         stacks: Vec<String>,
     },
+}
+
+#[derive(clap::Args)]
+pub(crate) struct QuotaArgs {
+    /// Name of the stack; - for the objects outside of stacks; '*' for the sum of all stacks without their own quota
+    stack: String,
+    /// Limit the sum of the tasks' CPU limits and that of their reservations, in CPUs, such as 2.5
+    #[arg(long, value_name = "CPUS")]
+    cpu: Option<String>,
+    /// Limit the sum of the tasks' memory limits and that of their reservations, such as 8g
+    #[arg(long, value_name = "BYTES")]
+    memory: Option<String>,
+    /// Limit the number of tasks that can run at the same time
+    #[arg(long, value_name = "NUMBER")]
+    tasks: Option<String>,
+    /// Limit the sum of the sizes of volumes and their standbys, such as 100g
+    #[arg(long, value_name = "BYTES")]
+    volume_space: Option<String>,
+    /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
+    #[arg(long, value_name = "FORMAT")]
+    format: Option<String>,
 }
 
 /// One flag for each [`PolicySetting`].
@@ -100,7 +127,10 @@ impl clap::FromArgMatches for AllowanceFlags {
 
 /// The policy of one stack; for an empty name, all policies.
 async fn policies(client: &Client, stack: &str) -> Result<Vec<Policy>, Fail> {
-    let request = ListPoliciesRequest { stack: stack.into() };
+    let request = ListPoliciesRequest {
+        stack: stack.into(),
+        with_use: false,
+    };
     let reply = client.policies().list_policies(request).await?.into_inner();
     Ok(reply.policies.into_iter().map(Policy::from).collect())
 }
@@ -112,8 +142,13 @@ fn flags_of(policy: &Policy) -> Vec<String> {
 fn inspected(policy: &Policy) -> Inspected {
     let allowed =
         (policy.allowed.iter()).map(|given| json!({"Setting": given.setting, "Value": given.value}));
-    let value =
-        json!({"Stack": policy.stack, "Enforced": policy.is_enforced, "Allowed": Vec::from_iter(allowed)});
+    let quota = serde_json::Map::from_iter(
+        policy
+            .quota
+            .iter()
+            .map(|(resource, bound)| (resource.flag().to_owned(), json!(bound))),
+    );
+    let value = json!({"Stack": policy.stack, "Enforced": policy.is_enforced, "Allowed": Vec::from_iter(allowed), "Quota": quota});
     let whom = if policy.is_enforced {
         "all users"
     } else {
@@ -127,8 +162,13 @@ fn inspected(policy: &Policy) -> Inspected {
     Inspected::new(
         value,
         format!(
-            "Stack:       {}\nHolds for:   {whom}\nExceptions:  {flags}",
-            policy.stack
+            "Stack:       {}\nHolds for:   {whom}\nExceptions:  {flags}\nQuota:       {}",
+            policy.stack,
+            if policy.quota.is_empty() {
+                "none".into()
+            } else {
+                quota_flags(&policy.quota)
+            }
         ),
     )
 }
@@ -141,13 +181,88 @@ async fn list(client: &Client, args: &ListArgs) -> Result<(), Fail> {
     let stacks = stacks.collect::<Result<Vec<_>, _>>()?;
     let mut all = policies(client, "").await?;
     all.retain(|policy| stacks.is_empty() || stacks.contains(&policy.stack.as_str()));
-    let row = |p: &Policy| json!({"ID": p.stack, "Stack": p.stack, "Enforced": p.is_enforced, "Exceptions": flags_of(p).join(" ")});
+    let row = |p: &Policy| json!({"ID": p.stack, "Stack": p.stack, "Enforced": p.is_enforced, "Exceptions": flags_of(p).join(" "), "Quota": quota_flags(&p.quota)});
     let columns = [
         ("STACK", "Stack"),
         ("ENFORCED", "Enforced"),
         ("EXCEPTIONS", "Exceptions"),
+        ("QUOTA", "Quota"),
     ];
     render::list(&Vec::from_iter(all.iter().map(row)), &columns, args)
+}
+
+fn quota_row(one: &QuotaUse) -> Option<serde_json::Value> {
+    let resource = QuotaResource::named(&one.resource)?;
+    let reserved = match resource {
+        QuotaResource::Cpu | QuotaResource::Memory => resource.show(one.reserved),
+        QuotaResource::Tasks | QuotaResource::VolumeSpace => "-".to_owned(),
+    };
+    let used = resource.show_use(one.used, one.unbounded);
+    let bound = one.bound.map_or("none".to_owned(), |bound| resource.show(bound));
+    Some(
+        json!({"Resource": one.resource, "Used": used, "Reserved": reserved, "Quota": bound, "Parts": one.parts}),
+    )
+}
+
+async fn quota(client: &Client, args: QuotaArgs) -> Result<(), Fail> {
+    let stack = args.stack;
+    if stack.is_empty() {
+        return Err(Fail::new(
+            "the name of the stack is empty: `rswarm stack ls` shows the names",
+        ));
+    }
+    let mut update = UpdatePolicyRequest {
+        stack: stack.clone(),
+        ..UpdatePolicyRequest::default()
+    };
+    let (values, mut sets_bound) = ([args.cpu, args.memory, args.tasks, args.volume_space], false);
+    for (resource, value) in QuotaResource::ALL.into_iter().zip(values) {
+        let Some(value) = value else { continue };
+        sets_bound |= resource.parse(&value).map_err(Fail::new)?.is_some();
+        update.quota.insert(resource.flag().to_owned(), value);
+    }
+    if !update.quota.is_empty() {
+        let reply = client.policies().update_policy(update).await?.into_inner();
+        reply.warnings.iter().for_each(|warning| render::warn(warning));
+    }
+    let request = ListPoliciesRequest {
+        stack,
+        with_use: true,
+    };
+    let reply = client.policies().list_policies(request).await?.into_inner();
+    // An older manager ignores the fields that it does not know.
+    if reply.uses.is_empty() || sets_bound && reply.uses.iter().all(|one| one.bound.is_none()) {
+        return Err(Fail::new(
+            "E_LEVEL: a manager has a release without quotas: upgrade all hosts, and raise the level with rswarm swarm update --level newest",
+        ));
+    }
+    let columns = [
+        ("RESOURCE", "Resource"),
+        ("USED", "Used"),
+        ("RESERVED", "Reserved"),
+        ("QUOTA", "Quota"),
+    ];
+    let how = ListArgs {
+        format: args.format,
+        ..ListArgs::default()
+    };
+    render::list(
+        &Vec::from_iter(reply.uses.iter().filter_map(quota_row)),
+        &columns,
+        &how,
+    )?;
+    let mut notes = Vec::from_iter(reply.uses.into_iter().flat_map(|one| one.parts));
+    if reply.is_quota_shared {
+        notes.insert(
+            0,
+            "The table shows the sum of all stacks without their own quota.".to_owned(),
+        );
+    }
+    if how.format.is_none() && !notes.is_empty() {
+        render::line("");
+        notes.iter().for_each(render::line);
+    }
+    Ok(())
 }
 
 /// Runs a command and returns its exit code.
@@ -160,6 +275,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         )))
     };
     match command {
+        Command::Quota(args) => return quota(client, args).await.map(|()| 0),
         Command::Ls(args) => return list(client, &args).await.map(|()| 0),
         Command::Inspect { how, stacks } => {
             let mut all = Vec::new();

@@ -6,6 +6,7 @@ use model::Timestamp;
 use model::access::{Rights, Role};
 use model::object::{Access, AccessEntry};
 use model::policy::{NO_STACK, Policy};
+use model::quota::{OTHER_STACKS, quota_flags};
 use proto::control::{Identity, NewToken};
 
 use super::actions::{ActionOrder, PageAction, quoted};
@@ -164,16 +165,17 @@ pub(crate) fn records(records: &[Access], own: &str, search: &str, now: Timestam
 /// The exceptions of the stacks.
 pub(crate) fn policies(policies: &[Policy]) -> Markup {
     let rows = html! { @for policy in policies { tr {
-        td { @if policy.stack == NO_STACK { "outside of stacks" } @else { (parts::link("stacks", &policy.stack)) } }
+        td { @if policy.stack == NO_STACK { "outside of stacks" } @else if policy.stack == OTHER_STACKS { "all without a quota" } @else { (parts::link("stacks", &policy.stack)) } }
         td { @if policy.is_enforced { "everybody" } @else { "all but administrators" } }
         td.wrap.mono { @for allowance in &policy.allowed { div { (parts::cut(&allowance.to_string())) } } }
+        td.wrap.mono { (quota_flags(&policy.quota)) }
     } } };
     let content = match policies.is_empty() {
         true => hint(
             "None of your stacks has an exception, so only administrators can deploy ports, routes, binds or privileges. An administrator allows them:",
             "rswarm policy allow STACK --port 8080",
         ),
-        false => table(&["Stack", "Holds for", "Allows"], rows),
+        false => table(&["Stack", "Holds for", "Allows", "Quota"], rows),
     };
     card("Policies", content)
 }

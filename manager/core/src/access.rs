@@ -12,6 +12,8 @@ mod tokens_tests;
 #[cfg(test)]
 mod backups_tests;
 #[cfg(test)]
+mod quotas_tests;
+#[cfg(test)]
 mod violations_tests;
 
 #[cfg(test)]
@@ -25,6 +27,7 @@ mod confine;
 mod check_write;
 
 mod backups;
+mod quotas;
 mod registries;
 mod sharing;
 #[cfg(test)]
@@ -51,6 +54,7 @@ pub use confine::confine;
 pub use decide::decide_as;
 pub(crate) use policy::is_guest;
 pub use policy_update::{PolicyChanges, update_policy};
+pub use quotas::describe_quota_parts;
 pub use registries::{check_lookup, check_registry};
 pub use rights::{authenticate, rights};
 pub use tokens::{

@@ -129,7 +129,8 @@ impl Dirty {
                     self.joined |= moved(change.before.as_ref(), change.after.as_ref());
                 }
                 Key::Stack(_) => self.stacks = true,
-                Key::Secret(_) | Key::Config(_) | Key::Certificate(_) | Key::Issuers(_) | Key::Access(_) => {}
+                Key::Secret(_) | Key::Config(_) | Key::Certificate(_) | Key::Issuers(_) => {}
+                Key::Access(_) => self.room |= change.before.iter().chain(&change.after).any(has_quota),
             }
         }
     }
@@ -169,6 +170,12 @@ impl Dirty {
     pub fn take(&mut self) -> Self {
         std::mem::take(self)
     }
+}
+
+/// Whether an object is a policy with a quota, for which tasks of global services may wait.
+fn has_quota(object: &Object) -> bool {
+    matches!(object, Object::Access(access)
+        if matches!(&access.entry, model::object::AccessEntry::Policy(policy) if !policy.quota.is_empty()))
 }
 
 /// Whether a node takes tasks and can be reached now, and did not or could not before the change.
@@ -341,12 +348,14 @@ fn attempt(
     reconcile(&mut scratch, (&services, dirty.first), now, ids, &mut plan);
     scratch.budget.iter_mut().for_each(Budget::double);
     let room = dirty.room || dirty.all;
+    // Each change of a service may make room in a quota.
+    let may_fit_quota = |task: &Task| dirty.stacks && schedule::quota::of_global_task(state, task).is_some();
     // Only once: a move that is cancelled immediately, because its last successor failed, must not start again in this
     // plan.
     let mut joined = dirty.joined;
     loop {
         let mut open: Vec<Arc<Task>> = (scratch.unplaced())
-            .filter(|t| room || services.contains(&t.service) || looks_again(t))
+            .filter(|t| room || services.contains(&t.service) || looks_again(t) || may_fit_quota(t))
             .filter(|t| t.desired.is_live() && !left_out.contains(&t.service))
             .cloned()
             .collect();

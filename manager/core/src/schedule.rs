@@ -7,6 +7,7 @@ pub mod filter;
 mod generic;
 mod homes;
 mod preempt;
+pub mod quota;
 pub(crate) mod rebalance;
 pub(crate) mod spread;
 mod succession;
@@ -49,6 +50,14 @@ pub(crate) fn schedule(
 ) -> BTreeSet<ServiceId> {
     let mut room = preempt::Preemptions::default();
     let mut pending = pending(open);
+    let mut held = quota::held_back(scratch, &pending);
+    pending.retain(|task| {
+        let Some(why) = held.remove(&task.id) else {
+            return true;
+        };
+        record_reason(scratch, task, why, report);
+        false
+    });
     loop {
         let count = pending.len();
         place(scratch, &pending, unregistered, now, &mut room);
@@ -93,12 +102,21 @@ fn record_reasons(
             || text.clone(),
             |host| format!("{text}; the task waits for tasks of lower priority to stop on {host}"),
         );
-        if task.status.error != why && scratch.has_room(task.service) {
-            scratch.change_task(&task, |t| t.status.error.clone_from(&why));
-        }
-        report.insert(task.id, why);
+        record_reason(scratch, &task, why, report);
         like = Some((task, text));
     }
+}
+
+fn record_reason(
+    scratch: &mut Scratch,
+    task: &Arc<Task>,
+    why: String,
+    report: &mut BTreeMap<TaskId, String>,
+) {
+    if task.status.error != why && scratch.has_room(task.service) {
+        scratch.change_task(task, |t| t.status.error.clone_from(&why));
+    }
+    report.insert(task.id, why);
 }
 
 /// The reasons why each node is unsuitable for a task, as one line for the user.

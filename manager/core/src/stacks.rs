@@ -182,7 +182,7 @@ pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<T
 
 /// Whether a policy allows and enforces nothing.
 pub(crate) fn is_blank(policy: &Policy) -> bool {
-    policy.allowed.is_empty() && !policy.is_enforced
+    policy.allowed.is_empty() && policy.quota.is_empty() && !policy.is_enforced
 }
 
 /// The stacks with routes, also in a rollback target. They keep a blank policy: without one, routes count as those of an administrator.

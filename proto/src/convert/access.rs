@@ -5,6 +5,7 @@ use model::audit::{Actor, AuditRecord, AuditedObject};
 use model::notify::{Notice, NoticeEvent, NoticeOutbox, Notification, Receiver, ReceiverFormat};
 use model::object as m;
 use model::policy::{Allowance, Policy};
+use model::quota::{Quota, QuotaResource};
 
 use super::{WireError, need, parse};
 use crate::types as w;
@@ -39,7 +40,7 @@ messages! {
     };
     s: m::Subject, w::Subject { provider, id };
     p: m::IdProvider, w::IdProvider { name, url, client_id, client_secret, audience, scopes, roots };
-    p: Policy, w::Policy { stack, is_enforced, allowed };
+    p: Policy, w::Policy { stack, is_enforced, allowed, quota };
     a: Allowance, w::Allowance { setting, value };
     o: AuditedObject, w::AuditedObject { kind, name, stack, changes };
     r: m::FollowedRepository, w::FollowedRepository {
@@ -57,6 +58,9 @@ enums! {
 }
 
 values! {
+    Quota, std::collections::BTreeMap<String, u64>:
+        |quota| quota.iter().map(|(resource, bound)| (resource.flag().to_owned(), *bound)).collect(),
+        |all| all.into_iter().filter_map(|(flag, bound)| Some((QuotaResource::named(&flag)?, bound))).collect();
     m::TokenDigest, Vec<u8>: |digest| digest.0.to_vec(), |bytes| m::TokenDigest(bytes.try_into().unwrap_or_default());
 }
 

@@ -65,6 +65,20 @@ pub(crate) fn deploying_does_not_give_root(bed: &Bed) -> Outcome {
         )?;
     }
 
+    bed.ok(2, "policy quota shop --tasks 1")?;
+    laptop.refused(
+        &format!("{operator} service scale -d shop_web=2"),
+        "quota shop --tasks 2",
+    )?;
+    laptop.refused(&format!("{ci} policy quota shop --tasks 2"), "admin")?;
+    laptop.ok(&format!("{ci} policy quota shop"), "shop_web counts 1 task")?;
+    let plan = with_file("", &format!("{ci} stack plan shop"));
+    laptop.refused(
+        &plan.replace("image: ", "deploy: {replicas: 2}, image: "),
+        "E_QUOTA",
+    )?;
+    bed.ok(2, "policy quota shop --tasks none")?;
+
     let command = "rswarm policy allow shop --bind /usr/share:ro";
     let bind = ", '/usr/share:/share:ro'";
     laptop.refused(&with_file(bind, &format!("{ci} stack diff shop")), command)?;

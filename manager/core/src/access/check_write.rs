@@ -11,7 +11,7 @@ use super::neighbours::{Neighbourhood, owner_of};
 use super::policy::{allows, is_confined};
 use super::verdict::PolicyVerdict;
 use super::visible::{lacks_role, stack_of};
-use super::{backups, sharing, violations};
+use super::{backups, quotas, sharing, violations};
 use crate::admit::Refusal;
 use crate::routes;
 use crate::state::volumes::owner;
@@ -24,7 +24,12 @@ use crate::txn::{Action, Change, Entry, Txn};
 /// # Errors
 /// [`Refusal`] if the user lacks a role for an object as it was or as it would be, or if the policy of a stack refuses the result.
 pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> Result<(), Refusal> {
-    if txn.is_empty() || rights.is_admin() && !before.policies().any(|policy| policy.is_enforced) {
+    if txn.is_empty()
+        || rights.is_admin()
+            && !before
+                .policies()
+                .any(|policy| policy.is_enforced || !policy.quota.is_empty())
+    {
         return Ok(());
     }
     let is_report = |action: &Action| match action {
@@ -78,7 +83,7 @@ pub fn check_write(before: &State, txn: &Txn, rights: &Rights, needs: Role) -> R
         }
         verdict.close(*stack, "change the request")?;
     }
-    Ok(())
+    quotas::check(before, &after, rights, &changes.items)
 }
 
 /// Tells a user who has forgotten the label of a new object how it gets into a stack.

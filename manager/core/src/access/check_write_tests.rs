@@ -168,7 +168,12 @@ impl Sim {
         (*service_named(&self.state, name).unwrap().spec).clone()
     }
 
-    fn update_as(&mut self, grants: &str, name: &str, change: impl Fn(&mut ServiceSpec)) -> String {
+    pub(super) fn update_as(
+        &mut self,
+        grants: &str,
+        name: &str,
+        change: impl Fn(&mut ServiceSpec),
+    ) -> String {
         let mut wanted = self.stored_spec(name);
         change(&mut wanted);
         self.ask_as(grants, Role::Operate, |state, now, _| {
@@ -178,19 +183,19 @@ impl Sim {
         })
     }
 
-    fn scale_as(&mut self, grants: &str, name: &str, replicas: u32) -> String {
+    pub(super) fn scale_as(&mut self, grants: &str, name: &str, replicas: u32) -> String {
         self.ask_as(grants, Role::Operate, |state, _, _| {
             admit::scale_services(state, &[(name.into(), replicas)])
         })
     }
 
-    fn roll_back_as(&mut self, grants: &str, to: u64) -> String {
+    pub(super) fn roll_back_as(&mut self, grants: &str, to: u64) -> String {
         self.ask_as(grants, Role::Operate, |state, now, _| {
             admit::rollback_service(state, "shop_web", None, Some(to), now)
         })
     }
 
-    fn change_policy(&mut self, changes: &PolicyChanges) -> Vec<String> {
+    pub(super) fn change_policy(&mut self, changes: &PolicyChanges) -> Vec<String> {
         self.admit(update_policy(&self.state, changes)).warnings
     }
 
@@ -204,7 +209,7 @@ impl Sim {
 }
 
 #[track_caller]
-fn says(said: impl AsRef<str>, part: &str) {
+pub(super) fn says(said: impl AsRef<str>, part: &str) {
     assert!(said.as_ref().contains(part), "no {part:?} in {:?}", said.as_ref());
 }
 

@@ -1,18 +1,19 @@
 //! Changes the policy of a stack.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::Level;
 use model::object::{Access, AccessEntry, Key, Kind, Meta, Object};
 use model::policy::{Allowance, NO_STACK, Policy, PolicySetting as S};
+use model::quota::{OTHER_STACKS, Quota, QuotaResource};
 use model::spec::check_name;
 
 use super::confine::needs_managers;
 use super::neighbours::{Neighbourhood, owner_of};
 use super::policy::{allows, bind, gives_root, spelled};
 use super::verdict::PolicyVerdict;
-use super::violations;
+use super::{quotas, violations};
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
 use crate::stacks::{is_blank, with_routes};
 use crate::state::{Scratch, State, policy_id, stack_of_service};
@@ -37,6 +38,26 @@ pub struct PolicyChanges {
     pub is_enforced: Option<bool>,
     /// Whether to add the exceptions that the objects of the stack need now.
     pub allow_current: bool,
+    /// The bounds to change, as flags with their values. The other bounds stay.
+    pub quota: BTreeMap<String, String>,
+}
+
+fn changed_quota(state: &State, mut quota: Quota, changes: &PolicyChanges) -> Result<Quota, Refusal> {
+    for (flag, value) in &changes.quota {
+        let what = format!("the quota of stack {}", changes.stack);
+        level::require(state, Level::QUOTAS, &what, "lose it")?;
+        let resource = QuotaResource::named(flag).ok_or_else(|| {
+            let flag = format!("{flag:.64}");
+            Refusal::invalid(format!(
+                "a quota has no resource {flag:?}: see `rswarm policy quota --help`"
+            ))
+        })?;
+        match resource.parse(value).map_err(Refusal::invalid)? {
+            Some(bound) => quota.insert(resource, bound),
+            None => quota.remove(&resource),
+        };
+    }
+    Ok(quota)
 }
 
 fn checked(given: &Allowance) -> Result<(S, String), Refusal> {
@@ -101,7 +122,12 @@ fn store(scratch: &mut Scratch, policy: &Policy) {
 /// [`Refusal`] if an exception is malformed, if one to remove does not exist, or if there would be too many.
 pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted, Refusal> {
     let stack = changes.stack.as_str();
-    if stack != NO_STACK {
+    let is_only_quota = !changes.quota.is_empty()
+        && changes.allow.is_empty()
+        && !changes.allow_current
+        && changes.is_enforced.is_none();
+    let is_shared_quota = stack == OTHER_STACKS && is_only_quota;
+    if stack != NO_STACK && !is_shared_quota {
         check_name("stack", stack)?;
     }
     level::require(
@@ -137,6 +163,7 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
         stack: stack.to_owned(),
         is_enforced: changes.is_enforced.unwrap_or(old.is_enforced),
         allowed: Vec::from_iter(allowed),
+        quota: changed_quota(state, old.quota.clone(), changes)?,
     };
     let mut scratch = Scratch::new(state);
     store(&mut scratch, &policy);
@@ -146,6 +173,9 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
         )));
     }
     let mut warnings = dangers(&old, &policy);
+    if !changes.quota.is_empty() {
+        warnings.extend(quotas::warnings(&scratch, &policy));
+    }
     if changes
         .deny
         .iter()
@@ -153,7 +183,8 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
     {
         warnings.extend(kept_routes(state, &scratch, stack));
     }
-    let refused = refused_now(&scratch, stack).0.into_iter().take(WARNINGS_MAX);
+    let most = if is_only_quota { 0 } else { WARNINGS_MAX };
+    let refused = refused_now(&scratch, stack).0.into_iter().take(most);
     warnings.extend(refused.map(|((setting, value), object)| {
         let object = if object.is_empty() {
             format!("stack {stack}")

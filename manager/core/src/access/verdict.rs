@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use model::object::{Kind, Task};
 use model::policy::{NO_STACK, PolicySetting as S};
+use model::quota::QuotaResource;
 use model::spec::{Concurrency, RUNS_ACTIVE_MAX, ServiceMode, ServiceSpec};
 
 use super::neighbours::{Neighbourhood, owner_of};
@@ -36,8 +37,10 @@ impl PolicyVerdict {
     /// Adds the totals of a stack that are too high. A total that is not above the one in `before` passes, so that it can shrink.
     pub(super) fn add_totals(&mut self, before: Option<&Neighbourhood<'_>>, after: &Neighbourhood<'_>) {
         let tasks: fn(&Neighbourhood<'_>) -> u64 = tasks_of_stack;
+        let policy = after.state.policy(after.stack.unwrap_or(NO_STACK));
+        let quota = policy.and_then(|policy| policy.quota.get(&QuotaResource::Tasks).copied());
         for (setting, most, count) in [
-            (S::Tasks, TASKS_MAX, tasks),
+            (S::Tasks, TASKS_MAX.max(quota.unwrap_or(0)), tasks),
             (S::Objects, OBJECTS_MAX, objects_of_stack),
         ] {
             let total = count(after);

@@ -248,6 +248,12 @@ fn of_access(entry: &AccessEntry) -> Settings {
             (allowed
                 .chain(enforced)
                 .map(|name| (name.trim_end().into(), String::new())))
+            .chain(
+                policy
+                    .quota
+                    .iter()
+                    .map(|(resource, bound)| (format!("quota.{}", resource.flag()), resource.show(*bound))),
+            )
             .collect()
         }
         AccessEntry::Receiver(receiver) => named([

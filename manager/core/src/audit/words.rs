@@ -68,7 +68,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("RemoveProviders", "issuer rm"),
     ("AddBinding", "grant add"),
     ("RemoveBindings", "grant rm"),
-    ("UpdatePolicy", "policy allow|deny|enforce"),
+    ("UpdatePolicy", "policy allow|deny|enforce|quota"),
     ("CreateReceiver", "notify create"),
     ("RemoveReceiver", "notify rm"),
     ("ListReceivers", "notify ls"),
@@ -217,15 +217,17 @@ fn policy_command(versions: &[Option<Object>; 2]) -> Option<&'static str> {
         if let Some(Object::Access(access)) = version
             && let AccessEntry::Policy(policy) = &access.entry
         {
-            return Some(&policy.allowed[..]);
+            return Some(policy.clone());
         }
         None
     });
-    old.or(new)?;
+    old.as_ref().or(new.as_ref())?;
     let [old, new] = [old, new].map(Option::unwrap_or_default);
-    Some(if old == new {
+    Some(if old.quota != new.quota {
+        "policy quota"
+    } else if old.allowed == new.allowed {
         "policy enforce"
-    } else if new.iter().all(|one| old.contains(one)) {
+    } else if new.allowed.iter().all(|one| old.allowed.contains(one)) {
         "policy deny"
     } else {
         "policy allow"

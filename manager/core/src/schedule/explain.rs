@@ -301,6 +301,7 @@ pub fn service_why(state: &State, id: ServiceId) -> (Vec<(Task, Vec<NodeReason>)
     let waits = |t: &Task| t.node.is_none() && t.status.state <= TaskState::Pending;
     let waiting: Vec<Task> = tasks().filter(|t| waits(t)).map(|t| (**t).clone()).collect();
     let count = waiting.len();
+    let held = super::quota::held_back(state, &Vec::from_iter(tasks().filter(|t| waits(t)).cloned()));
     let asked: Vec<Task> = if waiting.is_empty() {
         tasks().next().map(|t| one_more(state, t)).into_iter().collect()
     } else {
@@ -313,6 +314,7 @@ pub fn service_why(state: &State, id: ServiceId) -> (Vec<(Task, Vec<NodeReason>)
             hostname: n.description.hostname.clone(),
             reason: filter::check_by(state, n, &task, &asked)
                 .map(|r| reason(state, n, r, &task))
+                .or_else(|| held.get(&task.id).cloned())
                 .unwrap_or_default(),
         });
         let mut nodes: Vec<NodeReason> = nodes.collect();
