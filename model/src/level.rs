@@ -122,6 +122,8 @@ impl Level {
     pub const LIVES: Self = Self(6);
     /// Lowest level at which the revisions of a stack keep its files and their origin. An older manager would lose them.
     pub const SOURCES: Self = Self(6);
+    /// The state has the open problems, and the limit of their waiting times.
+    pub const PROBLEMS: Self = Self(6);
     /// Lowest level with a floating address. An older manager would lose the setting, and an older agent would not hold the address.
     pub const FLOATING: Self = Self(6);
     /// Lowest level at which stacks follow repositories, and services their images. An older manager could not read the records.

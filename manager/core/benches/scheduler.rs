@@ -17,6 +17,7 @@ use std::time::Instant;
 
 use manager_core::admit;
 use manager_core::node_health::UnregisteredNodes;
+use manager_core::problems::{Observed, ProblemTracker};
 use manager_core::{Dirty, Entry, State, plan};
 use model::ids::IdSource;
 use model::object::{
@@ -217,6 +218,34 @@ fn replan(state: &mut State) -> f64 {
     times[times.len() / 2]
 }
 
+/// The share of a CPU, in per cent, that one review of the problems a second takes while a task of each service changes as often.
+fn problems(mut state: State) -> f64 {
+    const SECONDS: u32 = 60;
+    let running = |task: &Arc<Task>| {
+        let mut task = (**task).clone();
+        task.status.state = TaskState::Running;
+        manager_core::Action::Put(Object::Task(task.into()))
+    };
+    let all = state.tasks().map(running).collect();
+    commit(&mut state, all);
+    let (mut tracker, mut took) = (ProblemTracker::default(), 0.0);
+    for second in 0..SECONDS {
+        let firsts = state
+            .services()
+            .filter_map(|s| state.tasks_of_service(s.id).next());
+        let changes = firsts.map(running).collect();
+        commit(&mut state, changes);
+        let observed = Observed {
+            now: Timestamp(u64::from(second) * 1000),
+            ..Observed::default()
+        };
+        let began = Instant::now();
+        assert!(tracker.review(&state, &observed).problems.is_empty());
+        took += began.elapsed().as_secs_f64();
+    }
+    100.0 * took / f64::from(SECONDS)
+}
+
 /// Lookups per second in a map of a million numbers: a measure of the machine that does not depend on our code.
 fn lookups() -> f64 {
     const ALL: u64 = 1_000_000;
@@ -260,8 +289,10 @@ fn main() {
         return large(number("--nodes", 50_000), number("--tasks", 5_000_000));
     }
     let before = lookups();
-    let (_, small, _) = place(1_000, 100_000, false);
+    let (state, small, _) = place(1_000, 100_000, false);
     println!("1,000 nodes, 100,000 tasks: {small:.0} placements/s");
+    let share = problems(state);
+    println!("its list of problems: {share:.2} % of a CPU");
     let with_volumes = place(1_000, 100_000, true).1 / small;
     println!("with a new volume for each task: {with_volumes:.2} of this rate");
     let (mut state, large, bytes) = place(10_000, 1_000_000, false);
@@ -274,7 +305,7 @@ fn main() {
         fixed / small
     );
     println!(
-        "{{\"lookups_per_placement\":{:.2},\"placements_per_s_1k_100k\":{small:.0},\"placements_per_s_10k_1m\":{large:.0},\"rate_with_volumes\":{with_volumes:.2},\"bytes_per_task\":{bytes:.0},\"replan_ms\":{took:.3}}}",
+        "{{\"lookups_per_placement\":{:.2},\"placements_per_s_1k_100k\":{small:.0},\"placements_per_s_10k_1m\":{large:.0},\"problems_cpu_percent\":{share:.2},\"rate_with_volumes\":{with_volumes:.2},\"bytes_per_task\":{bytes:.0},\"replan_ms\":{took:.3}}}",
         fixed / small
     );
 }

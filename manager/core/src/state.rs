@@ -36,6 +36,7 @@ use sha2::{Digest, Sha256};
 use crate::calendar::CalendarOffset;
 use crate::txn::Answer;
 
+pub(crate) use access::problem_id;
 pub(crate) use access::receiver_id;
 pub use access::{AGE_SEED_ID, API_ID, follow_id, policy_id, provider_id, spent_id};
 pub(crate) use budget::Budget;
@@ -60,6 +61,7 @@ pub struct State {
     nodes_changed: u64,
     services_changed: u64,
     certificates_changed: u64,
+    tasks_changed: OrdMap<ServiceId, u64>,
     cluster: Option<Arc<Cluster>>,
     nodes: OrdMap<NodeId, Arc<Node>>,
     services: OrdMap<ServiceId, Arc<Service>>,
@@ -285,6 +287,10 @@ impl State {
     /// The same as [`Self::nodes_changed`] for the services and the settings of the cluster.
     pub(crate) fn services_changed(&self) -> u64 {
         self.services_changed
+    }
+    /// The same as [`Self::nodes_changed`] for the tasks of a service.
+    pub(crate) fn tasks_changed(&self, id: ServiceId) -> u64 {
+        self.tasks_changed.get(&id).copied().unwrap_or(0)
     }
     /// The number of nodes.
     pub fn node_count(&self) -> usize {
@@ -685,6 +691,12 @@ impl State {
     /// Updates the indexes after a change of a task. Unchanged index entries are not written again, because most
     /// changes of a task are only progress reports.
     fn index_task(&mut self, old: Option<&Task>, new: Option<&Task>) {
+        if let Some(id) = old.or(new).map(|t| t.service)
+            && self.tasks_changed(id) != self.index
+            && self.services.contains_key(&id)
+        {
+            self.tasks_changed.insert(id, self.index);
+        }
         let slot = |t: &Task| (t.service, t.slot, t.id);
         replace_key(old.map(slot), new.map(slot), &mut self.by_service);
         let place = |t: &Task| t.node.map(|node| (node, t.id));
@@ -743,6 +755,7 @@ impl State {
             Key::Service(id) => {
                 self.replication.translate(id, None);
                 self.services.remove(&id);
+                self.tasks_changed.remove(&id);
             }
             Key::Task(id) => {
                 let old = self.tasks.remove(&id);

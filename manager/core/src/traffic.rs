@@ -12,7 +12,7 @@ use crate::state::State;
 /// Time between two reports of a node with traffic.
 pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// Time that the figures of a route cover.
-const ROUTE_WINDOW: Duration = Duration::from_secs(60);
+pub(crate) const ROUTE_WINDOW: Duration = Duration::from_secs(60);
 /// The counts of a route are kept in slices of this length, so that a route needs a dozen histograms at most.
 const ROUTE_SLICE: Duration = Duration::from_secs(5);
 /// Time over which the requests in flight are averaged.

@@ -32,6 +32,8 @@ pub enum AccessEntry {
     Binding(Binding),
     /// The exceptions for one stack.
     Policy(Policy),
+    /// A problem that has outlasted its waiting time. Users see only their part of it.
+    Problem(Box<crate::problem::ClusterProblem>),
     /// The mark that the identity token of a pipeline was exchanged. It is needed until this time of the wall clock.
     Spent(Timestamp),
     /// The rights that a user lends to notifications.
@@ -65,6 +67,7 @@ impl AccessEntry {
     pub fn name(&self) -> &str {
         match self {
             Self::Api(api) => &api.host,
+            Self::Problem(problem) => &problem.subject,
             Self::Token(token) => &token.name,
             Self::Provider(provider) => &provider.name,
             Self::Binding(_) | Self::Spent(_) | Self::AgeSeed(_) => "",

@@ -35,6 +35,8 @@ pub struct Cluster {
     pub later_lives: Vec<String>,
     /// Whether the cluster was restored, and no operator has made it the successor yet. The original may still run.
     pub is_drill: bool,
+    /// Upper limit of the waiting and quiet times of problems; absent: none.
+    pub problem_wait: Option<Duration>,
 }
 
 impl Cluster {

@@ -5,6 +5,7 @@ use model::audit::{Actor, AuditRecord, AuditedObject};
 use model::notify::{Notice, NoticeEvent, NoticeOutbox, Notification, Receiver, ReceiverFormat};
 use model::object as m;
 use model::policy::{Allowance, Policy};
+use model::problem::{AffectedObject, ClusterProblem, ProblemKind, Severity};
 use model::quota::{Quota, QuotaResource};
 
 use super::{WireError, need, parse};
@@ -31,6 +32,8 @@ checked_messages! {
 }
 
 messages! {
+    p: ClusterProblem, w::ClusterProblem { kind, subject, summary, cause, affected, omitted, command; severity: is_critical, since: since_ms };
+    o: AffectedObject, w::AffectedObject { kind, name, stack; severity: is_critical };
     o: NoticeOutbox, w::NoticeOutbox {
         known, deploys, waiting, omitted, due; deploys_from: deploys_from_ms, busy_until: busy_until_ms, told_at: told_at_ms
     };
@@ -57,10 +60,15 @@ enums! {
     }
 }
 
+flags! {
+    Severity { false: Warning, true: Critical }
+}
+
 values! {
     Quota, std::collections::BTreeMap<String, u64>:
         |quota| quota.iter().map(|(resource, bound)| (resource.flag().to_owned(), *bound)).collect(),
         |all| all.into_iter().filter_map(|(flag, bound)| Some((QuotaResource::named(&flag)?, bound))).collect();
+    ProblemKind, String: |kind| kind.as_str().to_owned(), |name| ProblemKind::named(&name);
     m::TokenDigest, Vec<u8>: |digest| digest.0.to_vec(), |bytes| m::TokenDigest(bytes.try_into().unwrap_or_default());
 }
 
@@ -73,6 +81,7 @@ checked_values! {
 fn entry_to_wire(entry: &m::AccessEntry) -> w::access::Entry {
     match entry {
         m::AccessEntry::Api(x) => w::access::Entry::Api(x.into()),
+        m::AccessEntry::Problem(x) => w::access::Entry::Problem((&**x).into()),
         m::AccessEntry::Token(x) => w::access::Entry::Token(x.into()),
         m::AccessEntry::Provider(x) => w::access::Entry::Provider(x.into()),
         m::AccessEntry::Binding(x) => w::access::Entry::Binding(x.into()),
@@ -87,6 +96,7 @@ fn entry_to_wire(entry: &m::AccessEntry) -> w::access::Entry {
 fn entry_of(entry: w::access::Entry) -> Result<m::AccessEntry, WireError> {
     Ok(match entry {
         w::access::Entry::Api(x) => m::AccessEntry::Api(x.try_into()?),
+        w::access::Entry::Problem(x) => m::AccessEntry::Problem(Box::new(x.into())),
         w::access::Entry::Token(x) => m::AccessEntry::Token(x.try_into()?),
         w::access::Entry::Provider(x) => m::AccessEntry::Provider(x.into()),
         w::access::Entry::Binding(x) => m::AccessEntry::Binding(x.try_into()?),

@@ -53,6 +53,9 @@ pub(crate) struct UpdateArgs {
     /// Lead the floating address to its holder with this program, which each node has in /etc/rswarm/floating-drivers; none removes it
     #[arg(long, value_name = "NAME")]
     floating_driver: Option<String>,
+    /// Tell receivers about the beginning and the end of a problem after at most this time; none restores the times of each kind
+    #[arg(long, value_name = "DURATION", value_parser = problem_wait)]
+    problem_wait: Option<Duration>,
     /// Declare that this restored cluster replaces the original, which is gone. This turns on backups of volumes and orders of certificates
     #[arg(long)]
     successor: bool,
@@ -67,6 +70,14 @@ fn level(text: &str) -> Result<u32, String> {
         (_, Ok(level @ 1..)) => Ok(level),
         _ => Err("a level is a number from 1, or \"newest\"".into()),
     }
+}
+
+/// Parses the limit of waiting times. The result for "none" is zero, as in the request.
+fn problem_wait(text: &str) -> Result<Duration, model::units::UnitError> {
+    if text == "none" {
+        return Ok(Duration::ZERO);
+    }
+    Ok(parse_duration(text)?.max(Duration::from_millis(1)))
 }
 
 /// The number for "newest". The leader of an earlier release would answer the word with a success that raises nothing.
@@ -139,6 +150,7 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
         trusted_proxies: args.trusted_proxies.map(list),
         ingress_constraints: args.ingress_constraint.map(list),
         successor: args.successor,
+        problem_wait_ns: args.problem_wait.map(nanos),
     };
     let reply = client.control().update_cluster(request).await?.into_inner();
     reply.warnings.iter().for_each(|w| render::warn(w));
@@ -153,6 +165,10 @@ pub(super) async fn run(client: &Client, args: UpdateArgs) -> Result<(), Fail> {
     {
         Err(Fail::new(
             "the settings for routes were not stored: the manager that leads does not know them; install a newer rswarm there",
+        ))
+    } else if args.problem_wait.is_some() && reply.level < Level::PROBLEMS.number() {
+        Err(Fail::new(
+            "--problem-wait was not stored: the manager that leads does not know it; install a newer rswarm there",
         ))
     } else if sets_floating && reply.level < Level::FLOATING.number() {
         Err(Fail::new(

@@ -103,6 +103,8 @@ pub struct ClusterChanges {
     pub ingress_constraints: Option<Vec<String>>,
     /// Whether a restored cluster becomes the successor of the original.
     pub successor: bool,
+    /// New limit of the waiting and quiet times of problems; zero: none.
+    pub problem_wait: Option<Duration>,
 }
 
 /// Shortest and longest lifetime of a node certificate: Docker's minimum, and ten years.
@@ -164,6 +166,12 @@ pub fn update_cluster(
         if let Some(level) = changes.level {
             level::may_become(state, cluster.level, level)?;
             cluster.level = level;
+        }
+        if let Some(wait) = changes.problem_wait {
+            if cluster.level < Level::PROBLEMS {
+                level::has(state, Level::PROBLEMS, "waiting times of problems")?;
+            }
+            cluster.problem_wait = Some(wait).filter(|wait| !wait.is_zero());
         }
         if let Some(subnets) = &changes.trusted_proxies {
             cluster.ingress.trusted_proxies = subnets.iter().map(IpNet::trunc).collect();
@@ -331,6 +339,7 @@ pub fn init_cluster(
         level: request.description.level,
         ingress: Default::default(),
         later_lives: Vec::new(),
+        problem_wait: None,
         is_drill: false,
     };
     let mut scratch = Scratch::new(state);

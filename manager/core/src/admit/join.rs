@@ -488,6 +488,7 @@ mod tests {
             security,
             ingress: Default::default(),
             later_lives: Vec::new(),
+            problem_wait: None,
             is_drill: false,
         };
         let managers = managers.iter().map(|(id, state)| {

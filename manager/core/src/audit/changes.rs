@@ -284,7 +284,7 @@ fn of_access(entry: &AccessEntry) -> Settings {
                 ("accepted", follow.accepted.clone()),
             ])
         }
-        AccessEntry::Spent(_) | AccessEntry::AgeSeed(_) => Settings::new(),
+        AccessEntry::Spent(_) | AccessEntry::Problem(_) | AccessEntry::AgeSeed(_) => Settings::new(),
     }
 }
 
@@ -294,6 +294,10 @@ fn of_cluster(old: &Cluster, new: &Cluster) -> Vec<String> {
         named([
             ("task_history_limit", cluster.task_history_limit.to_string()),
             ("heartbeat", duration(cluster.heartbeat)),
+            (
+                "problem_wait",
+                cluster.problem_wait.map(duration).unwrap_or_default(),
+            ),
             ("level", cluster.level.to_string()),
             (
                 "ingress.floating_address",

@@ -250,6 +250,7 @@ pub(super) fn kind(object: &Object) -> &'static str {
         AccessEntry::Receiver(_) => "receiver",
         AccessEntry::Provider(_) => "issuer",
         AccessEntry::Binding(_) => "grant",
+        AccessEntry::Problem(_) => "problem",
         AccessEntry::Policy(_) => "policy",
     }
 }

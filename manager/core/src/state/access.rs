@@ -7,6 +7,7 @@ use model::AccessId;
 use model::notify::Receiver;
 use model::object::{Access, AccessEntry, ApiSettings, Binding, Confidential, Follow, IdProvider, Token};
 use model::policy::Policy;
+use model::problem::{ClusterProblem, ProblemKind};
 
 use super::{Kind, State, name_key};
 
@@ -15,21 +16,27 @@ use super::{Kind, State, name_key};
 pub(super) struct AccessTables {
     tokens: OrdMap<AccessId, Arc<Access>>,
     spent: OrdMap<AccessId, Arc<Access>>,
+    problems: OrdMap<AccessId, Arc<Access>>,
     others: OrdMap<AccessId, Arc<Access>>,
 }
 
 impl AccessTables {
     pub(super) fn get(&self, id: AccessId) -> Option<&Arc<Access>> {
-        (self.tokens.get(&id).or_else(|| self.others.get(&id))).or_else(|| self.spent.get(&id))
+        (self.tokens.get(&id).or_else(|| self.others.get(&id)))
+            .or_else(|| self.spent.get(&id))
+            .or_else(|| self.problems.get(&id))
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Access>> {
-        (self.others.values().chain(self.tokens.values())).chain(self.spent.values())
+        (self.others.values().chain(self.tokens.values()))
+            .chain(self.spent.values())
+            .chain(self.problems.values())
     }
 
     pub(super) fn put(&mut self, record: Arc<Access>) {
         let table = match record.entry {
             AccessEntry::Token(_) => &mut self.tokens,
+            AccessEntry::Problem(_) => &mut self.problems,
             AccessEntry::Spent(_) => &mut self.spent,
             AccessEntry::Api(_)
             | AccessEntry::Provider(_)
@@ -45,6 +52,7 @@ impl AccessTables {
     pub(super) fn delete(&mut self, id: AccessId) {
         self.tokens.remove(&id);
         self.spent.remove(&id);
+        self.problems.remove(&id);
         self.others.remove(&id);
     }
 }
@@ -73,6 +81,11 @@ pub(crate) fn receiver_id(name: &str) -> AccessId {
 /// The id of the record with the policy of a stack.
 pub fn policy_id(stack: &str) -> AccessId {
     id_of("policy", stack)
+}
+
+/// The id of the record of an open problem.
+pub(crate) fn problem_id(kind: ProblemKind, subject: &str) -> AccessId {
+    id_of("problem", &format!("{} {subject}", kind.as_str()))
 }
 
 /// The id of the record of the provider with this name.
@@ -112,6 +125,14 @@ impl State {
     /// All tokens.
     pub fn tokens(&self) -> impl Iterator<Item = (AccessId, &Token)> {
         (self.access.tokens.values()).filter_map(|record| Some((record.id, entry!(Token, record)?)))
+    }
+    /// The open problems. Their texts are those of their last transition.
+    pub fn problems(&self) -> impl Iterator<Item = &ClusterProblem> {
+        self.problem_records().map(|(_, problem)| problem)
+    }
+    /// The open problems, each after its record.
+    pub(crate) fn problem_records(&self) -> impl Iterator<Item = (&Access, &ClusterProblem)> {
+        (self.access.problems.values()).filter_map(|record| Some((&**record, &**entry!(Problem, record)?)))
     }
     /// The number of tokens.
     pub fn token_count(&self) -> usize {

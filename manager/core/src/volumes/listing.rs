@@ -92,7 +92,6 @@ pub fn list<'a>(state: &'a State, held: impl IntoIterator<Item = (&'a String, No
             (false, false) => "not in use",
         };
         let problem = volume.and_then(|v| problem(state, v));
-        let is_waited_for = home.is_some() || volume.is_some_and(|v| is_unfilled(v));
         let late = volume.filter(|v| v.upkeep.is_late).map(|_| "late");
         let handover = volume.and_then(|v| v.upkeep.handover.as_ref());
         let work = handover.map(|h| {
@@ -107,13 +106,19 @@ pub fn list<'a>(state: &'a State, held: impl IntoIterator<Item = (&'a String, No
             scope: volume.map_or(VolumeScope::Node, |v| v.scope),
             home: home.map(|node| (node, host_name(state, node))),
             state: work.or(problem).or(late).unwrap_or(usual),
-            is_blocked: is_contested || (is_waited_for && problem.is_some() && work.is_none()),
+            is_blocked: is_contested || volume.is_some_and(|v| blockage(state, v).is_some()),
             size: volume.map(|v| v.size).unwrap_or_default(),
             services,
             copies,
         }
     };
     names.into_iter().map(row).collect()
+}
+
+/// Why new tasks wait for a volume until its home is back or an operator acts.
+pub(super) fn blockage(state: &State, volume: &Volume) -> Option<&'static str> {
+    let is_waited_for = volume.home.is_some() || is_unfilled(volume);
+    problem(state, volume).filter(|_| is_waited_for && volume.upkeep.handover.is_none())
 }
 
 /// The reason why tasks cannot use the data of a volume; `None` if they can.

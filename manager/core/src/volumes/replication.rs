@@ -35,6 +35,7 @@ use model::object::{Activity, Availability, Object, Task, Volume};
 use model::{Level, NodeId, Timestamp, VolumeId};
 
 pub use assignments::{assignments, nodes_with_new_assignments};
+pub(crate) use details::{VolumeCondition, conditions};
 pub use details::{VolumeCopy, VolumeDetails, describe, why};
 pub(crate) use group::Group;
 pub use group::{HomeLoss, ROOM_WAIT};

@@ -136,6 +136,7 @@ fn shown(object: &Object) -> Option<types::Access> {
         AccessEntry::Api(_) | AccessEntry::Binding(_) => {}
         AccessEntry::Policy(_)
         | AccessEntry::Spent(_)
+        | AccessEntry::Problem(_)
         | AccessEntry::Follow(_)
         | AccessEntry::Receiver(_)
         | AccessEntry::AgeSeed(_) => {

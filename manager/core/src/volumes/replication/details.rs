@@ -1,5 +1,6 @@
 //! Tells operators about the copies of volumes, the work on them, and the ways out of a loss.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::object::{Task, Upkeep, Volume, VolumeOrder, VolumeRole, WorkKind};
@@ -87,13 +88,53 @@ pub fn describe(
             return (row, None);
         };
         let group = Group::around(state, reports.unwrap_or(&none), &users, volume, now);
-        if group.loss_of_home() == Some(HomeLoss::Emptied) && volume.upkeep.handover.is_none() {
-            row.state = group.later_home().map_or("data lost", |_| "needs adopt");
+        if let Some(word) = group.lost_folder(volume) {
+            row.state = word;
             row.is_blocked = true;
         }
         (row, Some(group.details(volume, reports.is_some())))
     });
     described.collect()
+}
+
+/// What the list of problems needs to know about a volume.
+pub(crate) struct VolumeCondition<'a> {
+    pub(crate) volume: &'a Volume,
+    pub(crate) details: VolumeDetails,
+    /// Why the services that mount the volume cannot use it, in the words of `volume ls`.
+    pub(crate) blockage: Option<&'static str>,
+    /// Why its settings do not protect it.
+    pub(crate) ineffective: Vec<String>,
+}
+
+/// The conditions of the volumes that have replication or a report, and of those in `awaited`. Unlike [`describe`], this does not
+/// read the other volumes, which can be as many as the tasks.
+pub(crate) fn conditions<'a>(
+    state: &'a State,
+    reports: Option<&VolumeReports>,
+    awaited: &[&String],
+    now: Timestamp,
+) -> Vec<VolumeCondition<'a>> {
+    let (users, none) = (Users::of(state), VolumeReports::new(now));
+    let known = reports.unwrap_or(&none);
+    let mut names = BTreeSet::from_iter(state.volumes_with_replication().map(|v| &v.name));
+    names.extend(known.names());
+    names.extend(awaited.iter().copied());
+    let mut all = Vec::new();
+    for volume in names.into_iter().filter_map(|name| state.volume(name)) {
+        if volume.scope != VolumeScope::Cluster {
+            continue;
+        }
+        let group = Group::around(state, known, &users, volume, now);
+        let blockage = group.lost_folder(volume).or(listing::blockage(state, volume));
+        all.push(VolumeCondition {
+            volume,
+            details: group.details(volume, reports.is_some()),
+            blockage: blockage.filter(|_| !group.users.is_empty()),
+            ineffective: [group.ineffective_settings(volume), group.unfit_standbys(volume)].concat(),
+        });
+    }
+    all
 }
 
 /// Why a task has no use of a volume whose home is lost, with the loss of the best copy and the command that uses it; `None` if the
@@ -106,6 +147,22 @@ pub fn why(state: &State, reports: &VolumeReports, task: &Task, now: Timestamp) 
 }
 
 impl Group<'_> {
+    /// The state of a volume whose home is up, but lacks a folder.
+    fn lost_folder(&self, volume: &Volume) -> Option<&'static str> {
+        (self.loss_of_home() == Some(HomeLoss::Emptied) && volume.upkeep.handover.is_none())
+            .then(|| self.later_home().map_or("data lost", |_| "needs adopt"))
+    }
+
+    fn unfit_standbys(&self, volume: &Volume) -> Vec<String> {
+        Vec::from_iter(volume.upkeep.standbys.iter().filter_map(|node| {
+            let why = self.unfitness(*node)?;
+            Some(format!(
+                "the standby on {} cannot replace the home: {why}",
+                self.host(*node)
+            ))
+        }))
+    }
+
     /// What has happened to a lost home, and the way out.
     fn advice(&self) -> Option<String> {
         let (lost, name) = (self.lost_words(self.loss_of_home()?), self.name());
@@ -183,13 +240,7 @@ impl Group<'_> {
                 upkeep.standbys.len()
             ));
         }
-        all.extend(upkeep.standbys.iter().filter_map(|node| {
-            let why = self.unfitness(*node)?;
-            Some(format!(
-                "the standby on {} cannot replace the home: {why}",
-                self.host(*node)
-            ))
-        }));
+        all.extend(self.unfit_standbys(volume));
         let away = upkeep.standbys.iter().filter(|node| self.is_away(**node));
         all.extend(away.map(|node| {
             format!(

@@ -122,6 +122,11 @@ impl VolumeReports {
         })
     }
 
+    /// The names of all reported volumes. A name may come more than once.
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        self.nodes.values().flat_map(|node| node.unchanged_since.keys())
+    }
+
     /// When the leadership began.
     pub(super) fn since(&self) -> Timestamp {
         self.since

@@ -318,6 +318,7 @@ impl ControlRpc {
             trusted_proxies: (request.trusted_proxies.map(|list| subnets(&list.items))).transpose()?,
             ingress_constraints: request.ingress_constraints.map(|list| list.items),
             successor: request.successor,
+            problem_wait: request.problem_wait_ns.map(Duration::from_nanos),
         };
         let asks_for_key =
             changes.unlock_key.as_ref().is_some_and(|key| !key.is_empty()) || request.autolock == Some(true);

@@ -1,0 +1,197 @@
+//! Collects what the rules find, and folds consequences into their causes.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::object::Service;
+use model::problem::{AffectedObject, ClusterProblem, ProblemKind, Severity};
+use model::{NodeId, Timestamp};
+
+use crate::state::{State, stack_of_service};
+
+/// Maximum number of objects in one problem, so that many problems fit into a log entry.
+const AFFECTED_MAX: usize = 200;
+/// Maximum number of characters in a cause.
+const CAUSE_MAX: usize = 500;
+
+/// The kind and the subject of a problem.
+pub(super) type ProblemKey = (ProblemKind, String);
+
+pub(super) fn key_of(problem: &ClusterProblem) -> ProblemKey {
+    (problem.kind, problem.subject.clone())
+}
+
+/// A waiting or quiet time, within the limit that the cluster sets.
+pub(super) fn limited(state: &State, time: Duration) -> Duration {
+    let limit = state.cluster().and_then(|cluster| cluster.problem_wait);
+    limit.map_or(time, |limit| time.min(limit))
+}
+
+/// Whether more than nine tenths of a limit are used. The limit zero is none.
+pub(super) fn is_near(used: model::Bytes, limit: model::Bytes) -> bool {
+    limit.0 > 0 && used.0 > limit.0 / 10 * 9
+}
+
+pub(super) fn object(kind: &str, name: &str, stack: Option<&str>) -> AffectedObject {
+    AffectedObject {
+        kind: kind.into(),
+        name: name.into(),
+        stack: stack.map(str::to_owned),
+        severity: Severity::Warning,
+    }
+}
+
+pub(super) fn service_object(service: &Service) -> AffectedObject {
+    object("service", &service.spec.name, stack_of_service(service))
+}
+
+/// A problem before folding.
+#[derive(Debug, Clone)]
+pub(super) struct RawProblem {
+    /// Its `since` is zero unless the state tells the beginning.
+    pub(super) problem: ClusterProblem,
+    /// The nodes whose silence would explain it.
+    nodes: Vec<NodeId>,
+    /// The problems of earlier kinds that would explain it.
+    pub(super) causes: Vec<ProblemKey>,
+}
+
+impl RawProblem {
+    pub(super) fn critical_if(&mut self, is_critical: bool) -> &mut Self {
+        if is_critical {
+            self.problem.severity = Severity::Critical;
+            (self.problem.affected.iter_mut()).for_each(|object| object.severity = Severity::Critical);
+        }
+        self
+    }
+
+    /// Sets the cause as one bounded line, without the logins and queries of URLs.
+    pub(super) fn because(&mut self, cause: &str) -> &mut Self {
+        let words = cause.split_whitespace().map(|word| match word.split_once("://") {
+            Some((scheme, rest)) => {
+                let place = rest.rsplit_once('@').map_or(rest, |(_, place)| place);
+                format!(
+                    "{scheme}://{}",
+                    place.split_once('?').map_or(place, |(path, _)| path)
+                )
+            }
+            None => word.to_owned(),
+        });
+        let line = Vec::from_iter(words).join(" ");
+        self.problem.cause = line.chars().filter(|c| !c.is_control()).take(CAUSE_MAX).collect();
+        self
+    }
+
+    pub(super) fn since(&mut self, at: Timestamp) -> &mut Self {
+        self.problem.since = at;
+        self
+    }
+
+    pub(super) fn needs(&mut self, nodes: &[NodeId]) -> &mut Self {
+        self.nodes.extend(nodes);
+        self
+    }
+}
+
+/// The results of rules.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Findings {
+    found: Vec<RawProblem>,
+    /// The subject of the problem of each silent node.
+    pub(super) silent: BTreeMap<NodeId, String>,
+    /// The problems whose facts are unknown. An empty subject stands for all.
+    unknown: BTreeSet<ProblemKey>,
+    /// The problems that another one hides. They are not listed, and have not ended.
+    pub(super) hidden: BTreeSet<ProblemKey>,
+}
+
+impl Findings {
+    /// Adds a warning about `object`.
+    pub(super) fn add(
+        &mut self,
+        kind: ProblemKind,
+        object: AffectedObject,
+        summary: String,
+        command: String,
+    ) -> &mut RawProblem {
+        let problem = ClusterProblem {
+            kind,
+            subject: object.name.clone(),
+            summary,
+            command,
+            affected: vec![object],
+            ..ClusterProblem::default()
+        };
+        self.found.push(RawProblem {
+            problem,
+            nodes: Vec::new(),
+            causes: Vec::new(),
+        });
+        self.found.last_mut().expect("a problem was just added")
+    }
+
+    pub(super) fn cannot_tell(&mut self, kind: ProblemKind, subject: &str) {
+        self.unknown.insert((kind, subject.to_owned()));
+    }
+
+    pub(super) fn is_unknown(&self, key: &ProblemKey) -> bool {
+        self.unknown.contains(key) || self.unknown.contains(&(key.0, String::new()))
+    }
+
+    /// Takes the problems that no other one explains. Each has the objects of its consequences, but none of their texts, because
+    /// users of other stacks read it.
+    pub(super) fn fold(&mut self) -> BTreeMap<ProblemKey, ClusterProblem> {
+        let mut all: BTreeMap<ProblemKey, ClusterProblem> = BTreeMap::new();
+        self.found.sort_by_key(|raw| raw.problem.kind);
+        for RawProblem {
+            problem,
+            nodes,
+            mut causes,
+        } in std::mem::take(&mut self.found)
+        {
+            let (key, mut is_folded) = (key_of(&problem), false);
+            let silent = nodes.iter().filter_map(|node| self.silent.get(node));
+            causes.extend(silent.map(|subject| (ProblemKind::NodeDown, subject.clone())));
+            // Several services can have the same route.
+            causes.push(key.clone());
+            for cause in &causes {
+                if let Some(cause) = all.get_mut(cause) {
+                    cause.severity = cause.severity.max(problem.severity);
+                    cause.affected.extend_from_slice(&problem.affected);
+                    is_folded = true;
+                }
+            }
+            if is_folded {
+                self.hidden.insert(key);
+            } else {
+                all.insert(key, problem);
+            }
+        }
+        all.values_mut()
+            .filter(|problem| problem.affected.len() > 1)
+            .for_each(bound);
+        all
+    }
+}
+
+/// Names each object once. The stacks take turns, so that a large one does not hide the problem from the others.
+fn bound(problem: &mut ClusterProblem) {
+    let mut others = problem.affected.split_off(1);
+    others.sort_by_key(|object| Reverse(object.severity));
+    let identity = |object: &AffectedObject| (object.kind.clone(), object.name.clone());
+    let mut named = BTreeSet::from_iter(problem.affected.iter().map(identity));
+    let mut turns: BTreeMap<Option<String>, usize> = BTreeMap::new();
+    let mut ranked = Vec::new();
+    for object in others.into_iter().filter(|object| named.insert(identity(object))) {
+        let turn = turns.entry(object.stack.clone()).or_default();
+        *turn += 1;
+        ranked.push((*turn, object));
+    }
+    ranked.sort_by_key(|(turn, _)| *turn);
+    problem
+        .affected
+        .extend(ranked.into_iter().map(|(_, object)| object));
+    problem.omitted = u32::try_from(problem.affected.len().saturating_sub(AFFECTED_MAX)).unwrap_or(u32::MAX);
+    problem.affected.truncate(AFFECTED_MAX);
+}

@@ -1,0 +1,290 @@
+//! The problems of services, jobs, rollouts and routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::job::{JobStatus, RunState};
+use model::object::{Service, UpdateState};
+use model::problem::ProblemKind as K;
+use model::spec::ATTACHMENT_LABEL;
+use model::units::format_duration;
+use model::{ServiceId, Timestamp};
+
+use super::findings::{Findings, is_near, limited, object, service_object};
+use super::observed::Observed;
+use super::slots::{CRASH_WINDOW, CRASHES, SlotLoop, SlotSurvey};
+use crate::orchestrate::is_paused_by_failure;
+use crate::state::{State, stack_of_service};
+use crate::traffic::{ROUTE_WINDOW, RouteFigures};
+
+/// Time for which an automatic rollback stays a problem.
+const ROLLBACK_TIME: Duration = Duration::from_secs(15 * 60);
+/// Shortest time for which a crash loop or a rollback is listed.
+const LISTED_MIN: Duration = Duration::from_secs(10);
+/// A slot whose last crashes fit into this time serves nobody between them.
+const FAST_LOOP: Duration = Duration::from_secs(60);
+/// Fewer errors in the figures of a route are no problem, whatever their share.
+const ROUTE_ERRORS_MIN: u64 = 3;
+/// Time by which the figures of a route can be older than their window.
+const ROUTE_DELAY: Duration = Duration::from_secs(10);
+
+pub(super) fn find(
+    state: &State,
+    observed: &Observed<'_>,
+    surveys: &BTreeMap<ServiceId, SlotSurvey>,
+    out: &mut Findings,
+) {
+    for (kind, is_known) in [
+        (K::MemoryNearLimit, observed.memory.is_some()),
+        (K::RouteFails, observed.routes.is_some()),
+    ] {
+        if !is_known {
+            out.cannot_tell(kind, "");
+        }
+    }
+    let routes = observed.routes.iter().flatten();
+    let failing = BTreeMap::from_iter(
+        routes.filter(|(_, f)| f.errors >= ROUTE_ERRORS_MIN && f.errors > f.requests / 20),
+    );
+    let now = observed.now;
+    for service in state.services() {
+        let spec = &service.spec;
+        let is_watched =
+            !service.is_stopped && !spec.labels.contains_key(ATTACHMENT_LABEL) && spec.one_off_of().is_none();
+        let Some(survey) = surveys.get(&service.id).filter(|_| is_watched) else {
+            continue;
+        };
+        if let Some(job) = &service.job {
+            of_job(state, service, job, survey, now, out);
+        } else if survey.wanted > 0 {
+            of_tasks(state, service, survey, now, out);
+            of_rollout(state, service, survey, now, out);
+            if !failing.is_empty() {
+                of_routes(service, survey, &failing, now, out);
+            }
+        }
+        let (name, limit) = (&spec.name, spec.task.resources.limits.memory);
+        if let Some(used) = observed.memory.as_ref().and_then(|all| all.get(&service.id))
+            && is_near(*used, limit)
+        {
+            let summary = format!("A task of {name} is near its memory limit");
+            let command = format!(
+                "rswarm service update --limit-memory {}M {name}",
+                limit.0.div_ceil(1 << 20) * 2
+            );
+            out.add(K::MemoryNearLimit, service_object(service), summary, command)
+                .because(&format!(
+                    "it uses more than 90 % of {limit}, and the kernel kills it at the limit"
+                ));
+        }
+    }
+}
+
+/// A crash loop is over when all tasks run, and twice the usual time between its crashes has passed.
+fn present_loop(state: &State, survey: &SlotSurvey, now: Timestamp) -> Option<SlotLoop> {
+    let crashes = survey.crash_loop?;
+    let calm = if survey.gap.as_ref().is_some_and(|gap| now >= gap.normal_until) {
+        CRASH_WINDOW
+    } else {
+        limited(state, crashes.last.since(crashes.first)).max(LISTED_MIN)
+    };
+    (now.since(crashes.last) < calm).then_some(crashes)
+}
+
+fn of_job(
+    state: &State,
+    service: &Service,
+    job: &JobStatus,
+    survey: &SlotSurvey,
+    now: Timestamp,
+    out: &mut Findings,
+) {
+    let name = &service.spec.name;
+    let last = job
+        .runs
+        .iter()
+        .rfind(|run| matches!(run.state, RunState::Completed | RunState::Failed));
+    if let Some(run) = last.filter(|run| run.state == RunState::Failed) {
+        out.add(
+            K::JobFailed,
+            service_object(service),
+            format!("Job {name} has failed"),
+            format!("rswarm service logs {name}"),
+        )
+        .because(&survey.last_failure)
+        .since(run.ended_at.unwrap_or(run.started_at));
+    } else if let Some(crashes) = present_loop(state, survey, now) {
+        let summary = format!("Job {name} fails again and again");
+        out.add(
+            K::CrashLoop,
+            service_object(service),
+            summary,
+            format!("rswarm service logs {name}"),
+        )
+        .because(&survey.last_failure)
+        .since(crashes.first);
+    }
+    let gap = survey
+        .gap
+        .as_ref()
+        .filter(|gap| gap.is_unplaced && now >= gap.normal_until);
+    if gap.is_some() || !survey.lost_on.is_empty() {
+        let summary = format!("Job {name} waits for a node");
+        let raw = out.add(
+            K::TasksUnplaced,
+            service_object(service),
+            summary,
+            format!("rswarm service why {name}"),
+        );
+        match gap {
+            Some(gap) => raw.because(&gap.cause).since(gap.since),
+            None => raw.needs(&Vec::from_iter(survey.lost_on.iter().copied())),
+        };
+    }
+}
+
+fn of_tasks(state: &State, service: &Service, survey: &SlotSurvey, now: Timestamp, out: &mut Findings) {
+    let (name, ready, wanted) = (&service.spec.name, survey.ready, survey.wanted);
+    let gap = survey
+        .gap
+        .as_ref()
+        .filter(|gap| ready < wanted && now >= gap.normal_until);
+    let shortage = |is_unplaced: bool| match ready {
+        0 => (K::ServiceDown, format!("Service {name} is down")),
+        _ => (
+            if is_unplaced {
+                K::TasksUnplaced
+            } else {
+                K::ServiceLacksTasks
+            },
+            format!("Service {name} has {ready} of {wanted} tasks"),
+        ),
+    };
+    let why = || format!("rswarm service why {name}");
+    if ready < wanted && !survey.lost_on.is_empty() {
+        let (kind, summary) = shortage(false);
+        out.add(kind, service_object(service), summary, why())
+            .critical_if(ready == 0)
+            .needs(&Vec::from_iter(survey.lost_on.iter().copied()));
+    }
+    let crash_loop = present_loop(state, survey, now);
+    if let Some(crashes) = crash_loop {
+        let span = crashes.last.since(crashes.first);
+        let time = format_duration(Duration::from_secs(span.as_secs() + 1));
+        let summary = format!("Service {name} crashes again and again");
+        out.add(
+            K::CrashLoop,
+            service_object(service),
+            summary,
+            format!("rswarm service logs --tail 50 {name}"),
+        )
+        .critical_if(ready == 0 || (survey.looping >= wanted && span < FAST_LOOP))
+        .because(&format!(
+            "{CRASHES} crashes within {time}; {}",
+            survey.last_failure
+        ))
+        .since(crashes.first);
+    } else if let Some(gap) = gap {
+        let (kind, summary) = shortage(gap.is_unplaced);
+        let raw = out.add(kind, service_object(service), summary, why());
+        raw.critical_if(ready == 0).because(&gap.cause).since(gap.since);
+        (raw.causes).extend(
+            survey
+                .awaited
+                .iter()
+                .map(|volume| (K::VolumeUnavailable, volume.clone())),
+        );
+    }
+    // A shortage that gets worse, or gets another name, has not ended.
+    if ready == 0 || crash_loop.is_some() {
+        out.hidden.extend(
+            [K::ServiceDown, K::ServiceLacksTasks, K::TasksUnplaced].map(|kind| (kind, name.clone())),
+        );
+    }
+}
+
+fn of_rollout(state: &State, service: &Service, survey: &SlotSurvey, now: Timestamp, out: &mut Findings) {
+    let Some(update) = &service.update else { return };
+    let is_judged = !update.verdict.is_empty() && !update.promoted;
+    let (has_failed, what, since) = match update.state {
+        UpdateState::Updating | UpdateState::Canary | UpdateState::Completed => return,
+        UpdateState::Paused => (
+            is_paused_by_failure(service) || update.timed_out || is_judged,
+            "is paused",
+            service.meta.updated_at,
+        ),
+        UpdateState::RollbackPaused => (
+            update.timed_out || !update.failed_slots.is_empty(),
+            "could not be rolled back",
+            service.meta.updated_at,
+        ),
+        UpdateState::RollbackStarted | UpdateState::RollbackCompleted => {
+            let listed = limited(state, ROLLBACK_TIME) + LISTED_MIN;
+            let is_recent = update.completed_at.is_none_or(|at| now.since(at) < listed);
+            // Only a rollback that the cluster has begun forgets the failed spec.
+            (
+                service.previous_spec.is_none() && is_recent,
+                "was rolled back",
+                update.started_at,
+            )
+        }
+    };
+    if !has_failed {
+        return;
+    }
+    // The message of the rollout quotes the error of a task.
+    let cause = if is_judged {
+        update.verdict.as_str()
+    } else if update.timed_out || survey.last_failure.is_empty() {
+        "a new task did not become ready"
+    } else {
+        survey.last_failure.as_str()
+    };
+    let name = &service.spec.name;
+    out.add(
+        K::RolloutFailed,
+        service_object(service),
+        format!("The rollout of {name} {what}"),
+        format!("rswarm service ps {name}"),
+    )
+    .because(cause)
+    .since(since);
+}
+
+fn of_routes(
+    service: &Service,
+    survey: &SlotSurvey,
+    failing: &BTreeMap<&String, &RouteFigures>,
+    now: Timestamp,
+    out: &mut Findings,
+) {
+    let routes = service.spec.effective_routes();
+    let open = routes.iter().filter(|route| route.rules.maintenance.is_none());
+    for name in BTreeSet::from_iter(open.map(|route| route.name())) {
+        let Some(figures) = failing.get(&name) else {
+            continue;
+        };
+        // The figures still have the errors of an outage that has ended.
+        if survey
+            .unserved_at
+            .is_some_and(|at| now.since(at) < ROUTE_WINDOW + ROUTE_DELAY)
+        {
+            out.hidden.insert((K::RouteFails, name));
+            continue;
+        }
+        let summary = format!("More than 5 % of the requests of {name} fail");
+        let command = format!("rswarm route logs '{}'", name.replace('\'', r"'\''"));
+        let raw = out.add(
+            K::RouteFails,
+            object("route", &name, stack_of_service(service)),
+            summary,
+            command,
+        );
+        raw.problem.affected.push(service_object(service));
+        raw.causes.push((K::CrashLoop, service.spec.name.clone()));
+        raw.critical_if(true).because(&format!(
+            "{} of {} requests have failed in the last minute",
+            figures.errors, figures.requests
+        ));
+    }
+}

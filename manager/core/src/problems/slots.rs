@@ -1,0 +1,260 @@
+//! Sums up the tasks of one service, so that a review need not read tasks that have not changed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::object::{Activity, Availability, Service, SlotKey, Task, TaskLoss};
+use model::task_state::{DesiredState, TaskState};
+use model::{NodeId, Timestamp};
+
+use crate::orchestrate::ended_by_itself;
+use crate::state::State;
+use crate::state::volumes::{is_shut_out, of_task, waits_for_move};
+
+/// Time for which a start without a failure is normal.
+const START_TIME: Duration = Duration::from_secs(120);
+/// Time for which a task may lack a node, as while other tasks make room.
+const PLACEMENT_TIME: Duration = Duration::from_secs(3);
+/// A slot is in a crash loop if this many of its tasks have ended within [`CRASH_WINDOW`].
+pub(super) const CRASHES: usize = 3;
+pub(super) const CRASH_WINDOW: Duration = Duration::from_secs(15 * 60);
+/// Maximum number of awaited volumes of one service. More of them have a common cause.
+const AWAITED_MAX: usize = 16;
+
+/// The tasks of one service in short.
+#[derive(Debug, Default)]
+pub(super) struct SlotSurvey {
+    /// The index of the state that was read; absent: the survey is outdated.
+    pub(super) index: Option<u64>,
+    /// Number of tasks that were read.
+    pub(super) tasks: usize,
+    pub(super) ready: usize,
+    /// Number of slots that should have a ready task.
+    pub(super) wanted: usize,
+    /// The silent nodes that explain slots without a ready task.
+    pub(super) lost_on: BTreeSet<NodeId>,
+    /// Of the other slots without a ready task, the one that is a problem first.
+    pub(super) gap: Option<SlotGap>,
+    /// The volumes of slots without a ready task.
+    pub(super) awaited: BTreeSet<String>,
+    /// The crash loop with the latest crash.
+    pub(super) crash_loop: Option<SlotLoop>,
+    /// Number of slots in a crash loop.
+    pub(super) looping: usize,
+    /// When requests last had a reason to fail that another rule judges.
+    pub(super) unserved_at: Option<Timestamp>,
+    /// How the last task has failed.
+    pub(super) last_failure: String,
+    /// The last crashes of each slot. The history of tasks may be too short for them.
+    crashes: BTreeMap<SlotKey, BTreeSet<Timestamp>>,
+    /// The spec and the user's start to which the crashes belong.
+    life: (u64, Option<Timestamp>),
+}
+
+/// A slot without a ready task.
+#[derive(Debug)]
+pub(super) struct SlotGap {
+    pub(super) since: Timestamp,
+    pub(super) normal_until: Timestamp,
+    pub(super) is_unplaced: bool,
+    pub(super) cause: String,
+}
+
+impl SlotGap {
+    fn new(since: Timestamp, normal_for: Duration, cause: String) -> Self {
+        Self {
+            since,
+            normal_until: since + normal_for,
+            is_unplaced: false,
+            cause,
+        }
+    }
+}
+
+/// The first and the last of [`CRASHES`] crashes in one slot.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SlotLoop {
+    pub(super) first: Timestamp,
+    pub(super) last: Timestamp,
+}
+
+impl SlotSurvey {
+    pub(super) fn renew(
+        &mut self,
+        state: &State,
+        service: &Service,
+        silent: &BTreeSet<NodeId>,
+        now: Timestamp,
+    ) {
+        let mut tasks: Vec<&Task> = state.tasks_of_service(service.id).map(|task| &**task).collect();
+        let life = (service.spec_version, service.started_at);
+        let mut crashes = std::mem::take(&mut self.crashes);
+        if life != self.life {
+            crashes.clear();
+        }
+        *self = Self {
+            index: Some(state.index()),
+            tasks: tasks.len(),
+            unserved_at: self.unserved_at,
+            life,
+            ..Self::default()
+        };
+        (self.ready, self.wanted) = service.count(tasks.iter().copied());
+        tasks.retain(|t| t.desired != DesiredState::Remove && !service.is_of_earlier_start(t));
+        let failed = tasks.iter().filter(|t| has_failed(t)).max_by_key(|t| t.over_at());
+        self.last_failure = failed.map(|task| ending(task)).unwrap_or_default();
+        let (mut lacking, mut done) = (0, 0);
+        for slot in tasks.chunk_by_mut(|a, b| a.slot == b.slot) {
+            slot.sort_by_key(|t| (t.meta.created_at, t.is_live(), t.id));
+            let newest = slot[slot.len() - 1];
+            if newest.is_done() {
+                done += 1;
+            } else if is_wanted(state, service, newest) || slot.iter().any(|t| t.is_live()) {
+                let mut times = crashes.remove(&newest.slot).unwrap_or_default();
+                let crashed = slot.iter().filter(|t| {
+                    has_failed(t)
+                        && t.has_started()
+                        && (t.spec_version, t.iteration) == (newest.spec_version, newest.iteration)
+                });
+                times.extend(crashed.map(|t| t.over_at()));
+                self.note_crashes(newest.slot, times, now);
+                if !slot
+                    .iter()
+                    .any(|t| t.desired == DesiredState::Running && t.is_ready())
+                {
+                    lacking += 1;
+                    self.note_gap(state, slot, silent);
+                }
+            }
+        }
+        // The count of a global service leaves out the slots whose tasks are lost or have failed for good.
+        self.wanted = if service.spec.mode.is_global() {
+            self.ready + lacking
+        } else {
+            self.wanted.saturating_sub(done)
+        };
+        if lacking == 0 && self.ready < self.wanted {
+            let cause = "the managers have not created its tasks".to_owned();
+            self.gap = Some(SlotGap::new(service.meta.updated_at, START_TIME, cause));
+        }
+    }
+
+    fn note_crashes(&mut self, slot: SlotKey, mut times: BTreeSet<Timestamp>, now: Timestamp) {
+        while times.len() > CRASHES || times.first().is_some_and(|at| now.since(*at) > CRASH_WINDOW) {
+            times.pop_first();
+        }
+        let (Some(&first), Some(&last)) = (times.first(), times.last()) else {
+            return;
+        };
+        if times.len() == CRASHES {
+            self.looping += 1;
+            if self.crash_loop.is_none_or(|known| known.last < last) {
+                self.crash_loop = Some(SlotLoop { first, last });
+            }
+        }
+        self.crashes.insert(slot, times);
+    }
+
+    /// `slot` has at least one task, oldest first.
+    fn note_gap(&mut self, state: &State, slot: &[&Task], silent: &BTreeSet<NodeId>) {
+        let at = slot.iter().rposition(|t| t.is_live()).unwrap_or(slot.len() - 1);
+        let (task, previous) = (slot[at], slot[..at].last().copied());
+        let replaced = previous.filter(|t| task.is_live() && task.running_at.is_none() && !has_failed(t));
+        let mut suspects = vec![
+            task.node.filter(|_| !has_failed(task)),
+            replaced.and_then(|t| t.node),
+        ];
+        for (name, _) in of_task(task) {
+            suspects.push(state.volume(&name).and_then(|volume| volume.home));
+            if self.awaited.len() < AWAITED_MAX {
+                self.awaited.insert(name);
+            }
+        }
+        if let Some(node) = suspects.into_iter().flatten().find(|node| silent.contains(node)) {
+            self.lost_on.insert(node);
+            return;
+        }
+        let gap = gap_of(state, task, previous);
+        if self
+            .gap
+            .as_ref()
+            .is_none_or(|known| gap.normal_until < known.normal_until)
+        {
+            self.gap = Some(gap);
+        }
+    }
+}
+
+/// Whether a slot should have a task although its last one has ended.
+fn is_wanted(state: &State, service: &Service, last: &Task) -> bool {
+    match last.slot {
+        _ if service.spec.mode.is_job() => false,
+        SlotKey::Replica(_) => true,
+        SlotKey::Node(id) => state.node(id).is_some_and(|node| {
+            node.spec.availability == Availability::Active
+                && (has_failed(last) || node.status.is_silent())
+                && service.is_current(last)
+        }),
+    }
+}
+
+fn has_failed(task: &Task) -> bool {
+    ended_by_itself(task) && !task.is_done()
+}
+
+fn gap_of(state: &State, task: &Task, previous: Option<&Task>) -> SlotGap {
+    let name = task.name();
+    if task.is_live() && task.node.is_none() && !task.status.error.is_empty() {
+        let has_turn = !previous.is_some_and(|t| t.is_running())
+            && !is_shut_out(state, task)
+            && !waits_for_move(state, task);
+        let normal_for = if has_turn { PLACEMENT_TIME } else { START_TIME };
+        let cause = format!("{name} has no node: {}", task.status.error);
+        return SlotGap {
+            is_unplaced: true,
+            ..SlotGap::new(task.meta.created_at, normal_for, cause)
+        };
+    }
+    if task.is_live() && task.status.unready {
+        let since = task.unready_at.unwrap_or(task.meta.updated_at);
+        return SlotGap::new(since, Duration::ZERO, format!("{name} runs, but is not ready"));
+    }
+    let is_broken = |t: &&Task| {
+        has_failed(t)
+            || t.loss != TaskLoss::None
+            || matches!(t.status.state, TaskState::Failed | TaskState::Orphaned)
+    };
+    if let Some(broken) = Some(task).filter(is_broken).or(previous.filter(is_broken)) {
+        let since = broken.ended_at.unwrap_or(broken.meta.updated_at);
+        return SlotGap::new(since, Duration::ZERO, ending(broken));
+    }
+    if !task.is_live() {
+        return SlotGap::new(
+            task.meta.updated_at,
+            START_TIME,
+            format!("{name} was stopped, and has no successor"),
+        );
+    }
+    let step = match task.status.activity {
+        Activity::Fetching => "still downloads its image",
+        Activity::Hook => "still runs a hook",
+        Activity::NotReady => "accepts no connections",
+        Activity::Waiting => "waits for the services on which it depends",
+        Activity::Other => "has not become ready",
+    };
+    SlotGap::new(task.meta.created_at, START_TIME, format!("{name} {step}"))
+}
+
+/// How a task has ended. Its own error is of no use here, because it can quote a health check, a hook or the driver of a secret.
+fn ending(task: &Task) -> String {
+    let (name, container) = (task.name(), task.status.container.as_ref());
+    match container.and_then(|c| c.exit_code) {
+        _ if container.is_some_and(|c| c.oom_killed) => format!("{name} ran out of memory"),
+        Some(code) => format!("{name} ended with exit code {code}"),
+        None if task.status.state == TaskState::Rejected => {
+            format!("the node of {name} could not prepare its image, mounts, secrets or networks")
+        }
+        None if task.has_started() => format!("{name} has lost its container"),
+        None => format!("{name} could not start"),
+    }
+}

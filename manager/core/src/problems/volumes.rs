@@ -1,0 +1,204 @@
+//! The problems of volumes, their standbys and their backups.
+
+use std::time::Duration;
+
+use model::Timestamp;
+use model::cron::CronSchedule;
+use model::object::{Cluster, Volume};
+use model::problem::ProblemKind as K;
+
+use super::findings::{Findings, RawProblem, is_near, object};
+use super::observed::Observed;
+use crate::state::State;
+use crate::state::volumes::{host_name, owner};
+use crate::volumes::replication::{VolumeCondition, conditions};
+
+/// Time that a backup may take before its due time counts as missed.
+const BACKUP_TIME: Duration = Duration::from_secs(3600);
+const INSPECT: &str = "inspect --cluster";
+
+/// Returns the number of volumes that were judged. Tasks that are not ready mount the volumes in `awaited`.
+pub(super) fn find(state: &State, observed: &Observed<'_>, awaited: &[&String], out: &mut Findings) -> usize {
+    if observed.volumes.is_none() {
+        for kind in [
+            K::VolumeUnavailable,
+            K::StandbyDamaged,
+            K::VolumeNearSize,
+            K::CopyDiverged,
+        ] {
+            out.cannot_tell(kind, "");
+        }
+    }
+    let all = conditions(state, observed.volumes, awaited, observed.now);
+    for condition in &all {
+        of_home(state, condition, awaited, out);
+        of_copies(state, observed, condition, out);
+        of_backups(state, condition, observed.wall_clock, out);
+    }
+    all.len()
+}
+
+/// Adds a problem whose summary ends with `what`. A silent home explains every problem of its volumes.
+fn add<'a>(
+    out: &'a mut Findings,
+    state: &State,
+    volume: &Volume,
+    kind: K,
+    what: &str,
+    verb: &str,
+) -> &'a mut RawProblem {
+    let name = &volume.name;
+    let own = object("volume", name, owner::of(state, name).stack());
+    out.add(
+        kind,
+        own,
+        format!("Volume {name} {what}"),
+        format!("rswarm volume {verb} {name}"),
+    )
+    .needs(volume.home.as_slice())
+}
+
+fn of_home(state: &State, condition: &VolumeCondition<'_>, awaited: &[&String], out: &mut Findings) {
+    let (volume, details) = (condition.volume, &condition.details);
+    // A drained home is no problem while the tasks run on, or while none is wanted.
+    if let Some(word) = condition
+        .blockage
+        .filter(|_| details.is_lost || awaited.contains(&&volume.name))
+    {
+        let home = volume.home.map(|home| format!(" ({})", host_name(state, home)));
+        add(
+            out,
+            state,
+            volume,
+            K::VolumeUnavailable,
+            "cannot be used",
+            INSPECT,
+        )
+        .critical_if(true)
+        .because(&format!("{word}{}", home.unwrap_or_default()));
+    }
+    if is_near(details.used, volume.size) {
+        add(out, state, volume, K::VolumeNearSize, "is near its size", INSPECT).because(&format!(
+            "it uses more than 90 % of {}, and its tasks stop at the limit: raise its size, or delete files",
+            volume.size
+        ));
+    }
+    let drill = (state.is_drill() && volume.backup().is_some()).then_some(Cluster::DRILL_ADVICE);
+    if let Some(why) = drill.or(condition.ineffective.first().map(String::as_str)) {
+        add(
+            out,
+            state,
+            volume,
+            K::ProtectionIneffective,
+            "is not protected as its settings say",
+            INSPECT,
+        )
+        .because(why)
+        .needs(&volume.upkeep.standbys);
+    }
+}
+
+fn of_copies(state: &State, observed: &Observed<'_>, condition: &VolumeCondition<'_>, out: &mut Findings) {
+    let (volume, details) = (condition.volume, &condition.details);
+    let (upkeep, wanted) = (&volume.upkeep, volume.upkeep.protection.copies() as usize);
+    if upkeep.is_late {
+        let mut nodes = upkeep.standbys.clone();
+        let cause = if nodes.len() < wanted {
+            nodes.extend(upkeep.leftovers.iter().map(|left| left.node));
+            format!("it has {} of {wanted} standbys", upkeep.standbys.len())
+        } else {
+            "a standby lacks more writes than max_loss allows".to_owned()
+        };
+        add(
+            out,
+            state,
+            volume,
+            K::StandbyLate,
+            "lacks a current standby",
+            INSPECT,
+        )
+        .because(&cause)
+        .needs(&nodes);
+    }
+    for copy in details.copies.iter().filter(|copy| copy.is_standby) {
+        if observed
+            .volumes
+            .is_some_and(|reports| reports.get(copy.node, &volume.name).is_none())
+        {
+            out.cannot_tell(K::StandbyDamaged, &volume.name);
+            out.cannot_tell(K::CopyDiverged, &volume.name);
+        } else if copy.damaged_at > copy.proven_at {
+            add(
+                out,
+                state,
+                volume,
+                K::StandbyDamaged,
+                "has a damaged standby",
+                "verify",
+            )
+            .because(&format!(
+                "a check has found wrong bytes on {}: look at its disk",
+                copy.host
+            ));
+        }
+    }
+    if details.diverged > 0 {
+        add(
+            out,
+            state,
+            volume,
+            K::CopyDiverged,
+            "has a diverged copy",
+            "history",
+        )
+        .because("a node keeps writes that the home lacks");
+    }
+}
+
+fn of_backups(state: &State, condition: &VolumeCondition<'_>, wall_clock: Timestamp, out: &mut Findings) {
+    let (volume, upkeep) = (condition.volume, &condition.volume.upkeep);
+    let Some(backup) = volume.backup().filter(|_| !state.is_drill()) else {
+        return;
+    };
+    if !condition.details.backup_error.is_empty() {
+        add(
+            out,
+            state,
+            volume,
+            K::BackupFailed,
+            "could not be backed up",
+            "backup",
+        )
+        .because(&condition.details.backup_error);
+    }
+    if !upkeep.read_back_error.is_empty() {
+        add(
+            out,
+            state,
+            volume,
+            K::BackupNotProven,
+            "has a backup that could not be read back",
+            "verify --backup",
+        )
+        .critical_if(true)
+        .because(&upkeep.read_back_error);
+    }
+    // The admission has checked the schedule.
+    if let Some(last) = upkeep.last_backup.filter(|_| upkeep.next_backup.is_some())
+        && let Ok(schedule) = CronSchedule::new(&backup.schedule, &backup.timezone)
+        && let Some(second) = schedule.next(last).and_then(|first| schedule.next(first))
+        && wall_clock.since(second) > BACKUP_TIME
+    {
+        add(
+            out,
+            state,
+            volume,
+            K::BackupOld,
+            "has missed two backups or more",
+            "backup",
+        )
+        .critical_if(true)
+        .because(&format!("its newest backup is from {:.10}", last.rfc3339()))
+        .since(second + BACKUP_TIME);
+    }
+}
