@@ -116,7 +116,7 @@ pub(crate) enum Command {
     },
     /// Restore a cluster from a backup, with this node as its only manager
     #[command(
-        after_help = "This node must not be part of a cluster. Nodes of the old cluster are refused until they leave it and join this one. The restored cluster makes no backups of volumes and orders no certificates until `rswarm swarm update --successor`."
+        after_help = "This node must not be part of a cluster. Nodes of the old cluster are refused until they leave it and join this one. The restored cluster sends no notifications, makes no backups of volumes and orders no certificates until `rswarm swarm update --successor`."
     )]
     Restore {
         /// File with the encryption key of the backup [default: read the key from one line of standard input]

@@ -43,7 +43,7 @@ impl Cluster {
     /// Maximum length of [`Cluster::later_lives`]. The backups of a forgotten life count as those of another cluster.
     pub const LIVES_MAX: usize = 16;
     /// What operators are told while [`Cluster::is_drill`] holds.
-    pub const DRILL_ADVICE: &str = "backups of volumes and orders of certificates are OFF, because this cluster was restored and the original may still run: if this is no drill, turn them on with `rswarm swarm update --successor`";
+    pub const DRILL_ADVICE: &str = "notifications, backups of volumes and orders of certificates are OFF, because this cluster was restored and the original may still run: if this is no drill, turn them on with `rswarm swarm update --successor`";
     /// Default UDP port of the plain networks between the nodes (IANA).
     pub const VXLAN_PORT: u16 = 4789;
     /// UDP port of the encrypted networks between the nodes.

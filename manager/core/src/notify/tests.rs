@@ -203,7 +203,7 @@ fn a_deploy_is_told_once_with_its_result_and_not_to_another_stack() {
 fn a_team_has_receivers_only_for_its_stack() {
     let mut sim = Sim::new(1);
     for (grant, stack, replaces, is_admitted) in [
-        ("deploy", None, false, false),
+        ("deploy:*", None, false, false),
         ("deploy:blog", Some("shop"), false, false),
         ("operate:shop", Some("shop"), false, false),
         ("deploy:shop", Some("shop"), false, true),

@@ -162,7 +162,6 @@ impl Receivers for ReceiversRpc {
                 let answer = format!("Receiver {name} has accepted the test");
                 return Ok(Response::new(wire::TestReceiverReply { answer }));
             }
-            Ok(Err(error)) if origin.actor.token.is_none() => error.to_string(),
             Ok(Err(error)) => error.cause,
             Err(_) => {
                 format!("the server has not answered within {TEST_LIMIT:?}: check its port and the firewall")
