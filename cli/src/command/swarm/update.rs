@@ -56,7 +56,7 @@ pub(crate) struct UpdateArgs {
     /// Tell receivers about the beginning and the end of a problem after at most this time; none restores the times of each kind
     #[arg(long, value_name = "DURATION", value_parser = problem_wait)]
     problem_wait: Option<Duration>,
-    /// Declare that this restored cluster replaces the original, which is gone. This turns on backups of volumes and orders of certificates
+    /// Declare that this restored cluster replaces the original, which is gone. This turns on notifications, backups of volumes and orders of certificates
     #[arg(long)]
     successor: bool,
     #[command(flatten)]
