@@ -23,6 +23,7 @@ mod tests;
 
 pub use choice::wildcard_above;
 pub use dns_job::DnsAction;
+pub(crate) use dns_job::is_dns_job;
 pub use outcome::{AttemptFailure, CertificateOutcome, FailureCause, IssuerOutcome, record, record_issuer};
 pub use planner::{CertificatePlan, CertificatePlanner, needs_registration};
 pub use requests::{AcmeChanges, renew_as, update_acme};

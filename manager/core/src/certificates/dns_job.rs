@@ -63,6 +63,11 @@ fn find<'a>(state: &'a State, certificate: &Certificate, action: DnsAction) -> O
     service_named(state, &name(certificate, action)).filter(|job| job.spec.labels.contains_key(VALUE_LABEL))
 }
 
+/// Whether the cluster has made this job for a certificate, which then shows its failure.
+pub(crate) fn is_dns_job(service: &Service) -> bool {
+    service.spec.labels.contains_key(VALUE_LABEL)
+}
+
 fn run_state(job: &Service) -> RunState {
     let run = job.job.as_ref().and_then(|job| job.runs.last());
     run.map_or(RunState::Failed, |run| run.state)

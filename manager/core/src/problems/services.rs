@@ -13,6 +13,7 @@ use model::{ServiceId, Timestamp};
 use super::findings::{Findings, is_near, limited, object, service_object};
 use super::observed::Observed;
 use super::slots::{CRASH_WINDOW, CRASHES, SlotLoop, SlotSurvey};
+use crate::certificates::is_dns_job;
 use crate::orchestrate::is_paused_by_failure;
 use crate::state::{State, stack_of_service};
 use crate::traffic::{ROUTE_WINDOW, RouteFigures};
@@ -49,8 +50,10 @@ pub(super) fn find(
     let now = observed.now;
     for service in state.services() {
         let spec = &service.spec;
-        let is_watched =
-            !service.is_stopped && !spec.labels.contains_key(ATTACHMENT_LABEL) && spec.one_off_of().is_none();
+        let is_watched = !service.is_stopped
+            && !spec.labels.contains_key(ATTACHMENT_LABEL)
+            && spec.one_off_of().is_none()
+            && !is_dns_job(service);
         let Some(survey) = surveys.get(&service.id).filter(|_| is_watched) else {
             continue;
         };

@@ -15,11 +15,16 @@ use crate::volumes::replication::{VolumeCondition, conditions};
 
 /// Time that a backup may take before its due time counts as missed.
 const BACKUP_TIME: Duration = Duration::from_secs(3600);
+/// Time that the nodes need to report to a new leader. Until then, a missing report ends no problem.
+const REPORT_TIME: Duration = Duration::from_secs(15);
 const INSPECT: &str = "inspect --cluster";
 
 /// Returns the number of volumes that were judged. Tasks that are not ready mount the volumes in `awaited`.
 pub(super) fn find(state: &State, observed: &Observed<'_>, awaited: &[&String], out: &mut Findings) -> usize {
-    if observed.volumes.is_none() {
+    if observed
+        .volumes
+        .is_none_or(|reports| observed.now.since(reports.since()) < REPORT_TIME)
+    {
         for kind in [
             K::VolumeUnavailable,
             K::StandbyDamaged,

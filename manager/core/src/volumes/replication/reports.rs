@@ -128,7 +128,7 @@ impl VolumeReports {
     }
 
     /// When the leadership began.
-    pub(super) fn since(&self) -> Timestamp {
+    pub(crate) fn since(&self) -> Timestamp {
         self.since
     }
 
