@@ -1,5 +1,7 @@
 //! The problems of the cluster, for `rswarm status` and the console.
 
+use model::Timestamp;
+use model::problem::ClusterProblem;
 use proto::control::{ListProblemsReply, ListProblemsRequest, ListedProblem};
 use proto::status::NO_LEADER;
 use tonic::Status;
@@ -28,15 +30,8 @@ pub async fn list<E: CallError>(client: &Client<E>, stack: Option<&str>) -> Resu
 
 /// The problem behind the error of a manager that finds no leader. Such a manager cannot check a token, so it sends no reply.
 fn without_leader(status: &Status) -> Option<ListedProblem> {
-    status.metadata().contains_key(NO_LEADER).then(|| ListedProblem {
-        kind: "no-leader".into(),
-        subject: "cluster".into(),
-        is_critical: true,
-        summary: "This manager finds no leader of the cluster".into(),
-        cause: status.message().into(),
-        command: "rswarm node ls".into(),
-        ..ListedProblem::default()
-    })
+    (status.metadata().contains_key(NO_LEADER))
+        .then(|| ClusterProblem::no_leader(status.message().into(), Timestamp(0)).into())
 }
 
 /// Returns `critical` or `warning`.

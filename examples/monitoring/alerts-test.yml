@@ -1,5 +1,5 @@
 # promtool test rules alerts-test.yml
-rule_files: [alerts.yml]
+rule_files: [alerts.yml, problems.yml]
 evaluation_interval: 1m
 tests:
   - name: a service is down if the leader wants tasks and has none
@@ -164,3 +164,24 @@ tests:
             exp_annotations:
               summary: A copy of bad has writes that its home lacks
               description: "Run: rswarm volume history bad"
+  - name: an open problem is one alert with any leader, and a missing list is another
+    interval: 1m
+    input_series:
+      - {series: 'rswarm_problems{instance="h1", severity="warning"}', values: 1 1 1 1 stale}
+      - {series: 'rswarm_problem_open{instance="h1", severity="warning", kind="node_down", subject="h3"}', values: 0 0 1 stale}
+      - {series: 'rswarm_problem_open{instance="h2", severity="warning", kind="node_down", subject="h3"}', values: _ _ _ 1 stale}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: Problem, exp_alerts: []}
+      - eval_time: 3m
+        alertname: Problem
+        exp_alerts:
+          - exp_labels: {severity: warning, kind: node_down, subject: h3}
+            exp_annotations: {summary: h3 has the problem node_down, description: "Run: rswarm status"}
+      - {eval_time: 3m, alertname: NoListOfProblems, exp_alerts: []}
+      - eval_time: 6m
+        alertname: NoListOfProblems
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: "The cluster has no leader, or Prometheus does not reach it"
+              description: "Run on a manager: rswarm status"

@@ -14,6 +14,7 @@ mod dependencies;
 mod health;
 mod ingress;
 mod job;
+mod listed_problem;
 mod object;
 mod options;
 mod plain;

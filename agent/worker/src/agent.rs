@@ -263,6 +263,7 @@ impl Agent {
             statuses,
             images: images.clone(),
             network: network.clone(),
+            ingress: tasks.ingress.clone(),
             usage: UsageMeter::new(runtime.clone()),
             volumes: volumes.clone().watch(),
             volume_store: volumes.clone(),

@@ -209,6 +209,18 @@ impl Ingress {
         self.parts.report.borrow().state.clone()
     }
 
+    /// Why the proxy does not serve; empty: it serves, or need not. `None` until it has the routes from a manager.
+    pub(crate) fn failure(&self) -> Option<String> {
+        let report = self.parts.report.borrow();
+        (report.generation > 0).then(|| match &report.state {
+            state if !state.is_wanted => String::new(),
+            state if state.pid.is_none() && state.problems.is_empty() => {
+                "the process of the proxy does not run".into()
+            }
+            state => state.problems.join("; "),
+        })
+    }
+
     /// Whether this node has routes.
     pub(crate) fn has_routes(&self) -> watch::Receiver<bool> {
         self.parts.has_routes.subscribe()

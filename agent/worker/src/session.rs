@@ -68,6 +68,7 @@ pub(crate) struct SessionContext {
     pub(crate) statuses: Arc<StatusQueue>,
     pub(crate) images: Arc<Images>,
     pub(crate) network: Arc<HostNetwork>,
+    pub(crate) ingress: crate::ingress::Ingress,
     pub(crate) usage: UsageMeter,
     /// The named volumes of this node. `None` until the agent has looked.
     pub(crate) volumes: watch::Receiver<Option<model::object::NodeVolumes>>,

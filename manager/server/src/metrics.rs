@@ -1,6 +1,7 @@
 //! The metrics of a manager. The names that begin with `swarm_` are those of Docker's Swarm, so that existing dashboards work.
 
 mod certificates;
+mod problems;
 mod services;
 mod volumes;
 
@@ -53,6 +54,9 @@ impl Manager {
         let state = log.read();
         add_state(registry, &state);
         services::add(registry, &state);
+        if let Some(present) = cluster.problems.present().filter(|_| !log.quorum_is_late()) {
+            problems::add(registry, &state, &present);
+        }
         if role.leader {
             certificates::add(registry, &state);
             volumes::add(registry, &state, &cluster.dispatcher.volumes.reports(), log.now());

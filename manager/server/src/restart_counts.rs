@@ -1,21 +1,48 @@
 //! Counts the restarts of each service. The state keeps only the last tasks of a slot, so the count follows the changes of the log.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use manager_core::Changes;
 use manager_core::orchestrate::ended_by_itself;
-use model::ServiceId;
 use model::object::{Object, SlotKey};
+use model::{ServiceId, Timestamp};
 use parking_lot::Mutex;
 
 /// The restarts of each existing service, since the start of this daemon.
 static SERVICES: Mutex<BTreeMap<ServiceId, ServiceRestarts>> = Mutex::new(BTreeMap::new());
 
+/// Time without a restart that ends a series.
+const SERIES_GAP: Duration = Duration::from_secs(15 * 60);
+
+/// Restarts that follow each other closely. The times are those of the log.
+#[derive(Clone, Copy)]
+pub(crate) struct RestartSeries {
+    pub(crate) count: u64,
+    pub(crate) first: Timestamp,
+    pub(crate) last: Timestamp,
+}
+
 #[derive(Default)]
 struct ServiceRestarts {
     count: u64,
+    series: Option<RestartSeries>,
     /// Slots whose task ended by itself and has no successor yet, each with the run of its job.
     ended: BTreeMap<SlotKey, u64>,
+}
+
+impl ServiceRestarts {
+    fn series_at(&self, now: Timestamp) -> Option<RestartSeries> {
+        self.series.filter(|series| now.since(series.last) < SERIES_GAP)
+    }
+
+    fn add(&mut self, last: Timestamp) {
+        let (count, first) = self
+            .series_at(last)
+            .map_or((1, last), |series| (series.count + 1, series.first));
+        self.series = Some(RestartSeries { count, first, last });
+        self.count += 1;
+    }
 }
 
 /// Counts the restarts in one log entry.
@@ -37,7 +64,7 @@ pub(crate) fn count(changes: &Changes) {
                 if let Some(restarts) = services.get_mut(&new.service)
                     && restarts.ended.remove(&new.slot) == Some(new.iteration)
                 {
-                    restarts.count += 1;
+                    restarts.add(new.meta.created_at);
                 }
             }
             (Some(Object::Service(removed)), None) => drop(services.remove(&removed.id)),
@@ -51,6 +78,14 @@ pub(crate) fn of(service: ServiceId) -> u64 {
     SERVICES.lock().get(&service).map_or(0, |restarts| restarts.count)
 }
 
+/// The series of restarts that have not ended.
+pub(crate) fn recent(now: Timestamp) -> Vec<(ServiceId, RestartSeries)> {
+    let services = SERVICES.lock();
+    (services.iter())
+        .filter_map(|(id, restarts)| Some((*id, restarts.series_at(now)?)))
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use manager_core::Change;
@@ -58,6 +93,17 @@ mod tests {
     use model::task_state::{DesiredState, TaskState};
 
     use super::*;
+
+    #[test]
+    fn a_quiet_time_ends_a_series_of_restarts() {
+        let mut restarts = ServiceRestarts::default();
+        for (minute, count, first) in [(1, 1, 1), (10, 2, 1), (20, 3, 1), (40, 1, 40)] {
+            let now = Timestamp(minute * 60_000);
+            restarts.add(now);
+            let series = restarts.series_at(now).unwrap();
+            assert_eq!((series.count, series.first.0 / 60_000), (count, first));
+        }
+    }
 
     #[test]
     fn a_task_that_died_with_its_host_is_no_restart() {

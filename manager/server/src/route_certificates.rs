@@ -1,7 +1,9 @@
 //! The state of the certificate of each route, for operators, their metrics and the admission of secrets. It contains no key.
 
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
+use manager_core::problems::{DEFAULT_CERTIFICATE, GivenCertificate};
 use manager_core::{State, certificates, routes};
 use model::SecretId;
 use model::object::{AcmeSettings, Secret};
@@ -11,6 +13,9 @@ use rustls::RootCertStore;
 
 use crate::chain_report::{ChainReport, ChainTrust, host_roots};
 use crate::clock::wall_clock;
+
+/// Time for which the list of problems keeps the findings about a secret. Each takes about a millisecond.
+const FINDINGS_KEPT: Duration = Duration::from_secs(300);
 
 /// Looks up certificates in one state. It reads each secret once, however many routes name it.
 pub(crate) struct RouteCertificates<'a> {
@@ -37,7 +42,7 @@ impl<'a> RouteCertificates<'a> {
             RouteTls::Auto => Some(issued(self.state, &route.host).unwrap_or_default()),
             RouteTls::Secret(name) => {
                 Some(self.given(name, &route.host).unwrap_or_else(|| RouteCertificate {
-                    error: format!("the secret {name} has no certificate that can be read"),
+                    error: unreadable(name),
                     ..RouteCertificate::default()
                 }))
             }
@@ -162,6 +167,49 @@ impl<'a> RouteCertificates<'a> {
             ..RouteCertificate::default()
         })
     }
+}
+
+/// Looks up the certificates from secrets in one state after another.
+#[derive(Default)]
+pub(crate) struct GivenCertificates {
+    reports: BTreeMap<SecretId, Result<ChainReport, String>>,
+    cleared: Option<Instant>,
+}
+
+impl GivenCertificates {
+    /// The certificates by their hosts.
+    pub(crate) fn of(&mut self, state: &State) -> BTreeMap<String, GivenCertificate> {
+        let mut all = RouteCertificates::new(state);
+        match self.cleared {
+            Some(at) if at.elapsed() < FINDINGS_KEPT => all.reports = std::mem::take(&mut self.reports),
+            _ => self.cleared = Some(Instant::now()),
+        }
+        let mut judge = |name: &str, host: &str| match all.given(name, host) {
+            Some(found) => GivenCertificate {
+                expires_at: model::Timestamp(found.expires_at_ms),
+                flaw: found.flaw,
+            },
+            None => GivenCertificate {
+                flaw: unreadable(name),
+                ..GivenCertificate::default()
+            },
+        };
+        let mut found = BTreeMap::new();
+        for route in state.services().flat_map(|service| &service.spec.routes) {
+            if let Some(name) = route.tls_secret() {
+                found.insert(route.host.clone(), judge(name, &route.host));
+            }
+        }
+        if let Some(name) = state.default_certificate() {
+            found.insert(DEFAULT_CERTIFICATE.to_owned(), judge(name, "*"));
+        }
+        self.reports = all.reports;
+        found
+    }
+}
+
+fn unreadable(secret: &str) -> String {
+    format!("the secret {secret} has no certificate that can be read")
 }
 
 /// The leader has judged such a certificate before it stored it.

@@ -245,6 +245,22 @@ impl Bed {
         }
     }
 
+    /// Waits until `status` with these arguments exits with `code`, and has `part` in its output.
+    pub(crate) fn status_is(&self, number: u8, arguments: &str, code: i32, part: &str) -> Outcome {
+        until(
+            &format!("status exits with {code} and says {part:?}"),
+            PATIENCE,
+            || {
+                let said = self.types(number, format!("status {arguments}").trim_end())?;
+                let text = said.all();
+                Ok((said.code == Some(code) && text.contains(part))
+                    .then_some(())
+                    .ok_or(text))
+            },
+        )
+        .map(drop)
+    }
+
     /// Types a read that must succeed without a quorum, with the warning that its answer is old.
     pub(crate) fn old(&self, number: u8, line: &str) -> Result<CommandOutput, Failed> {
         let said = self.types(number, line)?;

@@ -286,6 +286,7 @@ pub(crate) fn paused_managers_answer_nothing_stale(bed: &Bed) -> Outcome {
     let said = bed.refused(awake.number, "service scale -d a=3", "E_NO_QUORUM")?;
     within("two of three paused: refused after", said.took, NO_QUORUM)?;
     bed.old(awake.number, "service ls")?;
+    bed.status_is(awake.number, "", 2, "E_NO_QUORUM")?;
     leader.resume();
     one.resume();
     bed.settled(3, 0)?;

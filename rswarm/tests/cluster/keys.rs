@@ -69,10 +69,12 @@ pub(crate) fn autolock(bed: &Bed) -> Outcome {
     let key = bed.ok(1, "swarm unlock-key -q")?.trim().to_owned();
     let h2 = bed.host(2);
     equal("exit code of a daemon", h2.stop(), Some(0))?;
+    bed.status_is(2, "", 3, "no rswarm daemon answers")?;
     h2.start()?;
     for line in ["service ls", "node ls", "network create nowhere"] {
         bed.refused(2, line, "needs to be unlocked")?;
     }
+    bed.status_is(2, "", 3, "needs to be unlocked")?;
     bed.ok(1, "network create meanwhile")?;
     let disk = files(&h2.data().join("raft"))?;
     let unlock = |key: &str| h2.run_within(&["swarm", "unlock"], Some(&format!("{key}\n")), PATIENCE);

@@ -31,6 +31,9 @@ pub(crate) fn worker_lost(bed: &Bed) -> Outcome {
         began.elapsed(),
         ELSEWHERE,
     )?;
+    bed.status_is(1, "--format {{.Kind}}:{{.Subject}}", 1, "node_down:h3")?;
+    bed.status_is(1, "absent", 3, "stack absent not found")?;
+    bed.status_is(2, "", 3, "not a cluster manager")?;
     // Nobody can stop what runs there, nor ought it to stop by itself.
     equal("containers of h3", bed.containers(3, "web")?, old.clone())?;
     bed.hosts.heal()?;
@@ -40,6 +43,7 @@ pub(crate) fn worker_lost(bed: &Bed) -> Outcome {
     within("healed: the old task had ended after", began.elapsed(), PATIENCE)?;
     bed.settled(1, 2)?;
     let after = bed.runs(1, "web", 3)?;
+    bed.status_is(1, "", 0, "OK: no problems")?;
     let kept = |t: &&crate::bed::Task| t.node != "h3";
     let stayed = before.iter().filter(kept).filter(|t| after.contains(t)).count();
     equal(

@@ -200,6 +200,7 @@ pub(crate) fn prometheus_alerts_when_a_service_is_down(bed: &Bed) -> Outcome {
             "1",
         ),
         (r#"count(ALERTS{alertname="ServiceDown"})"#, "1"),
+        (r#"count(rswarm_problem_open{subject="checkout"})"#, "1"),
     ] {
         prometheus.finds(query, value)?;
     }

@@ -19,7 +19,7 @@ use tonic::Status;
 use tonic::transport::Channel;
 
 use super::{Manager, SessionContext};
-use crate::clock::boottime;
+use crate::clock::{self, boottime};
 use crate::manager_session::ManagerSession;
 use crate::random::random_share;
 
@@ -183,6 +183,9 @@ pub(super) async fn run(
             volumes: reported,
             usage: context.usage.take_news(),
             farewell: w::Farewell::None.into(),
+            // A heartbeat that waits behind others would make the clock look late.
+            wall_clock_ms: waiting.is_empty().then(|| clock::now().0),
+            proxy_failure: context.ingress.failure(),
         };
         let (mut client, connection) = (connections[turn].clone(), turn);
         waiting.push(Box::pin(async move {

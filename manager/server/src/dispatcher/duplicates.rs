@@ -23,7 +23,7 @@ const ACCEPT_LIMIT: Duration = Duration::from_millis(500);
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// Interval between two looks at the heartbeats.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// Time for which `rswarm info` names a refused copy.
+/// Time for which `rswarm info` and `rswarm status` name a refused copy.
 const NAMED_FOR: Duration = Duration::from_secs(3600);
 /// Maximum number of refused copies that `rswarm info` names.
 const NAMED_MAX: usize = 8;
@@ -33,8 +33,8 @@ const ACTIVE_FOR: Duration = Duration::from_secs(60);
 /// The daemons that this manager has kept out.
 #[derive(Default)]
 pub(crate) struct Duplicates {
-    /// The last refused copy of each node, with the time and the text of the refusal.
-    refused: Mutex<BTreeMap<NodeId, (Instant, String)>>,
+    /// The last refused copy of each node, with the time and the text of the refusal, and its address.
+    refused: Mutex<BTreeMap<NodeId, (Instant, String, String)>>,
     /// The last daemon of each node that had to try again and has not registered since, with the time.
     doubted: Mutex<BTreeMap<NodeId, (Instant, DaemonRun)>>,
     /// The run of the last daemon that might register, for each node.
@@ -95,8 +95,9 @@ impl Duplicates {
                     tracing::warn!("{refusal}");
                 }
                 let mut refused = self.refused.lock();
-                refused.retain(|_, (at, _)| at.elapsed() < NAMED_FOR);
-                refused.insert(node.id, (Instant::now(), refusal.clone()));
+                refused.retain(|_, (at, ..)| at.elapsed() < NAMED_FOR);
+                let address = format!("{:.80}", newcomer.address);
+                refused.insert(node.id, (Instant::now(), refusal.clone(), address));
                 Err(Status::already_exists(refusal))
             }
         }
@@ -119,15 +120,25 @@ impl Duplicates {
         let refused = self.refused.lock();
         refused
             .get(&node)
-            .is_some_and(|(at, _)| at.elapsed() < ACTIVE_FOR)
+            .is_some_and(|(at, ..)| at.elapsed() < ACTIVE_FOR)
+    }
+
+    /// The address of each copy that this manager has refused lately.
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
+        let refused = self.refused.lock();
+        let recent = refused.iter().filter(|(_, (at, ..))| at.elapsed() < NAMED_FOR);
+        recent
+            .map(|(node, (.., address))| (*node, address.clone()))
+            .collect()
     }
 
     /// Warnings about the copies that this manager has refused lately.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let refused = self.refused.lock();
-        let recent = refused.values().filter(|(at, _)| at.elapsed() < NAMED_FOR);
-        let warning =
-            |(at, refusal): &(Instant, String)| format!("{} min ago: {refusal}", at.elapsed().as_secs() / 60);
+        let recent = refused.values().filter(|(at, ..)| at.elapsed() < NAMED_FOR);
+        let warning = |(at, refusal, _): &(Instant, String, String)| {
+            format!("{} min ago: {refusal}", at.elapsed().as_secs() / 60)
+        };
         recent.take(NAMED_MAX).map(warning).collect()
     }
 }

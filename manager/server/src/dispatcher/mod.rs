@@ -15,6 +15,7 @@ mod host_probes;
 mod images;
 mod leader_change;
 mod lists;
+mod node_facts;
 mod node_status;
 mod node_stream;
 mod node_use;
@@ -39,6 +40,7 @@ use data_plane::DataPlaneReports;
 use descriptions::DescriptionReports;
 use duplicates::Duplicates;
 use images::ClusterImages;
+use node_facts::NodeFacts;
 use node_use::NodeUseReports;
 use task_reports::TaskReports;
 use task_usage::TaskUsageReports;
@@ -67,6 +69,7 @@ pub(crate) struct Dispatcher {
     pub(crate) data_plane: Arc<DataPlaneReports>,
     pub(crate) descriptions: Arc<DescriptionReports>,
     pub(crate) duplicates: Duplicates,
+    pub(crate) facts: NodeFacts,
     pub(crate) images: Arc<ClusterImages>,
     pub(crate) volumes: Arc<ClusterVolumes>,
 }
@@ -95,6 +98,7 @@ impl Dispatcher {
             data_plane: Arc::new(DataPlaneReports::new(log.clone(), sessions.clone())),
             descriptions: Arc::new(DescriptionReports::new(log.clone())),
             duplicates: Duplicates::default(),
+            facts: NodeFacts::default(),
             images: Arc::new(ClusterImages::new(log.clone(), sessions.clone())),
             volumes: Arc::new(ClusterVolumes::new(sessions.clone())),
             sessions,

@@ -32,6 +32,7 @@ use tokio::task::JoinSet;
 
 use crate::ca::{self, CaError};
 use crate::dispatcher::Dispatcher;
+use crate::leader::problem_loop::ProblemWatch;
 use crate::leader::write_queue::{WriteError, WriteQueue};
 use crate::leader::{certificates, control_loop, member_changes, notify_loop, traffic_loop, volume_loop};
 use crate::membership::{Membership, NEEDS_UNLOCKING, NOT_IN_CLUSTER};
@@ -186,7 +187,8 @@ struct LockedKeys {
 pub(crate) struct ManagedCluster {
     pub(crate) log: Arc<Log>,
     pub(crate) writer: Arc<WriteQueue>,
-    pub(crate) dispatcher: Dispatcher,
+    pub(crate) dispatcher: Arc<Dispatcher>,
+    pub(crate) problems: Arc<ProblemWatch>,
     pub(crate) logins: crate::oidc::LoginMemory,
     tasks: Mutex<JoinSet<()>>,
 }
@@ -536,6 +538,9 @@ impl Manager {
         let writer = Arc::new(WriteQueue::new(log.clone()));
         let mut tasks = JoinSet::new();
         let dispatcher = Dispatcher::new(log.clone(), self.shared.agent_is_starting.subscribe(), &mut tasks);
+        let dispatcher = Arc::new(dispatcher);
+        let problems = Arc::new(ProblemWatch::new(log.clone(), dispatcher.clone()));
+        tasks.spawn(problems.clone().run(writer.clone()));
         tasks.spawn(control_loop::run(writer.clone(), dispatcher.sessions.clone()));
         tasks.spawn(volume_loop::run(
             writer.clone(),
@@ -567,6 +572,7 @@ impl Manager {
             log,
             writer,
             dispatcher,
+            problems,
             logins: crate::oidc::LoginMemory::default(),
             tasks: Mutex::new(tasks),
         };

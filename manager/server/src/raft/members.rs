@@ -1,6 +1,6 @@
 //! The members of the Raft log: which of them answer, and how members are added and removed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use manager_core::members::{MemberChange, Membership};
@@ -105,7 +105,7 @@ impl Log {
                 .and_then(|all| all.get(id).copied().flatten());
             *id == self.id || matched.is_some_and(|at| at.index + LAG_MAX >= last)
         };
-        let members: std::collections::BTreeMap<u64, NodeId> = (membership.nodes())
+        let members: BTreeMap<u64, NodeId> = (membership.nodes())
             .filter_map(|(id, member)| Some((*id, parse_member(member)?.0)))
             .collect();
         Membership {
@@ -115,6 +115,17 @@ impl Log {
             members,
             leader: self.id,
         }
+    }
+
+    /// Returns the index of the last entry of this leader, and of the last one that each manager has confirmed to it.
+    pub(crate) fn matched(&self) -> (u64, BTreeMap<NodeId, u64>) {
+        let metrics = self.metrics();
+        let membership = metrics.membership_config.membership();
+        let each = (metrics.replication.iter().flatten()).filter_map(|(id, matched)| {
+            let (node, _) = parse_member(membership.get_node(id)?)?;
+            Some((node, matched.map_or(0, |at| at.index)))
+        });
+        (metrics.last_log_index.unwrap_or(0), each.collect())
     }
 
     /// Returns the other managers with the age of their last answer to this leader, which is [`Duration::MAX`] if there was none.

@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 
 use super::RpcResult;
 use super::stream_body::{self, Placeholder};
+use crate::clock::wall_clock;
 use crate::node::Manager;
 use crate::random::RandomIds;
 
@@ -57,8 +58,10 @@ impl Dispatcher for DispatcherRpc {
     async fn heartbeat(&self, request: Request<wire::HeartbeatRequest>) -> RpcResult<wire::HeartbeatReply> {
         let node = calling_node(&request)?;
         let request = request.get_ref();
-        let dispatcher = &self.manager.require_cluster()?.dispatcher;
+        let cluster = self.manager.require_cluster()?;
+        let dispatcher = &cluster.dispatcher;
         let period = dispatcher.sessions.heartbeat(node, &request.session)?;
+        dispatcher.facts.report(node, request, wall_clock());
         if let Some(unreached) = &request.unreached {
             dispatcher.data_plane.report(node, &unreached.nodes);
         }
@@ -67,6 +70,7 @@ impl Dispatcher for DispatcherRpc {
         }
         if let Some(usage) = &request.usage {
             dispatcher.usage.report_tasks(node, of_tasks(&usage.tasks));
+            (dispatcher.facts).report_memory(&cluster.log.read(), node, of_tasks(&usage.tasks));
         }
         if let Some(ports) = &request.ports_in_use {
             dispatcher

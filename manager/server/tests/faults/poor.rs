@@ -155,6 +155,8 @@ fn heartbeats_arrive_in_time_beside_large_messages_on_a_slow_line() {
             }
             let request = HeartbeatRequest {
                 farewell: 0,
+                wall_clock_ms: None,
+                proxy_failure: None,
                 used: None,
                 session: session.clone(),
                 unreached: None,
