@@ -23,7 +23,7 @@ const LATER_CALLS: &[(&str, Level)] = &[
     ("/rswarm.control.Follows/", Level::FOLLOW),
     ("/rswarm.control.Logins/", Level::ACCESS),
     ("/rswarm.control.Policies/", Level::ACCESS),
-    ("/rswarm.control.Problems/", Level::FOLLOW),
+    ("/rswarm.control.Problems/", Level::PROBLEMS),
     ("/rswarm.control.Receivers/", Level::NOTIFY),
     ("/rswarm.control.Tokens/", Level::ACCESS),
     ("/rswarm.control.Usage/", Level::ACCESS),

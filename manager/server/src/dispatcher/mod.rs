@@ -40,7 +40,7 @@ use data_plane::DataPlaneReports;
 use descriptions::DescriptionReports;
 use duplicates::Duplicates;
 use images::ClusterImages;
-use node_facts::NodeFacts;
+use node_facts::HeartbeatFacts;
 use node_use::NodeUseReports;
 use task_reports::TaskReports;
 use task_usage::TaskUsageReports;
@@ -69,7 +69,7 @@ pub(crate) struct Dispatcher {
     pub(crate) data_plane: Arc<DataPlaneReports>,
     pub(crate) descriptions: Arc<DescriptionReports>,
     pub(crate) duplicates: Duplicates,
-    pub(crate) facts: NodeFacts,
+    pub(crate) facts: HeartbeatFacts,
     pub(crate) images: Arc<ClusterImages>,
     pub(crate) volumes: Arc<ClusterVolumes>,
 }
@@ -98,7 +98,7 @@ impl Dispatcher {
             data_plane: Arc::new(DataPlaneReports::new(log.clone(), sessions.clone())),
             descriptions: Arc::new(DescriptionReports::new(log.clone())),
             duplicates: Duplicates::default(),
-            facts: NodeFacts::default(),
+            facts: HeartbeatFacts::default(),
             images: Arc::new(ClusterImages::new(log.clone(), sessions.clone())),
             volumes: Arc::new(ClusterVolumes::new(sessions.clone())),
             sessions,

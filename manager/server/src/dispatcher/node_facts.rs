@@ -14,7 +14,7 @@ const FAILURE_MAX: usize = 400;
 
 /// The facts that the nodes have reported to this leader.
 #[derive(Default)]
-pub(crate) struct NodeFacts(Mutex<BTreeMap<NodeId, FactsOfNode>>);
+pub(crate) struct HeartbeatFacts(Mutex<BTreeMap<NodeId, FactsOfNode>>);
 
 #[derive(Default)]
 struct FactsOfNode {
@@ -36,7 +36,7 @@ impl FactsOfNode {
     }
 }
 
-impl NodeFacts {
+impl HeartbeatFacts {
     /// Forgets everything, because another manager may have got the reports meanwhile.
     pub(crate) fn clear(&self) {
         self.0.lock().clear();
@@ -113,7 +113,7 @@ mod tests {
             ("a clock ahead", [Some(160_000), Some(160_002)], Some(60_000)),
             ("nonsense", [Some(u64::MAX), Some(0)], Some(-100_000)),
         ] {
-            let facts = NodeFacts::default();
+            let facts = HeartbeatFacts::default();
             for wall_clock_ms in sent {
                 let heartbeat = HeartbeatRequest {
                     wall_clock_ms,

@@ -196,18 +196,7 @@ impl ProblemWatch {
                 false => Some((node, lag)),
             }
         };
-        let own = self
-            .log
-            .connections()
-            .keychain()
-            .node()
-            .map(|node| (node, Duration::ZERO));
-        self.log
-            .silences()
-            .into_iter()
-            .filter_map(lag)
-            .chain(own)
-            .collect()
+        self.log.silences().into_iter().filter_map(lag).collect()
     }
 }
 
