@@ -371,7 +371,10 @@ classify! {
     control::ListedProblem { kind, subject, is_critical, summary, cause, since_ms, affected, more_affected, command }
     control::ProblemObject { kind, name, stack }
     control::RecentRestarts { service, count, first_ms, last_ms }
-    control::UsageHistoryReply { step_ms, first_ms, points }
+    control::UsageHistoryReply { step_ms, first_ms, points, deploys, canaries }
+    control::DeployMark { at_ms, service, revision }
+    control::CanaryFigures { canary, old }
+    control::SideFigures { requests, errors, unanswered, median_micros, p95_micros }
     control::UsagePoint { is_known, cpus, memory_bytes, requests_per_second, errors_per_second }
 }
 

@@ -73,10 +73,18 @@ pub fn judged_rollout(service: &Service) -> Option<RolloutKey> {
     is_judged.then_some(RolloutKey(service.spec_version, update.started_at))
 }
 
+/// The rollout of a service whose canaries wait for a decision, by the cluster or by a person.
+fn canary_rollout(service: &Service) -> Option<RolloutKey> {
+    let key = RolloutKey(service.spec_version, service.update.as_ref()?.started_at);
+    (!service.canary_split()?.is_aborted).then_some(key)
+}
+
 /// The trials of one leader.
 #[derive(Debug, Default)]
 pub struct Judge {
     trials: BTreeMap<ServiceId, (RolloutKey, Trial)>,
+    /// The requests of the canaries and of the old tasks, for people. Rollouts without a trial have them too.
+    sides: BTreeMap<ServiceId, (RolloutKey, [RequestCounts; 2])>,
 }
 
 impl Judge {
@@ -102,11 +110,23 @@ impl Judge {
                 && let Some(task) = traffic.known_canary.and_then(|task| state.task(task))
                 && task.service == *id
                 && service.is_canary(task)
-                && let Some(trial) = self.trial(state, service, now)
+                && let Some(rollout) = canary_rollout(service)
             {
-                trial.add(&traffic.old, &traffic.canary, now);
+                let mut sides = self.sides(service).cloned().unwrap_or_default();
+                sides[0].add(&traffic.canary);
+                sides[1].add(&traffic.old);
+                self.sides.insert(*id, (rollout, sides));
+                if let Some(trial) = self.trial(state, service, now) {
+                    trial.add(&traffic.old, &traffic.canary, now);
+                }
             }
         }
+    }
+
+    /// The requests of the canaries and of the old tasks in the present rollout; `None` if no node has reported any.
+    pub fn sides(&self, service: &Service) -> Option<&[RequestCounts; 2]> {
+        let (rollout, sides) = self.sides.get(&service.id)?;
+        (canary_rollout(service) == Some(*rollout)).then_some(sides)
     }
 
     /// The verdicts that must be written now. A verdict that could not be written comes again.
@@ -114,6 +134,11 @@ impl Judge {
         let rollout_of = |id: ServiceId| judged_rollout(state.service(id)?);
         self.trials
             .retain(|id, (rollout, _)| rollout_of(*id) == Some(*rollout));
+        self.sides.retain(|id, _| {
+            state
+                .service(*id)
+                .is_some_and(|service| canary_rollout(service).is_some())
+        });
         let rule = |service: &Service| {
             let rollout = judged_rollout(service)?;
             let trial = self.trial(state, service, now)?;

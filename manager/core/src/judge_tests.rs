@@ -315,6 +315,23 @@ fn an_aborted_canary_gets_no_more_requests_and_the_evidence_stays() {
 }
 
 #[test]
+fn both_sides_are_counted_also_when_a_person_decides() {
+    let mut web = Judged::new();
+    let counted = |web: &Judged| {
+        let [canary, old] = web.judge.sides(web.sim.web())?;
+        Some((canary.requests, canary.errors, old.requests))
+    };
+    web.serve(1, web.canary(), 10, 0);
+    web.sim.update(|spec| spec.update.judges_canaries = false);
+    web.update("c");
+    assert_eq!(counted(&web), None, "another rollout");
+    web.serve(9, web.canary(), 10, 1);
+    assert_eq!(counted(&web), Some((90, 9, 810)));
+    web.steer(Steer::Promote);
+    assert_eq!(counted(&web), None);
+}
+
+#[test]
 fn a_new_leader_promotes_only_after_a_whole_trial() {
     let mut web = Judged::new();
     web.serve(50, web.canary(), 10, 0);

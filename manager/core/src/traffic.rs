@@ -64,7 +64,15 @@ impl RequestCounts {
 
     /// The lowest bound that 95 % of the requests keep; `None` without requests.
     pub fn p95(&self) -> Option<Duration> {
-        let allowed = self.timed() / 20;
+        self.bound_with_slower(self.timed() / 20)
+    }
+
+    /// The lowest bound that half of the requests keep; `None` without requests.
+    pub fn median(&self) -> Option<Duration> {
+        self.bound_with_slower(self.timed() / 2)
+    }
+
+    fn bound_with_slower(&self, allowed: u64) -> Option<Duration> {
         (self.durations.keys().copied()).find(|bound| self.slower_than(*bound) <= allowed)
     }
 }

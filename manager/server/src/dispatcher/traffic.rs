@@ -62,6 +62,11 @@ impl TrafficReports {
         self.traffic.lock().routes(self.sessions.uptime())
     }
 
+    /// The requests of the canaries of a service, and of its old tasks.
+    pub(crate) fn canary_sides(&self, service: &model::object::Service) -> Option<[RequestCounts; 2]> {
+        self.judge.lock().sides(service).cloned()
+    }
+
     /// The verdicts about canaries that must be written now, and the services that should fall asleep.
     pub(crate) fn review(&self) -> (Vec<Ruling>, Vec<Idle>) {
         let (state, now) = (self.sessions.log.read(), self.sessions.uptime());

@@ -1,15 +1,19 @@
 //! The calls about the past use of services and nodes.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use manager_core::access::Sight;
+use manager_core::traffic::RequestCounts;
 use manager_core::usage::{SeriesId, UsageSpan};
 use manager_core::{Kind, Refusal, State};
+use model::Timestamp;
 use model::access::{Rights, Role};
-use model::object::{Key, Object};
+use model::object::{Key, Object, Service};
 use proto::control::usage_server::Usage;
 use proto::control::{
-    CopyUsageReply, CopyUsageRequest, UsageFrame, UsageHistoryReply, UsageHistoryRequest, UsagePoint,
+    CanaryFigures, CopyUsageReply, CopyUsageRequest, DeployMark, SideFigures, UsageFrame, UsageHistoryReply,
+    UsageHistoryRequest, UsagePoint,
 };
 use proto::types;
 use tonic::{Request, Response, Status};
@@ -22,6 +26,8 @@ use crate::node::Manager;
 
 /// A reply to another manager ends after this many values, which take 256 KiB.
 const COPIED_VALUES_MAX: usize = 16_384;
+/// Maximum number of deploys in a reply. More marks would hide a chart.
+const DEPLOYS_MAX: usize = 100;
 
 /// The service `Usage`.
 pub(crate) struct UsageRpc {
@@ -60,10 +66,22 @@ impl Usage for UsageRpc {
                 errors_per_second,
             }
         });
+        let state = cluster.log.read();
+        let services = state.services().map(|service| &**service);
+        let services = Vec::from_iter(services.filter(|service| is_wanted(SeriesId::of_service(service.id))));
+        let sides = (services
+            .first()
+            .filter(|_| request.kind() == types::Kind::Service))
+        .and_then(|service| cluster.dispatcher.traffic.canary_sides(service));
         Ok(Response::new(UsageHistoryReply {
             step_ms: span.step_ms(),
             first_ms: first.0,
             points: points.collect(),
+            deploys: deploys(&services, first),
+            canaries: sides.map(|[canary, old]| CanaryFigures {
+                canary: Some(side_figures(&canary)),
+                old: Some(side_figures(&old)),
+            }),
         }))
     }
 
@@ -82,6 +100,41 @@ impl Usage for UsageRpc {
         });
         let frames = frames.collect();
         Ok(Response::new(CopyUsageReply { frames }))
+    }
+}
+
+/// The revisions of these services since a time, the newest first.
+fn deploys(services: &[&Service], since: Timestamp) -> Vec<DeployMark> {
+    let mut marks = Vec::new();
+    for service in services {
+        let earlier = service
+            .history
+            .iter()
+            .map(|revision| (revision.origin.at, revision.number));
+        let present = service
+            .origin
+            .as_ref()
+            .map(|origin| (origin.at, service.spec_version));
+        let recent = earlier.chain(present).filter(|(at, _)| *at >= since);
+        marks.extend(recent.map(|(at, revision)| DeployMark {
+            at_ms: at.0,
+            service: service.spec.name.clone(),
+            revision,
+        }));
+    }
+    marks.sort_unstable_by_key(|mark| std::cmp::Reverse(mark.at_ms));
+    marks.truncate(DEPLOYS_MAX);
+    marks
+}
+
+fn side_figures(counts: &RequestCounts) -> SideFigures {
+    let micros = |time: Duration| u64::try_from(time.as_micros()).unwrap_or(u64::MAX);
+    SideFigures {
+        requests: counts.requests,
+        errors: counts.errors,
+        unanswered: counts.unanswered,
+        median_micros: counts.median().map(micros),
+        p95_micros: counts.p95().map(micros),
     }
 }
 
