@@ -7,6 +7,9 @@ const RETRY_MAX = 5000;
 const SILENCE_MAX = 25000;
 /** The wait after a key in a search field before the list is asked for, in milliseconds. */
 const TYPING_PAUSE = 120;
+/** A chart names the deploys within this many pixels of the pointer, and at most so many. */
+const DEPLOY_REACH = 6;
+const DEPLOYS_NAMED = 5;
 
 /** @typedef {{createHTML(html: string): string}} Policy */
 const { trustedTypes } = /** @type {{trustedTypes?: {createPolicy(name: string, rules: Policy): Policy}}} */ (
@@ -17,12 +20,28 @@ const rules = { createHTML: (html) => html };
 const policy = trustedTypes?.createPolicy("page", rules) ?? rules;
 
 /**
+ * Gives each cell but the first of a row its heading, which a phone shows beside it.
+ * @param {ParentNode} root
+ */
+function labelCells(root) {
+  for (const table of root.querySelectorAll("table")) {
+    const headings = [...table.querySelectorAll("th")].map((heading) => heading.textContent);
+    for (const cell of table.querySelectorAll("td")) {
+      if (cell.cellIndex > 0) cell.setAttribute("data-th", headings[cell.cellIndex] ?? "");
+    }
+  }
+}
+
+labelCells(document);
+
+/**
  * Turns HTML into nodes. It must come from our server, which has escaped every text in it.
  * @param {string} html
  */
 export function parse(html) {
   const template = document.createElement("template");
   template.innerHTML = policy.createHTML(html);
+  labelCells(template.content);
   return template.content;
 }
 
@@ -209,15 +228,68 @@ function closePopups(except) {
   }
 }
 
+// These two stand outside the live parts, so that an update leaves them alone.
+const tip = Object.assign(document.createElement("div"), { id: "tip", hidden: true });
+const ruler = Object.assign(document.createElement("div"), { id: "ruler", hidden: true });
+document.body.append(tip, ruler);
+
 /**
- * Copies the command beside a button.
+ * Shows a text above a place in the window.
+ * @param {string} text
+ * @param {number} x
+ * @param {number} y
+ */
+function showTip(text, x, y) {
+  tip.textContent = text;
+  tip.hidden = false;
+  tip.style.left = `${Math.max(4, Math.min(x - tip.offsetWidth / 2, document.body.clientWidth - tip.offsetWidth - 4))}px`;
+  tip.style.top = `${Math.max(4, y - tip.offsetHeight - 4)}px`;
+}
+
+function hideTip() {
+  tip.hidden = ruler.hidden = true;
+}
+
+/**
+ * Shows the time, the value and the deploys of the point of a chart that is nearest to the pointer.
+ * @param {PointerEvent} event
+ */
+function pointAt({ target, clientX }) {
+  if (!(target instanceof Element) || target.closest("[data-copy]")) return;
+  const [plot, charts] = [target.closest("[data-values]"), target.closest(".charts")];
+  if (!plot || !charts) return hideTip();
+  const values = (plot.getAttribute("data-values") ?? "").split("|");
+  const { left, top, width, height } = plot.getBoundingClientRect();
+  const step = width / values.length;
+  const index = Math.min(values.length - 1, Math.round((clientX - left) / step));
+  const at = new Date(Number(charts.getAttribute("data-first")) + index * Number(charts.getAttribute("data-step")));
+  const near = [...plot.querySelectorAll(".deploy")].filter((mark) => Math.abs(Number(mark.getAttribute("x1")) - index) * step < DEPLOY_REACH);
+  const lines = [`${values[index] || "No figure"} at ${at.toLocaleTimeString()}`, ...near.slice(0, DEPLOYS_NAMED).map((mark) => mark.textContent)];
+  if (near.length > DEPLOYS_NAMED) lines.push(`and ${near.length - DEPLOYS_NAMED} more`);
+  showTip(lines.join("\n"), left + index * step, top);
+  Object.assign(ruler.style, { left: `${left + index * step}px`, top: `${top}px`, height: `${height}px` });
+  ruler.hidden = false;
+}
+
+document.addEventListener("pointermove", pointAt);
+document.addEventListener("pointerdown", pointAt);
+document.addEventListener("scroll", hideTip);
+document.addEventListener("keydown", hideTip);
+
+/**
+ * Copies the command in or beside a button.
  * @param {Element} button
  */
 async function copy(button) {
-  const code = button.parentElement?.querySelector("code");
+  const code = button.querySelector("code") ?? button.parentElement?.querySelector("code");
   if (!code) return;
   getSelection()?.selectAllChildren(code);
   await navigator.clipboard.writeText(code.textContent ?? "");
+  if (button.contains(code)) {
+    const { left, top } = button.getBoundingClientRect();
+    showTip("Copied", left, top);
+    return;
+  }
   button.textContent = "Copied";
   setTimeout(() => (button.textContent = "Copy"), 1500);
 }
@@ -226,7 +298,8 @@ document.addEventListener("click", (event) => {
   if (!(event.target instanceof Element)) return;
   closePopups(event.target.closest("details.action"));
   // Without the clipboard, the command is at least selected.
-  if (event.target.matches("[data-copy]")) copy(event.target).catch(() => {});
+  const button = event.target.closest("[data-copy]");
+  if (button) copy(button).catch(() => {});
   const link = event.target.closest("a");
   if (live && link?.hasAttribute("data-in-place") && !(event.ctrlKey || event.metaKey || event.shiftKey)) {
     event.preventDefault();

@@ -11,6 +11,8 @@ const CHARACTERS_MAX = 500_000;
 /** Maximum number of marked matches in a row. */
 const MARKS_MAX = 20;
 const RETRY_MS = 2000;
+/** The angle between the hues of two tasks, in degrees. Hues lie between 70 and 340, because red means an error. */
+const HUE_STEP = 103;
 
 const box = byId("log", HTMLElement);
 const state = byId("log-state", HTMLElement);
@@ -29,7 +31,9 @@ let position = "0";
 let isFollowing = true;
 let isDrawDue = false;
 let nextDraw = 0;
-let hasEnded = false;
+let hasEnded = box.hidden;
+/** @type {Map<string, number>} */
+const hues = new Map();
 /** @type {EventSource | undefined} */
 let source;
 
@@ -66,6 +70,9 @@ function row(line) {
   if (search) mark(text);
   if (line.cut) text.append(element("em", "", " … the rest of this long line is not shown"));
   const made = element("div", line.stderr ? "log-line log-stderr" : "log-line", time, task, text);
+  if (hues.size > ROWS_MAX) hues.clear();
+  if (!hues.has(line.task)) hues.set(line.task, 70 + ((190 + hues.size * HUE_STEP) % 270));
+  made.style.setProperty("--hue", String(hues.get(line.task)));
   if (line.stderr) made.title = "Standard error";
   return made;
 }
@@ -83,7 +90,7 @@ function draw() {
   const waiting = skipped + queue.length;
   follow.textContent = waiting ? `Follow (${waiting.toLocaleString()} new)` : "Follow";
   if (!isFollowing || !queue.length) return;
-  if (skipped) queue.unshift(`${skipped.toLocaleString()} lines are left out here. A search finds them.`);
+  if (skipped) queue.unshift(`${skipped.toLocaleString()} lines are left out here. A search finds them, and the download has them.`);
   const rows = queue.map(row);
   [queue, skipped] = [[], 0];
   characters += rows.reduce((sum, made) => sum + made.textContent.length, 0);
@@ -147,5 +154,16 @@ follow.addEventListener("click", () => {
   box.focus();
 });
 form.addEventListener("change", (event) => event.target instanceof HTMLSelectElement && form.requestSubmit());
+// Lines show the time of the browser, so a time without a zone means that too. The URL gets UTC, so that it can be shared.
+form.addEventListener("formdata", ({ formData }) => {
+  for (const name of ["since", "until"]) {
+    const text = String(formData.get(name)).trim();
+    const [, day, time] = /^(\d{4}-\d\d-\d\d)?[T ]?(\d?\d:\d\d(?::\d\d)?)?$/.exec(text) ?? [];
+    if (!day && !time) continue;
+    // Swedish dates have the form of ISO 8601.
+    const at = new Date(`${day ?? new Date().toLocaleDateString("sv")}T${(time ?? "0:00").replace(/^\d:/, "0$&")}`);
+    if (!Number.isNaN(at.getTime())) formData.set(name, at.toISOString().replace(".000", ""));
+  }
+});
 document.addEventListener("visibilitychange", connect);
 connect();

@@ -6,11 +6,15 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::Router;
+use axum::body::Body;
 use axum::extract::{Path, Query};
+use axum::http::StatusCode;
+use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use client::logs::{Follower, LogItem, SOON, Subject};
+use client::logs::{Follower, LogItem, SOON, SORTED, Subject};
+use client::time::now_ns;
 use maud::{Markup, html};
 use model::access::Role;
 use proto::host::LogsRequest;
@@ -19,6 +23,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::error::PageError;
 use crate::pages;
+use crate::view::actions::quoted;
 use crate::view::layout::{self, Section};
 use crate::view::{self, parts};
 use crate::visit::Visit;
@@ -34,6 +39,8 @@ const SEARCH_MAX: usize = 200;
 const BATCH_PAUSE: Duration = Duration::from_millis(200);
 /// Maximum number of lines that are read for one batch. A faster log waits on its node, and takes no more of this CPU.
 const READ_MAX: usize = 10_000;
+/// A download is sent in pieces of about this many bytes.
+const PIECE_BYTES: usize = 32 << 10;
 
 /// The query of a page, and of its stream.
 #[derive(Default, Deserialize)]
@@ -43,6 +50,11 @@ struct LogQuery {
     q: String,
     /// Only the lines of `stdout` or `stderr`.
     only: String,
+    /// Only lines from and up to these times, as the command line writes them; empty: no limit.
+    since: String,
+    until: String,
+    /// Asks for all chosen lines as a file.
+    download: bool,
     /// Asks for the stream. The page has the lines up to this time, in nanoseconds since 1970; 0: none.
     after: Option<u64>,
 }
@@ -60,9 +72,15 @@ async fn of_service(
     Query(query): Query<LogQuery>,
 ) -> Result<Response, PageError> {
     let service = visit.daemon.service(&name).await?;
+    let subject = Subject {
+        service: service.id,
+        task: None,
+    };
+    if query.download {
+        return download(&visit, subject, &query, &service.spec.name).await;
+    }
     if let Some(after) = query.after {
-        let (service, task) = (service.id, None);
-        return stream(&visit, Subject { service, task }, &query, after).await;
+        return stream(&visit, subject, &query, after).await;
     }
     let object = model::object::Object::Service(service.clone());
     let may_read = visit.rights.has(Role::Operate, object.stack());
@@ -80,9 +98,15 @@ async fn of_task(
     Query(query): Query<LogQuery>,
 ) -> Result<Response, PageError> {
     let task = pages::task(&visit.daemon, &id).await?;
+    let subject = Subject {
+        service: task.service,
+        task: Some(task.id),
+    };
+    if query.download {
+        return download(&visit, subject, &query, &task.name()).await;
+    }
     if let Some(after) = query.after {
-        let (service, task) = (task.service, Some(task.id));
-        return stream(&visit, Subject { service, task }, &query, after).await;
+        return stream(&visit, subject, &query, after).await;
     }
     let stack = pages::stack_of_task(&visit.daemon, &task).await;
     let may_read = visit.rights.has(Role::Operate, stack.as_deref());
@@ -98,6 +122,65 @@ impl LogQuery {
     fn search(&self) -> String {
         self.q.chars().take(SEARCH_MAX).collect()
     }
+
+    /// The request for all chosen lines that exist.
+    fn request(&self, now_ns: u64) -> Result<LogsRequest, PageError> {
+        let refused = |why: String| PageError::new(StatusCode::BAD_REQUEST, why);
+        let time = |text: &str| match text.trim() {
+            "" => Ok(0),
+            text => (client::time::parse(text, now_ns).map(|ns| ns.max(1)))
+                .map_err(|why| refused(why.to_string())),
+        };
+        let (since_ns, until_ns) = (time(&self.since)?, time(&self.until)?);
+        if (1..since_ns).contains(&until_ns) {
+            return Err(refused(
+                "The end is before the beginning: swap the two times.".into(),
+            ));
+        }
+        // Codes of colours may stand between the words of a line. So nodes look for one word, and the collector for the whole text.
+        let search = self.search();
+        let word = search
+            .split(|c: char| !c.is_ascii_alphanumeric())
+            .max_by_key(|word| word.len());
+        Ok(LogsRequest {
+            since_ns,
+            until_ns,
+            no_stdout: self.only == "stderr",
+            no_stderr: self.only == "stdout",
+            grep: word.unwrap_or_default().into(),
+            ignore_case: true,
+            ..LogsRequest::default()
+        })
+    }
+
+    /// The command with the same times and the same search.
+    fn command(&self, subject: &str) -> String {
+        let mut pattern = String::from(if self.q.is_empty() { "" } else { "(?i)" });
+        for sign in self.search().chars() {
+            pattern.extend(r"\.+*?()|[]{}^$".contains(sign).then_some('\\'));
+            pattern.push(sign);
+        }
+        let mut options = Vec::new();
+        for (name, value) in [
+            ("since", self.since.trim()),
+            ("until", self.until.trim()),
+            ("grep", pattern.as_str()),
+        ] {
+            options.extend((!value.is_empty()).then(|| format!("--{name}={}", quoted(value))));
+        }
+        if options.is_empty() {
+            options.push(format!("--tail {TAIL}"));
+        }
+        let follow = if self.until.trim().is_empty() {
+            " --follow"
+        } else {
+            ""
+        };
+        format!(
+            "rswarm service logs{follow} --timestamps {} {subject}",
+            options.join(" ")
+        )
+    }
 }
 
 /// The form and the empty box that `logs.js` fills.
@@ -108,16 +191,21 @@ fn viewer(query: &LogQuery, subject: &str, may_read: bool) -> Markup {
     }
     let search = query.search();
     let stream = format!(
-        "?q={}&only={}",
+        "?q={}&only={}&since={}&until={}",
         parts::encoded(&search),
-        parts::encoded(&query.only)
+        parts::encoded(&query.only),
+        parts::encoded(&query.since),
+        parts::encoded(&query.until)
     );
     let outputs = [
         ("", "Both outputs"),
         ("stdout", "Standard output"),
         ("stderr", "Standard error"),
     ];
-    let nothing = if search.is_empty() {
+    let mistake = query.request(now_ns()).err();
+    let nothing = if !query.until.is_empty() {
+        "No line matches in this time."
+    } else if search.is_empty() {
         "No lines yet. New lines appear here."
     } else {
         "No line has this text yet."
@@ -131,17 +219,34 @@ fn viewer(query: &LogQuery, subject: &str, may_read: bool) -> Markup {
                     option value=(value) selected[query.only == value] { (name) }
                 }
             }
+            input.log-time name="since" value=(query.since) placeholder="Since: 15m, 14:30" aria-label="Since";
+            input.log-time name="until" value=(query.until) placeholder="Until: now" aria-label="Until";
             button { "Search" }
-            span #log-state .muted role="status" { "Connecting…" }
+            button name="download" value="true" { "Download" }
+            span #log-state .muted role="status" { @if mistake.is_none() { "Connecting…" } }
             button #log-follow .primary type="button" hidden { "Follow" }
         }
-        #log .tool-screen tabindex="0" role="region" aria-label="Lines of the log" data-stream=(stream) data-search=(search) data-empty=(nothing) {}
-        @if !search.is_empty() {
-            p.muted { "The search reads the last " (SEARCH_TAIL / 1000) ",000 lines of each task, and all new ones." }
-        }
-        (parts::command(&format!("rswarm service logs --follow --timestamps --tail {TAIL} {subject}")))
+        @if let Some(mistake) = &mistake { (parts::notice(parts::Tone::Bad, parts::sentence(&mistake.message))) }
+        #log .tool-screen hidden[mistake.is_some()] tabindex="0" role="region" aria-label="Lines of the log" data-stream=(stream) data-search=(search) data-empty=(nothing) {}
+        (parts::command(&query.command(subject)))
         (parts::script("logs.js"))
     }
+}
+
+/// The request for the chosen lines, also those of forgotten tasks. Unless all nodes are known to search, the collector does it alone.
+async fn node_request(visit: &Visit, subject: Subject, query: &LogQuery) -> Result<LogsRequest, PageError> {
+    let mut request = query.request(now_ns())?;
+    request.kept_of = subject.kept_of();
+    if !request.grep.is_empty()
+        && !visit
+            .daemon
+            .cluster()
+            .await
+            .is_ok_and(|cluster| cluster.level >= model::Level::LOG_SEARCH)
+    {
+        request.grep.clear();
+    }
+    Ok(request)
 }
 
 /// Sends batches of lines. The last event is `end` after the last line, or `lost` if another attempt may get further.
@@ -151,17 +256,26 @@ async fn stream(
     query: &LogQuery,
     after: u64,
 ) -> Result<Response, PageError> {
-    let is_beginning = after == 0 && query.q.is_empty();
+    let mut chosen = node_request(visit, subject, query).await?;
+    let is_plain = query.q.is_empty() && chosen.since_ns == 0 && chosen.until_ns == 0;
+    if is_plain {
+        // The kept logs of forgotten tasks cost a call to every node.
+        chosen.kept_of.clear();
+    }
+    let is_beginning = after == 0 && is_plain;
     let request = LogsRequest {
         tail: Some(if is_beginning { TAIL } else { SEARCH_TAIL }),
-        since_ns: after.saturating_add((after > 0).into()),
-        follow: true,
-        no_stdout: query.only == "stderr",
-        no_stderr: query.only == "stdout",
-        ..LogsRequest::default()
+        since_ns: if after > 0 {
+            after.saturating_add(1)
+        } else {
+            chosen.since_ns
+        },
+        follow: chosen.until_ns == 0,
+        ..chosen
     };
+    let patience = if request.follow { SOON } else { SORTED };
     let reader = LogReader {
-        follower: Follower::open(&visit.daemon, subject, request, SOON).await?,
+        follower: Follower::open(&visit.daemon, subject, request, patience).await?,
         collector: LogCollector::new(&query.search(), after),
         next_batch: Instant::now(),
     };
@@ -179,6 +293,29 @@ async fn stream(
     Ok(Sse::new(events).keep_alive(KeepAlive::default()).into_response())
 }
 
+/// Sends all chosen lines as a file. An error breaks the transfer off, so that the browser does not take a part for the whole.
+async fn download(
+    visit: &Visit,
+    subject: Subject,
+    query: &LogQuery,
+    name: &str,
+) -> Result<Response, PageError> {
+    let request = node_request(visit, subject, query).await?;
+    let follower = Follower::open(&visit.daemon, subject, request, SORTED).await?;
+    let reader = LogReader {
+        follower,
+        collector: LogCollector::new(&query.search(), 0),
+        next_batch: Instant::now(),
+    };
+    let body = Body::from_stream(futures::stream::try_unfold(reader, LogReader::file_piece));
+    let file = format!("attachment; filename=\"{}.log\"", parts::encoded(name));
+    let headers = [
+        (CONTENT_TYPE, "text/plain; charset=utf-8"),
+        (CONTENT_DISPOSITION, file.as_str()),
+    ];
+    Ok((headers, body).into_response())
+}
+
 fn event(name: &str, data: &impl serde::Serialize) -> Event {
     (Event::default().event(name)).data(serde_json::to_string(data).unwrap_or_default())
 }
@@ -190,6 +327,17 @@ struct LogReader {
 }
 
 impl LogReader {
+    /// Reads the next piece of a download; absent at its end.
+    async fn file_piece(mut self) -> Result<Option<(String, Self)>, PageError> {
+        let mut piece = String::new();
+        while piece.len() < PIECE_BYTES
+            && let Some(item) = self.follower.next().await?
+        {
+            piece += &self.collector.file_text(item);
+        }
+        Ok((!piece.is_empty()).then_some((piece, self)))
+    }
+
     /// Reads lines until a batch is due. Returns the last event if no further lines will come.
     async fn collect(&mut self) -> Option<Event> {
         for _ in 0..READ_MAX {
@@ -209,5 +357,31 @@ impl LogReader {
         sleep_until(self.next_batch).await;
         self.next_batch = Instant::now() + BATCH_PAUSE;
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_and_the_search_reach_the_nodes_and_the_command() {
+        let query = |since: &str, until: &str| LogQuery {
+            q: "GET /orders?".into(),
+            since: since.into(),
+            until: until.into(),
+            ..LogQuery::default()
+        };
+        let now = 9_000_000_000;
+        let request = query("5s", "1s").request(now).unwrap();
+        assert_eq!(
+            (request.since_ns, request.until_ns, &*request.grep),
+            (4_000_000_000, 8_000_000_000, "orders")
+        );
+        assert!(query("1s", "5s").request(now).is_err() && query("soon", "").request(now).is_err());
+        assert_eq!(
+            query("", "1s").command("web"),
+            r"rswarm service logs --timestamps --until=1s --grep='(?i)GET /orders\?' web"
+        );
     }
 }

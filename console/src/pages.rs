@@ -1,6 +1,7 @@
 //! The pages that show the cluster. Each reads from the daemon, and leaves the HTML to `view`.
 
 mod belongings;
+mod crashes;
 mod lists;
 mod objects;
 mod overview;
@@ -27,6 +28,7 @@ pub(crate) fn routes() -> Router {
         .route("/", get(overview::page))
         .route("/stacks", get(lists::stacks))
         .route("/stacks/{name}", get(objects::stack))
+        .route("/stacks/{name}/revisions/{number}", get(objects::stack_revision))
         .route("/services", get(lists::services))
         .route("/services/{name}", get(service::overview))
         .route("/services/{name}/tasks", get(service::tasks))

@@ -72,6 +72,14 @@ pub(crate) fn read(text: &str) -> Vec<StyledRun> {
     line
 }
 
+/// Returns one line without its colours and control characters.
+pub(crate) fn plain(line: &[u8]) -> String {
+    read(&String::from_utf8_lossy(line))
+        .into_iter()
+        .map(|run| run.0)
+        .collect()
+}
+
 fn without_first(text: &str) -> &str {
     text.strip_prefix(|c: char| c.is_ascii_graphic()).unwrap_or(text)
 }

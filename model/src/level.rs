@@ -142,6 +142,8 @@ impl Level {
     pub const ONE_OFFS: Self = Self(6);
     /// Lowest level at which standbys and backups are verified on request, or by a setting. An older agent would take a snapshot instead.
     pub const VERIFY: Self = Self(6);
+    /// All nodes apply the pattern of a request for logs.
+    pub const LOG_SEARCH: Self = Self(6);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(6);
 

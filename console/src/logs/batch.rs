@@ -85,6 +85,30 @@ impl LogCollector {
         }
     }
 
+    fn is_wanted(&self, entry: &LogEntry) -> bool {
+        self.search.is_empty() || styled::plain(&entry.line).to_lowercase().contains(&self.search)
+    }
+
+    /// Returns the text that an item adds to a downloaded file, and keeps no line.
+    pub(super) fn file_text(&mut self, item: LogItem) -> String {
+        match item {
+            LogItem::Line(_, entry) if self.is_wanted(&entry) => {
+                let name = self.names.get(&entry.task).unwrap_or(&entry.task);
+                format!(
+                    "{} {name} | {}\n",
+                    client::time::rfc3339(entry.time_ns),
+                    styled::plain(&entry.line)
+                )
+            }
+            LogItem::Line(..) => String::new(),
+            LogItem::Warning(text) => format!("Warning: {text}\n"),
+            other => {
+                self.add(other);
+                String::new()
+            }
+        }
+    }
+
     fn add_line(&mut self, mut entry: LogEntry) {
         self.position = self.position.max(entry.time_ns);
         let goes_on = entry.line.len() > LINE_MAX && !entry.line.ends_with(b"\n");
@@ -95,12 +119,8 @@ impl LogCollector {
             }
             return;
         }
-        if !self.search.is_empty() {
-            let runs = styled::read(&String::from_utf8_lossy(&entry.line));
-            let plain: String = runs.into_iter().map(|run| run.0).collect();
-            if !plain.to_lowercase().contains(&self.search) {
-                return;
-            }
+        if !self.is_wanted(&entry) {
+            return;
         }
         if goes_on {
             self.inside_line.insert(output());

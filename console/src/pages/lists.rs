@@ -91,7 +91,12 @@ pub(super) async fn routes(visit: Visit, query: PageQuery) -> Response {
             (command("rswarm service update --route-add shop.example.com shop_web"))
         };
         let (rows, none) = (lists::routes(&list.rows, now()), empty("No routes yet", help));
-        Ok(lists::page("Routes", &query, &list, rows, none))
+        let mut parts = lists::page("Routes", &query, &list, rows, none);
+        parts.insert(
+            1,
+            ("problems", reads::problems_of(&visit.daemon, "route", None).await),
+        );
+        Ok(parts)
     })
     .await
 }
@@ -109,13 +114,15 @@ pub(super) async fn volumes(visit: Visit, query: PageQuery) -> Response {
             "No volumes yet",
             html! { p { "A volume appears here when a service mounts it by its name." } },
         );
-        Ok(lists::page(
-            "Volumes",
-            &query,
-            &list,
-            view::volumes::list(&list.rows),
-            none,
-        ))
+        let mut parts = lists::page("Volumes", &query, &list, view::volumes::list(&list.rows), none);
+        parts.insert(
+            1,
+            (
+                "problems",
+                reads::problems_of(&visit.daemon, "volume", None).await,
+            ),
+        );
+        Ok(parts)
     })
     .await
 }

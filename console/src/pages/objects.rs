@@ -1,10 +1,11 @@
 //! The pages of one stack, one task and one node.
 
 use axum::extract::Path;
-use axum::response::Response;
+use axum::response::{Html, Response};
 use client::time::now;
 use maud::html;
-use proto::control::StackHistoryRequest;
+use model::object::Object;
+use proto::control::{CompareStackRequest, StackHistoryRequest, StackPoint, stack_point};
 use proto::types::Kind;
 
 use super::belongings;
@@ -12,10 +13,10 @@ use super::reads::{self, optional};
 use crate::error::PageError;
 use crate::live::LivePage;
 use crate::view::health::host_names;
-use crate::view::layout::Section;
+use crate::view::layout::{self, Section};
 use crate::view::paging::{PAGE_ROWS, PageQuery, pager};
 use crate::view::parts::card;
-use crate::view::{chart, lists, node, stack, task};
+use crate::view::{chart, lists, node, revisions, stack, task};
 use crate::visit::Visit;
 
 pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQuery) -> Response {
@@ -38,6 +39,7 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
         let list = html! { @if services.total > 0 { (card("Services", lists::services(&services.rows))) (pager(&query, services.total)) } };
         Ok(vec![
             ("head", stack::head(&name, &services.rows, &visit.rights)),
+            ("problems", reads::problems_of(daemon, "stack", Some(&name)).await),
             ("origin", stack::origin(&history, followed.as_ref(), now())),
             ("services", list),
             ("routes", routes),
@@ -47,6 +49,27 @@ pub(super) async fn stack(visit: Visit, Path(name): Path<String>, query: PageQue
         ])
     })
     .await
+}
+
+pub(super) async fn stack_revision(
+    visit: Visit,
+    Path((name, number)): Path<(String, u64)>,
+) -> Result<Html<String>, PageError> {
+    let title = format!("Revision {number} of {name}");
+    let point = Some(stack_point::Point::Revision(number));
+    let request = CompareStackRequest {
+        namespace: name,
+        point: Some(StackPoint { point }),
+        with_present: false,
+    };
+    let reply = visit.daemon.control().compare_stack(request).await?.into_inner();
+    let mut objects = Vec::new();
+    for versions in reply.objects {
+        let before = versions.before.map(Object::try_from).transpose()?;
+        objects.push([before, versions.after.map(Object::try_from).transpose()?]);
+    }
+    let content = revisions::differences(&reply.revision.unwrap_or_default(), &objects, now());
+    Ok(layout::page(&visit, Section::Stacks, &title, content))
 }
 
 pub(super) async fn task(visit: Visit, Path(id): Path<String>) -> Response {
@@ -85,7 +108,11 @@ pub(super) async fn node(visit: Visit, Path(reference): Path<String>, query: Pag
             let listed = (nodes.iter().find(|(node, _)| node.id.to_string() == id))
                 .ok_or_else(|| PageError::not_found("The node has left the cluster."))?;
             Ok(vec![
-                ("head", node::head(listed, &nodes, &visit.rights)),
+                ("head", node::head(listed, &visit.rights)),
+                (
+                    "problems",
+                    reads::problems_of(daemon, "node", Some(&listed.0.description.hostname)).await,
+                ),
                 ("details", node::details(listed, now())),
                 ("charts", chart::charts(usage.as_ref(), query.is_day)),
                 (

@@ -22,7 +22,7 @@ use crate::visit::{Daemon, Visit};
 
 /// Maximum number of services whose tasks are read to find why they are not ready. Each needs a call.
 const EXPLAINED_MAX: usize = 12;
-/// Maximum number of tasks that are read to find errors, for one service and for the cluster.
+/// Maximum number of tasks that are read to find errors of one service.
 const ERROR_TASKS_MAX: u32 = 300;
 /// Maximum number of hosts in the picture. Those with a problem come first.
 const HOSTS_MAX: usize = 24;
@@ -44,13 +44,12 @@ pub(super) async fn page(visit: Visit, query: PageQuery) -> Response {
 async fn parts(visit: Visit, is_day: bool) -> Result<PageParts, PageError> {
     let daemon = &visit.daemon;
     let services = reads::services(daemon, &[], 0, 0).await?.rows;
-    let (nodes, failed) = (daemon.nodes(&[]).await?, task_filters("failed", []));
+    let nodes = daemon.nodes(&[]).await?;
     let running = services.iter().map(|counted| counted.status.running).sum();
-    let (reasons, pictured, failed, routes, volumes, info, usage) = tokio::join!(
+    let (reasons, pictured, problems, volumes, info, usage) = tokio::join!(
         reasons(daemon, &services),
         pictured(daemon, &nodes, running),
-        optional(daemon, reads::tasks(daemon, &failed, 0, ERROR_TASKS_MAX)),
-        optional(daemon, client::routes::list(daemon, &[])),
+        reads::problems(daemon),
         optional(daemon, reads::volumes(daemon)),
         optional(daemon, daemon.info()),
         reads::usage(daemon, Kind::Cluster, "", is_day),
@@ -59,16 +58,13 @@ async fn parts(visit: Visit, is_day: bool) -> Result<PageParts, PageError> {
     join_all(pictured.iter_mut().map(|host| add_usage(daemon, host))).await;
     let picture = hosts::picture(&pictured, nodes.len());
     let survey = ClusterSurvey {
-        is_partial: failed.is_none() || routes.is_none() || volumes.is_none(),
         services,
         reasons,
-        failed_tasks: failed.map(|failed| failed.rows).unwrap_or_default(),
         nodes,
-        routes: routes.unwrap_or_default().routes,
         volumes: volumes.unwrap_or_default(),
         warnings: info.unwrap_or_default().warnings,
     };
-    let mut parts = overview::parts(&survey, now());
+    let mut parts = overview::parts(&survey, &problems, now());
     parts.extend([
         ("hosts", picture),
         ("charts", chart::charts(usage.as_ref(), is_day)),

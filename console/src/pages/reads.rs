@@ -15,6 +15,7 @@ use crate::error::PageError;
 use crate::view::health::{CountedService, HostNames, host_names};
 use crate::view::lists::TASK_CHOICES;
 use crate::view::paging::{ListPage, PAGE_ROWS, PageQuery};
+use crate::view::problems::ProblemAnswer;
 use crate::visit::Daemon;
 
 /// Time limit of a call without which a page is still useful.
@@ -27,6 +28,20 @@ pub(super) async fn optional<T, E>(daemon: &Daemon, call: impl Future<Output = R
         return None;
     }
     tokio::time::timeout(OPTIONAL_TIMEOUT, call).await.ok()?.ok()
+}
+
+/// Returns the problems that the visitor may see.
+pub(super) async fn problems(daemon: &Daemon) -> ProblemAnswer {
+    let call = async { Ok::<_, ()>(client::problems::list(daemon, None).await) };
+    match optional(daemon, call).await {
+        Some(answer) => answer.map_err(|error| error.message),
+        None => Err("The leader does not answer: see `rswarm status`.".into()),
+    }
+}
+
+/// Returns the card with the problems of an object, or of all objects of a kind.
+pub(super) async fn problems_of(daemon: &Daemon, kind: &str, name: Option<&str>) -> maud::Markup {
+    crate::view::problems::of(&problems(daemon).await, kind, name, client::time::now())
 }
 
 /// What a stack follows, and the names of its failed services; absent: it follows nothing, or the daemon does not tell.

@@ -8,13 +8,14 @@ use model::object::Revision;
 use proto::control::GetRequest;
 use proto::types::Kind;
 
+use super::crashes::{self, CrashLines};
 use super::reads::{self, optional};
 use crate::error::PageError;
 use crate::live::LivePage;
 use crate::view::layout::Section;
 use crate::view::paging::PageQuery;
 use crate::view::parts::card;
-use crate::view::{PageParts, chart, lists, rollout, service};
+use crate::view::{PageParts, chart, lists, problems, rollout, service};
 use crate::visit::Visit;
 
 /// Maximum number of tasks that are read for a rollout. A service with more shows its first slots.
@@ -33,10 +34,14 @@ fn get_request(name: &str) -> GetRequest {
 
 pub(super) async fn overview(visit: Visit, Path(name): Path<String>, query: PageQuery) -> Response {
     let page = live(&name, &[Kind::Service, Kind::Task]);
-    page.show_with(visit, (name, query.is_day), overview_parts).await
+    page.show_with(visit, (name, query.is_day, CrashLines::default()), overview_parts)
+        .await
 }
 
-async fn overview_parts(visit: Visit, (name, is_day): (String, bool)) -> Result<PageParts, PageError> {
+async fn overview_parts(
+    visit: Visit,
+    (name, is_day, lines): (String, bool, CrashLines),
+) -> Result<PageParts, PageError> {
     let (daemon, now) = (&visit.daemon, now());
     let counted = reads::service(daemon, &name).await?;
     let (shown, id) = (&*counted.service, counted.service.id.to_string());
@@ -57,25 +62,36 @@ async fn overview_parts(visit: Visit, (name, is_day): (String, bool)) -> Result<
         let filter = shown.spec.has_routes().then_some(&by_name)?;
         optional(daemon, client::routes::list(daemon, filter)).await
     };
-    let (tasks, hosts, why, routes, usage) = tokio::join!(
+    let (tasks, hosts, why, routes, usage, answer) = tokio::join!(
         reads::tasks(daemon, &of_service, 0, TASKS_MAX),
         reads::hosts(daemon),
         why,
         routes,
         reads::usage(daemon, Kind::Service, &id, is_day),
+        reads::problems(daemon),
     );
     let tasks = tasks?.rows;
     let volumes = super::belongings::volumes(daemon, std::slice::from_ref(&counted), None).await;
+    let crashes = crashes::card(&visit, &counted, &tasks, &answer, &lines).await;
+    let canaries = usage.as_ref().and_then(|usage| usage.canaries.as_ref());
     let reason = client::status::reason(
         shown.update.as_ref(),
         &Vec::from_iter(tasks.iter().map(|task| &**task)),
     );
-    let reason = reason.filter(|_| is_short || shown.is_between_specs());
+    let reason = reason.filter(|_| (is_short && crashes.0.is_empty()) || shown.is_between_specs());
     Ok(vec![
         ("head", service::head(shown, &visit.rights, "Overview")),
+        (
+            "problems",
+            problems::of(&answer, "service", Some(&shown.spec.name), now),
+        ),
+        ("crashes", crashes),
         ("summary", service::summary(&counted, now)),
         ("why", service::why(reason.as_deref(), why.as_ref())),
-        ("rollout", rollout::card(shown, &tasks, &hosts, now)),
+        (
+            "rollout",
+            rollout::card(shown, &tasks, &hosts, canaries, &visit.rights, now),
+        ),
         ("charts", chart::charts(usage.as_ref(), is_day)),
         (
             "routes",

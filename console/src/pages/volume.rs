@@ -42,6 +42,10 @@ pub(super) async fn overview(
         Ok(vec![
             ("head", volume::head(&shown, &visit.rights, "Overview")),
             (
+                "problems",
+                reads::problems_of(&visit.daemon, "volume", Some(&name)).await,
+            ),
+            (
                 "work",
                 html! { @if let Some(number) = work { (volume::work(all, number)) } },
             ),

@@ -239,12 +239,9 @@ pub(crate) fn replicas_field(present: Option<u32>) -> Markup {
     html! { label.field { "Replicas" input type="number" name="replicas" min="0" required value=[present]; } }
 }
 
-/// The actions that fit the mode of a service and the state of its rollout.
-fn offered(service: &Service) -> Vec<PageAction> {
-    if service.spec.mode.is_job() {
-        return vec![PageAction::RunJob];
-    }
-    let mut actions: Vec<_> = match service
+/// The buttons that fit the state of the rollout of a service.
+pub(crate) fn of_rollout(service: &Service, rights: &Rights) -> Markup {
+    let steers = match service
         .update
         .as_ref()
         .map(|update| (update.state, &update.verdict))
@@ -256,11 +253,22 @@ fn offered(service: &Service) -> Vec<PageAction> {
         Some((UpdateState::RollbackStarted, _)) => vec![Steer::Pause],
         Some((UpdateState::RollbackPaused, _)) => vec![Steer::Resume],
         Some((UpdateState::Completed | UpdateState::RollbackCompleted, _)) | None => Vec::new(),
+    };
+    html! {
+        @if !steers.is_empty() && !service.spec.mode.is_job() && rights.has(Role::Operate, service.owner.as_deref()) {
+            .actions { @for steer in steers { (ActionOrder::new(PageAction::Steer(steer), &service.spec.name, None).button(html! {})) } }
+        }
     }
-    .into_iter()
-    .map(PageAction::Steer)
-    .collect();
-    actions.extend(matches!(service.spec.mode, ServiceMode::Replicated { .. }).then_some(PageAction::Scale));
+}
+
+/// The actions that fit the mode of a service.
+fn offered(service: &Service) -> Vec<PageAction> {
+    if service.spec.mode.is_job() {
+        return vec![PageAction::RunJob];
+    }
+    let mut actions = Vec::from_iter(
+        matches!(service.spec.mode, ServiceMode::Replicated { .. }).then_some(PageAction::Scale),
+    );
     actions.push(PageAction::Restart);
     if service.previous_spec.is_some() && !service.is_between_specs() {
         actions.push(PageAction::RollBackService);
@@ -354,7 +362,8 @@ mod tests {
             ("admin", Some(UpdateState::RollbackPaused), "resume scale restart"),
         ] {
             service.update = state.map(|state| UpdateStatus::begun(state, model::Timestamp(1), ""));
-            let html = of_service(&service, &Rights(vec![grant.parse().unwrap()])).into_string();
+            let rights = Rights(vec![grant.parse().unwrap()]);
+            let html = of_rollout(&service, &rights).0 + &of_service(&service, &rights).0;
             let verbs = html
                 .split("id=\"action-")
                 .skip(1)

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use client::sizes;
 use client::status::manager_status;
 use maud::{Markup, html};
 use model::object::{NodeState, Task};
@@ -11,7 +10,7 @@ use proto::control::UsagePoint;
 use super::health::{HostNames, ListedNode, node_health, task_health};
 use super::lists::task_name;
 use super::paging::ListPage;
-use super::parts::{Tone, badge, counted, path};
+use super::parts::{Tone, badge, counted, memory, path};
 
 /// Maximum number of tasks of a host that are shown with their names. More become squares.
 const NAMED_MAX: u32 = 14;
@@ -68,7 +67,7 @@ fn host(
             @if let Some(UsagePoint { cpus, memory_bytes, .. }) = usage.filter(|_| node.status.state == NodeState::Ready) {
                 .meters {
                     (meter("CPUs", cpus * 1e9 / node.description.cpus.0 as f64, &format!("{cpus:.2}")))
-                    (meter("Memory", memory_bytes as f64 / node.description.memory.0 as f64, &sizes::bytes(memory_bytes, 1024, 4)))
+                    (meter("Memory", memory_bytes as f64 / node.description.memory.0 as f64, &memory(memory_bytes)))
                 }
             }
             .marks.squares[!has_names] {

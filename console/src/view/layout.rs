@@ -48,6 +48,7 @@ pub(crate) fn page(visit: &Visit, section: Section, title: &str, content: Markup
         header.side {
             (brand())
             (navigation(section, &visit.rights))
+            details.more { summary { "More" } }
             .visitor data-owner=(visit.draft_owner) {
                 strong { (visit.name) }
                 span.muted { (grants.join(", ")) }

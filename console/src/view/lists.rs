@@ -133,7 +133,7 @@ pub(crate) fn tasks(tasks: &[Arc<Task>], hosts: &HostNames, now: Timestamp) -> M
                 td { (ago(since.unwrap_or(task.status.at), now)) }
                 td { (node_link(task, hosts)) }
                 td.mono { (cut(ImageRef::shown(&task.spec.container.image))) }
-                td.wrap { (task_note(task)) }
+                td.wrap { (parts::with_code(&task_note(task))) }
             }
         }
     };
@@ -199,7 +199,7 @@ pub(crate) fn routes(list: &[RouteStatus], now: Timestamp) -> Markup {
                 td.wrap {
                     @if let Some(certificate) = &route.certificate {
                         (badge(certificate_tone(certificate, now), &routes::certificate(certificate, now)))
-                        " " span.muted { (cut(&certificate.error)) }
+                        " " span.muted { (parts::with_code(&cut(&certificate.error))) }
                     } @else { span.muted { (routes::NoCertificate::of(route).as_str()) } }
                 }
             }

@@ -1,34 +1,14 @@
 //! The list of nodes, and the page of one node.
 
+use client::docker;
 use client::status::manager_status;
-use client::{docker, sizes};
 use maud::{Markup, html};
 use model::Timestamp;
 use model::access::Rights;
-use model::object::NodeState;
 
 use super::actions;
 use super::health::{ListedNode, node_health};
-use super::parts::{self, Tone, ago, badge, card, facts, heading, notice, path, sentence, table};
-
-/// Says what is wrong with a node; empty if nothing is. `nodes` have the names of those that it does not reach.
-pub(crate) fn trouble(listed @ (node, _): &ListedNode, nodes: &[ListedNode]) -> String {
-    if node.status.state != NodeState::Ready {
-        node.status.message.clone()
-    } else if node_health(listed).0 == Tone::Bad {
-        "the other managers get no answer from this manager".into()
-    } else if node.description.disk_is_short {
-        "free space on its disk, for example with `rswarm system prune`".into()
-    } else if node.status.unreached.is_empty() {
-        String::new()
-    } else {
-        let unreached = nodes
-            .iter()
-            .filter(|(other, _)| node.status.unreached.contains(&other.id));
-        let names = Vec::from_iter(unreached.map(|(other, _)| other.description.hostname.as_str()));
-        format!("packets of networks do not reach {}", names.join(", "))
-    }
-}
+use super::parts::{self, ago, badge, card, facts, heading, path, sentence, table};
 
 fn role((node, manager): &ListedNode) -> String {
     match manager_status(node, manager.as_ref()) {
@@ -48,7 +28,7 @@ pub(crate) fn list(nodes: &[ListedNode]) -> Markup {
                 td { (role(listed)) }
                 td.mono { (docker::address_without_port(&node.description.address)) }
                 td.num { (node.description.cpus) }
-                td.num { (sizes::bytes(node.description.memory.0, 1024, 4)) }
+                td.num { (parts::memory(node.description.memory.0)) }
                 td { (node.description.engine_version) }
             }
         }
@@ -60,11 +40,10 @@ pub(crate) fn list(nodes: &[ListedNode]) -> Markup {
 }
 
 /// The top of the page of a node.
-pub(crate) fn head(listed: &ListedNode, nodes: &[ListedNode], rights: &Rights) -> Markup {
-    let ((tone, word), trouble) = (node_health(listed), trouble(listed, nodes));
+pub(crate) fn head(listed: &ListedNode, rights: &Rights) -> Markup {
+    let (tone, word) = node_health(listed);
     html! {
         (heading(&[("Nodes", "/nodes")], &listed.0.description.hostname, html! { (badge(tone, word)) (actions::of_node(&listed.0, rights)) }))
-        @if !trouble.is_empty() { (notice(tone, sentence(&trouble))) }
     }
 }
 
@@ -76,6 +55,7 @@ pub(crate) fn details(listed @ (node, _): &ListedNode, now: Timestamp) -> Markup
     );
     let settings = [
         ("Role", html! { (role(listed)) }),
+        ("Status", sentence(&node.status.message)),
         ("Availability", html! { (docker::availability(node)) }),
         ("Address", html! { span.mono { (host.address) } }),
         ("Labels", parts::labels(labels)),
@@ -84,7 +64,7 @@ pub(crate) fn details(listed @ (node, _): &ListedNode, now: Timestamp) -> Markup
     ];
     let machine = [
         ("CPUs", html! { (host.cpus) }),
-        ("Memory", html! { (sizes::bytes(host.memory.0, 1024, 4)) }),
+        ("Memory", html! { (parts::memory(host.memory.0)) }),
         ("Disk", html! { (docker::disk(node)) }),
         ("Networks", html! { (docker::data_plane(node)) }),
         ("Platform", html! { (host.platform.os) "/" (host.platform.arch) }),

@@ -100,6 +100,13 @@ pub(crate) fn table(headings: &[&str], rows: Markup) -> Markup {
     }
 }
 
+/// An amount of memory, rounded for reading, such as `1.2 MiB` or `384 MiB`.
+pub(crate) fn memory(bytes: u64) -> String {
+    let mut text = client::sizes::bytes(bytes, 1024, 2);
+    text.insert(text.find(char::is_alphabetic).unwrap_or(0), ' ');
+    text
+}
+
 /// Names with their values. Empty values are left out.
 pub(crate) fn facts(facts: &[(&str, Markup)]) -> Markup {
     html! {
@@ -157,7 +164,21 @@ pub(crate) fn sentence(message: &str) -> Markup {
     {
         first.make_ascii_uppercase();
     }
-    html! { @for (number, piece) in message.split('`').enumerate() { @if number % 2 == 1 { code { (piece) } } @else { (piece) } } }
+    with_code(&message)
+}
+
+/// A text whose parts between backticks are code. A click on a command copies it, unless its end is cut off.
+pub(crate) fn with_code(text: &str) -> Markup {
+    let last = text.matches('`').count();
+    html! {
+        @for (number, piece) in text.split('`').enumerate() {
+            @match (number % 2, number < last && piece.starts_with("rswarm ") && !piece.contains(char::is_control)) {
+                (0, _) => { (piece) },
+                (_, true) => { button.inline type="button" title="Copy" data-copy { code { (piece) } } },
+                (_, false) => { code { (piece) } },
+            }
+        }
+    }
 }
 
 /// How long ago a time was. Seconds are not counted, so that the text stays right between two updates.

@@ -4,15 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::routes::milliseconds;
 use client::stack::diff;
 use maud::{Markup, html};
 use model::Timestamp;
+use model::access::Rights;
 use model::object::{Service, SlotKey, Task, UpdateState};
+use proto::control::CanaryFigures;
 
+use super::actions;
 use super::health::{HostNames, rollout_health, task_health};
 use super::hosts::legend;
 use super::lists::task_name;
-use super::parts::{Tone, ago, badge, cut, notice, path, sentence};
+use super::parts::{Tone, ago, badge, cut, notice, path, sentence, table};
 
 /// A rollout is shown for this long after its end. A rollback stays, because the service does not run what its owner last asked for.
 const SHOWN_AFTER_END: Duration = Duration::from_secs(5 * 60);
@@ -20,7 +24,14 @@ const SHOWN_AFTER_END: Duration = Duration::from_secs(5 * 60);
 const NAMED_MAX: usize = 24;
 
 /// The card of the last rollout; empty if there is none, or it ended well some time ago.
-pub(crate) fn card(service: &Service, tasks: &[Arc<Task>], hosts: &HostNames, now: Timestamp) -> Markup {
+pub(crate) fn card(
+    service: &Service,
+    tasks: &[Arc<Task>],
+    hosts: &HostNames,
+    figures: Option<&CanaryFigures>,
+    rights: &Rights,
+    now: Timestamp,
+) -> Markup {
     let Some(update) = &service.update else {
         return html! {};
     };
@@ -45,6 +56,7 @@ pub(crate) fn card(service: &Service, tasks: &[Arc<Task>], hosts: &HostNames, no
                 h2 { "Rollout to revision " (service.spec_version) }
                 (badge(tone, word))
                 span.muted { "began " (ago(update.started_at, now)) }
+                (actions::of_rollout(service, rights))
             }
             @if let Some(changes) = changes.filter(|changes| !changes.is_empty()) { p.mono.wrap { (cut(&changes)) } }
             @if !update.verdict.is_empty() { (notice(tone, html! { strong { "Verdict: " } (sentence(&update.verdict)) })) }
@@ -53,6 +65,7 @@ pub(crate) fn card(service: &Service, tasks: &[Arc<Task>], hosts: &HostNames, no
             } @else if update.verdict.is_empty() || !update.message.contains(&update.verdict) {
                 p { (sentence(&update.message)) }
             }
+            @if service.canary_split().is_some_and(|split| !split.is_aborted) { (comparison(service, figures)) }
             .progress {
                 progress max=(slots.len().max(1)) value=(done) aria-label="Tasks of this revision" {}
                 span { (done) " of " (slots.len()) " updated" }
@@ -63,6 +76,36 @@ pub(crate) fn card(service: &Service, tasks: &[Arc<Task>], hosts: &HostNames, no
             (marks(service, &slots, hosts))
         }
     }
+}
+
+/// The errors and the latency of the canaries beside those of the old tasks.
+fn comparison(service: &Service, figures: Option<&CanaryFigures>) -> Markup {
+    let Some(figures) = figures else {
+        let why = match service.spec.has_routes() {
+            true => {
+                "No figures yet. Errors and latency appear with the first requests after a canary is ready."
+            }
+            false => "Errors and latency are measured on routes, and this service has none.",
+        };
+        return html! { p.muted { (why) } };
+    };
+    let time = |micros: Option<u64>| micros.map_or("–".into(), milliseconds);
+    let rows = html! {
+        @for (name, side) in [("Canaries", figures.canary.unwrap_or_default()), ("Old tasks", figures.old.unwrap_or_default())] {
+            tr {
+                td { strong { (name) } }
+                td.num { (side.requests) }
+                td.num { (side.errors) @if side.requests > 0 { (format!(" ({:.1} %)", 100.0 * side.errors as f64 / side.requests as f64)) } }
+                td.num { (side.unanswered) }
+                td.num { (time(side.median_micros)) }
+                td.num { (time(side.p95_micros)) }
+            }
+        }
+    };
+    table(
+        &["", ">Requests", ">Errors", ">No answer", ">Median", ">P95"],
+        rows,
+    )
 }
 
 /// A task that stands for its slot, with a tone and a word for it.

@@ -11,7 +11,7 @@ use model::access::{Rights, Role};
 use model::object::{Object, Revision, Service, Task};
 use model::spec::{ImageRef, ServiceSpec};
 use model::units::rough_duration;
-use proto::control::ServiceWhyReply;
+use proto::control::{RecentRestarts, ServiceWhyReply};
 
 use super::health::{CountedService, HostNames};
 use super::parts::{
@@ -91,13 +91,38 @@ pub(crate) fn author(by: &str) -> &str {
     if by.is_empty() { "the cluster" } else { by }
 }
 
+/// How often and since when tasks have ended by themselves, the last one that did, and its last log lines.
+pub(crate) fn crashes(
+    restarts: Option<&RecentRestarts>,
+    last: &Task,
+    log: &Markup,
+    now: Timestamp,
+) -> Markup {
+    html! {
+        section.card.crashes {
+            header {
+                @if let Some(restarts) = restarts {
+                    h2 { "Restarted " @if restarts.count == 1 { "once" } @else { (restarts.count) " times" } }
+                    span.muted { "since " (Timestamp(restarts.first_ms).date().format("%Y-%m-%d %H:%M UTC")) ", " (ago(Timestamp(restarts.first_ms), now)) }
+                } @else { h2 { "Last failure" } }
+                a.end href={ (path("services", &last.service_name)) "/tasks?show=all" } { "Show the tasks" }
+            }
+            p {
+                a href=(path("tasks", &last.id.to_string())) { (last.name()) } " ended " (ago(last.over_at(), now))
+                @if last.status.error.is_empty() { " without an error" } @else { ": " (parts::with_code(&cut(&last.status.error))) }
+            }
+            (log)
+        }
+    }
+}
+
 /// Why tasks are missing: `reason` from their errors, and the answer of the scheduler for those that wait.
 pub(crate) fn why(reason: Option<&str>, waiting: Option<&ServiceWhyReply>) -> Markup {
     let Some((waiting, first)) = waiting
         .and_then(|why| Some((why.waiting, why.tasks.first()?)))
         .filter(|(waiting, _)| *waiting > 0)
     else {
-        return html! { @if let Some(reason) = reason { (notice(Tone::Warn, cut(reason))) } };
+        return html! { @if let Some(reason) = reason { (notice(Tone::Warn, parts::with_code(&cut(reason)))) } };
     };
     let mut hosts_of_reason = BTreeMap::<&str, Vec<String>>::new();
     for node in &first.nodes {
@@ -111,7 +136,7 @@ pub(crate) fn why(reason: Option<&str>, waiting: Option<&ServiceWhyReply>) -> Ma
             @let more = u32::try_from(hosts.len().saturating_sub(NODES_NAMED_MAX)).unwrap_or(u32::MAX);
             tr {
                 td.wrap { (client::words::names(hosts.into_iter().take(NODES_NAMED_MAX), more)) }
-                td.wrap { @if reason.is_empty() { "suitable" } @else { (cut(reason)) } }
+                td.wrap { @if reason.is_empty() { "suitable" } @else { (parts::with_code(&cut(reason))) } }
             }
         }
     };

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use client::status;
 use maud::{Markup, html};
 use model::Timestamp;
 use model::access::{Rights, Role};
@@ -34,7 +33,9 @@ fn state(services: &[CountedService]) -> Markup {
         .filter(|counted| counted.health().0 < Tone::Busy)
         .count();
     match services.iter().map(|counted| counted.health().0).min() {
-        Some(tone @ (Tone::Bad | Tone::Warn)) => badge(tone, &counted(troubled, "problem")),
+        Some(tone @ (Tone::Bad | Tone::Warn)) => {
+            badge(tone, &(counted(troubled, "service") + " not in order"))
+        }
         Some(Tone::Busy) => badge(Tone::Busy, "In progress"),
         Some(Tone::Good) => badge(Tone::Good, "Running"),
         Some(Tone::Idle) => badge(Tone::Idle, "Idle"),
@@ -155,7 +156,7 @@ pub(crate) fn history(history: &StackHistoryReply, rights: &Rights, now: Timesta
                 td { (author(&made.by)) }
                 td { (made.cause) }
                 td.wrap { (cut(&revision.origin)) " " (commit(&revision.commit)) }
-                td.wrap.mono { (cut(&status::stack_changes(revision))) }
+                td.wrap { (super::revisions::summary(revision)) }
                 td.num { @if age > 0 { (actions::to_stack_revision(&revision.namespace, revision.number, rights)) } }
             }
         }

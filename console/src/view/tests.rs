@@ -6,7 +6,10 @@ use model::object::{Meta, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::spec::{ServiceMode, ServiceSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp};
-use proto::control::{ClusterVolume, Info, RouteCertificate, RouteStatus, VolumeCopy, VolumeDetails};
+use proto::control::{
+    CanaryFigures, ClusterVolume, Info, ListProblemsReply, ListedProblem, ProblemObject, RecentRestarts,
+    SideFigures, StackChange, StackRevisionSummary, VolumeCopy, VolumeDetails,
+};
 use proto::types::{Handover, JobTally, ServiceStatus, WorkProgress};
 
 use super::health::{CountedService, HostNames};
@@ -83,53 +86,100 @@ fn a_service_has_one_word_for_its_state() {
 }
 
 #[test]
-fn the_overview_lists_the_worst_problem_first_with_its_reason() {
-    let (well, flaky, down) = (
-        service("a", 1, 1, None),
-        service("bb", 1, 1, None),
-        service("ccc", 0, 1, None),
-    );
-    let mut survey = ClusterSurvey {
-        services: vec![well.clone()],
-        ..ClusterSurvey::default()
+fn pages_show_the_problems_that_the_daemon_lists() {
+    let overview = |running, answer: &problems::ProblemAnswer| {
+        let services = vec![service("web", running, 1, None)];
+        joined(overview::parts(
+            &ClusterSurvey {
+                services,
+                ..Default::default()
+            },
+            answer,
+            NOW,
+        ))
     };
-    let mut long_ago = task(&well, 1, TaskState::Failed, "forgotten");
-    long_ago.status.at = Timestamp(1);
-    survey.failed_tasks.push(Arc::new(long_ago));
-    assert!(joined(overview::parts(&survey, NOW)).contains("No problems"));
-    survey.is_partial = true;
-    assert!(!joined(overview::parts(&survey, NOW)).contains("No problems"));
-    survey
-        .failed_tasks
-        .push(Arc::new(task(&flaky, 1, TaskState::Failed, "exit 3")));
-    survey.reasons.insert(down.service.id, "no suitable node".into());
-    survey.services.extend([flaky, down]);
-    let (name, services) = ("data".into(), vec!["ccc".into()]);
-    survey.volumes.push(ClusterVolume {
-        name,
-        services,
-        is_blocked: true,
+    assert!(overview(1, &Ok(Default::default())).contains("No problems"));
+    assert!(overview(0, &Ok(Default::default())).contains("0/1 ready"));
+    assert!(!overview(1, &Err("no answer".into())).contains("No problems"));
+    let affected =
+        [("manager", "h2", ""), ("service", "web", "shop")].map(|(kind, name, stack)| ProblemObject {
+            kind: kind.into(),
+            name: name.into(),
+            stack: stack.into(),
+        });
+    let lost = ListedProblem {
+        cause: "<b>".into(),
+        affected: affected.into(),
+        ..Default::default()
+    };
+    let answer = Ok(ListProblemsReply {
+        problems: vec![lost],
         ..Default::default()
     });
-    let certificate = Some(RouteCertificate {
-        expires_at_ms: 2 * NOW.0,
-        error: "no DNS".into(),
+    let page = overview(0, &answer);
+    for text in ["1 problem", "/nodes/h2", "/services/web", "&lt;b&gt;"] {
+        assert_eq!(page.matches(text).count(), 1, "{text}: {page}");
+    }
+    for (kind, name, is_empty) in [
+        ("node", "h2", false),
+        ("stack", "shop", false),
+        ("service", "web", false),
+        ("volume", "web", true),
+    ] {
+        assert_eq!(
+            problems::of(&answer, kind, Some(name), NOW).0.is_empty(),
+            is_empty,
+            "{kind}"
+        );
+    }
+}
+
+#[test]
+fn a_crashing_service_shows_how_often_and_since_when() {
+    let last = task(&service("web", 0, 1, None), 1, TaskState::Failed, "exit 3");
+    let restarts = RecentRestarts {
+        count: 14,
+        first_ms: NOW.0 - 300_000,
         ..Default::default()
-    });
-    survey.routes.push(RouteStatus {
-        certificate,
+    };
+    let card = service::crashes(Some(&restarts), &last, &maud::html! {}, NOW).0;
+    assert!(
+        ["14 times", "5 minutes ago", "exit 3"]
+            .iter()
+            .all(|text| card.contains(text)),
+        "{card}"
+    );
+}
+
+#[test]
+fn only_whole_commands_can_be_copied() {
+    assert_eq!(
+        parts::sentence("set `a`, or run `rswarm info` or `rswarm cut")
+            .0
+            .matches("data-copy")
+            .count(),
+        1
+    );
+}
+
+#[test]
+fn the_history_of_a_stack_has_words_and_leads_to_the_differences() {
+    let change = StackChange {
+        kind: proto::types::Kind::Service.into(),
+        name: "shop_web".into(),
         ..Default::default()
-    });
-    let page = joined(overview::parts(&survey, NOW));
-    let places = [
-        "4 problems",
-        "no suitable node",
-        "Volume waits",
-        "no DNS",
-        "bb.1: exit 3",
-    ]
-    .map(|text| page.find(text).expect(text));
-    assert!(places.is_sorted(), "{page}");
+    };
+    let revision = StackRevisionSummary {
+        namespace: "shop".into(),
+        number: 2,
+        changes: vec![change],
+        ..Default::default()
+    };
+    let cell = revisions::summary(&revision).0;
+    assert!(
+        cell.contains("Created </strong>service web") && cell.contains("/stacks/shop/revisions/2"),
+        "{cell}"
+    );
 }
 
 #[test]
@@ -143,7 +193,6 @@ fn a_volume_shows_its_copies_its_work_and_what_has_failed() {
             lag_ms: Some(12_000),
             ..Default::default()
         }],
-        pause_ns: 171_000_000,
         has_backups: true,
         last_backup_ms: NOW.0 - 5 * 3_600_000,
         ..Default::default()
@@ -159,14 +208,14 @@ fn a_volume_shows_its_copies_its_work_and_what_has_failed() {
             services,
             ..Default::default()
         };
-        (list, joined(overview::parts(&survey, NOW)))
+        (
+            list,
+            joined(overview::parts(&survey, &Ok(Default::default()), NOW)),
+        )
     };
     let has = |page: &str, texts: &[&str]| assert!(texts.iter().all(|text| page.contains(text)), "{page}");
     let (list, overview) = pages(details.clone());
-    has(
-        &list,
-        &["1.2MB", "h3, 12s behind", "171ms", "5 hours ago", "backup never"],
-    );
+    has(&list, &["1.2MB", "h3, 12s behind", "5 hours ago", "backup never"]);
     has(&overview, &["No problems"]);
     let (list, overview) = pages(VolumeDetails {
         is_late: true,
@@ -187,16 +236,7 @@ fn a_volume_shows_its_copies_its_work_and_what_has_failed() {
         &list,
         &["copying to h2", r#"max="9" value="3""#, "no &lt;bucket&gt;"],
     );
-    has(
-        &overview,
-        &[
-            "3 problems",
-            "Backup failed",
-            "Standby late",
-            "Diverged copy",
-            "Moving",
-        ],
-    );
+    has(&overview, &["Moving"]);
 }
 
 #[test]
@@ -227,12 +267,33 @@ fn a_rollout_shows_each_slot_once_and_the_evidence() {
         old(3),
     ]
     .map(Arc::new);
-    let card = rollout::card(&web.service, &tasks, &HostNames::new(), NOW).0;
+    let canary = Some(SideFigures {
+        requests: 90,
+        errors: 3,
+        p95_micros: Some(70_000),
+        ..Default::default()
+    });
+    let (figures, rights) = (
+        CanaryFigures { canary, old: None },
+        Visit::with_grants(&["admin"]).rights,
+    );
+    let card = rollout::card(
+        &web.service,
+        &tasks,
+        &HostNames::new(),
+        Some(&figures),
+        &rights,
+        NOW,
+    )
+    .0;
     for text in [
         "web.1: canary, running",
         "web.2: canary, starting",
         "web.3: old",
         "1 of 3 updated",
+        "3 (3.3 %)",
+        "70 ms",
+        "/services/web/promote",
         "3 of 90 requests",
     ] {
         assert_eq!(card.matches(text).count(), 1, "{text}: {card}");

@@ -147,7 +147,7 @@ pub(crate) fn overview(volume: &ClusterVolume, now: Timestamp) -> Markup {
         ("Standbys", html! { (cut(&words::standbys(volume))) }),
         (
             "Last backup",
-            html! { @if details.has_backups { (words::backup(volume)) div.muted { (cut(&details.backup_error)) } } @else { "no backups are set up" } },
+            html! { @if details.has_backups { (words::backup(volume)) div.muted { (sentence(&details.backup_error)) } } @else { "no backups are set up" } },
         ),
         (
             "Next backup",
@@ -155,7 +155,7 @@ pub(crate) fn overview(volume: &ClusterVolume, now: Timestamp) -> Markup {
         ),
         (
             "Proven",
-            html! { (cut(&words::proven(volume))) @if !details.read_back_error.is_empty() { div.muted { (cut(&details.read_back_error)) } } },
+            html! { (cut(&words::proven(volume))) @if !details.read_back_error.is_empty() { div.muted { (sentence(&details.read_back_error)) } } },
         ),
         ("Last pause", html! { (words::pause(volume)) }),
         (

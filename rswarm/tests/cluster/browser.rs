@@ -112,6 +112,7 @@ fn every_page_shows_markup_as_text(tour: &Tour) -> Outcome {
         ("/", "shop_broken"),
         ("/stacks", "shop"),
         ("/stacks/shop", "shop_web"),
+        ("/stacks/shop/revisions/1", "service shop_web"),
         ("/services", "shop_web"),
         (&format!("/services?q={encoded}"), "Services"),
         ("/services/shop_web", MARKUP),
@@ -193,6 +194,8 @@ fn logs_follow_and_can_be_searched(tour: &Tour) -> Outcome {
     browser.click("#log-follow")?;
     browser.shows("#log > :last-child", "later")?;
     tour.open(&format!("/tasks/{}/logs", tour.task))?;
+    let file = browser.value("fetch('?q=TROUB&since=1h&download=true').then(answer => answer.text())")?;
+    contains(&file.to_string(), "shop_web.1 | trouble")?;
     browser.press("#log-form input", &format!("TROUB{ENTER}"))?;
     browser.wait("text('#log mark') == 'troub' && $('#log').childElementCount == 1")
 }
@@ -203,6 +206,7 @@ fn a_change_reaches_the_open_page(tour: &Tour) -> Outcome {
     tour.bed
         .ok(1, "service create -d -q --name fresh --replicas 0 web:v1")?;
     browser.wait("text('main').includes('fresh') && window.isSamePage")?;
+    browser.shows("#s-fresh [data-th=Image]", "web:v1")?;
     tour.open("/services/fresh")?;
     browser.click("details:has(form[action$=scale]) summary")?;
     browser.fill("form[action$=scale] input[type=number]", &format!("1{ENTER}"))?;

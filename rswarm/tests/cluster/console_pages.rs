@@ -103,13 +103,16 @@ pub(crate) fn a_page_follows_its_cluster(bed: &Bed) -> Outcome {
         1,
         "service create -d -q --name shy --constraint node.labels.zone==none web:v1",
     )?;
-    contains(&tab.shows("no suitable node")?, "1 problem")?;
+    contains(&tab.shows("no suitable node")?, "/services/shy")?;
     contains(&console.page("/services/shy")?, "Why a task waits")?;
     bed.ok(
         1,
         "service create -d -q --name brief --restart-condition none web:v1 sh -c 'exit 3'",
     )?;
-    tab.shows("non-zero exit (3)")?;
+    contains(
+        &console.follow("/services/brief")?.shows("card crashes")?,
+        "non-zero exit (3)",
+    )?;
     let rows = |path: &str| Ok::<_, Failed>(console.page(path)?.matches("<tr id=").count());
     for (path, wanted) in [
         ("/services", 2),

@@ -1,0 +1,117 @@
+//! Reads the last log lines of a service whose tasks crash.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use client::logs::{AT_ONCE, Follower, LogItem, Subject};
+use maud::{Markup, html};
+use model::TaskId;
+use model::access::Role;
+use model::object::Task;
+use model::task_state::TaskState;
+use parking_lot::Mutex;
+use proto::host::LogsRequest;
+
+use crate::error::PageError;
+use crate::styled;
+use crate::view::health::CountedService;
+use crate::view::parts::{cut, path, sentence};
+use crate::view::problems::ProblemAnswer;
+use crate::view::service;
+use crate::visit::{Daemon, Visit};
+
+/// Number of lines in the card.
+const LINES: usize = 15;
+/// The page waits this long for the node of the task.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// Shortest time between two reads of one tab, because each makes a record in the audit log.
+const READ_PAUSE: Duration = Duration::from_secs(60);
+
+/// The lines that a tab has read, with their time, and their task if the read succeeded.
+pub(super) type CrashLines = Arc<Mutex<Option<(Instant, Option<TaskId>, Markup)>>>;
+
+/// The card of a service that has restarted lately, or lacks tasks after a failure; otherwise empty.
+pub(super) async fn card(
+    visit: &Visit,
+    counted: &CountedService,
+    tasks: &[Arc<Task>],
+    answer: &ProblemAnswer,
+    kept: &CrashLines,
+) -> Markup {
+    let all = answer.as_ref().map_or(&[][..], |reply| reply.restarts.as_slice());
+    let restarts = all
+        .iter()
+        .find(|restarts| restarts.service == counted.service.spec.name);
+    let Some(last) = last_crash(counted, tasks, restarts.is_some()) else {
+        return html! {};
+    };
+    let known = kept.lock().clone();
+    let log = match known {
+        _ if last.status.container.is_none() => html! {},
+        _ if !visit.rights.has(Role::Operate, counted.stack.as_deref()) => {
+            html! { p.muted { "Log lines need the role " code { "operate" } "." } }
+        }
+        Some((at, task, log)) if task == Some(last.id) || at.elapsed() < READ_PAUSE => log,
+        _ => {
+            let (task, log) = match tokio::time::timeout(READ_TIMEOUT, read(&visit.daemon, last)).await {
+                Ok(Ok(log)) => (Some(last.id), log),
+                Ok(Err(error)) => (
+                    None,
+                    html! { p.muted { "The log cannot be read. " (sentence(&error.message)) } },
+                ),
+                Err(_) => (
+                    None,
+                    html! { p.muted { "The node has not sent the log in time." } },
+                ),
+            };
+            *kept.lock() = Some((Instant::now(), task, log.clone()));
+            log
+        }
+    };
+    service::crashes(restarts, last, &log, client::time::now())
+}
+
+fn last_crash<'a>(counted: &CountedService, tasks: &'a [Arc<Task>], has_restarts: bool) -> Option<&'a Task> {
+    let crashed = tasks
+        .iter()
+        .map(|task| &**task)
+        .filter(|task| match task.status.state {
+            TaskState::Failed => has_restarts || (counted.lacks_tasks() && counted.service.is_current(task)),
+            TaskState::Complete | TaskState::Rejected => has_restarts,
+            _ => false,
+        });
+    crashed.max_by_key(|task| task.over_at())
+}
+
+async fn read(daemon: &Daemon, task: &Task) -> Result<Markup, PageError> {
+    let subject = Subject {
+        service: task.service,
+        task: Some(task.id),
+    };
+    let request = LogsRequest {
+        tail: Some(LINES as u64),
+        ..LogsRequest::default()
+    };
+    let (mut follower, mut lines) = (
+        Follower::open(daemon, subject, request, AT_ONCE).await?,
+        Vec::new(),
+    );
+    while let Some(item) = follower.next().await? {
+        match item {
+            LogItem::Line(_, entry) => lines.push(cut(&styled::plain(&entry.line))),
+            LogItem::Warning(text) => return Err(PageError::not_found(text)),
+            _ => {}
+        }
+        // A long line comes in many pieces.
+        if lines.len() > LINES {
+            lines.remove(0);
+        }
+    }
+    Ok(html! {
+        @if lines.is_empty() { p.muted { "The log of the task has no lines." } } @else { pre tabindex="0" { (lines.join("\n")) } }
+        p.muted {
+            "Last lines of " (task.name()) ", which ended at " (task.over_at().date().format("%H:%M:%S UTC")) ". "
+            a href={ (path("services", &task.service_name)) "/logs" } { "Show all logs" }
+        }
+    })
+}
