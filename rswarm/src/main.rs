@@ -204,6 +204,21 @@ mod tests {
         }
     }
 
+    /// A test of the rules compares their commands with this page.
+    #[test]
+    fn the_commands_that_problems_suggest_exist() {
+        let code = include_str!("../../docs/operate/problems.md").split('`');
+        let lines = Vec::from_iter(code.filter(|text| text.starts_with("rswarm ")));
+        assert!(lines.len() > 20);
+        let mut program = crate::Cli::command();
+        for line in lines {
+            let words = line.split(' ').take_while(|word| *word != "#");
+            if let Err(error) = program.try_get_matches_from_mut(words) {
+                panic!("{line}: {error}");
+            }
+        }
+    }
+
     #[test]
     fn every_command_and_argument_has_a_help_text() {
         let mut problems = Vec::new();

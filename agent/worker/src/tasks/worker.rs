@@ -372,6 +372,12 @@ impl Worker {
         self.set_activity(Activity::Other, "preparing");
         self.report();
         let mut preparation = self.fetch_image().await;
+        // The activity of a rejected task tells the managers whether notifications may quote its error.
+        if let Preparation::Failed(_) = preparation {
+            self.set_activity(Activity::Fetching, "fetching image");
+        } else {
+            self.set_activity(Activity::Other, "preparing");
+        }
         if let Preparation::Done = preparation {
             preparation = self.wait_for_host_paths().await;
         }
@@ -436,7 +442,7 @@ impl Worker {
             return Preparation::Failed(error);
         }
         match self.pre_start(&image, &namespace).await {
-            Preparation::Done => {}
+            Preparation::Done => self.set_activity(Activity::Other, "preparing"),
             other => return other,
         }
         match self.create(image, namespace).await {

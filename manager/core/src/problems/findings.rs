@@ -10,8 +10,10 @@ use model::{NodeId, Timestamp};
 
 use crate::state::{State, stack_of_service};
 
-/// Maximum number of objects in one problem, so that many problems fit into a log entry.
-const AFFECTED_MAX: usize = 200;
+/// Number of objects in one problem beyond which it names only one for each stack.
+const AFFECTED_USUAL: usize = 200;
+/// Maximum number of objects in one problem, and in one log entry, which then stays below 1 MiB.
+pub(super) const AFFECTED_MAX: usize = 5000;
 /// Maximum number of characters in a cause.
 const CAUSE_MAX: usize = 500;
 
@@ -192,6 +194,7 @@ fn bound(problem: &mut ClusterProblem) {
     problem
         .affected
         .extend(ranked.into_iter().map(|(_, object)| object));
-    problem.omitted = u32::try_from(problem.affected.len().saturating_sub(AFFECTED_MAX)).unwrap_or(u32::MAX);
-    problem.affected.truncate(AFFECTED_MAX);
+    let room = (1 + turns.len()).clamp(AFFECTED_USUAL, AFFECTED_MAX);
+    problem.omitted = u32::try_from(problem.affected.len().saturating_sub(room)).unwrap_or(u32::MAX);
+    problem.affected.truncate(room);
 }

@@ -1,10 +1,10 @@
 //! The problems of nodes and managers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::object::{Node, NodeRole, NodeState};
-use model::problem::ProblemKind as K;
+use model::problem::{AffectedObject, ProblemKind as K};
 use model::units::format_duration;
 
 use super::findings::{Findings, object, service_object};
@@ -46,7 +46,7 @@ pub(super) fn find(state: &State, observed: &Observed<'_>, out: &mut Findings) {
         let never_came =
             node.status.state == NodeState::Unknown && observed.now.since(node.meta.created_at) > JOIN_TIME;
         if node.status.is_silent() || never_came {
-            of_silent(node, name, out);
+            of_silent(state, node, name, out);
         } else {
             of_heard(state, observed, node, name, right, out);
         }
@@ -72,7 +72,20 @@ fn right_offset(observed: &Observed<'_>) -> i64 {
     }
 }
 
-fn of_silent(node: &Node, name: &str, out: &mut Findings) {
+/// The services with a live task on a node. Such a task can count as ready although no client reaches it.
+fn services_on(state: &State, node: &Node) -> Vec<AffectedObject> {
+    let ids = BTreeSet::from_iter(
+        state
+            .tasks_of_node(node.id)
+            .filter(|t| t.is_live())
+            .map(|t| t.service),
+    );
+    ids.into_iter()
+        .filter_map(|id| Some(service_object(state.service(id)?)))
+        .collect()
+}
+
+fn of_silent(state: &State, node: &Node, name: &str, out: &mut Findings) {
     let (kind, title) = match node.spec.role {
         NodeRole::Manager => ("manager", "Manager"),
         NodeRole::Worker => ("node", "Node"),
@@ -90,7 +103,10 @@ fn of_silent(node: &Node, name: &str, out: &mut Findings) {
         format!("rswarm node ps {name}"),
     )
     .because(&node.status.message)
-    .since(node.meta.updated_at - node.status.silent);
+    .since(node.meta.updated_at - node.status.silent)
+    .problem
+    .affected
+    .extend(services_on(state, node));
     out.silent.insert(node.id, name.to_owned());
     let hidden = [
         K::NodeCutOff,
@@ -117,6 +133,7 @@ fn of_heard(state: &State, observed: &Observed<'_>, node: &Node, name: &str, rig
     if !unreached.is_empty() {
         let summary = format!("Node {name} is cut off from the containers of other nodes");
         let raw = out.add(K::NodeCutOff, own(), summary, doctor());
+        raw.problem.affected.extend(services_on(state, node));
         raw.because(&format!(
             "packets of networks do not reach {}",
             unreached.join(", ")
@@ -133,14 +150,15 @@ fn of_heard(state: &State, observed: &Observed<'_>, node: &Node, name: &str, rig
     }
     match observed.manager_lags.get(&node.id) {
         _ if is_leader || node.spec.role != NodeRole::Manager => {}
-        None => out.cannot_tell(K::ManagerLags, name),
         Some(lag) if *lag > LAG_MAX => {
             let summary = format!("Manager {name} lags behind the leader");
             out.add(K::ManagerLags, object("manager", name, None), summary, doctor())
                 .because("it does not confirm the entries of the log, so it does not help the quorum")
                 .since(observed.now - *lag);
         }
-        Some(_) => {}
+        Some(lag) if lag.is_zero() => {}
+        // A new leader measures the lag from zero.
+        Some(_) | None => out.cannot_tell(K::ManagerLags, name),
     }
     let offset = if is_leader {
         // Only the other nodes can show that the leader is wrong.

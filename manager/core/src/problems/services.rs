@@ -60,10 +60,9 @@ pub(super) fn find(
         if let Some(job) = &service.job {
             of_job(state, service, job, survey, now, out);
         } else if survey.wanted > 0 {
-            of_tasks(state, service, survey, now, out);
-            of_rollout(state, service, survey, now, out);
+            let is_listed = of_tasks(state, service, survey, now, out);
             if !failing.is_empty() {
-                of_routes(service, survey, &failing, now, out);
+                of_routes(service, survey, is_listed, &failing, now, out);
             }
         }
         let (name, limit) = (&spec.name, spec.task.resources.limits.memory);
@@ -146,7 +145,14 @@ fn of_job(
     }
 }
 
-fn of_tasks(state: &State, service: &Service, survey: &SlotSurvey, now: Timestamp, out: &mut Findings) {
+/// Returns whether it has found a problem. A failed rollout and the shortage that it leaves are one problem.
+fn of_tasks(
+    state: &State,
+    service: &Service,
+    survey: &SlotSurvey,
+    now: Timestamp,
+    out: &mut Findings,
+) -> bool {
     let (name, ready, wanted) = (&service.spec.name, survey.ready, survey.wanted);
     let gap = survey
         .gap
@@ -163,10 +169,16 @@ fn of_tasks(state: &State, service: &Service, survey: &SlotSurvey, now: Timestam
             format!("Service {name} has {ready} of {wanted} tasks"),
         ),
     };
-    let why = || format!("rswarm service why {name}");
-    if ready < wanted && !survey.lost_on.is_empty() {
+    let command = || match gap {
+        Some(gap) if gap.is_unplaced => format!("rswarm service why {name}"),
+        Some(_) | None => format!("rswarm service ps --no-trunc {name}"),
+    };
+    let rollout = failed_rollout(state, service, survey, now);
+    let addition = rollout.map_or_else(String::new, |(what, ..)| format!(", and its rollout {what}"));
+    let has_lost = ready < wanted && !survey.lost_on.is_empty();
+    if has_lost {
         let (kind, summary) = shortage(false);
-        out.add(kind, service_object(service), summary, why())
+        out.add(kind, service_object(service), summary, command())
             .critical_if(ready == 0)
             .needs(&Vec::from_iter(survey.lost_on.iter().copied()));
     }
@@ -174,7 +186,7 @@ fn of_tasks(state: &State, service: &Service, survey: &SlotSurvey, now: Timestam
     if let Some(crashes) = crash_loop {
         let span = crashes.last.since(crashes.first);
         let time = format_duration(Duration::from_secs(span.as_secs() + 1));
-        let summary = format!("Service {name} crashes again and again");
+        let summary = format!("Service {name} crashes again and again{addition}");
         out.add(
             K::CrashLoop,
             service_object(service),
@@ -187,9 +199,15 @@ fn of_tasks(state: &State, service: &Service, survey: &SlotSurvey, now: Timestam
             survey.last_failure
         ))
         .since(crashes.first);
+    } else if let Some((what, cause, since)) = rollout.filter(|_| ready > 0 || gap.is_none()) {
+        let rest = gap.map_or_else(String::new, |_| format!(", with {ready} of {wanted} tasks"));
+        let summary = format!("The rollout of {name} {what}{rest}");
+        out.add(K::RolloutFailed, service_object(service), summary, command())
+            .because(cause)
+            .since(since);
     } else if let Some(gap) = gap {
         let (kind, summary) = shortage(gap.is_unplaced);
-        let raw = out.add(kind, service_object(service), summary, why());
+        let raw = out.add(kind, service_object(service), summary + &addition, command());
         raw.critical_if(ready == 0).because(&gap.cause).since(gap.since);
         (raw.causes).extend(
             survey
@@ -199,18 +217,30 @@ fn of_tasks(state: &State, service: &Service, survey: &SlotSurvey, now: Timestam
         );
     }
     // A shortage that gets worse, or gets another name, has not ended.
-    if ready == 0 || crash_loop.is_some() {
-        out.hidden.extend(
-            [K::ServiceDown, K::ServiceLacksTasks, K::TasksUnplaced].map(|kind| (kind, name.clone())),
-        );
+    let is_worst = ready == 0 || crash_loop.is_some();
+    let is_short = is_worst || (gap.is_some() && rollout.is_some());
+    for (kind, lasts) in [
+        (K::ServiceDown, is_worst),
+        (K::ServiceLacksTasks, is_short),
+        (K::TasksUnplaced, is_short),
+        (K::RolloutFailed, rollout.is_some()),
+    ] {
+        out.hidden.extend(lasts.then(|| (kind, name.clone())));
     }
+    has_lost || gap.is_some() || crash_loop.is_some() || rollout.is_some()
 }
 
-fn of_rollout(state: &State, service: &Service, survey: &SlotSurvey, now: Timestamp, out: &mut Findings) {
-    let Some(update) = &service.update else { return };
+/// The outcome of a failed rollout in words, its cause, and its beginning.
+fn failed_rollout<'a>(
+    state: &State,
+    service: &'a Service,
+    survey: &'a SlotSurvey,
+    now: Timestamp,
+) -> Option<(&'static str, &'a str, Timestamp)> {
+    let update = service.update.as_ref()?;
     let is_judged = !update.verdict.is_empty() && !update.promoted;
     let (has_failed, what, since) = match update.state {
-        UpdateState::Updating | UpdateState::Canary | UpdateState::Completed => return,
+        UpdateState::Updating | UpdateState::Canary | UpdateState::Completed => return None,
         UpdateState::Paused => (
             is_paused_by_failure(service) || update.timed_out || is_judged,
             "is paused",
@@ -232,9 +262,6 @@ fn of_rollout(state: &State, service: &Service, survey: &SlotSurvey, now: Timest
             )
         }
     };
-    if !has_failed {
-        return;
-    }
     // The message of the rollout quotes the error of a task.
     let cause = if is_judged {
         update.verdict.as_str()
@@ -243,20 +270,14 @@ fn of_rollout(state: &State, service: &Service, survey: &SlotSurvey, now: Timest
     } else {
         survey.last_failure.as_str()
     };
-    let name = &service.spec.name;
-    out.add(
-        K::RolloutFailed,
-        service_object(service),
-        format!("The rollout of {name} {what}"),
-        format!("rswarm service ps {name}"),
-    )
-    .because(cause)
-    .since(since);
+    has_failed.then_some((what, cause, since))
 }
 
+/// `is_listed`: the tasks of the service have a problem.
 fn of_routes(
     service: &Service,
     survey: &SlotSurvey,
+    is_listed: bool,
     failing: &BTreeMap<&String, &RouteFigures>,
     now: Timestamp,
     out: &mut Findings,
@@ -267,10 +288,11 @@ fn of_routes(
         let Some(figures) = failing.get(&name) else {
             continue;
         };
-        // The figures still have the errors of an outage that has ended.
-        if survey
-            .unserved_at
-            .is_some_and(|at| now.since(at) < ROUTE_WINDOW + ROUTE_DELAY)
+        // The figures still have the errors of an outage that has ended. A start is not normal while requests fail.
+        if (survey.ready > 0 || is_listed)
+            && survey
+                .unserved_at
+                .is_some_and(|at| now.since(at) < ROUTE_WINDOW + ROUTE_DELAY)
         {
             out.hidden.insert((K::RouteFails, name));
             continue;

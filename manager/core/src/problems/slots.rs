@@ -13,6 +13,8 @@ use crate::state::volumes::{is_shut_out, of_task, waits_for_move};
 
 /// Time for which a start without a failure is normal.
 const START_TIME: Duration = Duration::from_secs(120);
+/// Time for which a service that has served may be without any ready task, as in a stop-first rollout.
+const REPLACEMENT_TIME: Duration = Duration::from_secs(30);
 /// Time for which a task may lack a node, as while other tasks make room.
 const PLACEMENT_TIME: Duration = Duration::from_secs(3);
 /// A slot is in a crash loop if this many of its tasks have ended within [`CRASH_WINDOW`].
@@ -174,7 +176,11 @@ impl SlotSurvey {
             self.lost_on.insert(node);
             return;
         }
-        let gap = gap_of(state, task, previous);
+        let mut gap = gap_of(state, task, previous);
+        let served = slot.iter().rfind(|t| t.running_at.is_some());
+        if let Some(end) = served.and_then(|t| t.ended_at).filter(|_| self.ready == 0) {
+            gap.normal_until = gap.normal_until.min(end.max(gap.since) + REPLACEMENT_TIME);
+        }
         if self
             .gap
             .as_ref()
@@ -245,15 +251,19 @@ fn gap_of(state: &State, task: &Task, previous: Option<&Task>) -> SlotGap {
     SlotGap::new(task.meta.created_at, START_TIME, format!("{name} {step}"))
 }
 
-/// How a task has ended. Its own error is of no use here, because it can quote a health check, a hook or the driver of a secret.
+/// How a task has ended. Only an error about its image is quoted: others can contain a command, a variable, or the output of a hook.
 fn ending(task: &Task) -> String {
     let (name, container) = (task.name(), task.status.container.as_ref());
     match container.and_then(|c| c.exit_code) {
         _ if container.is_some_and(|c| c.oom_killed) => format!("{name} ran out of memory"),
         Some(code) => format!("{name} ended with exit code {code}"),
-        None if task.status.state == TaskState::Rejected => {
-            format!("the node of {name} could not prepare its image, mounts, secrets or networks")
-        }
+        None if task.status.state == TaskState::Rejected => match task.status.activity {
+            Activity::Fetching => format!("{name}: {}", task.status.error),
+            Activity::Hook => format!("a pre_start hook of {name} has failed"),
+            Activity::Other | Activity::NotReady | Activity::Waiting => {
+                format!("the node of {name} could not create its container")
+            }
+        },
         None if task.has_started() => format!("{name} has lost its container"),
         None => format!("{name} could not start"),
     }

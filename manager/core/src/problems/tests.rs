@@ -1,5 +1,7 @@
 //! Tests the rules, the folding and the times of problems.
 
+mod kinds;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;

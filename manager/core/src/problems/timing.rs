@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Access, AccessEntry, Key, Object};
-use model::problem::{AffectedObject, ClusterProblem, Severity};
+use model::problem::{ClusterProblem, Severity};
 use model::{AccessId, Level, Timestamp};
 
-use super::findings::{Findings, ProblemKey, key_of, limited};
+use super::findings::{AFFECTED_MAX, Findings, ProblemKey, key_of, limited};
 use crate::state::{State, problem_id};
 use crate::txn::{Action, Txn};
 
 /// Time without a problem after which it is closed, and the time between two changes of its objects.
 const QUIET: Duration = Duration::from_secs(60);
-/// Maximum number of transitions in one log entry, which then stays below 1 MiB.
+/// Maximum number of transitions in one log entry.
 pub(super) const WRITES_MAX: usize = 32;
 /// Number of open problems from which only critical ones are opened, up to twice as many. Nobody reads more.
 const OPEN_MAX: usize = 500;
@@ -81,7 +81,12 @@ impl ProblemTimes {
         }
         due.sort_by_key(|problem| Reverse(problem.severity));
         let mut txn = Txn::default();
+        let mut objects = 0;
         for problem in due.into_iter().take(WRITES_MAX) {
+            objects += problem.affected.len();
+            if objects > AFFECTED_MAX {
+                break;
+            }
             write(
                 state,
                 &mut txn,
@@ -115,14 +120,19 @@ impl ProblemTimes {
 
 /// Whether an object was added or removed, or suffers more. The receivers of its stack must learn that.
 fn has_other_objects(new: &ClusterProblem, old: &ClusterProblem) -> bool {
-    let is_known = |object: &AffectedObject| {
-        old.affected.iter().any(|known| {
-            (&known.name, &known.kind, &known.stack) == (&object.name, &object.kind, &object.stack)
-                && known.severity >= object.severity
-        })
-    };
-    new.affected != old.affected
-        && (new.affected.len() != old.affected.len() || !new.affected.iter().all(is_known))
+    if new.affected == old.affected {
+        return false;
+    }
+    let known = BTreeMap::from_iter(
+        old.affected
+            .iter()
+            .map(|o| ((&o.name, &o.kind, &o.stack), o.severity)),
+    );
+    new.affected.len() != old.affected.len()
+        || new
+            .affected
+            .iter()
+            .any(|o| known.get(&(&o.name, &o.kind, &o.stack)) < Some(&o.severity))
 }
 
 fn write(state: &State, txn: &mut Txn, id: AccessId, problem: Option<&ClusterProblem>) {

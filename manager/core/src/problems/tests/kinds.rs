@@ -1,0 +1,293 @@
+//! Provokes each kind of problem, and the outages that a stack must see.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::job::{JobRun, JobStatus, RunState};
+use model::object::notify::Receiver;
+use model::object::{
+    Access, AccessEntry, AcmeFailure, Activity, Certificate, Follow, Meta, Node, NodeRole, NodeState, Object,
+    Service, SlotKey, Task, UpdateState, UpdateStatus, Volume, WorkKind, WorkOutcome,
+};
+use model::problem::{ClusterProblem, ProblemKind as K};
+use model::spec::{BackupSpec, Mount, MountKind, Route, ServiceMode};
+use model::task_state::TaskState::{Failed, Pending, Preparing, Rejected, Running, Shutdown};
+use model::volume_duty::VolumeReport;
+use model::{AccessId, Bytes, Level, NodeId, ServiceId, Timestamp};
+
+use super::{Watch, crashed, unplaced};
+use crate::problems::GivenCertificate;
+use crate::state::{State, volumes};
+use crate::traffic::RouteFigures;
+use crate::volumes::replication::VolumeReports;
+
+const H2: NodeId = NodeId(2);
+
+fn node(watch: &mut Watch, edit: fn(&mut Node)) {
+    let mut node = Node::clone(watch.state.node(H2).unwrap());
+    edit(&mut node);
+    watch.put(Object::Node(node.into()));
+}
+
+fn running(watch: &mut Watch, edit: fn(&mut Service)) {
+    watch.service(1, "shop", edit);
+    watch.task(1, Running, |_| ());
+}
+
+fn two(service: &mut Service) {
+    Arc::make_mut(&mut service.spec).mode = ServiceMode::Replicated { replicas: 2 };
+}
+
+fn paused(service: &mut Service) {
+    service.update = Some(UpdateStatus {
+        state: UpdateState::Paused,
+        started_at: Timestamp(1),
+        completed_at: None,
+        message: "hunter2".into(),
+        failed_slots: Vec::new(),
+        total_slots: 1,
+        last_slot_at: None,
+        promoted: false,
+        timed_out: true,
+        waiting: false,
+        verdict: String::new(),
+    });
+}
+
+fn failed_job(service: &mut Service) {
+    let runs = vec![JobRun {
+        state: RunState::Failed,
+        ..JobRun::default()
+    }];
+    service.job = Some(JobStatus {
+        runs,
+        ..JobStatus::default()
+    });
+}
+
+fn failing_route(watch: &mut Watch) {
+    watch.service(1, "shop", |service| {
+        Arc::make_mut(&mut service.spec).routes.push(Route {
+            host: "a.test".into(),
+            ..Route::default()
+        });
+    });
+    let figures = RouteFigures {
+        requests: 100,
+        errors: 6,
+        per_second: 1.0,
+        p95: None,
+    };
+    watch.observed.routes = Some(BTreeMap::from([("a.test".into(), figures)]));
+}
+
+fn record(watch: &mut Watch, entry: AccessEntry) {
+    let (id, meta) = (AccessId(1), Meta::default());
+    watch.put(Object::Access(Arc::new(Access { id, meta, entry })));
+}
+
+fn refused_certificate(watch: &mut Watch) {
+    watch.put(Object::Certificate(Arc::new(Certificate {
+        id: State::certificate_id("a.test"),
+        meta: Meta::default(),
+        name: "a.test".into(),
+        issued: None,
+        spares: Vec::new(),
+        order: None,
+        dns_value: None,
+        method: Default::default(),
+        failure: Some(AcmeFailure {
+            count: 3,
+            ..AcmeFailure::default()
+        }),
+        is_renewal_requested: false,
+        unused_since: None,
+    })));
+}
+
+/// Adds a volume on h1, and the report of its standby on h2.
+fn volume(watch: &mut Watch, edit: fn(&mut Volume, &mut VolumeReport)) {
+    let (mut volume, mut report) = (
+        volumes::blank(&watch.state, "data".into()),
+        VolumeReport::default(),
+    );
+    (volume.home, volume.upkeep.standbys) = (Some(NodeId(1)), vec![H2]);
+    edit(&mut volume, &mut report);
+    watch.put(Object::Volume(volume.into()));
+    let mut reports = VolumeReports::new(Timestamp(0));
+    reports.record(H2, BTreeMap::from([("data".into(), report)]), watch.observed.now);
+    watch.observed.volumes = Some(&*Box::leak(Box::new(reports)));
+}
+
+fn mounts(service: &mut Service) {
+    let mount = Mount {
+        kind: MountKind::Volume {
+            name: "data".into(),
+            no_copy: false,
+            subpath: String::new(),
+            driver: String::new(),
+            options: Default::default(),
+            labels: Default::default(),
+        },
+        target: "/data".into(),
+        read_only: false,
+    };
+    Arc::make_mut(&mut service.spec).task.container.mounts.push(mount);
+}
+
+/// The secret of these backups is missing.
+fn backed_up(volume: &mut Volume) {
+    volume.upkeep.protection.backup = Some(BackupSpec {
+        schedule: "@hourly".into(),
+        timezone: "UTC".into(),
+        ..BackupSpec::default()
+    });
+    (volume.upkeep.last_backup, volume.upkeep.next_backup) = (Some(Timestamp(0)), Some(Timestamp(1)));
+}
+
+fn failed_backup(volume: &mut Volume) {
+    backed_up(volume);
+    volume.upkeep.outcomes.push(WorkOutcome {
+        number: 1,
+        kind: WorkKind::Backup,
+        at: Timestamp(1),
+        error: "no space".into(),
+        id: String::new(),
+        node: None,
+        bytes: Bytes(0),
+        time: Duration::ZERO,
+    });
+}
+
+/// The match is total, so a new kind does not compile without its row.
+#[rustfmt::skip]
+fn provoke(w: &mut Watch, kind: K) {
+    match kind {
+        K::Other | K::NoLeader => unreachable!("no leader finds them"),
+        K::NodeDown => w.node(2, NodeState::Down),
+        K::NodeCutOff => node(w, |n| n.status.unreached = vec![NodeId(1)]),
+        K::NodeDuplicate => w.observed.duplicates = Some([(H2, "192.0.2.1".into())].into()),
+        K::ManagerLags => {
+            node(w, |n| n.spec.role = NodeRole::Manager);
+            w.observed.manager_lags = [(H2, Duration::from_secs(11))].into();
+        }
+        K::ClockWrong => w.observed.clock_offsets = [(H2, -11_000)].into(),
+        K::DiskShort => node(w, |n| n.description.disk_is_short = true),
+        K::ProxyDown => w.observed.proxy_failures = [(H2, "port 80 is in use".into())].into(),
+        K::VolumeUnavailable => { volume(w, |v, _| (v.home, v.may_have_data) = (Some(NodeId(9)), true)); running(w, mounts); }
+        K::ServiceDown => w.service(1, "shop", |_| ()),
+        K::ServiceLacksTasks => running(w, two),
+        K::TasksUnplaced => { running(w, two); w.task(1, Pending, |t| { unplaced(t); t.slot = SlotKey::Replica(2); }); }
+        K::CrashLoop => {
+            w.service(1, "shop", |_| ());
+            for _ in 0..3 { w.after(1); w.task(1, Failed, crashed); }
+        }
+        K::JobFailed => w.service(1, "shop", failed_job),
+        K::RolloutFailed => running(w, paused),
+        K::MemoryNearLimit => {
+            running(w, |s| Arc::make_mut(&mut s.spec).task.resources.limits.memory = Bytes(100 << 20));
+            w.observed.memory = Some([(ServiceId(1), Bytes(91 << 20))].into());
+        }
+        K::FollowFailed => {
+            let follow = Follow { name: "web".into(), poll_error: "no answer".into(), ..Follow::default() };
+            record(w, AccessEntry::Follow(Box::new(follow)));
+        }
+        K::RouteFails => { failing_route(w); w.task(1, Running, |_| ()); }
+        K::CertificateEnds => w.observed.certificates = Some([("a.test".into(), GivenCertificate::default())].into()),
+        K::CertificateNotIssued => refused_certificate(w),
+        K::StandbyLate => volume(w, |v, _| v.upkeep.is_late = true),
+        K::StandbyDamaged => volume(w, |_, r| r.damaged_at = Some(Timestamp(1))),
+        K::BackupFailed => volume(w, |v, _| failed_backup(v)),
+        K::BackupNotProven => volume(w, |v, _| { backed_up(v); v.upkeep.read_back_error = "wrong bytes".into(); }),
+        K::BackupOld => { volume(w, |v, _| backed_up(v)); w.observed.wall_clock = Timestamp(4 * 3_600_000); }
+        K::VolumeNearSize => volume(w, |v, r| (v.size, r.used) = (Bytes(100), Bytes(91))),
+        K::CopyDiverged => volume(w, |_, r| r.diverged = 1),
+        K::ProtectionIneffective => volume(w, |v, _| backed_up(v)),
+        K::ReceiverFails => {
+            let receiver = Receiver { name: "ops".into(), failing_since: Some(Timestamp(1)), ..Receiver::default() };
+            record(w, AccessEntry::Receiver(Box::new(receiver)));
+        }
+    }
+}
+
+#[test]
+fn each_kind_is_found_with_the_severity_and_the_command_of_the_manual() {
+    let manual = include_str!("../../../../../docs/operate/problems.md");
+    for &kind in K::ALL.iter().filter(|kind| **kind != K::NoLeader) {
+        let mut watch = Watch::new(Level::OURS);
+        provoke(&mut watch, kind);
+        let mut found = watch.after(130);
+        // The backups of all rows lack their secret.
+        found.retain(|other| *other == kind || *other != K::ProtectionIneffective);
+        assert_eq!(found, [kind]);
+        let (problem, start) = (&watch.list[0], format!("| `{}` |", kind.as_str()));
+        let row = manual.lines().find(|line| line.starts_with(&start)).unwrap();
+        let command = problem.command.replace(problem.affected[0].name.as_str(), "NAME");
+        assert!(
+            row.contains(&format!("`{command}`")) && row.contains(problem.severity.as_str()),
+            "{problem:?}"
+        );
+    }
+}
+
+fn seen_by(watch: &Watch, stack: &str) -> Vec<ClusterProblem> {
+    watch
+        .list
+        .iter()
+        .filter_map(|problem| problem.seen_by(&|own| own == Some(stack)))
+        .collect()
+}
+
+fn rejected(watch: &mut Watch, activity: fn(&mut Task)) {
+    watch.service(1, "shop", |_| ());
+    watch.task(1, Rejected, activity);
+}
+
+#[test]
+fn a_stack_sees_its_outage_as_one_problem_with_the_cause_and_without_secrets() {
+    type Row = (K, &'static str, fn(&mut Watch));
+    #[rustfmt::skip]
+    let rows: [Row; 8] = [
+        (K::ServiceDown, "is down, and its rollout is paused", |w| { w.service(1, "shop", paused); w.task(1, Failed, crashed); }),
+        (K::RolloutFailed, "with 1 of 2 tasks", |w| {
+            running(w, |s| { two(s); paused(s); });
+            w.task(1, Failed, |t| t.slot = SlotKey::Replica(2));
+        }),
+        (K::ServiceDown, "no such tag", |w| rejected(w, |t| {
+            (t.status.activity, t.status.error) = (Activity::Fetching, "https://r.test/a?key=hunter2 no such tag".into());
+        })),
+        (K::ServiceDown, "hook", |w| rejected(w, |t| (t.status.activity, t.status.error) = (Activity::Hook, "hunter2".into()))),
+        (K::ServiceDown, "has not become ready", |w| {
+            w.service(1, "shop", |_| ());
+            w.task(1, Shutdown, |t| (t.running_at, t.ended_at) = (Some(t.status.at), Some(t.status.at)));
+            w.task(1, Preparing, |_| ());
+        }),
+        (K::RouteFails, "6 of 100", |w| { failing_route(w); w.task(1, Preparing, |_| ()); }),
+        (K::NodeCutOff, "shop_web", |w| { running(w, |_| ()); provoke(w, K::NodeCutOff); }),
+        (K::NodeDown, "shop_web", |w| { running(w, |_| ()); w.node(2, NodeState::Disconnected); }),
+    ];
+    for (kind, words, cause) in rows {
+        let mut watch = Watch::new(Level::OURS);
+        cause(&mut watch);
+        assert_eq!(watch.after(31), [kind], "{words}");
+        let seen = format!("{:?}", seen_by(&watch, "shop"));
+        assert!(
+            seen.contains(words) && !seen.contains("hunter2"),
+            "{words}: {seen}"
+        );
+        assert!(seen_by(&watch, "blog").is_empty(), "{words}");
+    }
+}
+
+#[test]
+fn each_of_many_stacks_sees_the_loss_of_its_host() {
+    let mut watch = Watch::new(Level::OURS);
+    for id in 1..=250 {
+        watch.service(id, &format!("s{id}"), |_| ());
+        watch.task(id, Running, |_| ());
+    }
+    watch.node(2, NodeState::Down);
+    assert_eq!(watch.open_after(60), 1);
+    assert!((1..=250).all(|id| seen_by(&watch, &format!("s{id}")).len() == 1));
+}
