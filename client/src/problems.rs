@@ -1,9 +1,9 @@
 //! The problems of the cluster, for `rswarm status` and the console.
 
 use model::Timestamp;
-use model::problem::ClusterProblem;
-use proto::control::{ListProblemsReply, ListProblemsRequest, ListedProblem};
+use proto::control::{ListProblemsReply, ListProblemsRequest};
 use proto::status::NO_LEADER;
+use proto::types::ClusterProblem;
 use tonic::Status;
 
 use crate::calls::{CallError, Client};
@@ -29,13 +29,13 @@ pub async fn list<E: CallError>(client: &Client<E>, stack: Option<&str>) -> Resu
 }
 
 /// The problem behind the error of a manager that finds no leader. Such a manager cannot check a token, so it sends no reply.
-fn without_leader(status: &Status) -> Option<ListedProblem> {
+fn without_leader(status: &Status) -> Option<ClusterProblem> {
     (status.metadata().contains_key(NO_LEADER))
-        .then(|| ClusterProblem::no_leader(status.message().into(), Timestamp(0)).into())
+        .then(|| (&model::problem::ClusterProblem::no_leader(status.message().into(), Timestamp(0))).into())
 }
 
 /// Returns `critical` or `warning`.
-pub fn severity(problem: &ListedProblem) -> &'static str {
+pub fn severity(problem: &ClusterProblem) -> &'static str {
     if problem.is_critical {
         "critical"
     } else {

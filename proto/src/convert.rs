@@ -14,7 +14,6 @@ mod dependencies;
 mod health;
 mod ingress;
 mod job;
-mod listed_problem;
 mod object;
 mod options;
 mod plain;

@@ -368,8 +368,8 @@ impl Classified for types::Access {
 
 classify! {
     control::ListProblemsReply { problems, restarts }
-    control::ListedProblem { kind, subject, is_critical, summary, cause, since_ms, affected, more_affected, command }
-    control::ProblemObject { kind, name, stack }
+    types::ClusterProblem { kind, subject, is_critical, summary, cause, since_ms, affected, omitted, command }
+    types::AffectedObject { kind, name, stack, is_critical }
     control::RecentRestarts { service, count, first_ms, last_ms }
     control::UsageHistoryReply { step_ms, first_ms, points, deploys, canaries }
     control::DeployMark { at_ms, service, revision }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::problems::{self, severity};
 use client::{time, words};
-use proto::control::ListedProblem;
+use proto::types::ClusterProblem;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
@@ -68,7 +68,7 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
     Ok(exit_code(&all))
 }
 
-fn exit_code(all: &[ListedProblem]) -> u8 {
+fn exit_code(all: &[ClusterProblem]) -> u8 {
     all.iter()
         .map(|problem| 1 + u8::from(problem.is_critical))
         .max()
@@ -76,7 +76,7 @@ fn exit_code(all: &[ListedProblem]) -> u8 {
 }
 
 /// The line that monitors show.
-fn headline(all: &[ListedProblem]) -> String {
+fn headline(all: &[ClusterProblem]) -> String {
     let Some(worst) = all.first() else {
         return "OK: no problems\n".into();
     };
@@ -92,7 +92,7 @@ fn headline(all: &[ListedProblem]) -> String {
     )
 }
 
-fn paragraph(problem: &ListedProblem) -> String {
+fn paragraph(problem: &ClusterProblem) -> String {
     let began = match problem.since_ms {
         0 => String::new(),
         ms => time::ago(ms).to_lowercase(),
@@ -105,7 +105,7 @@ fn paragraph(problem: &ListedProblem) -> String {
     let named: Vec<String> = names.by_ref().take(NAMED_MAX).collect();
     let more = u32::try_from(names.count())
         .unwrap_or(u32::MAX)
-        .saturating_add(problem.more_affected);
+        .saturating_add(problem.omitted);
     let mut text = format!("\n{:<11}{}\n", severity(problem), one_line(&problem.summary));
     for (label, value) in [
         ("Began:", &began),
@@ -120,7 +120,7 @@ fn paragraph(problem: &ListedProblem) -> String {
     text
 }
 
-fn row(problem: &ListedProblem) -> Value {
+fn row(problem: &ClusterProblem) -> Value {
     let affected: Vec<Value> = (problem.affected.iter())
         .map(|object| json!({"Kind": object.kind, "Name": object.name, "Stack": object.stack}))
         .collect();
@@ -132,31 +132,31 @@ fn row(problem: &ListedProblem) -> Value {
         "Cause": problem.cause,
         "Since": (problem.since_ms > 0).then(|| time::shown(problem.since_ms)),
         "Affected": affected,
-        "MoreAffected": problem.more_affected,
+        "MoreAffected": problem.omitted,
         "Command": problem.command,
     })
 }
 
 #[cfg(test)]
 mod tests {
-    use proto::control::ProblemObject;
+    use proto::types::AffectedObject;
 
     use super::*;
 
-    fn lost_host(is_critical: bool) -> ListedProblem {
-        let object = |kind: &str, name: &str| ProblemObject {
+    fn lost_host(is_critical: bool) -> ClusterProblem {
+        let object = |kind: &str, name: &str| AffectedObject {
             kind: kind.into(),
             name: name.into(),
-            stack: String::new(),
+            ..AffectedObject::default()
         };
-        ListedProblem {
+        ClusterProblem {
             is_critical,
             subject: "h3".into(),
             summary: "Node h3\nis down".into(),
             affected: vec![object("node", "h3"), object("service", "db")],
-            more_affected: 2,
+            omitted: 2,
             command: "rswarm node ps h3".into(),
-            ..ListedProblem::default()
+            ..ClusterProblem::default()
         }
     }
 

@@ -2,7 +2,8 @@
 
 use maud::{Markup, html};
 use model::Timestamp;
-use proto::control::{ListProblemsReply, ListedProblem, ProblemObject};
+use proto::control::ListProblemsReply;
+use proto::types::{AffectedObject, ClusterProblem};
 
 use super::parts::{Tone, ago, badge, card, command, counted, cut, encoded, link, notice, sentence};
 
@@ -13,7 +14,7 @@ const PROBLEMS_MAX: usize = 20;
 pub(crate) type ProblemAnswer = Result<ListProblemsReply, String>;
 
 /// Whether a problem affects an object. Without a name, any object of the kind counts.
-pub(crate) fn affects(problem: &ListedProblem, kind: &str, name: Option<&str>) -> bool {
+pub(crate) fn affects(problem: &ClusterProblem, kind: &str, name: Option<&str>) -> bool {
     problem.affected.iter().any(|object| {
         let has_kind = object.kind == kind || (kind == "node" && object.kind == "manager");
         (has_kind && name.is_none_or(|name| name == object.name))
@@ -29,7 +30,7 @@ pub(crate) fn of(answer: &ProblemAnswer, kind: &str, name: Option<&str>, now: Ti
 /// The card with the chosen problems; empty if there are none.
 pub(crate) fn list(
     answer: &ProblemAnswer,
-    is_chosen: &dyn Fn(&ListedProblem) -> bool,
+    is_chosen: &dyn Fn(&ClusterProblem) -> bool,
     now: Timestamp,
 ) -> Markup {
     let problems = match answer {
@@ -48,7 +49,7 @@ pub(crate) fn list(
     html! { @if !problems.is_empty() { (card(&counted(problems.len(), "problem"), content)) } }
 }
 
-fn entry(problem: &ListedProblem, now: Timestamp) -> Markup {
+fn entry(problem: &ClusterProblem, now: Timestamp) -> Markup {
     html! {
         li {
             div { @if problem.is_critical { (badge(Tone::Bad, "Critical")) } @else { (badge(Tone::Warn, "Warning")) } }
@@ -61,7 +62,7 @@ fn entry(problem: &ListedProblem, now: Timestamp) -> Markup {
                 @if !problem.affected.is_empty() {
                     p.affected {
                         @for affected in &problem.affected { span { (affected.kind) " " (object(affected)) } }
-                        @if problem.more_affected > 0 { span { "and " (problem.more_affected) " more" } }
+                        @if problem.omitted > 0 { span { "and " (problem.omitted) " more" } }
                     }
                 }
                 @if !problem.command.is_empty() { (command(&problem.command)) }
@@ -71,7 +72,7 @@ fn entry(problem: &ListedProblem, now: Timestamp) -> Markup {
 }
 
 /// The name of an object, as a link if it has a page.
-fn object(ProblemObject { kind, name, .. }: &ProblemObject) -> Markup {
+fn object(AffectedObject { kind, name, .. }: &AffectedObject) -> Markup {
     match kind.as_str() {
         "node" | "manager" => link("nodes", name),
         "service" | "stack" | "volume" => link(&format!("{kind}s"), name),

@@ -7,10 +7,10 @@ use model::spec::{ServiceMode, ServiceSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp};
 use proto::control::{
-    CanaryFigures, ClusterVolume, Info, ListProblemsReply, ListedProblem, ProblemObject, RecentRestarts,
-    SideFigures, StackChange, StackRevisionSummary, VolumeCopy, VolumeDetails,
+    CanaryFigures, ClusterVolume, Info, ListProblemsReply, RecentRestarts, SideFigures, StackChange,
+    StackRevisionSummary, VolumeCopy, VolumeDetails,
 };
-use proto::types::{Handover, JobTally, ServiceStatus, WorkProgress};
+use proto::types::{AffectedObject, ClusterProblem, Handover, JobTally, ServiceStatus, WorkProgress};
 
 use super::health::{CountedService, HostNames};
 use super::layout::Section;
@@ -102,12 +102,13 @@ fn pages_show_the_problems_that_the_daemon_lists() {
     assert!(overview(0, &Ok(Default::default())).contains("0/1 ready"));
     assert!(!overview(1, &Err("no answer".into())).contains("No problems"));
     let affected =
-        [("manager", "h2", ""), ("service", "web", "shop")].map(|(kind, name, stack)| ProblemObject {
+        [("manager", "h2", ""), ("service", "web", "shop")].map(|(kind, name, stack)| AffectedObject {
             kind: kind.into(),
             name: name.into(),
             stack: stack.into(),
+            is_critical: false,
         });
-    let lost = ListedProblem {
+    let lost = ClusterProblem {
         cause: "<b>".into(),
         affected: affected.into(),
         ..Default::default()

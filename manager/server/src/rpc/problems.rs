@@ -56,7 +56,7 @@ impl Problems for ProblemsRpc {
                 })
             });
         Ok(Response::new(ListProblemsReply {
-            problems: problems.into_iter().map(Into::into).collect(),
+            problems: problems.iter().map(Into::into).collect(),
             restarts: restarts.collect(),
         }))
     }
