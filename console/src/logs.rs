@@ -256,12 +256,8 @@ async fn stream(
     query: &LogQuery,
     after: u64,
 ) -> Result<Response, PageError> {
-    let mut chosen = node_request(visit, subject, query).await?;
+    let chosen = node_request(visit, subject, query).await?;
     let is_plain = query.q.is_empty() && chosen.since_ns == 0 && chosen.until_ns == 0;
-    if is_plain {
-        // The kept logs of forgotten tasks cost a call to every node.
-        chosen.kept_of.clear();
-    }
     let is_beginning = after == 0 && is_plain;
     let request = LogsRequest {
         tail: Some(if is_beginning { TAIL } else { SEARCH_TAIL }),

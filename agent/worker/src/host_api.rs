@@ -78,6 +78,8 @@ pub struct HostService {
     hanging_copies: Arc<Semaphore>,
     builds: Arc<Semaphore>,
     readers: Arc<Semaphore>,
+    /// The kept logs of one stack could take all of `readers`.
+    kept_readers: Arc<Semaphore>,
     ssh_connections: Arc<WaitingConnections>,
     /// The way to the networks of the cluster, for a prune.
     pub(crate) control: Arc<OnceLock<ControlService>>,
@@ -105,6 +107,7 @@ impl HostService {
             hanging_copies: Arc::new(Semaphore::new(HANGING_COPIES_MAX)),
             builds: Arc::new(Semaphore::new(BUILDS_MAX)),
             readers: Arc::new(Semaphore::new(READERS_MAX)),
+            kept_readers: Arc::new(Semaphore::new(READERS_MAX)),
             ssh_connections: Arc::default(),
             control: Arc::default(),
         }

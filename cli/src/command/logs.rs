@@ -222,26 +222,20 @@ pub(crate) async fn service_logs(client: &Client, args: ServiceLogsArgs) -> Resu
         no_resolve: args.no_resolve,
         ..LinePrefixes::default()
     };
-    of_services(client, &[subject], &args.which, true, prefixes).await
+    of_services(client, &[subject], &args.which, prefixes).await
 }
 
-/// Shows the logs of several services or tasks. The lines of each one are sorted by time. `with_kept` adds the tasks that the
-/// managers have forgotten.
+/// Shows the logs of several services or tasks. The lines of each one are sorted by time.
 pub(super) async fn of_services(
     client: &Client,
     subjects: &[Subject],
     which: &Which,
-    with_kept: bool,
     mut prefixes: LinePrefixes,
 ) -> Result<u8, Fail> {
     let mut followers = Vec::new();
     for subject in subjects {
         let request = LogsRequest {
-            kept_of: if with_kept {
-                subject.kept_of()
-            } else {
-                String::new()
-            },
+            kept_of: subject.kept_of(),
             ..which.request()
         };
         let patience = if which.follow { SOON } else { SORTED };
@@ -255,7 +249,7 @@ pub(super) async fn of_services(
     let mut items = stream::select_all(followers);
     let mut out = Output::new(which.timestamps);
     let mut lines = WholeLines::default();
-    let mut warned = false;
+    let mut warnings = std::collections::BTreeSet::new();
     while let Some(item) = items.try_next().await? {
         match item {
             LogItem::Line(_, entry) => {
@@ -267,8 +261,10 @@ pub(super) async fn of_services(
                 }
             }
             LogItem::Warning(text) => {
-                warned = true;
-                render::warn(&text);
+                // The followers of several services find the same lost node.
+                if warnings.insert(text.clone()) || subjects.len() == 1 {
+                    render::warn(&text);
+                }
             }
             LogItem::Node(node) => {
                 prefixes.nodes.insert(node.id, node.description.hostname.clone());
@@ -286,6 +282,6 @@ pub(super) async fn of_services(
     out.flush();
     // A warning is an error only for a single task, because its log is then missing completely.
     Ok(u8::from(
-        warned && subjects.iter().any(|subject| subject.task.is_some()),
+        !warnings.is_empty() && subjects.iter().any(|subject| subject.task.is_some()),
     ))
 }

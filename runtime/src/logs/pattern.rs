@@ -3,7 +3,9 @@
 use memchr::{memmem, memrchr};
 use regex_automata::Input;
 use regex_automata::meta::Regex;
-use regex_syntax::ParserBuilder;
+use regex_syntax::ast::parse::ParserBuilder;
+use regex_syntax::ast::{self, Ast};
+use regex_syntax::hir::translate::TranslatorBuilder;
 use regex_syntax::hir::{Class, ClassBytes, ClassBytesRange, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
 
 use super::LOG_LINE_MAX;
@@ -37,11 +39,7 @@ impl LogPattern {
         if text.len() > TEXT_MAX {
             return Err(too_large());
         }
-        let both_cases = |c: char| match ignore_case && !c.is_ascii() {
-            true => format!("(?:{c}|{}|{})", c.to_lowercase(), c.to_uppercase()),
-            false => c.to_string(),
-        };
-        let parsed = parse(&text.chars().map(both_cases).collect::<String>(), ignore_case)?;
+        let parsed = parse(text, ignore_case)?;
         let of_lines = rewrite(&parsed, &whole_characters);
         let any_escape = parse(r#"\\(?:["\\bfnrt]|u00[01][0-9a-f])"#, false)?;
         let of_records = rewrite(&of_lines, &|leaf| in_json(leaf, &any_escape));
@@ -82,22 +80,76 @@ impl LogPattern {
 }
 
 fn parse(text: &str, ignore_case: bool) -> Result<Hir, String> {
-    let mut parser = ParserBuilder::new();
-    parser
+    let invalid = |cause: &str| format!("the regular expression is not valid: {cause}");
+    let parsed = ParserBuilder::new().nest_limit(DEPTH_MAX).build().parse(text);
+    let mut tree = parsed.map_err(|error| {
+        invalid(&format!(
+            "{}: write \\ before a character such as ( or [ to search for it",
+            error.kind()
+        ))
+    })?;
+    add_cases(&mut tree, ignore_case);
+    let mut translator = TranslatorBuilder::new()
         .unicode(false)
         .utf8(false)
-        .nest_limit(DEPTH_MAX)
-        .case_insensitive(ignore_case);
-    parser.build().parse(text).map_err(|error| {
-        let cause = match &error {
-            regex_syntax::Error::Parse(error) => format!(
-                "{}: write \\ before a character such as ( or [ to search for it",
-                error.kind()
-            ),
-            _ => "a class can have only ASCII characters: write (ä|ö) for [äö]".to_owned(),
-        };
-        format!("the regular expression is not valid: {cause}")
-    })
+        .case_insensitive(ignore_case)
+        .build();
+    translator
+        .translate(text, &tree)
+        .map_err(|_| invalid("a class can have only ASCII characters: write (ä|ö) for [äö]"))
+}
+
+/// Adds the other cases of letters beyond ASCII, which the engine does not know. Returns whether the case is ignored after `tree`.
+fn add_cases(tree: &mut Ast, ignore_case: bool) -> bool {
+    let under = |flags: &ast::Flags| {
+        flags
+            .flag_state(ast::Flag::CaseInsensitive)
+            .unwrap_or(ignore_case)
+    };
+    let each = |parts: &mut [Ast]| {
+        parts
+            .iter_mut()
+            .fold(ignore_case, |ignore, part| add_cases(part, ignore))
+    };
+    match tree {
+        Ast::Flags(set) => return under(&set.flags),
+        Ast::Concat(all) => return each(&mut all.asts),
+        Ast::Alternation(any) => return each(&mut any.asts),
+        Ast::Repetition(repeated) => return add_cases(&mut repeated.ast, ignore_case),
+        Ast::Group(group) => {
+            let inside = group.flags().map_or(ignore_case, under);
+            add_cases(&mut group.ast, inside);
+        }
+        Ast::Literal(letter) if ignore_case && !letter.c.is_ascii() && letter.byte().is_none() => {
+            let (span, given) = (letter.span, letter.c);
+            // No other form of these three letters leads to them.
+            let forms = [given, 'ς', 'ẞ', 'µ', folded(given)]
+                .into_iter()
+                .chain(given.to_uppercase());
+            let asts = forms
+                .filter(|c| folded(*c) == folded(given))
+                .map(|c| {
+                    Ast::literal(ast::Literal {
+                        span,
+                        kind: ast::LiteralKind::Verbatim,
+                        c,
+                    })
+                })
+                .collect();
+            *tree = Ast::alternation(ast::Alternation { span, asts });
+        }
+        _ => {}
+    }
+    ignore_case
+}
+
+/// The form that all cases of a letter share. A letter such as `ß`, whose upper case has two letters, stays as it is.
+fn folded(letter: char) -> char {
+    let mut forms = letter.to_uppercase().flat_map(char::to_lowercase);
+    match (forms.next(), forms.next()) {
+        (Some(only), None) => only,
+        _ => letter,
+    }
 }
 
 /// The longest literal of a sequence after its first part; empty if there is none.
@@ -200,6 +252,23 @@ mod tests {
                 "{text}"
             );
             assert_eq!(pattern.skippable(&block), first, "{text}");
+        }
+    }
+
+    #[test]
+    fn the_case_is_ignored_in_all_alphabets() {
+        for (text, ignore_case, line, wanted) in [
+            ("ОШИБКА", true, "ошибка", true),
+            ("ΛΆΘΟΣ", true, "λάθος", true),
+            ("größe", true, "GRÖẞE", true),
+            ("ß", true, "class", false),
+            ("ä", false, "Ä", false),
+            ("(?i)x|^ä+$", false, "Ää", true),
+            ("(?i:ä)ö", false, "ÄÖ", false),
+            ("(?-i)ä", true, "Ä", false),
+        ] {
+            let pattern = LogPattern::new(text, ignore_case).unwrap();
+            assert_eq!(pattern.matches(line.as_bytes()), wanted, "{text}");
         }
     }
 

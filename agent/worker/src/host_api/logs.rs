@@ -36,6 +36,8 @@ struct OpenLog {
     lines: mpsc::Receiver<LogLine>,
     /// Whether the log ends without a wait for its container.
     is_finite: bool,
+    /// Counts the log among those that the node reads.
+    _place: Option<OwnedSemaphorePermit>,
 }
 
 type Sender = mpsc::Sender<Result<w::LogEntry, Status>>;
@@ -93,7 +95,8 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
     let pattern = (!r.grep.is_empty()).then(|| LogPattern::new(&r.grep, r.ignore_case));
     let pattern = pattern.transpose().map_err(Status::invalid_argument)?;
     let kept = kept_logs(host, r, &found)?;
-    let places = admit(&host.readers, found.len() + kept.len(), "logs being read")?;
+    let mut places = admit(&host.readers, found.len(), "logs being read")?;
+    let mut kept_places = admit(&host.kept_readers, kept.len(), "logs of ended tasks being read")?;
     let query = LogQuery {
         tail: r.tail.map(|t| usize::try_from(t).unwrap_or(usize::MAX)),
         since_ns: r.since_ns,
@@ -113,6 +116,7 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         origin: origin(log.task.to_string(), log.task.to_string(), log.name),
         lines: read_linked_log(log.folder, query, pattern.clone()),
         is_finite: true,
+        _place: kept_places.split(1),
     });
     let logs = found.into_iter().map(|info| {
         // As in Docker, nobody waits for the output of a container that was never started.
@@ -124,26 +128,15 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
             lines: (host.runtime).search_logs(&info.id, LogQuery { follow, ..query }, pattern.clone()),
             is_finite: !follow || matches!(info.state, ContainerState::Exited(_)),
             origin: origin(info.id, task, String::new()),
+            _place: places.split(1),
         }
     });
     let (sender, receiver) = mpsc::channel(QUEUE);
-    tokio::spawn(send(
-        kept.chain(logs).collect(),
-        absent,
-        sender,
-        places,
-        r.tells_progress,
-    ));
+    tokio::spawn(send(kept.chain(logs).collect(), absent, sender, r.tells_progress));
     Ok(Response::new(ReceiverStream::new(receiver)))
 }
 
-async fn send(
-    logs: Vec<OpenLog>,
-    absent: Vec<String>,
-    sender: Sender,
-    places: OwnedSemaphorePermit,
-    tells_progress: bool,
-) {
+async fn send(logs: Vec<OpenLog>, absent: Vec<String>, sender: Sender, tells_progress: bool) {
     for absent in absent {
         let entry = w::LogEntry {
             absent,
@@ -154,7 +147,7 @@ async fn send(
         }
     }
     tokio::select! {
-        () = merge(logs, &sender, places, tells_progress) => {}
+        () = merge(logs, &sender, tells_progress) => {}
         // Dropping the readers ends them, even if their logs are silent.
         () = sender.closed() => {}
     }
@@ -164,7 +157,7 @@ async fn send(
 /// line has been sent.
 type LogEvent = (u64, Option<(w::LogEntry, OwnedSemaphorePermit)>);
 
-async fn merge(logs: Vec<OpenLog>, sender: &Sender, mut places: OwnedSemaphorePermit, tells_progress: bool) {
+async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
     let (events, mut queue) = mpsc::channel::<LogEvent>(AHEAD);
     let began = Instant::now();
     let now = || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -177,7 +170,7 @@ async fn merge(logs: Vec<OpenLog>, sender: &Sender, mut places: OwnedSemaphorePe
         } else {
             merge.add(number, now());
         }
-        readers.spawn(read(number, log, events.clone(), places.split(1)));
+        readers.spawn(read(number, log, events.clone()));
     }
     drop(events);
     let take = |merge: &mut Merge<_>, (number, line): LogEvent| match line {
@@ -215,12 +208,7 @@ async fn merge(logs: Vec<OpenLog>, sender: &Sender, mut places: OwnedSemaphorePe
     }
 }
 
-async fn read(
-    number: u64,
-    mut log: OpenLog,
-    events: mpsc::Sender<LogEvent>,
-    _place: Option<OwnedSemaphorePermit>,
-) {
+async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<LogEvent>) {
     let ahead = Arc::new(Semaphore::new(AHEAD));
     while let Ok(place) = ahead.clone().acquire_owned().await
         && let Some(line) = log.lines.recv().await

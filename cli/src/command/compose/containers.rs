@@ -195,7 +195,7 @@ pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsA
         prefixes.keys.insert(service, member.key.clone());
         subjects.push(Subject { service, task });
     }
-    logs::of_services(client, &subjects, &args.which, false, prefixes).await
+    logs::of_services(client, &subjects, &args.which, prefixes).await
 }
 
 #[derive(clap::Args)]

@@ -424,3 +424,58 @@ fn audited_object(state: &State, node: NodeId, kind: &str, name: &str) -> Audite
         changes: Vec::new(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use model::ServiceId;
+    use model::access::{Grant, Rights};
+    use model::object::{Meta, Service};
+    use model::spec::{STACK_LABEL, ServiceSpec};
+
+    use super::*;
+
+    #[test]
+    fn only_operators_of_its_stack_get_the_kept_logs_of_a_service() {
+        let mut spec = ServiceSpec {
+            name: "shop_web".into(),
+            ..ServiceSpec::default()
+        };
+        spec.labels.insert(STACK_LABEL.into(), "shop".into());
+        let service = Service::new(ServiceId(1), Meta::default(), spec);
+        let state = State::from_objects(1, [Object::Service(Arc::new(service))]);
+        for (name, role, stack, service, wanted) in [
+            ("an operator", Role::Operate, "shop", 1, Ok(true)),
+            (
+                "a viewer",
+                Role::Read,
+                "shop",
+                1,
+                Err(tonic::Code::PermissionDenied),
+            ),
+            ("a foreign token", Role::Deploy, "blog", 1, Ok(false)),
+            ("a removed service", Role::Deploy, "shop", 2, Ok(false)),
+        ] {
+            let rights = Rights(vec![Grant {
+                role,
+                stack: Some(stack.into()),
+            }]);
+            let call = HostCall {
+                name: "Logs",
+                sight: Sight::new(&state, &rights),
+                node: NodeId(1),
+                needs: Role::Operate,
+                prepared: None,
+                volumes: Vec::new(),
+            };
+            let request = w::LogsRequest {
+                kept_of: ServiceId(service).to_string(),
+                ..w::LogsRequest::default()
+            };
+            let sent = call
+                .confine(&request.encode_to_vec())
+                .map_err(|status| status.code());
+            let is_asked = sent.map(|sent| !decode::<w::LogsRequest>(&sent).unwrap().kept_of.is_empty());
+            assert_eq!(is_asked, wanted, "{name}");
+        }
+    }
+}
