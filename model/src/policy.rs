@@ -22,6 +22,8 @@ pub struct Policy {
     pub allowed: Vec<Allowance>,
     /// The bounds on the resources of the stack.
     pub quota: crate::quota::Quota,
+    /// Whether the policy would not exist without its quota.
+    pub is_only_quota: bool,
 }
 
 /// One exception of a [`Policy`], as a flag of `rswarm policy allow` gives it: `--bind /srv/media:ro`.

@@ -327,9 +327,7 @@ pub(crate) fn why_kept(
         let shares = sharing::HostShares::new(state, state, stack);
         (earlier.effective_routes().iter()).any(|route| shares.entered(route).is_some())
     };
-    // Without a policy, only administrators write routes.
-    let has_policy = state.policy(stack.unwrap_or(model::policy::NO_STACK)).is_some();
-    (has_policy && enters_host() || !logins::adopted(state, stack, earlier).is_empty())
+    (state.has_route_policy(stack) && enters_host() || !logins::adopted(state, stack, earlier).is_empty())
         .then(|| "an earlier route or login affects other stacks, so only a deploy brings it back".into())
 }
 

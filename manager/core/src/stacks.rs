@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use model::object::{
-    Key, Kind, Object, ObjectKind, REMOVED_STACK_AGE, REMOVED_STACKS_MAX, STACK_HISTORY_AGE, Service, Stack,
-    StackRevision,
+    Access, AccessEntry, Key, Kind, Meta, Object, ObjectKind, REMOVED_STACK_AGE, REMOVED_STACKS_MAX,
+    STACK_HISTORY_AGE, Service, Stack, StackRevision,
 };
 use model::policy::{NO_STACK, Policy};
 use model::spec::ServiceSpec;
@@ -167,11 +167,11 @@ pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<T
             scratch.put(Object::Stack(Arc::new(stack)));
         }
     }
-    for key in unneeded_versions(scratch)
-        .into_iter()
-        .chain(unneeded_policies(scratch))
-    {
+    for key in unneeded_versions(scratch) {
         scratch.delete(key);
+    }
+    for policy in unneeded_policies(scratch) {
+        store_policy(scratch, &policy);
     }
     let ends = scratch.stacks().flat_map(|stack| {
         let replaced = stack.history.get(1).map(|r| r.origin.at + STACK_HISTORY_AGE);
@@ -181,23 +181,42 @@ pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<T
 }
 
 /// Whether a policy allows and enforces nothing.
-pub(crate) fn is_blank(policy: &Policy) -> bool {
-    policy.allowed.is_empty() && policy.quota.is_empty() && !policy.is_enforced
+fn is_blank(policy: &Policy) -> bool {
+    policy.allowed.is_empty() && !policy.is_enforced
 }
 
 /// The stacks with routes, also in a rollback target. They keep a blank policy: without one, routes count as those of an administrator.
-pub(crate) fn with_routes(state: &State) -> BTreeSet<&str> {
+fn with_routes(state: &State) -> BTreeSet<&str> {
     (state.services())
         .filter(|s| s.spec.has_routes() || s.previous_spec.as_ref().is_some_and(|spec| spec.has_routes()))
         .map(|service| stack_of_service(service).unwrap_or(NO_STACK))
         .collect()
 }
 
-fn unneeded_policies(state: &State) -> Vec<Key> {
+/// Stores a policy, or deletes it if nothing needs it.
+pub(crate) fn store_policy(scratch: &mut Scratch, policy: &Policy) {
+    let (id, stack) = (policy_id(&policy.stack), policy.stack.as_str());
+    let guards_routes = scratch.has_route_policy(Some(stack)) && with_routes(scratch).contains(stack);
+    let is_only_quota = is_blank(policy) && !guards_routes;
+    if is_only_quota && policy.quota.is_empty() {
+        return scratch.delete(Key::Access(id));
+    }
+    let meta = scratch
+        .access(id)
+        .map_or_else(Meta::default, |record| record.meta);
+    let entry = AccessEntry::Policy(Policy {
+        is_only_quota,
+        ..policy.clone()
+    });
+    scratch.put(Object::Access(Arc::new(Access { id, meta, entry })));
+}
+
+/// The blank policies whose last route is gone.
+fn unneeded_policies(state: &State) -> Vec<Policy> {
     let routed = std::cell::LazyCell::new(|| with_routes(state));
     (state.policies())
-        .filter(|policy| is_blank(policy) && !routed.contains(policy.stack.as_str()))
-        .map(|policy| Key::Access(policy_id(&policy.stack)))
+        .filter(|policy| is_blank(policy) && !policy.is_only_quota && !routed.contains(policy.stack.as_str()))
+        .cloned()
         .collect()
 }
 

@@ -61,7 +61,7 @@ pub(super) fn is_invited(state: &State, stack: Option<&str>, route: &Route) -> b
 pub(crate) fn is_guest(state: &State, stack: Option<&str>, route: &Route, has_other_owner: bool) -> bool {
     let has_host = |setting| allows(state, stack, setting, &route.host);
     let is_left_over = !route.path.is_empty()
-        && state.policy(stack.unwrap_or(NO_STACK)).is_some()
+        && state.has_route_policy(stack)
         && (has_other_owner || !has_host(S::Route))
         && !has_host(S::SharedRoute);
     is_left_over || is_invited(state, stack, route)

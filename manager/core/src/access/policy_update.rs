@@ -1,10 +1,9 @@
 //! Changes the policy of a stack.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use model::Level;
-use model::object::{Access, AccessEntry, Key, Kind, Meta, Object};
+use model::object::{Kind, Object};
 use model::policy::{Allowance, NO_STACK, Policy, PolicySetting as S};
 use model::quota::{OTHER_STACKS, Quota, QuotaResource};
 use model::spec::check_name;
@@ -15,8 +14,8 @@ use super::policy::{allows, bind, gives_root, spelled};
 use super::verdict::PolicyVerdict;
 use super::{quotas, violations};
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
-use crate::stacks::{is_blank, with_routes};
-use crate::state::{Scratch, State, policy_id, stack_of_service};
+use crate::stacks::store_policy;
+use crate::state::{Scratch, State, stack_of_service};
 
 /// Maximum number of exceptions of one stack. Each setting of a deploy is compared with all of them.
 pub(super) const ALLOWANCES_MAX: usize = 500;
@@ -102,19 +101,6 @@ fn refused_now(state: &State, name: &str) -> PolicyVerdict {
     verdict
 }
 
-fn store(scratch: &mut Scratch, policy: &Policy) {
-    let id = policy_id(&policy.stack);
-    let guards_routes = scratch.access(id).is_some() && with_routes(scratch).contains(policy.stack.as_str());
-    if is_blank(policy) && !guards_routes {
-        return scratch.delete(Key::Access(id));
-    }
-    let meta = scratch
-        .access(id)
-        .map_or_else(Meta::default, |record| record.meta);
-    let entry = AccessEntry::Policy(policy.clone());
-    scratch.put(Object::Access(Arc::new(Access { id, meta, entry })));
-}
-
 /// Adds and removes exceptions of a stack, which need not exist yet. Running tasks stay as they are. The warnings name dangerous
 /// exceptions, and the objects whose next change the policy would refuse.
 ///
@@ -164,9 +150,10 @@ pub fn update_policy(state: &State, changes: &PolicyChanges) -> Result<Admitted,
         is_enforced: changes.is_enforced.unwrap_or(old.is_enforced),
         allowed: Vec::from_iter(allowed),
         quota: changed_quota(state, old.quota.clone(), changes)?,
+        ..Policy::default()
     };
     let mut scratch = Scratch::new(state);
-    store(&mut scratch, &policy);
+    store_policy(&mut scratch, &policy);
     if policy.allowed.len() > ALLOWANCES_MAX || scratch.policies().count() > POLICIES_MAX {
         return Err(Refusal::invalid(format!(
             "a stack can have {ALLOWANCES_MAX} exceptions, and a cluster {POLICIES_MAX} policies: remove some with `rswarm policy deny`, or use ranges and names that end with *"

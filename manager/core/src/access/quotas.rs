@@ -9,7 +9,7 @@ use model::quota::{OTHER_STACKS, Quota, QuotaResource, quota_flags};
 
 use super::visible::stack_of;
 use crate::admit::{Refusal, RefusalKind};
-use crate::schedule::quota::{QuotaAmount, QuotaPart, command, parts, policy_for};
+use crate::schedule::quota::{QuotaAmount, QuotaPart, command, parts, policy_for, total_without_waiting};
 use crate::state::State;
 use crate::txn::Change;
 
@@ -47,7 +47,13 @@ fn check_policy(before: &State, after: &State, rights: &Rights, policy: &Policy)
             resource.show_use(amount.most, amount.unbounded)
         });
         rows.push([flag.to_owned(), shown(was), shown(is), resource.show(bound)]);
-        if !is.outgrows(was, bound) {
+        // A stack may keep an excess, but it never had the room of global tasks that wait.
+        let taken = |state: &State| total_without_waiting(state, &policy.stack, resource);
+        let grows = is.outgrows(was, bound);
+        let is_traded = !grows
+            && is.outgrows(QuotaAmount::default(), bound)
+            && taken(after).outgrows(taken(before), bound);
+        if !grows && !is_traded {
             continue;
         }
         exceeded.push(flag);
@@ -57,12 +63,20 @@ fn check_policy(before: &State, after: &State, rights: &Rights, policy: &Policy)
                 .outgrows(old.get(&part.name).copied().unwrap_or_default(), 0)
         });
         lines.extend(describe_quota_parts(&new, rights, resource, NAMED_MAX));
-        if is.unbounded > was.unbounded {
+        let (was, grown) = if is_traded {
+            lines.push(format!(
+                "{flag}: the waiting tasks of a global service leave no room for others"
+            ));
+            (taken(before), taken(after))
+        } else {
+            (was, is)
+        };
+        if grown.unbounded > was.unbounded {
             lines.push(advice_for_unbounded(resource));
             continue;
         }
-        if is.most <= was.most {
-            let [was, is] = [was, is].map(|amount| resource.show(amount.reserved));
+        if grown.most <= was.most {
+            let [was, is] = [was, grown].map(|amount| resource.show(amount.reserved));
             lines.push(format!("{flag}: the reservations grow from {was} to {is}"));
         }
         needed.insert(resource, is.most);

@@ -202,6 +202,11 @@ fn a_global_service_reaches_new_nodes_only_within_the_quota() {
     });
     assert_eq!(placed(&mut sim), 3);
     says(format!("{:?}", sim.tasks("shop_web")), "rswarm policy quota shop");
+    let traded = limited("shop", |s| {
+        s.name = "shop_api".into();
+        s.mode = ServiceMode::Replicated { replicas: 4 };
+    });
+    says(sim.deploy_as(TOKEN, &traded), "leave no room for others");
     sim.change_policy(&bound("shop", "memory", "1g"));
     assert_eq!(
         sim.update_as(TOKEN, "shop_web", |s| s.task.container.image = "b".into()),

@@ -408,6 +408,32 @@ fn a_revoked_exception_names_the_routes_that_stay() {
 }
 
 #[test]
+fn a_quota_neither_makes_a_guest_nor_ends_one() {
+    let mut sim = Sim::new(1);
+    let is_guest_after = |sim: &mut Sim, tasks: &str, deny| {
+        sim.change_policy(&super::PolicyChanges {
+            stack: "shop".into(),
+            quota: pairs(&[("tasks", tasks)]),
+            deny,
+            ..super::PolicyChanges::default()
+        });
+        sim.settle();
+        let web = service_named(&sim.state, "shop_web").unwrap();
+        assignments::endpoints(&sim.state, web).access.is_guest
+    };
+    deploy(&mut sim, routed("shop", "a.test/x"));
+    for tasks in ["8", "9", "none", "9"] {
+        assert!(!is_guest_after(&mut sim, tasks, vec![]), "{tasks}");
+    }
+    let exception = vec![S::SharedRoute.with("a.test/x")];
+    sim.allow("shop", exception.clone());
+    assert!(is_guest_after(&mut sim, "none", exception) && is_guest_after(&mut sim, "9", vec![]));
+    sim.admit(admit::remove_services(&sim.state, &["shop_web".into()]));
+    sim.settle();
+    assert!(sim.state.policy("shop").unwrap().is_only_quota);
+}
+
+#[test]
 fn a_guest_stays_one_without_its_last_exception() {
     let mut sim = Sim::new(1);
     sim.allow("shop", vec![S::SharedRoute.with("a.test/x")]);

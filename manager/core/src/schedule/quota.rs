@@ -38,6 +38,12 @@ pub fn parts<'a>(state: &'a State, policy: &str, resource: QuotaResource) -> Vec
     all
 }
 
+/// The sum of [`parts`] without the nodes that global services have not reached yet.
+pub(crate) fn total_without_waiting(state: &State, policy: &str, resource: QuotaResource) -> QuotaAmount {
+    let nodes = |service: &Service| reached_nodes(state, service).len();
+    QuotaAmount::total(&parts_on(state, policy, resource, &nodes))
+}
+
 /// `nodes` gives the number of nodes of a global service.
 fn parts_on<'a>(
     state: &'a State,

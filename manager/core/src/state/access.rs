@@ -165,6 +165,11 @@ impl State {
     pub fn policy(&self, stack: &str) -> Option<&Policy> {
         entry!(Policy, self.access.others.get(&policy_id(stack))?)
     }
+    /// Whether a stack has a policy for another reason than a quota. Otherwise its routes count as those of an administrator.
+    pub(crate) fn has_route_policy(&self, stack: Option<&str>) -> bool {
+        self.policy(stack.unwrap_or(model::policy::NO_STACK))
+            .is_some_and(|policy| !policy.is_only_quota)
+    }
     /// The stored record of a service or a stack that follows.
     pub fn follow(&self, is_service: bool, name: &str) -> Option<&Follow> {
         self.access
