@@ -228,6 +228,9 @@ fn viewer(query: &LogQuery, subject: &str, may_read: bool) -> Markup {
         }
         @if let Some(mistake) = &mistake { (parts::notice(parts::Tone::Bad, parts::sentence(&mistake.message))) }
         #log .tool-screen hidden[mistake.is_some()] tabindex="0" role="region" aria-label="Lines of the log" data-stream=(stream) data-search=(search) data-empty=(nothing) {}
+        @if !search.is_empty() {
+            p.muted { "This page searches at least the last " (SEARCH_TAIL / 1000) ",000 lines of each task. The download and the command search all lines." }
+        }
         (parts::command(&query.command(subject)))
         (parts::script("logs.js"))
     }
@@ -373,6 +376,11 @@ mod tests {
         assert_eq!(
             (request.since_ns, request.until_ns, &*request.grep),
             (4_000_000_000, 8_000_000_000, "orders")
+        );
+        assert!(
+            viewer(&query("", ""), "web", true)
+                .0
+                .contains("last 100,000 lines")
         );
         assert!(query("1s", "5s").request(now).is_err() && query("soon", "").request(now).is_err());
         assert_eq!(

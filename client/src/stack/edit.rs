@@ -51,8 +51,9 @@ pub struct OpenedStack {
     pub is_export: bool,
     /// Whether other commands have changed the services since the deploy of the source.
     pub is_changed: bool,
+    /// The rules by which its files are read.
+    pub reading: Reading,
     name: String,
-    reading: Reading,
     live: Vec<Object>,
 }
 

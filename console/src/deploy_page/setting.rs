@@ -107,7 +107,7 @@ pub(super) async fn submit(
     Ok((error.status, page(&visit, &service, content).await).into_response())
 }
 
-/// `seen` is the revision of the service in the plan that the visitor confirms; absent: he asks for the plan.
+/// `seen` is the revision of the service in the plan that the visitor confirms; absent: the visitor asks for the plan.
 async fn change(
     visit: &Visit,
     service: &Arc<Service>,
@@ -129,22 +129,17 @@ async fn change(
         return plan(visit, service, setting, "The service belongs to no stack").await;
     };
     let stack = OpenedStack::read(&visit.daemon, &name, (FOLDER, FILE)).await?;
+    let stored = setting.stored(stack.reading);
     if stack.is_export {
-        return plan(
-            visit,
-            service,
-            setting,
-            "The cluster keeps no files of this stack",
-        )
-        .await;
+        return plan(visit, service, stored, "The cluster keeps no files of this stack").await;
     }
     let opened = Some(FormTexts::of(&stack.source).fingerprint());
-    let (spec, wanted) = (service.spec.clone(), setting.clone());
-    let Some(source) = answer::parsing(move || stack.with_setting(&spec.name, &wanted)).await?? else {
+    let spec = service.spec.clone();
+    let Some(source) = answer::parsing(move || stack.with_setting(&spec.name, &setting)).await?? else {
         return plan(
             visit,
             service,
-            setting,
+            stored,
             "The files of the stack have this value already, or lack the service",
         )
         .await;

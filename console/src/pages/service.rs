@@ -73,7 +73,6 @@ async fn overview_parts(
     let tasks = tasks?.rows;
     let volumes = super::belongings::volumes(daemon, std::slice::from_ref(&counted), None).await;
     let crashes = crashes::card(&visit, &counted, &tasks, &answer, &lines).await;
-    let canaries = usage.as_ref().and_then(|usage| usage.canaries.as_ref());
     let reason = client::status::reason(
         shown.update.as_ref(),
         &Vec::from_iter(tasks.iter().map(|task| &**task)),
@@ -90,7 +89,7 @@ async fn overview_parts(
         ("why", service::why(reason.as_deref(), why.as_ref())),
         (
             "rollout",
-            rollout::card(shown, &tasks, &hosts, canaries, &visit.rights, now),
+            rollout::card(shown, &tasks, &hosts, usage.as_ref(), &visit.rights, now),
         ),
         ("charts", chart::charts(usage.as_ref(), is_day)),
         (

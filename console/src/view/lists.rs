@@ -174,7 +174,7 @@ pub(crate) fn task_browser(
 }
 
 /// The tone for a certificate.
-pub(crate) fn certificate_tone(certificate: &RouteCertificate, now: Timestamp) -> Tone {
+fn certificate_tone(certificate: &RouteCertificate, now: Timestamp) -> Tone {
     let is_missing = certificate.is_stand_in || certificate.expires_at_ms == 0;
     match (is_missing, certificate.error.is_empty()) {
         (true, true) => Tone::Busy,

@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use model::Timestamp;
 use model::access::Rights;
 use model::object::{Service, SlotKey, Task, UpdateState};
-use proto::control::CanaryFigures;
+use proto::control::UsageHistoryReply;
 
 use super::actions;
 use super::health::{HostNames, rollout_health, task_health};
@@ -28,7 +28,7 @@ pub(crate) fn card(
     service: &Service,
     tasks: &[Arc<Task>],
     hosts: &HostNames,
-    figures: Option<&CanaryFigures>,
+    usage: Option<&UsageHistoryReply>,
     rights: &Rights,
     now: Timestamp,
 ) -> Markup {
@@ -65,7 +65,7 @@ pub(crate) fn card(
             } @else if update.verdict.is_empty() || !update.message.contains(&update.verdict) {
                 p { (sentence(&update.message)) }
             }
-            @if service.canary_split().is_some_and(|split| !split.is_aborted) { (comparison(service, figures)) }
+            @if service.canary_split().is_some_and(|split| !split.is_aborted) { (comparison(service, usage)) }
             .progress {
                 progress max=(slots.len().max(1)) value=(done) aria-label="Tasks of this revision" {}
                 span { (done) " of " (slots.len()) " updated" }
@@ -79,9 +79,10 @@ pub(crate) fn card(
 }
 
 /// The errors and the latency of the canaries beside those of the old tasks.
-fn comparison(service: &Service, figures: Option<&CanaryFigures>) -> Markup {
-    let Some(figures) = figures else {
+fn comparison(service: &Service, usage: Option<&UsageHistoryReply>) -> Markup {
+    let Some(figures) = usage.and_then(|usage| usage.canaries.as_ref()) else {
         let why = match service.spec.has_routes() {
+            true if usage.is_none() => "The managers do not tell errors and latency at present.",
             true => {
                 "No figures yet. Errors and latency appear with the first requests after a canary is ready."
             }

@@ -8,7 +8,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp};
 use proto::control::{
     CanaryFigures, ClusterVolume, Info, ListProblemsReply, RecentRestarts, SideFigures, StackChange,
-    StackRevisionSummary, VolumeCopy, VolumeDetails,
+    StackRevisionSummary, UsageHistoryReply, VolumeCopy, VolumeDetails,
 };
 use proto::types::{AffectedObject, ClusterProblem, Handover, JobTally, ServiceStatus, WorkProgress};
 
@@ -275,7 +275,10 @@ fn a_rollout_shows_each_slot_once_and_the_evidence() {
         ..Default::default()
     });
     let (figures, rights) = (
-        CanaryFigures { canary, old: None },
+        UsageHistoryReply {
+            canaries: Some(CanaryFigures { canary, old: None }),
+            ..Default::default()
+        },
         Visit::with_grants(&["admin"]).rights,
     );
     let card = rollout::card(

@@ -13,7 +13,7 @@ use proto::types::{SavedKind, WorkKind};
 
 use super::paging::{PageQuery, pager};
 use super::parts::{self, Tone, ago, badge, card, cut, facts, link, notice, path, sentence, table};
-use super::volumes::{activity, state};
+use super::volumes::{activity, home, state};
 
 /// Maximum number of links in one cell. More would hide the page.
 const LINKS_MAX: usize = 50;
@@ -30,10 +30,6 @@ pub(crate) fn links(section: &str, names: &[String]) -> Markup {
 pub(crate) fn stack(volume: &ClusterVolume) -> Option<String> {
     let owner = volume.owner.parse::<VolumeOwner>().ok()?;
     owner.borrowed().stack().map(str::to_owned)
-}
-
-fn home(volume: &ClusterVolume) -> Markup {
-    html! { @if !volume.home_id.is_empty() { a href=(path("nodes", &volume.home_id)) { (volume.home) } } }
 }
 
 /// The top of each page of a volume, with the buttons that fit its state. `tab` is the name of the page.

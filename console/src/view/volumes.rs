@@ -23,6 +23,11 @@ pub(super) fn activity(volume: &ClusterVolume) -> Markup {
     }
 }
 
+/// The link to the home of a volume; empty if it has none.
+pub(super) fn home(volume: &ClusterVolume) -> Markup {
+    html! { @if !volume.home_id.is_empty() { a href=(path("nodes", &volume.home_id)) { (volume.home) } } }
+}
+
 /// The state of a volume.
 pub(super) fn state(volume: &ClusterVolume) -> Markup {
     let is_moving = volume
@@ -46,7 +51,7 @@ pub(crate) fn list(volumes: &[ClusterVolume]) -> Markup {
             tr {
                 td { (link("volumes", &volume.name)) }
                 td.wrap { (state(volume)) (activity(volume)) }
-                td { @if !volume.home_id.is_empty() { a href=(path("nodes", &volume.home_id)) { (volume.home) } } @else { span.muted { "scope " (volume.scope) } } }
+                td { (home(volume)) @if volume.home_id.is_empty() { span.muted { "scope " (volume.scope) } } }
                 td.num { (usage(volume)) }
                 td { (cut(&standbys(volume))) }
                 td.wrap[!error.is_empty()] { (backup(volume)) @if !error.is_empty() { div.muted { (with_code(&cut(error))) } } }

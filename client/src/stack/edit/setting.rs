@@ -32,12 +32,18 @@ impl ServiceSetting {
         }
     }
 
-    /// Whether `service` has this setting in `edited`, and all other images and variables are those of `opened`.
-    pub(super) fn is_only_change(&self, service: &str, opened: &StackSpec, edited: &StackSpec) -> bool {
-        let (mut setting, mut wanted) = (self.clone(), opened.services.clone());
-        if opened.reading == Reading::Compose {
+    /// The setting as the specs of a stack with this reading have it. A compose project knows no templates, so its `{{` is quoted.
+    pub fn stored(&self, reading: Reading) -> Self {
+        let mut setting = self.clone();
+        if reading == Reading::Compose {
             deploy::quote_templates(&mut setting.value);
         }
+        setting
+    }
+
+    /// Whether `service` has this setting in `edited`, and all other images and variables are those of `opened`.
+    pub(super) fn is_only_change(&self, service: &str, opened: &StackSpec, edited: &StackSpec) -> bool {
+        let (setting, mut wanted) = (self.stored(opened.reading), opened.services.clone());
         for spec in wanted.iter_mut().filter(|spec| spec.name == service) {
             setting.apply(spec);
         }

@@ -252,3 +252,19 @@ fn a_setting_is_written_only_where_it_changes_nothing_else() {
     assert!(set(&stack, "shop_web", Some("A"), "two").is_err());
     assert!(set(&stack, "shop_web", Some("C"), "two").is_ok());
 }
+
+#[test]
+fn a_setting_is_stored_as_the_file_would_store_it() {
+    let stack = deployed();
+    let (made, _) = edit(&stack, "A: one", "A: '{{.Node.ID}}'").unwrap();
+    let setting = ServiceSetting {
+        variable: Some("A".into()),
+        value: "{{.Node.ID}}".into(),
+    };
+    let line = format!("A={}", setting.stored(stack.reading).value);
+    assert!(
+        made.services
+            .iter()
+            .any(|spec| spec.task.container.env.contains(&line))
+    );
+}
