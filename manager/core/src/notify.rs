@@ -19,6 +19,7 @@ use model::problem::{ClusterProblem, Severity};
 
 use crate::access::{Sight, follow};
 use crate::admit::{Admitted, Refusal};
+use crate::problems::limited;
 use crate::state::{State, receiver_id};
 use admission::{put, rights_of};
 
@@ -58,10 +59,15 @@ pub fn plan(state: &State, now: Timestamp, wall_clock: Timestamp) -> Admitted {
             next.failure = refusal.to_string();
             next.failing_since.get_or_insert(now);
         } else if receiver.heartbeat.is_none() {
+            // The owner has the rights again. No call is due that would end the failure.
+            if next.outbox.due.is_none() {
+                (next.failure, next.failing_since) = (String::new(), None);
+            }
             outbox::note_problems(
                 &mut next.outbox,
                 problems(state, receiver),
                 receiver.is_critical_only,
+                limited(state, outbox::FLAPPING_HOLD),
                 now,
             );
             if receiver.wants_deploys {

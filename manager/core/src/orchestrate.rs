@@ -161,13 +161,13 @@ pub fn canaries(state: &State, service: &Service) -> BTreeSet<TaskId> {
     canaries.map(|t| t.id).collect()
 }
 
-fn wanted_slots(scratch: &Scratch, service: &Service) -> Vec<SlotKey> {
+pub(crate) fn wanted_slots(state: &State, service: &Service) -> Vec<SlotKey> {
     match service.spec.mode {
         // Jobs fill their slots run by run.
         ServiceMode::ReplicatedJob { .. } | ServiceMode::GlobalJob => Vec::new(),
         ServiceMode::Replicated { .. } if service.is_asleep => Vec::new(),
         ServiceMode::Replicated { replicas } => {
-            let slots = by_slot(scratch, service.id);
+            let slots = by_slot(state, service.id);
             let open: Vec<u32> = slots
                 .keys()
                 .filter_map(|s| match s {
@@ -180,7 +180,7 @@ fn wanted_slots(scratch: &Scratch, service: &Service) -> Vec<SlotKey> {
                 .map(SlotKey::Replica)
                 .collect()
         }
-        ServiceMode::Global => node::eligible(scratch, service)
+        ServiceMode::Global => node::eligible(state, service)
             .into_iter()
             .map(SlotKey::Node)
             .collect(),

@@ -30,6 +30,7 @@ use model::{NodeId, ServiceId, Timestamp};
 use crate::state::State;
 use crate::txn::Txn;
 use findings::Findings;
+pub(crate) use findings::limited;
 pub use observed::{DEFAULT_CERTIFICATE, GivenCertificate, Observed};
 use slots::SlotSurvey;
 use timing::ProblemTimes;

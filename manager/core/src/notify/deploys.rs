@@ -1,6 +1,6 @@
 //! Finds the deploys of stacks and of single services, and waits for their results.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::Timestamp;
@@ -10,6 +10,7 @@ use model::task_state::DesiredState;
 
 use super::outbox::{NAMED_MAX, NOTICES_MAX};
 use crate::orchestrate::shortfall::has_failed_for_good;
+use crate::orchestrate::wanted_slots;
 use crate::state::{State, stack_of_service};
 
 /// Age from which a change is noticed. By then its entry is applied, and its first tasks are planned.
@@ -108,15 +109,15 @@ fn outcome(state: &State, service: &Service, now: Timestamp) -> Option<Result<()
 /// Whether each slot has a task that is done, or has been ready for some seconds. A program that crashes is ready for a moment.
 fn has_started(state: &State, service: &Service, now: Timestamp) -> bool {
     const STEADY: Duration = Duration::from_secs(5);
-    let mut slots: BTreeMap<_, bool> = BTreeMap::new();
-    for task in state
-        .tasks_of_service(service.id)
-        .filter(|task| task.desired != DesiredState::Remove)
-    {
-        *slots.entry(task.slot).or_default() |=
-            task.is_done() || task.is_ready() && now.since(task.meta.updated_at) >= STEADY;
-    }
-    service.is_stopped || service.is_asleep || slots.values().all(|is_ready| *is_ready)
+    let tasks = state.tasks_of_service(service.id).filter(|task| {
+        task.desired != DesiredState::Remove
+            && (task.is_done() || task.is_ready() && now.since(task.meta.updated_at) >= STEADY)
+    });
+    let started = BTreeSet::from_iter(tasks.map(|task| task.slot));
+    service.is_stopped
+        || wanted_slots(state, service)
+            .iter()
+            .all(|slot| started.contains(slot))
 }
 
 /// The notice about a deploy. The first failure ends it, because other services may wait for the failed one for ever.

@@ -17,7 +17,7 @@ const MEMORY: Duration = Duration::from_secs(3600);
 /// Number of returns from which a problem is flapping.
 const FLAPPING_RETURNS: u32 = 2;
 /// Time for which a flapping problem must stay away before its end is told. Beginnings never wait.
-const FLAPPING_HOLD: Duration = Duration::from_secs(30 * 60);
+pub(super) const FLAPPING_HOLD: Duration = Duration::from_secs(30 * 60);
 /// Number of messages that may follow each other at once.
 pub(super) const BURST: u32 = 20;
 /// Time between two messages after a burst.
@@ -28,6 +28,7 @@ pub(super) fn note_problems(
     outbox: &mut NoticeOutbox,
     mut open: Vec<Notice>,
     is_critical_only: bool,
+    flapping_hold: Duration,
     now: Timestamp,
 ) {
     outbox.omitted = 0;
@@ -42,7 +43,7 @@ pub(super) fn note_problems(
             continue;
         }
         let away = now.since(*known.ended_at.get_or_insert(now));
-        if known.returns >= FLAPPING_RETURNS && away < FLAPPING_HOLD {
+        if known.returns >= FLAPPING_RETURNS && away < flapping_hold {
             continue;
         }
         if outbox.waiting.len() < NOTICES_MAX {

@@ -9,10 +9,9 @@ use model::access::{Rights, Role};
 use model::notify::NoticeOutbox;
 use model::object::{Confidential, Object};
 
-use super::outbox::{BURST, KNOWN_MAX, NOTICES_MAX, PACE};
+use super::outbox::{BURST, FLAPPING_HOLD, KNOWN_MAX, NOTICES_MAX, PACE};
 use super::*;
 use crate::access::decide_as;
-use crate::admit::RefusalKind;
 use crate::orchestrate_tests::{START, Sim, image, spec};
 
 fn problem(number: usize, is_critical: bool) -> Notice {
@@ -24,7 +23,7 @@ fn problem(number: usize, is_critical: bool) -> Notice {
 }
 
 fn step(outbox: &mut NoticeOutbox, open: &[Notice], now: Timestamp) {
-    outbox::note_problems(outbox, open.to_vec(), false, now);
+    outbox::note_problems(outbox, open.to_vec(), false, FLAPPING_HOLD, now);
     outbox::seal(
         outbox,
         Notification {
@@ -152,7 +151,7 @@ fn wanted(stack: Option<&str>) -> Receiver {
     }
 }
 
-fn create(sim: &mut Sim, grant: &str, wanted: &Receiver, replaces: bool) -> Result<(), RefusalKind> {
+fn create(sim: &mut Sim, grant: &str, wanted: &Receiver, replaces: bool) -> Result<(), String> {
     let rights = Rights(vec![grant.parse().unwrap()]);
     let decision = decide_as(&sim.state, &rights, Role::Deploy, |state| {
         admission::create(
@@ -163,7 +162,7 @@ fn create(sim: &mut Sim, grant: &str, wanted: &Receiver, replaces: bool) -> Resu
             sim.now,
         )
     });
-    sim.commit(decision.map_err(|refusal| refusal.kind())?.txn);
+    sim.commit(decision.map_err(|refusal| refusal.to_string())?.txn);
     Ok(())
 }
 
@@ -200,6 +199,59 @@ fn a_deploy_is_told_once_with_its_result_and_not_to_another_stack() {
 }
 
 #[test]
+fn a_deploy_waits_for_no_task_on_a_drained_node() {
+    let mut sim = Sim::new(2);
+    create(&mut sim, "admin", &wanted(None), false).unwrap();
+    let mut global = spec("a", 1);
+    global.mode = model::spec::ServiceMode::Global;
+    sim.create(global);
+    sim.run(3);
+    sim.node_spec(2, |node| node.availability = model::object::Availability::Drain);
+    assert_eq!(told(&mut sim, 20), [NoticeEvent::Deployed]);
+}
+
+/// A cluster with a receiver in the given state.
+fn with_receiver(receiver: Receiver) -> Sim {
+    let (mut sim, mut admitted) = (Sim::new(1), Admitted::default());
+    put(&sim.state, &mut admitted, receiver);
+    sim.commit(admitted.txn);
+    sim
+}
+
+#[test]
+fn a_failure_for_lack_of_rights_ends_without_a_message() {
+    let mut sim = with_receiver(Receiver {
+        failing_since: Some(START),
+        ..wanted(None)
+    });
+    sim.commit(plan(&sim.state, sim.now, sim.now).txn);
+    assert_eq!(sim.state.receiver("team").unwrap().failing_since, None);
+}
+
+#[test]
+fn the_cluster_can_shorten_the_wait_for_a_flapping_problem() {
+    let mut receiver = wanted(None);
+    receiver.outbox.known.push(Notice {
+        returns: 9,
+        ..problem(1, true)
+    });
+    let mut sim = with_receiver(receiver);
+    assert!(told(&mut sim, 5).is_empty());
+    edit_cluster(&mut sim, |cluster| {
+        cluster.problem_wait = Some(Duration::from_secs(1))
+    });
+    assert_eq!(told(&mut sim, 1), [NoticeEvent::Ended]);
+}
+
+fn edit_cluster(sim: &mut Sim, change: fn(&mut model::object::Cluster)) {
+    let mut cluster = (**sim.state.cluster().unwrap()).clone();
+    change(&mut cluster);
+    let mut scratch = crate::state::Scratch::new(&sim.state);
+    scratch.put(Object::Cluster(Arc::new(cluster)));
+    sim.commit(scratch.into_txn());
+}
+
+#[test]
 fn a_team_has_receivers_only_for_its_stack() {
     let mut sim = Sim::new(1);
     for (grant, stack, replaces, is_admitted) in [
@@ -215,6 +267,8 @@ fn a_team_has_receivers_only_for_its_stack() {
         let result = create(&mut sim, grant, &wanted(stack), replaces);
         assert_eq!(result.is_ok(), is_admitted, "{grant} {stack:?}: {result:?}");
     }
+    let taken = create(&mut sim, "deploy:shop", &wanted(Some("shop")), false).unwrap_err();
+    assert!(taken.contains("--replace"), "{taken}");
     let rights = Rights(vec!["read:shop".parse().unwrap()]);
     let sight = Sight::new(&sim.state, &rights);
     assert_eq!(admission::find(sight, "team").unwrap().name, "shop/team");
@@ -234,11 +288,7 @@ fn nobody_is_called_without_the_token_or_in_a_drill() {
     assert!(sim.state.receiver("shop/team").unwrap().failing_since.is_some());
     assert_eq!(callable(&sim.state, sim.now).count(), 1);
 
-    let mut cluster = (**sim.state.cluster().unwrap()).clone();
-    cluster.is_drill = true;
-    let mut scratch = crate::state::Scratch::new(&sim.state);
-    scratch.put(Object::Cluster(Arc::new(cluster)));
-    sim.commit(scratch.into_txn());
+    edit_cluster(&mut sim, |cluster| cluster.is_drill = true);
     sim.create(spec("a", 1));
     sim.run(20);
     assert!(plan(&sim.state, sim.now, sim.now).txn.is_empty());

@@ -25,7 +25,7 @@ pub(super) fn key_of(problem: &ClusterProblem) -> ProblemKey {
 }
 
 /// A waiting or quiet time, within the limit that the cluster sets.
-pub(super) fn limited(state: &State, time: Duration) -> Duration {
+pub(crate) fn limited(state: &State, time: Duration) -> Duration {
     let limit = state.cluster().and_then(|cluster| cluster.problem_wait);
     limit.map_or(time, |limit| time.min(limit))
 }
