@@ -6,8 +6,9 @@ use lettre::address::{Address, Envelope};
 use lettre::transport::smtp::Error;
 use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, TlsParameters};
+use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
 use lettre::transport::smtp::extension::ClientId;
-use model::notify::{Notification, Receiver};
+use model::notify::{NoticeEvent, Notification, Receiver};
 
 use super::destination::{self, CheckedServer};
 use super::formats;
@@ -83,13 +84,43 @@ pub(super) async fn send(
             )
         })?;
     }
-    let sent = server
-        .send(&envelope, formats::mail(receiver, message).as_bytes())
-        .await;
+    let sent = hand_over(&mut server, &envelope, receiver, message).await;
     sent.map_err(|e| failure(&e, "the mail", "check the sender, the recipients and the login"))?;
     // The server has the mail, so a late answer must not count as a failure.
     tokio::spawn(async move { tokio::time::timeout(STEP_LIMIT, server.abort()).await });
     Ok(())
+}
+
+/// One closed mailbox must not keep an alarm from the other recipients. A test fails for it, so that a user learns of it.
+async fn hand_over(
+    server: &mut AsyncSmtpConnection,
+    envelope: &Envelope,
+    receiver: &Receiver,
+    message: &Notification,
+) -> Result<(), Error> {
+    let is_test = message
+        .notices
+        .iter()
+        .any(|notice| notice.event == NoticeEvent::Test);
+    server
+        .command(Mail::new(envelope.from().cloned(), Vec::new()))
+        .await?;
+    let mut left = envelope.to().len();
+    for to in envelope.to() {
+        if let Err(error) = server.command(Rcpt::new(to.clone(), Vec::new())).await {
+            left -= 1;
+            if left == 0 || is_test || !error.is_permanent() {
+                return Err(error);
+            }
+            tracing::warn!(
+                "the mail server of the receiver {} refuses the recipient {to}",
+                receiver.name
+            );
+        }
+    }
+    server.command(Data).await?;
+    let mail = formats::mail(receiver, message);
+    server.message(mail.as_bytes()).await.map(drop)
 }
 
 /// Describes an error without the words of the server.

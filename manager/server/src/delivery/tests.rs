@@ -132,17 +132,14 @@ async fn the_receiver_of_a_token_does_not_reach_the_host() {
 }
 
 /// Delivers to a server with a fixed answer. Returns the result, and all that the server has read.
-async fn exchange(format: ReceiverFormat, answer: &str) -> (Result<(), DeliveryError>, String) {
+async fn exchange(mut to: Receiver, event: NoticeEvent, answer: &str) -> (Result<(), DeliveryError>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let scheme = if format == ReceiverFormat::Mail {
+    let scheme = if to.format == ReceiverFormat::Mail {
         "smtp"
     } else {
         "http"
     };
-    let to = receiver(
-        format,
-        &format!("{scheme}://{}/secret", listener.local_addr().unwrap()),
-    );
+    to.address.0 = format!("{scheme}://{}/secret", listener.local_addr().unwrap());
     let server = async {
         let (mut stream, _) = listener.accept().await.unwrap();
         if scheme == "http" {
@@ -153,14 +150,16 @@ async fn exchange(format: ReceiverFormat, answer: &str) -> (Result<(), DeliveryE
         let _ = stream.read_to_end(&mut read).await;
         String::from_utf8(read).unwrap()
     };
-    let sent = message("web is down", 1);
+    let mut sent = message("web is down", 1);
+    sent.notices[0].event = event;
     tokio::join!(deliver(&to, Some(&sent), true), server)
 }
 
 #[tokio::test]
 async fn ntfy_gets_a_title_a_priority_and_the_login() {
     let (result, read) = exchange(
-        ReceiverFormat::Ntfy,
+        receiver(ReceiverFormat::Ntfy, ""),
+        NoticeEvent::Began,
         "HTTP/1.1 204 OK\r\nConnection: close\r\n\r\n",
     )
     .await;
@@ -196,7 +195,7 @@ async fn a_failure_shows_neither_the_address_nor_the_answer() {
         (Mail, "SSH-2.0-secret\r\n", "does not accept", None),
         (Mail, "220 a\r\n250-a\r\n250 AUTH PLAIN\r\n", "no STARTTLS", None),
     ] {
-        let (result, read) = exchange(format, answer).await;
+        let (result, read) = exchange(receiver(format, ""), NoticeEvent::Began, answer).await;
         let error = result.unwrap_err();
         assert!(
             error.cause.contains(part) && !error.cause.contains("secret"),
@@ -204,6 +203,27 @@ async fn a_failure_shows_neither_the_address_nor_the_answer() {
         );
         assert_eq!(error.retry_after, pause.map(Duration::from_secs));
         assert!(!read.contains("AUTH"), "{read}");
+    }
+}
+
+#[tokio::test]
+async fn a_closed_mailbox_fails_a_test_but_keeps_no_alarm_from_the_others() {
+    for (event, first, second, is_sent) in [
+        (NoticeEvent::Began, 550, 250, true),
+        (NoticeEvent::Began, 550, 550, false),
+        (NoticeEvent::Began, 450, 250, false),
+        (NoticeEvent::Test, 550, 250, false),
+    ] {
+        let mut to = receiver(ReceiverFormat::Mail, "");
+        to.login.0.clear();
+        to.mail_to.push("other@example.test".into());
+        let answers = [220, 250, 250, first, second, 354, 250, 221].map(|code| format!("{code} a\r\n"));
+        let (result, read) = exchange(to, event, &answers.concat()).await;
+        assert_eq!(
+            (result.is_ok(), read.contains("web is down")),
+            (is_sent, is_sent),
+            "{result:?}: {read}"
+        );
     }
 }
 

@@ -90,14 +90,7 @@ async fn call(writer: Arc<WriteQueue>, seen: Arc<Receiver>, may_reach_host: bool
     }
     // The loop needs up to one tick to begin the next call.
     let next_beat = tokio::time::Instant::now() + seen.heartbeat.unwrap_or_default().saturating_sub(TICK);
-    let message = seen.outbox.due.as_ref();
-    if message.is_some() {
-        crash::point("notify.before_send");
-    }
-    let sent = deliver(&seen, message, may_reach_host).await;
-    if message.is_some() && sent.is_ok() {
-        crash::point("notify.after_send");
-    }
+    let sent = deliver(&seen, seen.outbox.due.as_ref(), may_reach_host).await;
     let result = sent.as_ref().copied().map_err(|error| error.cause.clone());
     // The write is repeated however long that takes: without it, the message would be sent again.
     while !notify::record(&log.read(), &seen, &result, log.now())

@@ -1,12 +1,14 @@
 //! The Receivers service: users create, list, test and remove the receivers of notifications.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use manager_core::access::Sight;
 use manager_core::notify::{self, admission};
 use manager_core::{Admitted, Kind, Refusal, State};
 use model::audit::AuditedObject;
 use model::notify::Receiver;
+use parking_lot::Mutex;
 use proto::control as wire;
 use proto::control::receivers_server::Receivers;
 use reqwest::Url;
@@ -21,6 +23,26 @@ use crate::node::Manager;
 
 /// Longest wait for the answer to a test. A manager that has forwarded the call waits 15 s.
 const TEST_LIMIT: Duration = Duration::from_secs(12);
+/// Number of tests of one stack that may follow each other at once. A wrong script must not get the leader banned by a shared server.
+const TEST_BURST: u32 = 10;
+/// Time between two tests after a burst.
+const TEST_PACE: Duration = Duration::from_secs(30);
+
+/// When each stack has its whole burst of tests again. All listeners share it.
+static TESTED: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
+
+fn count_test(stack: &str, now: Instant) -> Result<(), Refusal> {
+    let mut tested = TESTED.lock();
+    tested.retain(|_, until| *until > now);
+    let until = tested.entry(stack.to_owned()).or_insert(now);
+    if *until > now + TEST_PACE * (TEST_BURST - 1) {
+        return Err(Refusal::invalid(format!(
+            "the receivers of stack {stack} were tested too often: try again in {TEST_PACE:?}"
+        )));
+    }
+    *until += TEST_PACE;
+    Ok(())
+}
 
 /// The Receivers service of a manager.
 pub(crate) struct ReceiversRpc(pub(crate) Manager);
@@ -141,6 +163,9 @@ impl Receivers for ReceiversRpc {
         let receiver =
             admission::find_own(Sight::new(&state, &rights), &request.get_ref().name, now).map_err(no)?;
         let may_reach_host = notify::may_reach_host(&state, receiver, now).map_err(no)?;
+        if let Some(stack) = receiver.stack.as_deref().filter(|_| !rights.is_admin()) {
+            count_test(stack, Instant::now()).map_err(no)?;
+        }
         let name = &receiver.name;
         let object = AuditedObject {
             kind: "receiver".into(),
@@ -179,6 +204,20 @@ mod tests {
     use model::object::Confidential;
 
     use super::*;
+
+    #[test]
+    fn the_tests_of_each_stack_are_paced() {
+        let now = Instant::now();
+        let admitted = |stack: &str, at: Instant| (0..99).filter(|_| count_test(stack, at).is_ok()).count();
+        assert_eq!(
+            [
+                admitted("a", now),
+                admitted("b", now),
+                admitted("a", now + TEST_PACE)
+            ],
+            [10, 10, 1]
+        );
+    }
 
     #[test]
     fn a_list_shows_no_secret() {
