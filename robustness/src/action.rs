@@ -107,7 +107,8 @@ impl Round<'_> {
             .filter(|planned| harms.contains(&planned.action.harm))
     }
 
-    fn names(&self, service: &Service, harms: &[Harm]) -> bool {
+    /// Whether an event with one of these harms needs the workload of this service.
+    pub(crate) fn names(&self, service: &Service, harms: &[Harm]) -> bool {
         self.with(harms)
             .any(|planned| planned.action.workload == Some(service.workload))
     }

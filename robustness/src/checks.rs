@@ -6,6 +6,8 @@ pub(crate) mod bystanders;
 pub(crate) mod commits;
 pub(crate) mod floating;
 pub(crate) mod leftovers;
+pub(crate) mod messages;
+pub(crate) mod problems;
 pub(crate) mod rest;
 pub(crate) mod routes;
 pub(crate) mod rows;
@@ -36,6 +38,7 @@ pub(crate) fn after(round: &Round, before: &BTreeSet<Server>) -> Vec<Outcome> {
     if world.has(Workload::Follow) {
         outcomes.push(commits::are_deployed_once(round));
     }
+    outcomes.extend(problems::after(round));
     // A restore takes seconds. It comes last, because it must know which rows are gone for a good reason.
     if round
         .events

@@ -10,9 +10,9 @@ use crate::catalogue;
 #[rustfmt::skip]
 const EXCUSED: &[(&str, &[&str])] = &[
     ("It changes nothing in a cluster.", &[
-        "doctor", "status", "info", "version", "completion", "inspect", "events", "audit", "search", "migrate", "console",
+        "doctor", "info", "version", "completion", "inspect", "events", "audit", "search", "migrate", "console",
         "ps", "wait", "logs", "diff", "export", "port", "stats", "top", "images", "history", "save",
-        "service ls", "service ps", "service inspect", "service history", "service diff", "service why", "service runs", "service logs",
+        "service ls", "service ps", "service inspect", "service history", "service diff", "service why", "service runs",
         "stack config", "stack diff", "stack history", "stack plan", "stack ls", "stack ps", "stack services",
         "route ls", "route logs", "route check", "route ca", "node ls", "node inspect", "node ps", "network ls", "network inspect",
         "volume ls", "volume inspect", "volume history", "secret ls", "secret inspect", "secret history",
@@ -24,7 +24,6 @@ const EXCUSED: &[(&str, &[&str])] = &[
     ]),
     ("It is another name of a command in this list or in a step.", &["container", "build", "builder build", "service exec"]),
     ("It changes only files of the person who types it.", &["login", "logout", "context", "auth"]),
-    ("It changes no workload, and needs a server that receives the messages.", &["notify"]),
     ("It needs no daemon, or makes hosts of its own.", &["oci", "demo"]),
     ("It needs a server that the hosts lack: ssh, a registry, an authority or a provider of logins.", &[
         "swarm add", "swarm upgrade", "pull", "push", "image pull", "image push", "route renew", "issuer", "grant",

@@ -9,6 +9,7 @@ mod violation;
 mod workloads;
 
 // One cluster with its clients, and what the test expects of it.
+mod alarms;
 mod clients;
 mod cluster;
 mod patience;

@@ -49,18 +49,32 @@ impl Patience {
         self.last_stall.lock().is_some_and(|stall| stall > moment)
     }
 
+    /// The factor by which stalls stretch a time that began at this moment.
+    pub(crate) fn stretch_since(&self, moment: Instant) -> u32 {
+        if self.has_stalled_since(moment) {
+            STRETCH_MAX
+        } else {
+            1
+        }
+    }
+
     /// Repeats `attempt` until it succeeds. Returns its last violation when the time is over.
-    pub(crate) fn until<T>(&self, mut attempt: impl FnMut() -> Outcome<T>) -> Outcome<T> {
+    pub(crate) fn until<T>(&self, attempt: impl FnMut() -> Outcome<T>) -> Outcome<T> {
+        self.until_later(Duration::ZERO, attempt)
+    }
+
+    /// Like [`Self::until`], for an effect that rswarm delays on purpose.
+    pub(crate) fn until_later<T>(
+        &self,
+        delay: Duration,
+        mut attempt: impl FnMut() -> Outcome<T>,
+    ) -> Outcome<T> {
         let (began, mut attempts) = (Instant::now(), 0);
         loop {
             let outcome = attempt();
             attempts += 1;
-            let stretch = if self.has_stalled_since(began) {
-                STRETCH_MAX
-            } else {
-                1
-            };
-            if outcome.is_ok() || (attempts >= ATTEMPTS_MIN && began.elapsed() > self.limit * stretch) {
+            let limit = delay + self.limit * self.stretch_since(began);
+            if outcome.is_ok() || (attempts >= ATTEMPTS_MIN && began.elapsed() > limit) {
                 return outcome;
             }
             std::thread::sleep(2 * TICK);

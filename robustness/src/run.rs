@@ -12,6 +12,7 @@ use hosts::Host;
 use parking_lot::Mutex;
 
 use crate::action::{Harm, Planned, Round, Turn};
+use crate::alarms::AlarmRecord;
 use crate::checks::{self, backups, floating, leftovers, rest};
 use crate::cluster::{Cluster, install, text};
 use crate::patience::Patience;
@@ -152,6 +153,9 @@ fn play(world: &World, schedule: &Schedule, report: &mut Report) -> Outcome {
         }
         scope.spawn(move || checks::routes::watch_logins(world, is_running));
         scope.spawn(move || floating::visit(world, is_running));
+        scope.spawn(move || checks::problems::watch(world, is_running));
+        let webhook = AlarmRecord::listen()?;
+        scope.spawn(move || world.alarms.receive(&world.cluster, &webhook, is_running));
         let mut happened = Vec::new();
         for (index, events) in schedule.rounds.iter().enumerate() {
             world.cluster.note(&format!("round {}", index + 1));

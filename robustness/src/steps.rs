@@ -5,6 +5,7 @@ pub(crate) mod compose;
 pub(crate) mod floating;
 pub(crate) mod follow;
 pub(crate) mod ledger;
+pub(crate) mod on_call;
 pub(crate) mod project;
 pub(crate) mod routes;
 pub(crate) mod tenant;

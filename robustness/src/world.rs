@@ -10,6 +10,7 @@ use hosts::{CommandOutput, Host};
 use parking_lot::Mutex;
 use serde_json::Value;
 
+use crate::alarms::AlarmRecord;
 use crate::clients::Request;
 use crate::cluster::{Cluster, last_words};
 use crate::patience::Patience;
@@ -78,6 +79,10 @@ pub(crate) struct Expected {
     pub(crate) jobs: Vec<(String, bool)>,
     /// The versions of the followed stack whose one-time service has no reason to run twice.
     pub(crate) pushed: BTreeSet<String>,
+    /// Whether a step has set up the receiver, and has shortened the waiting times of problems.
+    pub(crate) has_receiver: bool,
+    /// Whether a clone has booted. Its problem lasts for an hour.
+    pub(crate) had_clone: bool,
     /// Commands that tidy up after the checks of this round.
     pub(crate) afterwards: Vec<String>,
 }
@@ -137,6 +142,7 @@ pub(crate) struct World {
     pub(crate) expected: Mutex<Expected>,
     /// The requests of the client of each service, in their order.
     pub(crate) requests: Mutex<BTreeMap<&'static str, Vec<Request>>>,
+    pub(crate) alarms: AlarmRecord,
     /// The rows that are gone for a good reason, for each service.
     pub(crate) excused_rows: Mutex<BTreeSet<(&'static str, usize)>>,
     /// The hosts that have a fault or a drain at this moment.
@@ -156,6 +162,7 @@ impl World {
             patience,
             expected: Mutex::default(),
             requests: Mutex::default(),
+            alarms: AlarmRecord::default(),
             excused_rows: Mutex::default(),
             troubled: Mutex::default(),
             spare: Mutex::default(),

@@ -1,6 +1,6 @@
 //! What must hold while a fault lasts, if it is the only trouble of its round.
 
-use super::rest;
+use super::{problems, rest};
 use crate::action::Turn;
 use crate::cluster::{last_words, text};
 use crate::violation::{Check, Outcome};
@@ -12,7 +12,7 @@ fn is_alone(turn: &Turn) -> bool {
     turn.round.troubles() == 1 && turn.round.keeps_quorum()
 }
 
-/// The other managers accept a write, and `doctor` does not call the nodes well while one of them is not.
+/// The other managers accept a write, and neither `status` nor `doctor` calls the nodes well while one of them is not.
 pub(crate) fn of_a_daemon(turn: &Turn) -> Outcome {
     if !is_alone(turn) {
         return Ok(());
@@ -36,6 +36,11 @@ pub(crate) fn of_a_daemon(turn: &Turn) -> Outcome {
     else {
         return Ok(());
     };
+    // A host that is cut off in one direction may come and go, so only a daemon that has ended must stay in the list.
+    let is_silent = ["Down", "Disconnected"].contains(&text(node, "Status"));
+    if is_silent && !turn.host.is_up() && world.knows("status")? {
+        (world.patience).until(|| problems::include(world, ("node_down", &turn.host.name), true))?;
+    }
     let said = world.attempt(manager, "rswarm doctor --data-dir $DATA")?.out;
     match said
         .lines()

@@ -195,6 +195,7 @@ fn clone(turn: &Turn) -> Outcome {
     world
         .cluster
         .note(&format!("{}# systemctl start rswarm", spare.name));
+    world.expected.lock().had_clone = true;
     world.cluster.boot(spare)?;
     sleep(turn.time);
     world.cluster.erase(spare)

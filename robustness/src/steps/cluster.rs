@@ -39,14 +39,6 @@ pub(crate) const STEPS: &[Action] = &[
         ..Action::USUAL
     },
     Action {
-        name: "quota",
-        // The bound leaves room for every step, so it must refuse none.
-        variants: &["set", "none"],
-        commands: &["policy quota"],
-        run: quota,
-        ..Action::USUAL
-    },
-    Action {
         name: "job",
         place: Place::Node,
         commands: &["service create", "service rm"],
@@ -166,12 +158,6 @@ fn rotate(turn: &Turn) -> Outcome {
         "join-token --rotate -q worker"
     };
     turn.attempt(&format!("rswarm swarm {words}")).map(drop)
-}
-
-fn quota(turn: &Turn) -> Outcome {
-    let bound = if turn.variant == "set" { "100" } else { "none" };
-    turn.attempt(&format!("rswarm policy quota shop --tasks {bound}"))
-        .map(drop)
 }
 
 /// Starts a job that must not run twice, on the host of the event.

@@ -4,7 +4,7 @@ use crate::action::{Action, Harm, Turn};
 use crate::cluster::last_words;
 use crate::violation::{Check, Outcome};
 use crate::workloads::{VOLUME, WITH_TOKEN, Workload};
-use crate::world::deployed;
+use crate::world::{REPLICAS, deployed};
 
 const TENANT: Action = Action {
     workload: Some(Workload::Tenant),
@@ -24,6 +24,15 @@ pub(crate) const STEPS: &[Action] = &[
         run: stray,
         ..TENANT
     },
+    Action {
+        name: "tenant-quota",
+        variants: &["wide", "tight"],
+        harm: Harm::Rollout,
+        needs: "policy quota",
+        commands: &["policy quota"],
+        run: quota,
+        ..TENANT
+    },
 ];
 
 fn deploy(turn: &Turn) -> Outcome {
@@ -33,6 +42,35 @@ fn deploy(turn: &Turn) -> Outcome {
         &deployed(Workload::Tenant, &version),
     )
     .map(drop)
+}
+
+/// A wide quota stays, and must refuse no later step. A tight one refuses a second task, but no new version.
+fn quota(turn: &Turn) -> Outcome {
+    let set = |tasks: &str| {
+        turn.insist(&format!("rswarm policy quota shop --tasks {tasks}"))
+            .map(drop)
+    };
+    if turn.variant == "wide" {
+        return set("100");
+    }
+    set("1")?;
+    turn.deploy_again(Workload::Tenant)?;
+    let line = format!("{WITH_TOKEN} rswarm service scale -d shop_web=2");
+    let output = turn.world.attempt(turn.desk(), &line)?;
+    let is_refused = output.err.contains("E_QUOTA");
+    if !is_refused {
+        let facts = [("shop_web", REPLICAS, "2".to_owned())];
+        turn.world.expected.lock().learn(&facts, output.ok());
+    }
+    set("none")?;
+    if output.ok() || (!is_refused && turn.round.troubles() == 0) {
+        return Err(Check::StrangersStayOutside.broken(
+            "quota-does-not-refuse",
+            "shop_web",
+            last_words(&output),
+        ));
+    }
+    Ok(())
 }
 
 /// The token names objects of other stacks. Each command must fail.

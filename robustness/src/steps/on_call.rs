@@ -1,0 +1,125 @@
+//! Steps of a person on call: receivers, the list of problems, and the search of logs.
+
+use crate::action::{Action, Turn};
+use crate::alarms::WEBHOOK;
+use crate::checks::{messages, problems};
+use crate::cluster::last_words;
+use crate::violation::{Check, Outcome};
+use crate::workloads::IMAGE;
+
+pub(crate) const STEPS: &[Action] = &[
+    Action {
+        name: "notify",
+        variants: &["problems", "deploys", "test"],
+        needs: "notify",
+        commands: &[
+            "notify create",
+            "notify ls",
+            "notify inspect",
+            "notify test",
+            "notify rm",
+        ],
+        run: notify,
+        ..Action::USUAL
+    },
+    Action {
+        name: "crash-loop",
+        needs: "status",
+        commands: &["status"],
+        run: crash_loop,
+        ..Action::USUAL
+    },
+    Action {
+        name: "search-logs",
+        needs: "service logs --grep x",
+        commands: &["service logs"],
+        run: search_logs,
+        ..Action::USUAL
+    },
+];
+
+/// Sets up or replaces the receiver, which stays until the end of the run.
+fn notify(turn: &Turn) -> Outcome {
+    let (world, create) = (turn.world, "rswarm notify create --replace");
+    let option = if turn.variant == "deploys" {
+        " --deploys"
+    } else {
+        ""
+    };
+    turn.insist("rswarm swarm update --problem-wait 2s")?;
+    turn.insist(&format!("{create}{option} pager http://{WEBHOOK}/"))?;
+    world.expected.lock().has_receiver = true;
+    turn.insist("rswarm notify ls && rswarm notify inspect pager")?;
+    if turn.variant != "test" {
+        return Ok(());
+    }
+    // A stack without services has no problems, so the webhook gets each problem from one receiver.
+    let name = format!("trial{}", world.fresh());
+    turn.insist(&format!("{create} --stack empty {name} http://{WEBHOOK}/"))?;
+    turn.insist(&format!("rswarm notify test empty/{name}"))?;
+    turn.attempt(&format!("rswarm notify rm empty/{name}"))?;
+    messages::include(world, ("test", &format!("empty/{name}")))
+}
+
+/// Creates a service for the rest of the round.
+fn create(turn: &Turn, name: &str, options: &str, command: &str) -> Outcome {
+    let line = format!("rswarm service create -d --name {name} {options} {IMAGE}:1 {command}");
+    turn.insist(&format!("{line} || rswarm service inspect {name}"))?;
+    let removal = format!("rswarm service rm {name}");
+    turn.world.expected.lock().afterwards.push(removal);
+    Ok(())
+}
+
+/// A service crashes until the list and the receiver have that problem. Its repair ends the problem.
+fn crash_loop(turn: &Turn) -> Outcome {
+    let (world, name) = (turn.world, format!("crashing{}", turn.world.fresh()));
+    let key = ("crash_loop", name.as_str());
+    create(
+        turn,
+        &name,
+        "--restart-delay 1s --env MOOD=crash",
+        "serve crashing",
+    )?;
+    let reported = turn
+        .wait_until(|| problems::include(world, key, true))
+        .and_then(|()| {
+            turn.expect_code(&turn.attempt("rswarm status")?, 2, "crashing");
+            if !world.expected.lock().has_receiver {
+                return Ok(());
+            }
+            (world.patience).until_later(messages::DELAY_MAX, || messages::include(world, key))
+        });
+    turn.insist(&format!("rswarm service update -d --env-add MOOD=well {name}"))?;
+    reported?;
+    turn.wait_until(|| problems::include(world, key, false))
+}
+
+/// A job prints numbers, and each search gives exactly its lines.
+fn search_logs(turn: &Turn) -> Outcome {
+    let (world, name) = (turn.world, format!("numbers{}", turn.world.fresh()));
+    create(turn, &name, "--mode replicated-job", "count 300")?;
+    for (options, wanted) in [
+        ("--grep '^.00$'", "100 200 300"),
+        ("--grep 99 --tail 2 --until -1h", "199 299"),
+        ("--until 1h", ""),
+    ] {
+        world.patience.until(|| {
+            let output = world.attempt(
+                turn.desk(),
+                &format!("rswarm service logs --raw {options} {name}"),
+            )?;
+            // A trouble may take the log away, or let the job run twice.
+            if turn.round.troubles() > 0 || (output.ok() && output.out.lines().eq(wanted.split_whitespace()))
+            {
+                return Ok(());
+            }
+            let detail = format!(
+                "{options} gives {:?}, and not {wanted:?}; {}",
+                output.out,
+                last_words(&output)
+            );
+            Err(Check::ItTellsTheTruth.broken("search-is-wrong", "numbers", detail))
+        })?;
+    }
+    Ok(())
+}
