@@ -43,7 +43,7 @@ pub struct Follow {
     pub specs: String,
     /// A commit that a user has accepted although its history may lack the deployed one; empty: none.
     pub accepted: String,
-    /// The following that this one has replaced. It returns if the first poll fails.
+    /// The following that this one has replaced, until a deploy. If it has other options, it returns when the first poll fails.
     pub earlier: Option<Box<Follow>>,
     /// Why the last `stack follow` has not replaced this following; empty after the next command.
     pub rejected: String,
@@ -156,8 +156,11 @@ impl Follow {
 
     /// The commits of which the history of a branch must contain one; empty: any history counts.
     pub fn ancestors(&self) -> Vec<String> {
-        let is_free = self.deployed.is_empty() || self.repository.as_ref().is_none_or(|r| r.allow_force_push);
-        let known = [&self.deployed, &self.accepted].into_iter();
+        // `stack follow` accepts the first commit that it finds. If that fails, the stack still runs the earlier one.
+        let earlier = self.earlier.as_deref().filter(|_| !self.accepted.is_empty());
+        let deployed = &earlier.unwrap_or(self).deployed;
+        let is_free = deployed.is_empty() || self.repository.as_ref().is_none_or(|r| r.allow_force_push);
+        let known = [deployed, &self.accepted].into_iter();
         known
             .filter(|commit| !is_free && !commit.is_empty())
             .cloned()

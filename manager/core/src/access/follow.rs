@@ -299,6 +299,11 @@ fn warn_of_end(state: &State, admitted: &mut Admitted, follow: &Follow) {
     }));
 }
 
+/// Whether the settings of two records differ at most in the owner and the interval.
+fn has_same_options(old: &Follow, new: &Follow) -> bool {
+    (&old.repository, &old.host_keys) == (&new.repository, &new.host_keys)
+}
+
 /// Lets a stack follow a repository. `wanted` has settings and no results, so the newest commit is deployed also if the stack has it.
 ///
 /// # Errors
@@ -336,12 +341,15 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
         wanted.host_keys.clone_from(&old.host_keys);
     }
     // A new token alone needs no proof, so a bad commit does not prevent its renewal.
-    wanted.earlier = proven
-        .filter(|old| {
-            !old.deployed.is_empty()
-                && (&old.repository, &old.host_keys) != (&wanted.repository, &wanted.host_keys)
-        })
-        .map(|old| Box::new(old.clone()));
+    wanted.earlier = proven.filter(|old| !old.deployed.is_empty()).map(|old| {
+        let mut earlier = Box::new(old.clone());
+        if has_same_options(old, &wanted) {
+            earlier.owner.clone_from(&wanted.owner);
+            earlier.interval = wanted.interval;
+            earlier.paused.clear();
+        }
+        earlier
+    });
     // The index keeps a poll for an ended following from answering for this one.
     wanted.asked = old.map_or(0, |old| old.asked).max(state.index()) + 1;
     wanted.stack = Some(name);
@@ -371,18 +379,19 @@ pub fn steer(
     if !is_service && matches!(order, FollowOrder::Pause | FollowOrder::End) {
         admitted.warnings = image_notices(sight.state, name);
     }
+    let has_failed_commit = !is_service && follow.failure.as_ref().is_some_and(|failure| failure.is_final);
     match order {
         FollowOrder::Pushed => return Ok(admitted),
         FollowOrder::Poll if !follow.paused.is_empty() => {
             return Err(Refusal::not_now(pause_notice(&follow)));
         }
         FollowOrder::Resume
-            if !follow.paused.is_empty()
+            if (has_failed_commit || !follow.paused.is_empty())
                 && !sight.rights.is_admin()
                 && is_of_admin(sight.state, &follow, now) =>
         {
             return Err(Refusal::forbidden(format!(
-                "the following of {} stays paused, because it deploys with the rights of an administrator: ask one to run `{}`",
+                "the following of {} is not resumed, because it deploys with the rights of an administrator: ask one to run `{}`",
                 follow.subject(),
                 follow.command("resume")
             )));

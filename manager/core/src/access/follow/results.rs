@@ -4,7 +4,7 @@ use model::Timestamp;
 use model::object::{FOLLOW_ATTEMPTS_MAX, Follow, FollowFailure, FollowReport, Key, Object, Service};
 use model::spec::ImageRef;
 
-use super::{SETTINGS_MAX, current, put, service_named};
+use super::{SETTINGS_MAX, current, has_same_options, put, service_named};
 use crate::admit::{self, Admitted, Refusal, RefusalKind};
 use crate::orchestrate::shortfall::runs_once;
 use crate::state::{Kind, State, stack_of_service};
@@ -25,7 +25,8 @@ fn still(state: &State, seen: &Follow) -> Option<Follow> {
 }
 
 /// Decides about the deploy of a version, and marks the version as deployed in the same transaction. So no leader repeats it.
-/// `seen` has the builds and specs of this version, and the warnings about its files. A commit with the deployed specs is only marked.
+/// `seen` has the builds and specs of this version, and the warnings about its files. A commit with the deployed specs is only marked,
+/// so it undoes no rollback.
 ///
 /// # Errors
 /// [`RefusalKind::Conflict`] if the record has changed, is paused or has this version; else the refusal of `deploy`, or one
@@ -44,11 +45,12 @@ pub fn deploy_once(
         );
         return Err(Refusal::new(RefusalKind::Conflict, message));
     };
-    let is_same = !seen.specs.is_empty() && seen.specs == follow.specs && follow.deployed_at.is_some();
+    let is_same = !seen.specs.is_empty() && seen.specs == follow.specs;
     let mut admitted = if is_same { Admitted::default() } else { deploy()? };
     check_services_remain(state, seen, &admitted.txn.actions)?;
-    // The first deploy after `stack follow` is the way past a migration that hangs.
-    if seen.is_service() || !seen.deployed.is_empty() {
+    // `stack follow` is the way past a migration that hangs, but only for the commit that it has found.
+    let is_ordered = seen.deployed.is_empty() && (seen.accepted.is_empty() || seen.accepted == version);
+    if seen.is_service() || !is_ordered {
         check_no_run_is_cut(state, seen, &admitted.txn.actions)?;
     }
     let stopped = services_of(state, seen).filter(|service| service.is_stopped);
@@ -183,7 +185,7 @@ pub fn report(state: &State, seen: &Follow, report: &FollowReport) -> Admitted {
     let cut = |text: &str| -> String { text.chars().take(CAUSE_MAX).collect() };
     follow.answered = old.answered.max(seen.asked);
     if let FollowReport::PollFailed(cause) | FollowReport::Failed { cause, .. } = report
-        && let Some(earlier) = follow.earlier.take()
+        && let Some(earlier) = follow.earlier.take_if(|earlier| !has_same_options(earlier, &old))
     {
         let back = Follow {
             rejected: cut(&format!("the change to {} has failed: {cause}", follow.source())),
@@ -193,6 +195,12 @@ pub fn report(state: &State, seen: &Follow, report: &FollowReport) -> Admitted {
         };
         put(state, &mut admitted, back);
         return admitted;
+    }
+    if let FollowReport::Failed { version, .. } | FollowReport::Waits { version, .. } = report
+        && old.deployed.is_empty()
+        && old.accepted.is_empty()
+    {
+        follow.accepted = cut(version);
     }
     match report {
         FollowReport::HostKeys(keys) => {
@@ -234,7 +242,7 @@ pub fn report(state: &State, seen: &Follow, report: &FollowReport) -> Admitted {
             service,
         } => {
             // The files have reached the managers, so the source is proven.
-            follow.earlier = None;
+            follow.earlier.take_if(|earlier| !has_same_options(earlier, &old));
             follow.poll_error.clear();
             follow.failure = Some(FollowFailure {
                 version: cut(version),

@@ -135,11 +135,13 @@ fn a_commit_interrupts_no_migration_and_removes_not_all_services() {
         ("2", false, project("b", "b"), "would interrupt"),
         ("3", false, project("a", "b"), "admitted"),
         ("4", false, Vec::new(), "would remove all"),
+        ("late", true, project("b", "b"), "would interrupt"),
         ("5", true, project("b", "b"), "admitted"),
     ] {
         if follows_anew {
             let begun = begin(&sim, "admin", "https://git.test/shop", "");
             sim.admit(begun);
+            reports(&mut sim, &failure_of("5"));
         }
         let stack = StackSpec {
             namespace: "shop".into(),
@@ -157,7 +159,7 @@ fn a_commit_interrupts_no_migration_and_removes_not_all_services() {
         let awaited = decision.as_ref().err().and_then(Refusal::awaited);
         assert_eq!(
             awaited.is_some_and(|name| must_wait(&sim.state, name)),
-            commit == "2"
+            wanted == "would interrupt"
         );
         written(&mut sim, decision, false);
     }
@@ -188,7 +190,11 @@ fn a_waiting_commit_is_never_given_up() {
 #[test]
 fn a_commit_with_the_deployed_specs_is_only_marked() {
     let mut sim = following();
-    for (commit, specs, image) in [("a", "1", "a"), ("b", "1", "a"), ("c", "2", "c")] {
+    for (commit, specs, image) in [("a", "1", "a"), ("b", "1", "a"), ("c", "2", "c"), ("d", "2", "a")] {
+        if commit == "d" {
+            let back = admit::rollback_stack(&sim.state, "shop", None, sim.now, &mut sim.ids);
+            assert!(written(&mut sim, back, true) && orders(&mut sim, "admin", FollowOrder::Resume));
+        }
         let mut seen = shop(&sim);
         seen.specs = specs.into();
         assert!(deploys(&mut sim, &seen, commit) && !shop(&sim).wants(commit));
@@ -204,11 +210,20 @@ fn only_a_resume_accepts_a_rewritten_branch() {
     assert!(seen.ancestors().is_empty() && deploys(&mut sim, &seen, "a"));
     reports(&mut sim, &failure_of("b"));
     for (order, ancestors) in [(FollowOrder::Poll, "a"), (FollowOrder::Resume, "ab")] {
-        assert!(orders(&mut sim, "deploy:shop", order));
+        assert_eq!(orders(&mut sim, "deploy:shop", order), order == FollowOrder::Poll);
+        assert!(orders(&mut sim, "admin", order));
         assert_eq!(shop(&sim).ancestors().concat(), ancestors);
     }
     let seen = shop(&sim);
     assert!(deploys(&mut sim, &seen, "b") && shop(&sim).ancestors() == ["b"]);
+
+    let renewal = begin(&sim, "admin", "https://git.test/shop", "");
+    sim.admit(renewal);
+    assert!(shop(&sim).ancestors().is_empty());
+    for commit in ["c", "d"] {
+        assert!(reports(&mut sim, &failure_of(commit)) && shop(&sim).rejected.is_empty());
+        assert_eq!(shop(&sim).ancestors(), ["b", "c"]);
+    }
 }
 
 #[test]
