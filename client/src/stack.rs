@@ -39,7 +39,7 @@ mod switch;
 pub use outcome::{ServiceAddress, addresses, last_lines};
 pub use remove::{StackVolumes, declared_volumes, remove_from_cluster, remove_volumes, wait_until_gone};
 pub use shown_plan::ShownPlan;
-pub use switch::{restart, start, stop};
+pub use switch::{drop_files, restart, start, stop};
 
 use std::sync::Arc;
 

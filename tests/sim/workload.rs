@@ -112,7 +112,7 @@ impl Cluster {
         self.disturbed();
         let names = Vec::from_iter(services.iter().map(|s| s.spec.name.clone()));
         let kind = match switch {
-            Switch::Stop => "services stopped",
+            Switch::Stop | Switch::DropFiles => "services stopped",
             Switch::Start => "services started",
             Switch::Restart | Switch::RestartAlone => "services restarted",
         };

@@ -41,7 +41,7 @@ enum ComposeCommand {
     Up(Box<UpOptions>),
     /// Create the services, and leave them stopped
     Create(Box<UpOptions>),
-    /// Remove the project, as `rswarm down` does; with keys of services, stop these
+    /// Remove the project, as `rswarm down` does; with keys of services, act as `rm --stop`
     Down {
         #[command(flatten)]
         options: DownOptions,
@@ -83,7 +83,7 @@ enum ComposeCommand {
         #[arg(value_name = "SERVICE")]
         services: Vec<String>,
     },
-    /// Remove the ended jobs of `compose run`; a stopped service gets new containers at its start anyway
+    /// Remove the ended jobs of `compose run`, and let stopped services start from their images next time
     Rm {
         /// Stop the services and their jobs first
         #[arg(long, short)]
@@ -91,7 +91,7 @@ enum ComposeCommand {
         /// Has no effect: the command asks no question
         #[arg(long, short, hide = true)]
         force: bool,
-        /// Has no effect: the command deletes no data
+        /// Has no effect: the command deletes no volume
         #[arg(long, short, hide = true)]
         volumes: bool,
         /// Keys of services [default: all]
@@ -105,7 +105,7 @@ enum ComposeCommand {
     /// Copy files or folders between the containers of a service and this host
     #[command(
         override_usage = "rswarm compose cp [OPTIONS] SERVICE:SRC DST|-\n       rswarm compose cp [OPTIONS] SRC|- SERVICE:DST",
-        after_help = "A stopped service has only its volumes and mounted folders. Paths have the same meaning as with `rswarm cp`."
+        after_help = "Paths have the same meaning as with `rswarm cp`."
     )]
     Cp(containers::ComposeCpArgs),
     /// Print the address at which a port of a service is published
@@ -282,7 +282,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
             Some(signal) => {
                 containers::signal(client, &deployed.await?, &services, &signal, remove_orphans).await
             }
-            None if remove_orphans => lifecycle::remove(client, &deployed.await?, &services, true).await,
+            None if remove_orphans => lifecycle::remove_jobs(client, &deployed.await?, &services, true).await,
             None => lifecycle::stop(client, &deployed.await?, &services).await,
         },
         C::Rm {

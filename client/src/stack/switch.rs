@@ -93,6 +93,18 @@ fn stranded(node: &Node, tasks: &[Arc<Task>]) -> Option<String> {
     ))
 }
 
+/// Lets those of the services that are stopped or have ended start from their images next time.
+///
+/// # Errors
+/// The manager refuses.
+pub async fn drop_files<E: CallError>(client: &Client<E>, services: &[String]) -> Result<Vec<String>, E> {
+    // At a lower level, no task takes over files.
+    if services.is_empty() || client.info().await?.level < model::Level::STOPPED.number() {
+        return Ok(Vec::new());
+    }
+    switch(client, services, Switch::DropFiles).await
+}
+
 /// Starts services that are stopped or have ended. Does not wait for their tasks.
 ///
 /// # Errors

@@ -28,6 +28,7 @@ use model::spec::{ServiceMode, ServiceSpec, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
 
+pub(crate) use kept_files::only_restarts;
 pub(crate) use lost::give_up;
 pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};

@@ -136,7 +136,7 @@ async fn wait(
 }
 
 /// Removes the jobs of `compose run` that have ended. With `stops`, stops the services, and removes all of their jobs.
-pub(super) async fn remove(
+pub(super) async fn remove_jobs(
     client: &Client,
     project: &Deployed,
     keys: &[String],
@@ -160,4 +160,17 @@ pub(super) async fn remove(
     } else {
         Ok(0)
     }
+}
+
+/// As [`remove_jobs`], and the services that do not run lose the files of their containers.
+pub(super) async fn remove(
+    client: &Client,
+    project: &Deployed,
+    keys: &[String],
+    stops: bool,
+) -> Result<u8, Fail> {
+    let services = names(&project.active(keys, false)?);
+    remove_jobs(client, project, keys, stops).await?;
+    warn(&stack::drop_files(client, &services).await?);
+    Ok(0)
 }

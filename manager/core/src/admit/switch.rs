@@ -6,7 +6,7 @@ use model::{Level, ServiceId, Timestamp};
 
 use super::{Admitted, Refusal, RefusalKind, dependencies, level, service};
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
-use crate::orchestrate::{is_paused_by_failure, job};
+use crate::orchestrate::{is_paused_by_failure, job, only_restarts, revision};
 use crate::state::{Kind, Scratch, State};
 
 /// What a user does with a service.
@@ -20,6 +20,8 @@ pub enum Switch {
     Restart,
     /// As `Restart`, without the dependents that ask for a restart.
     RestartAlone,
+    /// Lets a service that is stopped or has ended start from its image next time.
+    DropFiles,
 }
 
 /// Stops, starts or restarts services in one transaction.
@@ -38,30 +40,44 @@ pub fn switch_services(
     for reference in references {
         let found = service::named(state, reference, None)?;
         let id = found.id;
+        let is_failed_restart = only_restarts(&found) && is_paused_by_failure(&found);
+        let waits_for_user = found.rollout_waits() && !is_failed_restart;
         match switch {
+            Switch::DropFiles if !can_drop_files(state, &found) => {}
+            Switch::DropFiles if waits_for_user => warnings.push(format!(
+                "service {} keeps the files of its containers, because its rollout waits for you: `rswarm up --force-recreate` starts it without them",
+                found.spec.name
+            )),
+            Switch::DropFiles => {
+                stop(&mut scratch, id, now)?;
+                force_update(&mut scratch, &found, now)?;
+            }
             Switch::Stop => stop(&mut scratch, id, now)?,
             Switch::Restart | Switch::RestartAlone
                 if !found.is_stopped && state.tasks_of_service(id).any(|t| t.is_live()) =>
             {
-                if found.rollout_waits() {
+                if waits_for_user {
                     let name = &found.spec.name;
                     let text = format!(
                         "service {name} is not restarted, because its rollout waits for you: see rswarm service inspect --pretty {name}"
                     );
                     return Err(Refusal::new(RefusalKind::InUse, text));
                 }
-                let mut spec = (*found.spec).clone();
-                spec.task.force_update = spec.task.force_update.wrapping_add(1);
-                service::change(&mut scratch, id, spec, now, &mut Vec::new())?;
+                force_update(&mut scratch, &found, now)?;
                 restarted.push(id);
             }
-            Switch::Start | Switch::Restart | Switch::RestartAlone => start(&mut scratch, id, now)?,
+            Switch::Start | Switch::Restart | Switch::RestartAlone => {
+                if is_failed_restart {
+                    scratch.edit_service(id, |s| s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now)));
+                }
+                start(&mut scratch, id, now)?;
+            }
         }
         ids.push(id);
     }
     ids.iter()
         .try_for_each(|id| check_dependencies(state, &scratch, *id))?;
-    if switch != Switch::RestartAlone {
+    if !matches!(switch, Switch::RestartAlone | Switch::DropFiles) {
         let dependents =
             dependencies::restart_dependents(state, &mut scratch, ids.clone(), now, &mut warnings)?;
         restarted.extend(dependents);
@@ -73,6 +89,23 @@ pub fn switch_services(
         warnings,
         ..Admitted::new(scratch, ids.into_iter().map(Key::Service).collect())
     })
+}
+
+fn force_update(scratch: &mut Scratch, found: &Service, now: Timestamp) -> Result<(), Refusal> {
+    let mut spec = (*found.spec).clone();
+    spec.task.force_update = spec.task.force_update.wrapping_add(1);
+    service::change(scratch, found.id, spec, now, &mut Vec::new())
+}
+
+/// Whether a service rests, and has containers that its next start would continue. A finished migration must keep its result.
+fn can_drop_files(state: &State, found: &Service) -> bool {
+    let tasks = || state.tasks_of_service(found.id);
+    let is_over = has_ended(state, found)
+        && !tasks().any(|t| t.is_live())
+        && (has_failed_for_good(state, found) || state.dependents(&found.spec.name).is_empty());
+    !found.spec.mode.is_job()
+        && (found.is_stopped || is_over)
+        && (only_restarts(found) || tasks().any(|t| found.is_current(t)))
 }
 
 fn require_level(state: &State) -> Result<(), Refusal> {

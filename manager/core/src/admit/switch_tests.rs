@@ -198,3 +198,39 @@ fn a_restart_does_not_wait_for_a_failed_migration() {
     up(&mut sim, &with_migration("v2"));
     switch(&mut sim, Switch::Restart);
 }
+
+#[test]
+fn only_a_service_that_rests_drops_its_files() {
+    let mut sim = sim();
+    up(&mut sim, &[spec("v1", 1)]);
+    switch(&mut sim, Switch::DropFiles);
+    assert_eq!((sim.tasks("web").len(), sim.running().len()), (1, 1));
+    for step in [Switch::Restart, Switch::Stop, Switch::DropFiles, Switch::Start] {
+        switch(&mut sim, step);
+    }
+    assert_eq!(sim.running()[0].files_from, None);
+}
+
+#[test]
+fn a_start_that_crashes_hands_the_files_on() {
+    let mut sim = sim();
+    up(&mut sim, &[spec("crash", 1)]);
+    switch(&mut sim, Switch::Stop);
+    let stopped_at = sim.now;
+    switch(&mut sim, Switch::Start);
+    let mut tasks = sim.tasks("web");
+    tasks.retain(|t| t.meta.created_at >= stopped_at);
+    assert!(tasks.len() > 1 && tasks.iter().all(|t| t.files_from.is_some()));
+}
+
+#[test]
+fn a_failed_restart_is_not_rolled_back_and_a_start_tries_it_again() {
+    let (mut sim, mut web) = (sim(), spec("crash", 1));
+    web.update.failure_action = model::spec::FailureAction::Rollback;
+    up(&mut sim, &[web]);
+    switch(&mut sim, Switch::Restart);
+    assert_eq!(sim.rollout(), Some(UpdateState::Paused));
+    let made = switch_services(&sim.state, &["web".to_owned()], Switch::Start, sim.now);
+    sim.admit(made);
+    assert_eq!(sim.rollout(), Some(UpdateState::Updating));
+}

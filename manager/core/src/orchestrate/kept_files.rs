@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use model::object::{Service, SlotKey, Task};
 use model::spec::TaskSpec;
-use model::task_state::DesiredState;
+use model::task_state::{DesiredState, TaskState};
 
+use super::restart::ran_well;
 use crate::state::{Scratch, State};
 
 /// The task that has the files of a slot. A task that could not start has left them with its predecessor.
@@ -14,6 +15,20 @@ pub(super) fn holder<'a>(tasks: impl IntoIterator<Item = &'a Arc<Task>>) -> Opti
         .into_iter()
         .filter(|t| t.has_started() && t.desired != DesiredState::Remove);
     started.max_by_key(|t| (t.meta.created_at, t.fence))
+}
+
+fn has_same_container(old: &TaskSpec, new: &TaskSpec) -> bool {
+    old.runs_like(&TaskSpec {
+        force_update: old.force_update,
+        ..new.clone()
+    })
+}
+
+/// Whether the last rollout of a service is a user's restart, and carries no update along.
+pub(crate) fn only_restarts(service: &Service) -> bool {
+    service.restart_version == Some(service.spec_version)
+        && (service.previous_spec.as_ref())
+            .is_some_and(|was| has_same_container(&was.task, &service.spec.task))
 }
 
 /// The task whose files a new task with this spec takes over.
@@ -28,22 +43,27 @@ pub(super) fn source(
         return None;
     }
     let old = holder(state.tasks_of_slot(service.id, slot))?;
-    let is_continued = if service.restart_version == Some(version) && old.spec_version != version {
-        old.spec.runs_like(&TaskSpec {
-            force_update: old.spec.force_update,
-            ..spec.clone()
-        })
-    } else {
-        let was_stopped = old.keeps_files && !old.is_live();
-        (was_stopped || service.is_of_earlier_start(old)) && old.spec.runs_like(spec)
-    };
+    // A program may crash at its start, as while its database is not there yet. A paused restart goes on with the earlier spec.
+    let is_retried = old.files_from.is_some()
+        && old.status.state == TaskState::Failed
+        && !ran_well(old)
+        && version <= old.spec_version;
+    let is_continued =
+        if is_retried || (service.restart_version == Some(version) && old.spec_version != version) {
+            has_same_container(&old.spec, spec)
+        } else {
+            let was_stopped = old.keeps_files && !old.is_live();
+            (was_stopped || service.is_of_earlier_start(old)) && old.spec.runs_like(spec)
+        };
     is_continued.then(|| old.clone())
 }
 
 /// Tells the nodes to keep the files of the live tasks in the slot of `source`. Each of them may still start, and then has the files.
+/// An orphaned `source` stops only when its node returns.
 pub(super) fn keep(scratch: &mut Scratch, source: &Task) {
     let of_slot = scratch.tasks_of_slot(source.service, source.slot);
-    let live = Vec::from_iter(of_slot.filter(|t| t.is_live() && !t.keeps_files).map(|t| t.id));
+    let may_run = |t: &Task| t.is_live() || (t.id == source.id && t.status.state == TaskState::Orphaned);
+    let live = Vec::from_iter(of_slot.filter(|t| may_run(t) && !t.keeps_files).map(|t| t.id));
     for id in live {
         scratch.edit_task(id, |t| t.keeps_files = true);
     }

@@ -611,3 +611,13 @@ fn a_silent_daemon_does_not_leave_all_clients_to_a_canary() {
     });
     assert!(has_clients(&sim, task));
 }
+
+#[test]
+fn a_restart_keeps_the_files_on_a_node_that_is_down() {
+    let (mut sim, first) = cluster(pin);
+    set_status(&mut sim, silent(NodeState::Down, 5, false));
+    let made = admit::switch_services(&sim.state, &["web".to_owned()], admit::Switch::Restart, sim.now);
+    sim.admit(made);
+    sim.run(5);
+    assert!(sim.state.task(first).unwrap().keeps_files);
+}

@@ -14,6 +14,7 @@ use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
 use super::begun::{begun, of_rollout};
+use super::kept_files::only_restarts;
 use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
 use super::restart::{ended_by_itself, wait_after};
@@ -221,6 +222,10 @@ fn config_of(state: &State, service: &Service, status: &UpdateStatus) -> UpdateC
         || (status.state == UpdateState::RollbackStarted && has_failed_all_routes(state, service));
     if may_end_routes && keeps_only_task(state, service) {
         config.order = UpdateOrder::StartFirst;
+    }
+    if config.failure_action == FailureAction::Rollback && only_restarts(service) {
+        // A rollback would run the same containers without their files.
+        config.failure_action = FailureAction::Pause;
     }
     let is_restart = service.restart_version == Some(service.spec_version);
     if is_restart || service.endpoint.ports.iter().any(PortSpec::is_of_one_task) {

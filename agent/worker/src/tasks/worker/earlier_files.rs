@@ -1,6 +1,15 @@
 //! Takes over the files of the task that this one continues. They return to that task if the program does not start.
 
+use std::time::{Duration, Instant};
+
+use runtime::ContainerState;
+
 use super::Worker;
+
+/// Longest wait for the earlier container beyond its grace period. After a node was cut off, it learns of both tasks at once.
+const STOP_MARGIN: Duration = Duration::from_secs(30);
+/// Time between two looks at that container.
+const POLL: Duration = Duration::from_millis(200);
 
 impl Worker {
     /// Moves the earlier files into the prepared container. Returns whether this node had them.
@@ -9,7 +18,14 @@ impl Worker {
             return Ok(false);
         };
         let (from, to) = (earlier.to_string(), self.id.to_string());
-        let moved = self.context.runtime.move_changes(&from, &to).await;
+        let limit = STOP_MARGIN.saturating_add(self.task.spec.container.stop_grace.unwrap_or_default());
+        let (runtime, began) = (&self.context.runtime, Instant::now());
+        while began.elapsed() < limit
+            && (runtime.inspect(&from)).is_some_and(|old| matches!(old.state, ContainerState::Running { .. }))
+        {
+            tokio::time::sleep(POLL).await;
+        }
+        let moved = runtime.move_changes(&from, &to).await;
         moved.map_err(|error| format!("cannot take over the files of task {from}: {error}: try again, or start without them with `rswarm up --force-recreate`"))
     }
 

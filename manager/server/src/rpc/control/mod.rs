@@ -472,6 +472,7 @@ impl Control for ControlRpc {
             wire::Switch::Stop => admit::Switch::Stop,
             wire::Switch::Restart => admit::Switch::Restart,
             wire::Switch::RestartAlone => admit::Switch::RestartAlone,
+            wire::Switch::DropFiles => admit::Switch::DropFiles,
         };
         let names = request.into_inner().references;
         let written = self.write(id, move |state, now, _| {
