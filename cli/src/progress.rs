@@ -43,6 +43,9 @@ pub(crate) async fn wait(
     Ok(waited.await?.code)
 }
 
+/// Longest wait of a project for a silent node, unless the user gives a limit. A daemon that only restarts is back earlier.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
 /// Waits until each of the services has converged, is done, has failed, or waits for one that has failed. One watch serves all
 /// of them.
 pub(crate) async fn wait_for_all(
@@ -75,6 +78,7 @@ pub(crate) async fn wait_for_all(
     // The nodes matter only for a project, or after a task has been told to stop.
     let (mut nodes, mut has_asked) = (None, false);
     let mut warned = BTreeSet::new();
+    let mut silence_ends: Option<Instant> = None;
     let interrupted = tokio::signal::ctrl_c();
     tokio::pin!(interrupted);
     loop {
@@ -94,7 +98,10 @@ pub(crate) async fn wait_for_all(
             }
             changed = next_nodes(&mut nodes), if nodes.is_some() => waiting.apply_nodes(&changed),
             () = sleep_until(waiting.next_stable_at()) => waiting.pass_time(Instant::now()),
-            () = sleep_until(deadline) => {
+            () = sleep_until(deadline.or(silence_ends)) => {
+                if let Some(host) = waiting.awaited_host() {
+                    output.warn(&format!("node {host} does not answer: start its daemon, and repeat the command"));
+                }
                 return Ok(waiting.stop(TIMED_OUT, |service| {
                     let (name, why) = (service.name(), service.reason());
                     format!("service {name} did not converge in time{why}; it goes on in the background: `rswarm service ps {name}` shows more")
@@ -109,6 +116,8 @@ pub(crate) async fn wait_for_all(
         if let Some(waited) = waiting.result() {
             return Ok(waited);
         }
+        silence_ends =
+            (waiting.awaited_host()).map(|_| silence_ends.unwrap_or_else(|| Instant::now() + SILENCE_MAX));
     }
 }
 

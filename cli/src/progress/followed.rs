@@ -189,6 +189,22 @@ impl Followed {
         text
     }
 
+    /// The host name of one of the `silent` nodes, if it has a task that must change, or if no other node takes a task.
+    pub(super) fn silent_host<'a>(&self, silent: &'a BTreeMap<NodeId, String>) -> Option<&'a String> {
+        let is_unplaced = |t: &Task| t.is_live() && t.node.is_none() && !t.status.error.is_empty();
+        let lacks_node = self.tasks.values().any(is_unplaced);
+        let matters = |t: &&Task| {
+            let is_settled = t.is_live() && t.is_running() && self.service.is_current(t);
+            lacks_node || self.stranded.is_some() || !(is_settled || t.status.state.is_terminal())
+        };
+        let own = self
+            .tasks
+            .values()
+            .filter(matters)
+            .find_map(|t| silent.get(&t.node?));
+        own.or_else(|| silent.values().next().filter(|_| lacks_node))
+    }
+
     /// Names a wanted task whose state is only the last report of one of the `disconnected` nodes.
     pub(super) fn find_unconfirmed(&self, disconnected: &BTreeMap<NodeId, String>) -> Option<String> {
         self.tasks.values().filter(|t| t.is_live()).find_map(|task| {

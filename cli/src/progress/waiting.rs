@@ -329,6 +329,16 @@ impl<'a> Waiting<'a> {
         }
     }
 
+    /// The host name of a silent node, if a project waits only for such nodes.
+    pub(super) fn awaited_host(&self) -> Option<&String> {
+        if self.on_crashes == OnCrashes::KeepWaiting || self.silent.is_empty() {
+            return None;
+        }
+        let is_held = |f: &Followed| f.waits() || f.is_crashing() || f.silent_host(&self.silent).is_some();
+        let host = self.open().find_map(|f| f.silent_host(&self.silent));
+        host.filter(|_| self.open().all(is_held))
+    }
+
     /// The next end of a monitoring period.
     pub(super) fn next_stable_at(&self) -> Option<Instant> {
         self.entries.values().filter_map(|e| e.stable_at).min()

@@ -451,5 +451,6 @@ fn up_waits_while_all_tasks_of_a_service_are_on_silent_nodes() {
         waiting.apply_nodes(&[Object::Node(Arc::new(node.clone()))]);
         waiting.pass_time(Instant::now());
         assert_eq!(waiting.result().map(|waited| waited.code), code);
+        assert_eq!(waiting.awaited_host().is_some(), code.is_none());
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Node, Service, Task};
+use model::task_state::TaskState;
 use proto::control::{Switch, SwitchServicesRequest};
 use tonic::{Code, Status};
 
@@ -51,20 +52,38 @@ pub async fn stop<E: CallError>(client: &Client<E>, services: &[String]) -> Resu
         let names = Vec::from_iter(next.iter().map(|s| s.spec.name.clone()));
         warnings.extend(switch(client, &names, Switch::Stop).await?);
         for service in &next {
-            wait_until_ended(client, service).await?;
+            warnings.extend(wait_until_ended(client, service).await?);
         }
     }
     Ok(warnings)
 }
 
-async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -> Result<(), E> {
+/// Returns warnings about the tasks that the managers have given up.
+async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -> Result<Vec<String>, E> {
     let limit = STOP_MARGIN.saturating_add(service.spec.task.container.stop_grace.unwrap_or_default());
     let (began, filter) = (std::time::Instant::now(), [format!("service={}", service.id)]);
     let mut next_look = NODE_POLL;
     loop {
         let tasks = client.tasks(&filter).await?;
         let Some(task) = tasks.iter().find(|t| !t.status.state.is_terminal()) else {
-            return Ok(());
+            let mut warnings = Vec::new();
+            for task in tasks
+                .iter()
+                .filter(|t| t.keeps_files && t.status.state == TaskState::Orphaned)
+            {
+                let nodes = client.nodes(&[]).await?;
+                let silent = nodes
+                    .iter()
+                    .find(|(node, _)| task.node == Some(node.id) && node.status.is_silent());
+                warnings.extend(silent.map(|(node, _)| {
+                    format!(
+                        "{} may run until its node {} answers again",
+                        task.name(),
+                        node.description.hostname
+                    )
+                }));
+            }
+            return Ok(warnings);
         };
         if began.elapsed() > next_look {
             next_look += NODE_POLL;

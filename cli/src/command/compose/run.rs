@@ -360,7 +360,9 @@ async fn is_followed(client: &Client, name: String) -> Result<bool, Fail> {
     };
     match client.follows().list_follows(request).await {
         Ok(_) => Ok(true),
-        Err(status) if status.code() == tonic::Code::NotFound => Ok(false),
+        Err(status) if matches!(status.code(), tonic::Code::NotFound | tonic::Code::Unimplemented) => {
+            Ok(false)
+        }
         Err(status) => Err(status.into()),
     }
 }
