@@ -38,7 +38,7 @@ pub fn lacks_data(path: &Path) -> bool {
     false
 }
 
-/// Finds the data that `path` had while the folder `above` it had the id `earlier`, if that folder or a parent was only renamed.
+/// Finds the folder that was at `path` while the folder `above` it had the id `earlier`, if that folder or a parent was only renamed.
 ///
 /// # Errors
 /// A parent cannot be listed.
@@ -54,8 +54,7 @@ pub fn data_set_aside(path: &Path, above: &Path, earlier: &str) -> std::io::Resu
         for sibling in parent.read_dir()? {
             let sibling = sibling?.path();
             if folder_id(sibling.join(to_above)).as_deref() == Some(earlier) {
-                let data = sibling.join(to_data);
-                return Ok((!lacks_data(&data)).then_some(data));
+                return Ok(Some(sibling.join(to_data)));
             }
         }
     }

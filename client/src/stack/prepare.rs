@@ -150,7 +150,9 @@ pub async fn prepare<F: Frontend>(
     }
     if reading == Reading::Compose {
         let stack = &mut converted.stack;
-        super::renamed_folder::compare_data(client, &info, stack, &stored, options.change_origin).await?;
+        let compared =
+            super::renamed_folder::compare_data(client, &info, stack, &stored, options.change_origin);
+        compared.await?.iter().for_each(|text| frontend.warn(text));
     }
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     super::host_paths::place(client, frontend, &mut converted, &stored).await?;

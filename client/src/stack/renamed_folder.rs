@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use model::Level;
 use model::spec::{STACK_LABEL, ServiceSpec, StackOrigin, StackSource, StackSpec};
+use model::{Level, NodeId};
 use proto::control::{GetStackSourceRequest, Info};
 
 use super::frontend::StackError;
@@ -62,19 +62,19 @@ pub(super) async fn check<E: CallError + From<StackError>>(
 }
 
 /// Looks at the folders that the stack has used on this node, also before a `down`. Refuses a fresh copy at the path of the stack's folder
-/// that lacks their data, and tells the managers the targets of links.
+/// that lacks their data, and tells the managers the targets of links. Returns warnings.
 pub(super) async fn compare_data<E: CallError + From<StackError>>(
     client: &Client<E>,
     info: &Info,
     stack: &mut StackSpec,
     stored: &[Arc<ServiceSpec>],
     changes_origin: bool,
-) -> Result<(), E> {
+) -> Result<Vec<String>, E> {
     let Some(source) = stack.source.clone() else {
-        return Ok(());
+        return Ok(Vec::new());
     };
     let StackOrigin::Node { id, .. } = &source.origin else {
-        return Ok(());
+        return Ok(Vec::new());
     };
     let node = id.to_string();
     let mut earlier = removed_services(client, stack, stored).await?;
@@ -108,26 +108,67 @@ pub(super) async fn compare_data<E: CallError + From<StackError>>(
         (real != path).then_some((path, real))
     }));
     if empty.is_empty() || info.level < Level::SOURCES.number() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let known = last_source(client, &stack.namespace).await?;
     let Some(known) = known.filter(|known| is_replaced(known, &source)) else {
-        return Ok(());
+        return Ok(Vec::new());
     };
-    for (service, is_deployed, path) in empty {
-        let way = match files::data_set_aside(Path::new(&path), Path::new(&known.folder), &known.folder_id) {
+    let mut warnings = Vec::new();
+    for (service, is_deployed, path) in &empty {
+        // A running container would go on with the earlier folder.
+        for new in stack
+            .services
+            .iter_mut()
+            .filter(|new| *is_deployed && new.name == **service)
+        {
+            new.task.force_update = 1;
+        }
+        let found = files::data_set_aside(Path::new(path), Path::new(&known.folder), &known.folder_id);
+        let way = match found {
             // The agent would refuse the new task, after the old one has stopped.
-            Ok(Some(data)) if is_deployed => format!("{}, or run `rswarm down` and", data.display()),
+            Ok(Some(data)) if *is_deployed && !files::lacks_data(&data) => {
+                format!("{}, or run `rswarm down` and", data.display())
+            }
             _ if changes_origin => continue,
-            Ok(Some(data)) => format!("{}, or", data.display()),
-            Ok(None) | Err(_) => "the earlier folder, or".to_owned(),
+            Ok(Some(data)) if !files::lacks_data(&data) => format!("{}, or", data.display()),
+            Ok(Some(data)) if data.exists() => continue,
+            Ok(_) | Err(_) => {
+                if was_deleted(client, *id, path).await? {
+                    warnings.push(format!("service {service} starts with an empty {path}, because the earlier folder was deleted"));
+                    continue;
+                }
+                "the earlier folder, or".to_owned()
+            }
         };
         return Err(StackError::Refused(format!(
             "stack {} was not deployed: its folder was replaced, and the new one has no files in {path}, where service {service} has its data. Move the data there from {way} use `rswarm up --change-origin` to start without it",
             stack.namespace
         )).into());
     }
-    Ok(())
+    Ok(warnings)
+}
+
+/// Whether a container on this `node` proves that the folder which it has mounted from `path` was deleted, and not moved.
+async fn was_deleted<E: CallError>(client: &Client<E>, node: NodeId, path: &str) -> Result<bool, E> {
+    let tasks = client.tasks(&[format!("node={node}")]).await?;
+    Ok(tasks.iter().filter(|task| task.is_running()).any(|task| {
+        let mount = (task.spec.container.mounts.iter()).find(|m| m.node_path().as_deref() == Some(path));
+        mount
+            .zip(task.status.container.as_ref())
+            .is_some_and(|(mount, container)| {
+                let table = std::fs::read_to_string(format!("/proc/{}/mountinfo", container.pid));
+                table.is_ok_and(|table| has_deleted_source(&table, &mount.target))
+            })
+    }))
+}
+
+fn has_deleted_source(mountinfo: &str, target: &str) -> bool {
+    mountinfo.lines().any(|line| {
+        let mut fields = line.split(' ').skip(3);
+        fields.next().is_some_and(|root| root.ends_with("//deleted"))
+            && fields.next().is_some_and(|at| Path::new(at) == Path::new(target))
+    })
 }
 
 /// Whether a path in the project's `folder` has no data. An empty folder that is older than the project was moved or linked into it.
@@ -200,6 +241,12 @@ mod tests {
                 "{folder} {id}"
             );
         }
+    }
+
+    #[test]
+    fn a_deleted_folder_differs_from_a_moved_one() {
+        let table = "7 1 8:1 /shop/logs//deleted /logs rw\n8 1 8:1 /backup/deleted /data rw\n";
+        assert!(has_deleted_source(table, "/logs/") && !has_deleted_source(table, "/data"));
     }
 
     #[test]

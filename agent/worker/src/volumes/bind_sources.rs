@@ -30,6 +30,17 @@ fn read_known(file: &Path) -> std::io::Result<Vec<KnownBindSource>> {
     }
 }
 
+/// Only this step takes the lock, because a hanging disk of one service must not block the starts of others.
+fn remember(file: &Path, newest: KnownBindSource) -> std::io::Result<()> {
+    let _guard = FILE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = read_known(file)?;
+    known.retain(|k| k.service != newest.service || k.source != newest.source);
+    known.insert(0, newest);
+    known.truncate(BIND_SOURCES_MAX);
+    let (draft, kept) = (file.with_extension("new"), files::AfterPowerCut::OldOrNew);
+    files::replace(file, draft, files::PRIVATE, &serde_json::to_vec(&known)?, kept)
+}
+
 impl Volumes {
     /// Checks that the nearest folder that existed above `source` at the first start of a service is still there, and that no fresh
     /// copy without the written data has replaced it. May block.
@@ -58,9 +69,7 @@ impl Volumes {
             let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id");
             key.push_str(&boot.map_err(|error| format!("cannot read the boot ID of this host: {error}"))?);
         }
-        // A hanging disk must not block the starts of other services, so the lock comes after this read.
         let is_empty = files::lacks_data(source);
-        let _guard = FILE_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let file = self.root.with_file_name("bind-sources.json");
         let mut known = match read_known(&file) {
             Ok(known) => known,
@@ -97,7 +106,7 @@ impl Volumes {
                     source.display()
                 )
             })?;
-            if let Some(data) = found {
+            if let Some(data) = found.filter(|data| !files::lacks_data(data)) {
                 return Err(format!(
                     "the service had its files in {}, but they are in {} now: move them back; to start without the files, rename that folder",
                     source.display(),
@@ -119,13 +128,7 @@ impl Volumes {
             above_id: files::folder_id(&above),
             above,
         };
-        known.insert(0, newest);
-        known.truncate(BIND_SOURCES_MAX);
-        let (draft, kept) = (file.with_extension("new"), files::AfterPowerCut::OldOrNew);
-        let written = serde_json::to_vec(&known)
-            .map_err(std::io::Error::other)
-            .and_then(|bytes| files::replace(&file, draft, files::PRIVATE, &bytes, kept));
-        if let Err(error) = written {
+        if let Err(error) = remember(&file, newest) {
             tracing::warn!(%error, "cannot write {}", file.display());
         }
         Ok(())
