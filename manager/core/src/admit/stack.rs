@@ -454,6 +454,11 @@ impl<'a> StackUpdate<'a> {
                 let mut spec = (*same.spec).clone();
                 spec.task.force_update = spec.task.force_update.wrapping_add(1);
                 service::change(&mut self.scratch, id, spec, now, &mut Vec::new())?;
+                let rests = !self.state.tasks_of_service(id).any(|t| t.is_live());
+                if !is_forced && rests && self.state.level() >= Level::STOPPED {
+                    self.scratch
+                        .edit_service(id, |s| s.restart_version = Some(s.spec_version));
+                }
                 self.warnings.extend(
                     (!is_forced).then(|| format!("service {name} has failed earlier, so it runs again")),
                 );

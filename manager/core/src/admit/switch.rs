@@ -40,17 +40,17 @@ pub fn switch_services(
     for reference in references {
         let found = service::named(state, reference, None)?;
         let id = found.id;
-        let is_failed_restart = only_restarts(&found) && is_paused_by_failure(&found);
+        let is_failed_restart = only_restarts(found) && is_paused_by_failure(found);
         let waits_for_user = found.rollout_waits() && !is_failed_restart;
         match switch {
-            Switch::DropFiles if !can_drop_files(state, &found) => {}
+            Switch::DropFiles if !can_drop_files(state, found) => {}
             Switch::DropFiles if waits_for_user => warnings.push(format!(
                 "service {} keeps the files of its containers, because its rollout waits for you: `rswarm up --force-recreate` starts it without them",
                 found.spec.name
             )),
             Switch::DropFiles => {
                 stop(&mut scratch, id, now)?;
-                force_update(&mut scratch, &found, now)?;
+                force_update(&mut scratch, found, now)?;
             }
             Switch::Stop => stop(&mut scratch, id, now)?,
             Switch::Restart | Switch::RestartAlone
@@ -63,7 +63,7 @@ pub fn switch_services(
                     );
                     return Err(Refusal::new(RefusalKind::InUse, text));
                 }
-                force_update(&mut scratch, &found, now)?;
+                force_update(&mut scratch, found, now)?;
                 restarted.push(id);
             }
             Switch::Start | Switch::Restart | Switch::RestartAlone => {

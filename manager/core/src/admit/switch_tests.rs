@@ -234,3 +234,13 @@ fn a_failed_restart_is_not_rolled_back_and_a_start_tries_it_again() {
     sim.admit(made);
     assert_eq!(sim.rollout(), Some(UpdateState::Updating));
 }
+
+#[test]
+fn up_runs_a_failed_service_again_with_its_files() {
+    let (mut sim, mut services) = (sim(), [spec("crash", 1)]);
+    services[0].task.restart.condition = RestartCondition::None;
+    up(&mut sim, &services);
+    let first = sim.tasks("web")[0].id;
+    up(&mut sim, &services);
+    assert!(sim.tasks("web").iter().any(|t| t.files_from == Some(first)));
+}
