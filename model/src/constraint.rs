@@ -221,8 +221,15 @@ impl Constraint {
     /// Whether a node satisfies the constraint. Comparisons ignore case. A missing label is not in any list, matches no
     /// regular expression and is not a number.
     pub fn holds(&self, node: &Node) -> bool {
-        let value = self.key.of(node);
-        let value = value.as_deref();
+        self.holds_for(self.key.of(node).as_deref())
+    }
+
+    /// Whether no manager can ever satisfy the constraint.
+    pub fn excludes_managers(&self) -> bool {
+        self.key == NodeField::Role && !self.holds_for(Some("manager"))
+    }
+
+    fn holds_for(&self, value: Option<&str>) -> bool {
         match &self.test {
             Condition::IsSet(wanted) => value.is_some() == *wanted,
             Condition::Among(wanted, values) => {

@@ -75,7 +75,7 @@ impl TenantRequest {
         ids: &mut Rng,
     ) -> Result<Admitted, Refusal> {
         let confined = |stack, mut spec| {
-            access::confine(state, rights, stack, &mut spec);
+            access::confine(state, rights, stack, &mut spec).expect("no tenant names an outside caller");
             spec
         };
         match self.clone() {

@@ -159,7 +159,7 @@ impl Sim {
         self.ask_as(grants, Role::Deploy, |state, now, ids| {
             let mut own = wanted.clone();
             (own.services.iter_mut())
-                .for_each(|spec| confine(state, &rights(grants), Some(&wanted.namespace), spec));
+                .try_for_each(|spec| confine(state, &rights(grants), Some(&wanted.namespace), spec))?;
             admit::deploy_stack(state, own, true, now, ids)
         })
     }
@@ -178,7 +178,7 @@ impl Sim {
         change(&mut wanted);
         self.ask_as(grants, Role::Operate, |state, now, _| {
             let mut own = wanted.clone();
-            confine(state, &rights(grants), None, &mut own);
+            confine(state, &rights(grants), None, &mut own)?;
             admit::update_service(state, name, None, own, now)
         })
     }

@@ -8,18 +8,28 @@ use model::spec::{MountKind, STACK_LABEL, ServiceSpec};
 use super::check_write::is_variant_of;
 use super::neighbours::Neighbourhood;
 use super::policy::{allows, is_confined};
+use super::verdict::PolicyVerdict;
 use super::violations::avoids_managers;
+use crate::admit::Refusal;
 use crate::routes::service_named;
 use crate::schedule::OFF_MANAGERS;
 use crate::schedule::filter::suits;
 use crate::state::volumes;
-use crate::state::{State, stack_of_service};
+use crate::state::{Kind, State, stack_of_service};
 
 /// Completes a spec that a user sends for `stack`; without one, for the stack of the service or of its label. It comes before
 /// admission, so that the same file gives the same spec again.
 ///
 /// The tasks stay off managers, and nodes check that the volumes belong to the stack.
-pub fn confine(state: &State, rights: &Rights, stack: Option<&str>, spec: &mut ServiceSpec) {
+///
+/// # Errors
+/// [`Refusal`] if `allow_from` gets the name of an outside service.
+pub fn confine(
+    state: &State,
+    rights: &Rights,
+    stack: Option<&str>,
+    spec: &mut ServiceSpec,
+) -> Result<(), Refusal> {
     let stored = service_named(state, &spec.name);
     let label = spec.labels.get(STACK_LABEL).cloned();
     let stack = stack
@@ -28,9 +38,10 @@ pub fn confine(state: &State, rights: &Rights, stack: Option<&str>, spec: &mut S
     // A restart or scaling must stay one.
     let is_same = || stored.is_some_and(|stored| is_variant_of(&stored.spec, &stored.spec, spec));
     if !is_confined(state, rights, stack) || !rights.has(Role::Deploy, stack) || is_same() {
-        return;
+        return Ok(());
     }
     let around = Neighbourhood::new(state, state, stack);
+    check_callers(&around, stored.map(|stored| &*stored.spec), spec)?;
     for mount in &mut spec.task.container.mounts {
         if let (MountKind::Volume { name, labels, .. }, Some(stack)) = (&mut mount.kind, stack)
             && around.has_volume(&spec.name, name).is_ok()
@@ -44,6 +55,31 @@ pub fn confine(state: &State, rights: &Rights, stack: Option<&str>, spec: &mut S
     if !is_free && around.has_workers() && !needs_managers(state, spec) {
         spec.task.placement.constraints.push(OFF_MANAGERS.to_owned());
     }
+    Ok(())
+}
+
+/// Refuses new outside names in `allow_from`. The answer of admission would tell whether such a service exists.
+fn check_callers(
+    around: &Neighbourhood<'_>,
+    old: Option<&ServiceSpec>,
+    spec: &ServiceSpec,
+) -> Result<(), Refusal> {
+    let mut verdict = PolicyVerdict::default();
+    let old = old.filter(|old| around.has_named(Kind::Service, &old.name));
+    let known = old.and_then(|old| old.allow_from.as_deref()).unwrap_or_default();
+    for name in spec.allow_from.iter().flatten() {
+        let is_allowed = |setting| allows(around.state, around.stack, setting, name);
+        // Admission refuses an invalid name.
+        if model::spec::check_name("service", name).is_ok()
+            && !known.contains(name)
+            && !around.has_named(Kind::Service, name)
+            && !is_allowed(PolicySetting::Service)
+            && !is_allowed(PolicySetting::Name)
+        {
+            verdict.add("allow_from", [(PolicySetting::Service, name.clone())]);
+        }
+    }
+    verdict.close(around.stack, "change the request")
 }
 
 /// Whether the tasks of a service would wait for ever on workers, or start there without their files.

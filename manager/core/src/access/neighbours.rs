@@ -52,11 +52,15 @@ pub(super) fn is_image_id(image: &str) -> bool {
     image.parse::<ImageId>().is_ok() || digits.len() >= 4 && digits.bytes().all(|b| b.is_ascii_hexdigit())
 }
 
-/// Whether a registry is at an address that only the host itself reaches, such as a metadata service.
+/// Whether a server, as `HOST[:PORT]`, may be at an address that only the host itself reaches, such as a metadata service.
 pub(super) fn is_of_host(registry: &str) -> bool {
+    // A parser of URLs decodes other characters, or ends the host at them.
+    if !(registry.chars()).all(|c| c.is_ascii_alphanumeric() || "-_.:[]".contains(c)) {
+        return true;
+    }
     let host = match registry.strip_prefix('[') {
         Some(rest) => rest.split(']').next(),
-        None => registry.split([':', '/']).next(),
+        None => registry.split(':').next(),
     };
     let host = host
         .unwrap_or_default()

@@ -19,7 +19,9 @@ fn deployed_stacks(rights: &Rights) -> impl Iterator<Item = Option<&str>> {
 /// # Errors
 /// [`Refusal`], which names the command that allows it.
 pub fn check_registry(sight: Sight<'_>, registry: &str) -> Result<(), Refusal> {
-    let registry = registry.split_once("://").map_or(registry, |(_, rest)| rest);
+    let registry = (registry.strip_prefix("https://"))
+        .or(registry.strip_prefix("http://"))
+        .unwrap_or(registry);
     let registry = registry.split('/').next().unwrap_or_default();
     let is_allowed = |stack: Option<&str>| {
         let policy = sight.state.policy(stack.unwrap_or(model::policy::NO_STACK));
@@ -29,12 +31,12 @@ pub fn check_registry(sight: Sight<'_>, registry: &str) -> Result<(), Refusal> {
                 || given.setting == PolicySetting::Image.flag() && is_of_registry
         })
     };
-    if !is_of_host(registry) && !registry.contains('@') || deployed_stacks(sight.rights).any(is_allowed) {
+    if !is_of_host(registry) || deployed_stacks(sight.rights).any(is_allowed) {
         return Ok(());
     }
     let stack = deployed_stacks(sight.rights).flatten().next().unwrap_or("STACK");
     Err(Refusal::forbidden(format!(
-        "E_POLICY: the registry {registry:.100} is on the host itself: use another one, or ask an administrator for: \
+        "E_POLICY: the registry {registry:.100} may be on the host itself: use another one, or ask an administrator for: \
          rswarm policy allow {stack} {}",
         PolicySetting::Image.with(format!("{registry:.100}/*"))
     )))
@@ -61,7 +63,7 @@ mod tests {
     #[test]
     fn each_spelling_of_an_address_of_the_host_is_known() {
         let of_host = "localhost:5000 LOCALHOST. a.localhost 127.0.0.1:5000 127.1 0x7f.0x1 2130706433:80 0.0.0.0 169.254.7.7 \
-                       [::1]:5000 [::ffff:127.0.0.1] [fe80::1] [::]";
+                       [::1]:5000 [::ffff:127.0.0.1] [fe80::1] [::] localhost#.example %6cocalhost a.example:1@localhost";
         for registry in of_host.split_whitespace() {
             assert!(is_of_host(registry), "{registry}");
         }

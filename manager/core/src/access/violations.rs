@@ -17,7 +17,6 @@ use model::spec::{
 
 use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository};
 use super::policy::{allows, loses_backups, spelled};
-use crate::schedule::OFF_MANAGERS;
 use crate::state::Kind;
 use crate::state::volumes::with_service_name;
 
@@ -35,18 +34,15 @@ const ULIMITS: [(&str, i64); 6] = [
     ("rtprio", 0),
     ("sigpending", 1 << 16),
 ];
+/// The mount options by which the kernel's NFS and CIFS choose a server or a share, whatever the device says.
+const SOURCE_OPTIONS: [&str; 7] = ["addr", "ip", "mountaddr", "unc", "path", "target", "prefixpath"];
 /// The weights of a container for CPUs and disks if its spec has none.
 const USUAL_WEIGHTS: (u64, u64) = (1024, 500);
 
-/// Whether a constraint excludes managers, whatever its spaces and capitals.
+/// Whether a constraint excludes managers, as the scheduler reads it.
 pub(super) fn avoids_managers(placement: &Placement) -> bool {
-    let plain = placement
-        .constraints
-        .iter()
-        .map(|text| text.replace(' ', "").to_ascii_lowercase());
-    plain
-        .into_iter()
-        .any(|text| text == OFF_MANAGERS || text == "node.role!=manager")
+    let excludes = |text: &String| model::constraint::parse(text).is_ok_and(|rule| rule.excludes_managers());
+    placement.constraints.iter().any(excludes)
 }
 
 /// The settings of an object that the policy of its stack does not allow.
@@ -191,6 +187,7 @@ impl<'a> Inspection<'a> {
             // They are among the effective routes.
             routes: _,
             logins,
+            // `check_callers` judges new names before admission looks for them.
             allow_from: _,
         } = spec;
         self.labels(labels, &["rswarm.http.", model::spec::ONE_OFF_LABEL]);
@@ -239,13 +236,7 @@ impl<'a> Inspection<'a> {
         self.need_if(!is_readable, S::BackupSecret, secret);
         // A server of the user's choice would learn a part of the secret.
         self.need_if(!is_readable, S::BackupTarget, to);
-        let is_plain =
-            |server: &str| (server.chars()).all(|c| c.is_ascii_alphanumeric() || "-.:[]".contains(c));
-        self.need_if(
-            (backup.tls_server()).is_none_or(|server| is_of_host(server) || !is_plain(server)),
-            S::BackupTarget,
-            to,
-        );
+        self.need_if((backup.tls_server()).is_none_or(is_of_host), S::BackupTarget, to);
     }
 
     /// Neighbouring numbers need one exception together.
@@ -619,7 +610,9 @@ impl<'a> Inspection<'a> {
         let servers = mount
             .options
             .iter()
-            .filter_map(|option| option.strip_prefix("addr="));
+            .filter_map(|option| option.split_once('='))
+            .filter(|(key, _)| SOURCE_OPTIONS.contains(key))
+            .map(|(_, value)| value);
         let server = Vec::from_iter(servers).join(",");
         self.need(
             S::VolumeDevice,

@@ -155,6 +155,10 @@ const OF_SERVICES: &[Row<ServiceSpec>] = &[
     (|s| s.task.container.options.memory_reservation = Bytes(1 << 30), "--precedence memory-reservation"),
     (|s| ulimit(s, "memlock", -1), "--ulimit memlock"),
     (|s| s.task.placement.constraints = vec!["node.role == manager".into()], "--managers"),
+    (|s| s.task.placement.constraints = vec!["node.role == manager".into(), "node.role != man ager".into()], "--managers"),
+    (|s| s.task.placement.constraints = vec!["node.role not in Manager".into()], ""),
+    (|s| with_options(s, "", &[("type", "cifs"), ("o", "ip=other"), ("device", "//nas/a")]), "--volume-device cifs:other//nas/a"),
+    (|s| s.allow_from = Some(vec!["blog_web".into()]), "--service blog_web"),
     (|s| s.mode = ServiceMode::Replicated { replicas: 100 }, ""),
     (|s| s.mode = ServiceMode::Replicated { replicas: 101 }, "--tasks 101"),
     (|s| { s.mode = ServiceMode::ReplicatedJob { completions: 200, max_concurrent: 1 }; s.task.restart.condition = model::spec::RestartCondition::None }, "--tasks 200"),
@@ -247,4 +251,14 @@ fn a_refusal_with_many_violations_fits_into_a_header() {
         "{said}"
     );
     assert!(said.len() < 5_000, "{}", said.len());
+}
+
+#[test]
+fn allow_from_does_not_tell_whether_a_foreign_service_exists() {
+    let [there, missing] = ["blog_web", "blog_none"].map(|name| {
+        let mut shop = stack("shop");
+        shop.services[0].allow_from = Some(vec![name.into()]);
+        cluster().deploy_as("deploy:shop", &shop).replace(name, "NAME")
+    });
+    assert_eq!(there, missing);
 }

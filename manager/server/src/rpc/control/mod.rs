@@ -236,7 +236,7 @@ impl Control for ControlRpc {
                 ObjectSpec::Service(spec) => {
                     let mut spec = (**spec).clone();
                     let warning = pinning.as_ref().and_then(|p| p.apply(state, &mut spec));
-                    access::confine(state, &rights, None, &mut spec);
+                    access::confine(state, &rights, None, &mut spec)?;
                     image_pins::with_warnings(admit::create_service(state, spec, now, ids), warning)
                 }
                 ObjectSpec::Network(spec) => admit::create_network(state, spec.clone(), now, ids),
@@ -277,7 +277,7 @@ impl Control for ControlRpc {
                     let mut spec = (**spec).clone();
                     let kept = admit::older_client::complete_update(state, client, reference, &mut spec)?;
                     let warning = pinning.as_ref().and_then(|p| p.apply(state, &mut spec));
-                    access::confine(state, &rights, None, &mut spec);
+                    access::confine(state, &rights, None, &mut spec)?;
                     let admitted = admit::update_service(state, reference, version, spec, now);
                     image_pins::with_warnings(admitted, warning.into_iter().chain(kept))
                 }

@@ -77,7 +77,7 @@ impl ControlRpc {
                 };
                 // In a preview, no node has the images that the deploy builds.
                 warnings.extend((pinning.apply(state, spec)).filter(|_| !request.built.contains(&spec.name)));
-                access::confine(state, &rights, Some(&stack.namespace), spec);
+                access::confine(state, &rights, Some(&stack.namespace), spec)?;
             }
             let admitted =
                 image_pins::with_warnings(deploy(state, wanted, request.prune, now, ids), warnings)?;
