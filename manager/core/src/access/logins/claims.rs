@@ -18,6 +18,13 @@ const SUBJECT_MAX: usize = 1024;
 /// Maximum number of characters of a claim in a name or a message.
 const SHOWN_MAX: usize = 58;
 
+/// The claims that say that the address in `email` is verified: that of the standard, and that of Entra ID.
+const EMAIL_PROOFS: [&str; 2] = ["email_verified", "xms_edov"];
+/// The claim with the trigger of a job of GitHub Actions.
+pub(super) const EVENT: &str = "event_name";
+/// The triggers that a stranger can cause, and whose jobs have a branch of the repository as their `ref`.
+const OPEN_EVENTS: &str = "pull_request_target issue_comment issues discussion discussion_comment fork watch";
+
 /// The values of each claim, as texts. A claim that is no list has one value.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Claims(pub BTreeMap<String, Vec<String>>);
@@ -51,7 +58,15 @@ impl Claims {
 
     /// Anybody can type an address into a profile, so it counts only after the provider has verified it.
     pub(super) fn counts(&self, name: &str) -> bool {
-        name != "email" || self.one("email_verified") == Some("true")
+        name != "email"
+            || EMAIL_PROOFS
+                .iter()
+                .any(|proof| matches!(self.one(proof), Some("true" | "1")))
+    }
+
+    /// The trigger of a job, if a stranger can cause it.
+    pub(super) fn open_event(&self) -> Option<&'static str> {
+        OPEN_EVENTS.split(' ').find(|event| self.contains(EVENT, event))
     }
 
     pub(super) fn contains(&self, name: &str, value: &str) -> bool {
@@ -60,6 +75,7 @@ impl Claims {
 
     pub(super) fn matches(&self, binding: &Binding) -> bool {
         !binding.claims.is_empty()
+            && (self.open_event().is_none() || binding.claims.contains_key(EVENT))
             && binding
                 .claims
                 .iter()
@@ -72,10 +88,12 @@ impl Claims {
             return;
         }
         // The verification belongs to the address beside it.
-        if !self.0.contains_key("email") {
-            self.0.remove("email_verified");
-        } else if self.all("email") != more.all("email") {
-            more.0.remove("email_verified");
+        for proof in EMAIL_PROOFS {
+            if !self.0.contains_key("email") {
+                self.0.remove(proof);
+            } else if self.all("email") != more.all("email") {
+                more.0.remove(proof);
+            }
         }
         for name in ["iss", "aud", "azp", "exp", "iat", "nbf", "nonce"] {
             more.0.remove(name);

@@ -214,6 +214,13 @@ fn a_person_gets_a_session_only_for_the_right_claims() {
             "groups=shop2,Shop",
             "rswarm grant add ROLE:STACK --issuer corp --claim sub=u1",
         ),
+        ("groups= email=ann@example.com xms_edov=true", ""),
+        ("groups= email=ann@example.com xms_edov=false", "has verified it"),
+        ("groups=", r#"lacks: "email", "groups""#),
+        (
+            "groups= _claim_names.groups=src1",
+            "a link in place of the groups",
+        ),
         ("groups= job=deploy", "no grant"),
         ("groups= sub=auth0|7", "--claim 'sub=auth0|7'"),
         ("groups= sub=';reboot;'", "--claim sub=VALUE"),
@@ -274,6 +281,12 @@ fn a_pipeline_gets_a_token_only_for_the_right_claims() {
             "--issuer github --claim repository_id=4711 --claim ref=refs/heads/x",
         ),
         ("ref=x ref_path=refs/tags/x", "=4711 --claim ref_path=refs/tags/x"),
+        ("event_name=push", ""),
+        ("event_name=pull_request_target", "a stranger can start"),
+        (
+            "event_name=issue_comment",
+            "main --claim event_name=issue_comment",
+        ),
         ("repository_id=47110", "no grant"),
         (
             "aud=https://github.com/o",
@@ -360,6 +373,7 @@ fn more_claims_complete_a_token_but_replace_nothing() {
             "sub=u1 email=bob@example.com email_verified=true",
             "no grant",
         ),
+        ("xms_edov=true", "sub=u1 email=ann@example.com", "no grant"),
         ("email_verified=true", "sub=u1 email=ann@example.com", "no grant"),
     ] {
         let mut all = claims(PERSON, &format!("groups= {token}"));

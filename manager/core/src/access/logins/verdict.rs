@@ -1,11 +1,12 @@
 //! Decides which token a login earns. The caller has verified the signature of the claims, and `now` is the wall clock.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::object::{AccessEntry, IdProvider, Key, Subject, Token, TokenDigest, TokenKind};
 use model::{AccessId, Timestamp};
 
-use super::claims::{Claims, denied, is_plain, quoted};
+use super::claims::{Claims, EVENT, denied, is_plain, quoted};
 use super::providers::{provider_named, record};
 use super::shared_issuers::identifying_claims;
 use crate::admit::{Refusal, RefusalKind};
@@ -22,6 +23,8 @@ pub(super) const MARKS_MAX: usize = 100_000;
 const SWEPT_MAX: usize = 64;
 /// How long a mark outlives its identity token, because the clock of the next leader may be behind.
 const MARK_MARGIN: Duration = Duration::from_secs(15 * 60);
+/// Maximum number of missing claims that a refusal names.
+const MISSING_MAX: usize = 8;
 
 /// The provider with this name, if people log in there.
 ///
@@ -135,12 +138,9 @@ fn draft(
         .filter(|(_, b)| b.provider == provider.name && claims.matches(b));
     let bindings: Vec<AccessId> = matching.map(|(id, _)| id).collect();
     if bindings.is_empty() {
-        let unverified = match claims.0.contains_key("email") && !claims.counts("email") {
-            true => " (the email address counts only after the issuer has verified it)",
-            false => "",
-        };
+        let hints = hints(state, provider, claims);
         return Err(denied(format!(
-            "no grant matches {name}{unverified}: ask an administrator for: rswarm grant add ROLE:STACK --issuer {}{}",
+            "no grant matches {name}{hints}: ask an administrator for: rswarm grant add ROLE:STACK --issuer {}{}",
             provider.name,
             suggested_claims(provider, claims)
         )));
@@ -163,6 +163,36 @@ fn draft(
     })
 }
 
+/// The reasons why a grant that was meant for this user may not match, in brackets. They contain no value of a grant.
+fn hints(state: &State, provider: &IdProvider, claims: &Claims) -> String {
+    let mut hints = Vec::new();
+    if let Some(event) = claims.open_event() {
+        hints.push(format!(
+            "a stranger can start a job by {event}, so its grant must name this {EVENT}"
+        ));
+    }
+    if claims.0.contains_key("email") && !claims.counts("email") {
+        hints.push("the email address counts only after the issuer has verified it, and says so in email_verified or xms_edov".to_owned());
+    }
+    let bindings = state.bindings().filter(|(_, b)| b.provider == provider.name);
+    let wanted = BTreeSet::from_iter(bindings.flat_map(|(_, binding)| binding.claims.keys()));
+    let missing = wanted.into_iter().filter(|name| claims.all(name).is_empty());
+    let missing = Vec::from_iter(missing.take(MISSING_MAX).map(|name| quoted(name)));
+    if !missing.is_empty() {
+        hints.push(format!(
+            "grants name claims that the ID token lacks: {}",
+            missing.join(", ")
+        ));
+    }
+    if claims.0.contains_key("_claim_names.groups") {
+        hints.push("the issuer sent a link in place of the groups, because there are too many: let it send only the groups of this application".to_owned());
+    }
+    match hints.is_empty() {
+        true => String::new(),
+        false => format!(" ({})", hints.join("; ")),
+    }
+}
+
 /// The options of `grant add` that match just this user. An administrator pastes them into a shell, so they contain
 /// only plain values.
 fn suggested_claims(provider: &IdProvider, claims: &Claims) -> String {
@@ -179,7 +209,8 @@ fn suggested_claims(provider: &IdProvider, claims: &Claims) -> String {
         Some(value) if value.chars().all(|c| is_plain(c) || c == '|') => format!(" --claim '{name}={value}'"),
         Some(_) | None => format!(" --claim {name}=VALUE"),
     };
-    names.into_iter().map(option).collect()
+    let event = claims.one(EVENT).map(|_| EVENT);
+    names.into_iter().chain(event).map(option).collect()
 }
 
 /// Marks the identity token of a pipeline as spent. The mark is in the log, so the next leader knows it too.
