@@ -51,7 +51,7 @@ pub use api::{api_url, update_api};
 pub use backups::{backups_hidden_before, check_backup};
 pub use check_write::check_write;
 pub use confine::confine;
-pub use decide::decide_as;
+pub use decide::{decide_as, is_own_name};
 pub(crate) use policy::is_guest;
 pub use policy_update::{PolicyChanges, update_policy};
 pub use quotas::describe_quota_parts;

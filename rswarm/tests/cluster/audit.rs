@@ -19,6 +19,10 @@ pub(crate) fn each_change_has_one_record(bed: &Bed) -> Outcome {
     )?;
     bed.ok(one.number, "service logs web")?;
     bed.ok(one.number, "service scale -d web=2")?;
+    let joins = bed.ok(one.number, "audit --no-trunc --tail 10000")?;
+    for part in ["swarm join-token", "(new host)"] {
+        contains(&joins, part)?;
+    }
     // The other manager must repeat this request at the next leader.
     leader.kill();
     bed.ok(other.number, "service update -d --env-add A=s3cret2 web")?;

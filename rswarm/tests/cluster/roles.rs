@@ -50,6 +50,7 @@ fn operators_keep_what_they_cannot_see(team: &Team<'_>) -> Outcome {
     team.refused("read:shop", "service logs shop_web", "needs the role operate")?;
     contains(&team.bed.ok(team.entry, "audit --refused --stack shop")?, "user0")?;
     team.refused("operate:shop", "restart shop_web", "service update --force")?;
+    team.refused("deploy:shop", "run --rm web:v1", "needs the role admin")?;
     team.refused("deploy:shop", "build -q .", "push it to a registry")?;
     team.refused(
         "deploy:shop",
@@ -65,6 +66,12 @@ fn a_pipeline_deploys(team: &Team<'_>) -> Outcome {
     let ok = |line: &str| team.run(token.trim(), line);
     std::fs::write(team.dir.join("wiki.yml"), STACK_FILE.replace("STACK", "wiki"))?;
     ok("stack deploy -d -c wiki.yml wiki")?;
+    let login = "secret create wiki_registry-login.registry.test wiki.yml";
+    ok(login)?;
+    equal("the second creation fails", ok(login).is_err(), true)?;
+    ok("secret rm wiki_registry-login.registry.test")?;
+    let refusals = team.bed.ok(team.entry, "audit --refused --who wiki")?;
+    equal(&refusals, refusals.contains("secret create"), false)?;
     until("the log has the first line", PATIENCE, || {
         let log = ok("service logs wiki_web")?;
         Ok(log.contains("started").then_some(()).ok_or(log))

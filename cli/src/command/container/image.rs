@@ -147,6 +147,8 @@ impl ImageFlags {
                 Ok(has_platform(&image, &self.platform))
             }
             Err(status) if status.code() == Code::NotFound => Ok(false),
+            // The creation of the container needs a higher role, which its refusal names.
+            Err(status) if status.code() == Code::PermissionDenied => Ok(true),
             Err(status) => Err(status.into()),
         }
     }

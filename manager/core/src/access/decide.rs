@@ -12,7 +12,7 @@ use super::policy::allows;
 use super::visible::Sight;
 use crate::admit::{Admitted, Refusal, RefusalKind};
 use crate::state::volumes::on_disk;
-use crate::state::{State, stack_of_service};
+use crate::state::{Kind, State, stack_of_service};
 use crate::txn::Action;
 
 /// Makes a decision for a user with `rights`, and checks its result. `needs` is the least role for the call.
@@ -178,4 +178,10 @@ fn hindrance(state: &State, admitted: &Admitted, kind: RefusalKind) -> Refusal {
         }
     };
     Refusal::new(kind, why)
+}
+
+/// Whether a name is that of an object that the user may change.
+pub fn is_own_name(state: &State, rights: &Rights, kind: Kind, name: &str) -> bool {
+    let object = state.named(kind, name).and_then(|key| state.object(key));
+    object.is_some_and(|object| require_for(state, rights, Role::Deploy, &object).is_ok())
 }

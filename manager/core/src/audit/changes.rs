@@ -171,6 +171,7 @@ fn of_node(node: &Node) -> Settings {
             format!("{:?}", node.spec.availability).to_lowercase(),
         ),
         ("role", format!("{:?}", node.spec.role).to_lowercase()),
+        ("address", node.description.address.clone()),
     ]);
     all.extend((node.spec.labels.iter()).map(|(name, value)| (format!("labels.{name}"), value.clone())));
     all

@@ -44,6 +44,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("RouteLogs", "route logs"),
     ("InitCluster", "swarm init"),
     ("JoinCluster", "swarm join"),
+    ("Issue", "swarm join"),
     ("LeaveCluster", "swarm leave"),
     ("UpdateCluster", "swarm update"),
     ("UpdateAcme", "swarm update"),

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use manager_core::State;
 use manager_core::admit::{self, JoinRequest};
+use manager_core::{State, audit};
 use model::NodeId;
+use model::audit::Actor;
 use model::object::{Cluster, NodeRole};
 use proto::authz::Caller;
 use proto::ca as w;
@@ -33,6 +34,8 @@ const SILENT_LIMIT: Duration = Duration::from_secs(7);
 const SILENT_CHECKS: u32 = 8;
 /// Pause between two checks whether the existing manager answers.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
+/// The path of the rpc by which a host joins.
+const JOIN_PATH: &str = "/rswarm.ca.Ca/Issue";
 
 /// The Ca service of a manager.
 pub struct CaRpc {
@@ -152,10 +155,18 @@ impl Ca for CaRpc {
         if request.token.is_empty() {
             return self.recover(&cluster, &object, &request).await;
         }
+        // The host chooses its own name, which could be that of a user.
+        let actor = Actor {
+            name: "(new host)".into(),
+            token: None,
+            address: from.map(|from| from.ip().to_canonical()),
+        };
         let Some(serial) = ca::serial_of(&object.security, &request.token) else {
             if let Some(from) = from {
                 self.join_rate.count_failure(from.ip());
             }
+            self.manager
+                .audit_refusal(&actor, JOIN_PATH, Vec::new(), "the join token is not valid");
             return Err(Status::unauthenticated(
                 "E_TOKEN_INVALID: the join token is not valid: it may have been rotated; print the present token with \
                  `rswarm swarm join-token` on a manager",
@@ -193,7 +204,13 @@ impl Ca for CaRpc {
         if role == NodeRole::Manager {
             join.heard = managers_that_answer(&cluster, &join.address, node).await;
         }
-        let decide = move |state: &State, now, _: &mut RandomIds| admit::join(state, &join, now);
+        let decide = move |state: &State, now, _: &mut RandomIds| {
+            admit::join(state, &join, now).map(|mut admitted| {
+                let record = audit::record(state, &admitted.txn, &actor, JOIN_PATH, wall_clock());
+                admitted.txn.actions.extend(record);
+                admitted
+            })
+        };
         crash::point("ca.before_join_commit");
         cluster.writer.write(decide).await?;
         crash::point("ca.after_join_commit");

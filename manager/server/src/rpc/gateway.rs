@@ -37,7 +37,8 @@ use visitor_limit::VisitorLimit;
 /// Maximum size of an answer that the gateway keeps in memory, in bytes. A list of 20,000 tasks has about 30 MB.
 const ANSWER_MAX: usize = 256 << 20;
 /// The calls that change the cluster or hand out its secrets, and write no entry of the log.
-const AUDITED: [&str; 2] = [
+const AUDITED: [&str; 3] = [
+    "/rswarm.control.Control/UnlockKey",
     "/rswarm.control.Control/Backup",
     "/rswarm.control.Control/LeaveCluster",
 ];

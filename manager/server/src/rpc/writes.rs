@@ -25,6 +25,8 @@ use crate::random::RandomIds;
 pub const REQUEST: &str = "rswarm-request";
 /// Maximum number of objects that the audit record of a refusal or of a call to a host names.
 pub(super) const NAMED_MAX: usize = 16;
+/// The call that creates one object.
+const CREATE: &str = "/rswarm.control.Control/Create";
 /// The calls that change a spec only by going back to an earlier one.
 const ROLLBACKS: [&str; 3] = [
     "/rswarm.control.Control/RollbackStack",
@@ -173,9 +175,12 @@ fn request_id<T>(request: &Request<T>) -> Option<RequestId> {
 impl Manager {
     /// Writes a refusal to the audit log if the rights of the user may be its reason.
     pub(super) fn audit_if_about_rights(&self, origin: &RequestOrigin, state: &State, refusal: &Refusal) {
+        let is_own = |(kind, name): &(Kind, String)| access::is_own_name(state, &origin.rights, *kind, name);
         // A foreign object is "not found", so such a refusal counts too.
         let is_about_rights = match refusal.kind() {
             RefusalKind::Forbidden | RefusalKind::Policy | RefusalKind::Denied => true,
+            // Clients create an object to learn whether they must update it.
+            RefusalKind::AlreadyExists if origin.path == CREATE && origin.named.iter().any(is_own) => false,
             RefusalKind::NotFound | RefusalKind::AlreadyExists => !origin.rights.is_admin(),
             _ => false,
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use manager_core::State;
 use manager_core::admit::{self, ClusterChanges, ClusterRequest, TokenRequest};
+use model::audit::AuditedObject;
 use model::object::{Cluster, NodeRole};
 use model::{Level, NodeId};
 use proto::control as wire;
@@ -322,6 +323,9 @@ impl ControlRpc {
         };
         let asks_for_key =
             changes.unlock_key.as_ref().is_some_and(|key| !key.is_empty()) || request.autolock == Some(true);
+        if asks_for_key && changes.unlock_key.is_none() {
+            self.audit_read(&id, "swarm", "unlock key").await?;
+        }
         let changes_lock = asks_for_key || (locked && changes.unlock_key.is_some());
         let expected = super::expected(request.version);
         let sessions = self.manager.require_cluster()?.dispatcher.sessions.clone();
@@ -361,6 +365,19 @@ impl ControlRpc {
         }))
     }
 
+    /// Records that a user gets a secret of the cluster.
+    async fn audit_read(&self, origin: &super::RequestOrigin, kind: &str, name: &str) -> Result<(), Status> {
+        let object = AuditedObject {
+            kind: kind.into(),
+            name: name.into(),
+            stack: None,
+            changes: vec!["read".into()],
+        };
+        self.manager
+            .audit_start(&origin.actor, origin.path, vec![object])
+            .await
+    }
+
     pub(super) async fn token(
         &self,
         request: Request<wire::JoinTokenRequest>,
@@ -372,6 +389,8 @@ impl ControlRpc {
         } else {
             NodeRole::Worker
         };
+        let name = if request.manager { "manager" } else { "worker" };
+        self.audit_read(&id, "join token", name).await?;
         if request.rotate {
             self.write(id.clone(), move |state, _, _| admit::rotate_token(state, role))
                 .await?;

@@ -33,7 +33,7 @@ struct FirstField {
     names: Vec<String>,
 }
 
-/// Whether a call gets an audit record, and the kind of the objects in the first field of its request.
+/// Whether a call gets an audit record, and the kind of the objects that its request names.
 fn audited(name: &str, rpc: &Rpc) -> Option<Option<&'static str>> {
     Some(Some(match name {
         _ if rpc.needs_only(Permission::View) => return None,
@@ -42,7 +42,7 @@ fn audited(name: &str, rpc: &Rpc) -> Option<Option<&'static str>> {
         | "SearchImages" | "ImageHistory" | "CompareContext" | "ForwardSshAgent" => return None,
         "Exec" | "CopyTo" | "CopyFrom" | "Logs" | "ContainerChanges" | "CreateContainer"
         | "ChangeContainer" | "RemoveContainer" | "CommitContainer" => "container",
-        "PullImage" | "PushImage" | "SaveImages" | "TagImage" | "RemoveImages" => "image",
+        "PullImage" | "PushImage" | "SaveImages" | "TagImage" | "RemoveImages" | "BuildImage" => "image",
         "CreateVolume" | "RemoveVolumes" => "volume",
         "CreateHostNetwork" | "RemoveHostNetwork" | "ConnectContainer" | "DisconnectContainer" => "network",
         "RouteLogs" => "route",
@@ -377,6 +377,31 @@ impl HostCall<'_> {
                     Some(format!("Path: {:.200}", request.path)),
                 )
             }
+            "BuildImage" => {
+                let options = decode::<w::Chunk>(message).unwrap_or_default().build;
+                (options.map(|options| options.tags).unwrap_or_default(), None)
+            }
+            "TagImage" => {
+                let request = decode::<w::TagImageRequest>(message).unwrap_or_default();
+                (
+                    vec![request.target],
+                    Some(format!("Source: {:.200}", request.source)),
+                )
+            }
+            "CommitContainer" => {
+                let request = decode::<w::CommitContainerRequest>(message).unwrap_or_default();
+                (
+                    vec![request.container],
+                    Some(format!("Image: {:.200}", request.reference)),
+                )
+            }
+            "ChangeContainer" => {
+                let request = decode::<w::ChangeContainerRequest>(message).unwrap_or_default();
+                (
+                    vec![request.container],
+                    request.change.as_ref().map(change_in_words),
+                )
+            }
             _ => (decode::<FirstField>(message).unwrap_or_default().names, None),
         };
         let describe = |name: &String| AuditedObject {
@@ -396,6 +421,20 @@ impl HostCall<'_> {
             .chain(names.iter().map(describe))
             .take(NAMED_MAX)
             .collect()
+    }
+}
+
+fn change_in_words(change: &w::change_container_request::Change) -> String {
+    use w::change_container_request::Change as C;
+    match change {
+        C::Start(_) => "start".into(),
+        C::Stop(_) => "stop".into(),
+        C::Restart(_) => "restart".into(),
+        C::Kill(signal) => format!("kill {signal:.20}").trim_end().into(),
+        C::Pause(_) => "pause".into(),
+        C::Unpause(_) => "unpause".into(),
+        C::Rename(name) => format!("rename to {name:.200}"),
+        C::Update(_) => "update".into(),
     }
 }
 
