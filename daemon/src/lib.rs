@@ -272,6 +272,9 @@ pub async fn run(args: Args, socket: PathBuf) -> Result<u8, DaemonError> {
     })
     .await
     .map_err(|e| DaemonError::new(chain(&e)))?;
+    manager.set_registry_check(Box::new(agent_worker::registry_check(
+        settings.registries.clone(),
+    )));
     manager.set_agent_starting(true);
     crash::point("daemon.before_agent");
     let agent = Agent::open(AgentConfig {

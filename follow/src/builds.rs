@@ -173,7 +173,7 @@ impl CommitFrontend<'_> {
     }
 
     /// Adds the logins for the base images, and pins those of this deploy. On this node, their names may mean older builds.
-    fn add_bases(&self, options: &mut BuildOptions) {
+    fn add_bases(&self, options: &mut BuildOptions) -> Result<(), Setback> {
         // The daemon reports mistakes in the Dockerfile.
         let needs = build_requests::needs(options, options.dockerfile_text()).unwrap_or_default();
         let built = self.built.borrow();
@@ -184,10 +184,11 @@ impl CommitFrontend<'_> {
                 for image in options.images.values_mut().filter(|image| **image == *name) {
                     image.clone_from(exact);
                 }
-            } else if let Some(login) = self.follower.registry_login(self.seen, name) {
+            } else if let Some(login) = self.follower.registry_login(self.seen, name)? {
                 options.logins.insert(images::registry(parts.registry()), login);
             }
         }
+        Ok(())
     }
 
     /// Keeps the image of the last deploy if the inputs are the same. The build cache would not do: another leader lacks it.
@@ -205,7 +206,7 @@ impl CommitFrontend<'_> {
                 named.push((name.clone(), ContextFolder::of(self.checkout, path, None)?));
             }
         }
-        self.add_bases(&mut options);
+        self.add_bases(&mut options)?;
         let inputs = digest_of_inputs(&options, &main, &named)
             .map_err(|error| Setback::passing(format!("read the build context: {error}")))?;
         let tags = options.tags.clone();
@@ -271,7 +272,7 @@ impl Frontend for CommitFrontend<'_> {
     }
 
     async fn login(&self, image: &str) -> Result<Option<RegistryAuth>, Setback> {
-        Ok(self.follower.registry_login(self.seen, image))
+        Ok(self.follower.registry_login(self.seen, image)?)
     }
 
     async fn build(

@@ -245,7 +245,7 @@ impl PollWorker {
         };
         let (address, reference) = question.target.clone();
         if seen.is_service() {
-            let login = poller.follower.registry_login(seen, &seen.image);
+            let login = poller.follower.registry_login(seen, &seen.image)?;
             question.login = login.as_ref().map(Message::encode_to_vec).unwrap_or_default();
             question.token = seen.owner.token;
             let answer = self.answer.insert(poller.answers.lock().of(question));

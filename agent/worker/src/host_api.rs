@@ -46,6 +46,7 @@ use exec_registry::ExecRegistry;
 use find::Named;
 use lists::filtered;
 pub use prune::ControlService;
+pub use registry::registry_check;
 use ssh_agents::WaitingConnections;
 
 /// Maximum number of messages that wait for a slow client.

@@ -63,7 +63,7 @@ pub use ::image::RegistrySettings;
 pub use agent::{Agent, AgentConfig, AgentError, ContainerSettings};
 pub use causes::chain;
 pub use floating::run_address_keeper;
-pub use host_api::{ControlService, HostService};
+pub use host_api::{ControlService, HostService, registry_check};
 pub use images::ImagesService;
 pub use ingress::{IngressAddresses, run_ingress_proxy};
 pub use kept_logs::LogSettings;

@@ -20,6 +20,7 @@ mod violations_tests;
 mod check_write_tests;
 
 mod decide;
+mod image_proofs;
 mod policy_update;
 
 mod confine;
@@ -52,6 +53,7 @@ pub use backups::{backups_hidden_before, check_backup};
 pub use check_write::check_write;
 pub use confine::confine;
 pub use decide::{decide_as, is_own_name};
+pub use image_proofs::{ImageQuestion, image_questions};
 pub(crate) use policy::is_guest;
 pub use policy_update::{PolicyChanges, update_policy};
 pub use quotas::describe_quota_parts;

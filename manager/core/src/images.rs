@@ -148,6 +148,31 @@ impl Inventory {
 }
 
 impl Inventory {
+    /// The images that any node would take for a reference, with their names on all nodes. A node finds a digest under any name.
+    pub fn meanings(&self, reference: &str) -> BTreeMap<ImageId, BTreeSet<String>> {
+        let parts = ImageRef::parse(reference);
+        let key = parts.key();
+        let id = parts.digest.unwrap_or(reference).parse::<ImageId>().ok();
+        let is_meant = |name: &str| parts.digest.map_or(name == key, |digest| name.ends_with(digest));
+        let mut found: BTreeMap<ImageId, BTreeSet<String>> = BTreeMap::new();
+        for holdings in self.nodes.values() {
+            let named = holdings.names.iter().filter(|(name, _)| is_meant(name));
+            let held = id.filter(|id| holdings.images.contains_key(id));
+            found.extend(
+                named
+                    .map(|(_, id)| *id)
+                    .chain(held)
+                    .map(|id| (id, BTreeSet::new())),
+            );
+        }
+        for (name, id) in self.nodes.values().flat_map(|holdings| &holdings.names) {
+            if let Some(names) = found.get_mut(id) {
+                names.insert(name.clone());
+            }
+        }
+        found
+    }
+
     /// Names and digests of an image in registries, as `NAME@sha256:…`.
     pub fn digests(&self, found: &ImageHolders) -> BTreeSet<String> {
         let holders = found.nodes.iter().filter_map(|node| self.nodes.get(node));

@@ -59,7 +59,7 @@ pub use leader::write_queue::WriteError;
 pub use manager_core::events::ClusterEvent;
 pub use membership::Membership;
 pub use node::join::JoinError;
-pub use node::{ClusterError, Manager, ManagerConfig};
+pub use node::{ClusterError, Manager, ManagerConfig, RegistryCheck};
 pub use raft::{Route, UnlockKey};
 pub use random::RandomIds;
 pub use rpc::certificates::CaRpc;

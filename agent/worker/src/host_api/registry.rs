@@ -360,6 +360,24 @@ pub(super) async fn resolve(
     })
 }
 
+/// The answer of a registry to the question whether it gives an image to a login.
+type RegistryConsent = futures::future::BoxFuture<'static, Result<(), Status>>;
+
+/// Returns the function by which a manager asks that question. The images of the cluster play no part in the answer.
+pub fn registry_check(
+    settings: image::RegistrySettings,
+) -> impl Fn(String, Option<w::RegistryAuth>) -> RegistryConsent + Send + Sync {
+    let registries = Registries::new(settings);
+    move |image: String, auth: Option<w::RegistryAuth>| -> RegistryConsent {
+        let registries = registries.clone();
+        Box::pin(async move {
+            let (name, login) = (reference(&image)?, credentials(auth));
+            let found = registries.resolve(&name, login.as_ref()).await;
+            found.map(drop).map_err(|error| status(&error))
+        })
+    }
+}
+
 /// Finds the volumes that an image declares: in the store of this node, else in the registry.
 async fn volumes(images: &Images, request: w::ResolveImageRequest) -> Result<w::ResolveImageReply, Status> {
     let mut reply = w::ResolveImageReply::default();

@@ -167,8 +167,8 @@ pub fn secret(sight: Sight<'_>, stack: &str, name: &str) -> Result<Option<Vec<u8
 }
 
 /// The stored login with which a following asks the registry of an image: that of its stack, else that of the cluster. A confined
-/// user gets the latter only for the image that their service has.
-pub fn registry_login(sight: Sight<'_>, follow: &Follow, image: &str) -> Option<Vec<u8>> {
+/// user gets the latter only for the image that their service has. Returns the name and the content of its secret.
+pub fn registry_login(sight: Sight<'_>, follow: &Follow, image: &str) -> Option<(String, Vec<u8>)> {
     let (state, stack, parts) = (sight.state, follow.stack.as_deref(), ImageRef::parse(image));
     let may_share = image == follow.image || !is_confined(state, sight.rights, stack);
     let names = [
@@ -182,7 +182,8 @@ pub fn registry_login(sight: Sight<'_>, follow: &Follow, image: &str) -> Option<
     else {
         return None;
     };
-    Some(state.secret(id)?.spec.data.clone())
+    let secret = &state.secret(id)?.spec;
+    Some((secret.name.clone(), secret.data.clone()))
 }
 
 /// Whether the repository of a stack may be at an address that only the host reaches. A task in the network of its node gets there too.

@@ -71,7 +71,7 @@ pub(super) fn judge(
 }
 
 /// Whether the history of a stack has such a spec.
-fn had(state: &State, stack: Option<&str>, is_wanted: impl Fn(&ServiceSpec) -> bool) -> bool {
+pub(super) fn had(state: &State, stack: Option<&str>, is_wanted: impl Fn(&ServiceSpec) -> bool) -> bool {
     stack.and_then(|name| state.stack(name)).is_some_and(|record| {
         let mut earlier = record.history.iter().flat_map(|revision| &revision.before);
         earlier.any(|object| matches!(object, Object::Service(old) if stack_of_service(old) == stack && is_wanted(&old.spec)))

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use manager_core::State;
+use manager_core::access::{ImageQuestion, image_questions};
 use manager_core::downloads::{BlobSource, Downloads};
 use manager_core::images::{HeldImage, ImageHolders, Inventory, InventoryError, needed, sources};
+use manager_core::{Refusal, State, Txn};
 use model::object::{NodeState, Service};
 use model::spec::{IMAGE_MAX, ImageId};
 use model::{NodeId, Timestamp};
@@ -140,6 +141,11 @@ impl ClusterImages {
         self.inventory
             .lock()
             .resolve(reference, |node| active.contains(&node))
+    }
+
+    /// Returns the questions to registries on which the change of a token depends.
+    pub(crate) fn questions(&self, state: &State, txn: &Txn) -> Result<BTreeSet<ImageQuestion>, Refusal> {
+        image_questions(state, txn, &self.inventory.lock())
     }
 
     /// Tells a node where to get a blob, a part of an image, that several nodes need from a registry: one node

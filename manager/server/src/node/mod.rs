@@ -171,7 +171,18 @@ pub(crate) struct ManagerInner {
     pub(crate) used_tokens: Mutex<BTreeSet<model::AccessId>>,
     /// The names of stacks for which a webhook has come. A reader that misses some takes them for its own.
     pub(crate) pushes: broadcast::Sender<String>,
+    pub(crate) registry_check: std::sync::OnceLock<RegistryCheck>,
 }
+
+/// Asks the registry of an image whether it gives the image to a login.
+pub type RegistryCheck = Box<
+    dyn Fn(
+            String,
+            Option<proto::host::RegistryAuth>,
+        ) -> futures::future::BoxFuture<'static, Result<(), tonic::Status>>
+        + Send
+        + Sync,
+>;
 
 /// Keys that a locked manager must decrypt before it can start.
 struct LockedKeys {
@@ -216,6 +227,7 @@ impl Manager {
                 keychain,
                 config,
                 cluster: ArcSwapOption::empty(),
+                registry_check: std::sync::OnceLock::new(),
                 pushes: broadcast::Sender::new(256),
                 change: tokio::sync::Mutex::new(()),
                 membership: watch::Sender::default(),

@@ -21,6 +21,7 @@ mod volumes;
 pub(crate) mod writes;
 
 mod join_rate_limit;
+mod registries;
 mod route_secrets;
 mod status;
 mod stream_body;

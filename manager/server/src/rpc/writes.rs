@@ -1,19 +1,22 @@
 //! The user behind a call, and the one way on which the changes of users reach the log.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use manager_core::access::{self, Sight};
+use manager_core::access::{self, ImageQuestion, Sight};
 use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, RequestId, State, audit};
 use model::access::{Rights, Role};
 use model::audit::{Actor, AuditedObject};
 use model::object::{Key, Object};
 use model::{Level, Timestamp};
+use parking_lot::Mutex;
 use proto::authz::Rpc;
 use proto::roles::Permission;
 use proto::status;
 use tonic::{Request, Status};
 
+use super::registries::CONFIRM_LIMIT;
 use super::route_secrets;
 use crate::clock::wall_clock;
 use crate::leader::write_queue::WriteError;
@@ -199,29 +202,83 @@ impl Manager {
     pub(crate) async fn write(
         &self,
         origin: RequestOrigin,
-        mut decide: impl FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send + 'static,
+        decide: impl FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send + 'static,
+    ) -> Result<(Admitted, u64), Status> {
+        let write = UserWrite {
+            decide: Box::new(decide),
+            confirmed: BTreeSet::new(),
+            open: Vec::new(),
+        };
+        self.carry_out(Arc::new(origin), Arc::new(Mutex::new(write)))
+            .await
+    }
+
+    /// A decision cannot wait for a registry. So it is made again when the registries have answered its questions.
+    async fn carry_out(
+        &self,
+        origin: Arc<RequestOrigin>,
+        write: Arc<Mutex<UserWrite>>,
     ) -> Result<(Admitted, u64), Status> {
         let cluster = self.require_cluster()?;
-        let origin = Arc::new(origin);
-        let (user, volumes) = (origin.clone(), cluster.dispatcher.volumes.clone());
-        let written = cluster.writer.write_once(origin.id, move |state, now, ids| {
-            let admitted = user.decide(state, |state| volumes.reviewed(state, decide(state, now, ids)?))?;
-            let mut admitted = admitted.signed(&user.actor.name, now);
-            if !admitted.txn.is_empty() {
-                let record = audit::record(state, &admitted.txn, &user.actor, user.path, wall_clock());
-                admitted.txn.actions.extend(record);
+        let end = tokio::time::Instant::now() + CONFIRM_LIMIT;
+        let refusal = loop {
+            let (user, own) = (origin.clone(), write.clone());
+            let (volumes, images) = (
+                cluster.dispatcher.volumes.clone(),
+                cluster.dispatcher.images.clone(),
+            );
+            let written = cluster.writer.write_once(origin.id, move |state, now, ids| {
+                let mut own = own.lock();
+                let UserWrite {
+                    decide,
+                    confirmed,
+                    open,
+                } = &mut *own;
+                let admitted =
+                    user.decide(state, |state| volumes.reviewed(state, decide(state, now, ids)?))?;
+                if !user.rights.is_admin() {
+                    let questions = images.questions(state, &admitted.txn)?;
+                    *open = questions.difference(confirmed).cloned().collect();
+                    if !open.is_empty() {
+                        return Err(Refusal::forbidden("no registry has confirmed the images"));
+                    }
+                }
+                let mut admitted = admitted.signed(&user.actor.name, now);
+                if !admitted.txn.is_empty() {
+                    let record = audit::record(state, &admitted.txn, &user.actor, user.path, wall_clock());
+                    admitted.txn.actions.extend(record);
+                }
+                Ok(admitted)
+            });
+            let refusal = match written.await {
+                Ok(written) => return Ok(written),
+                Err(WriteError::Refused(refusal)) => refusal,
+                Err(error @ WriteError::Log(ProposeError::NotLeader { .. })) => {
+                    return Err(status::not_leader(error.to_string(), cluster.log.leader()));
+                }
+                Err(error @ WriteError::Log(_)) => return Err(error.into()),
+            };
+            let open = std::mem::take(&mut write.lock().open);
+            if open.is_empty() {
+                break refusal;
             }
-            Ok(admitted)
-        });
-        written.await.map_err(|error| match error {
-            WriteError::Log(ProposeError::NotLeader { .. }) => {
-                status::not_leader(error.to_string(), cluster.log.leader())
+            if let Some(refusal) = self.denied_image(&open, end).await? {
+                break refusal;
             }
-            WriteError::Refused(refusal) => {
-                self.audit_if_about_rights(&origin, &cluster.log.read(), &refusal);
-                WriteError::Refused(refusal).into()
-            }
-            error @ WriteError::Log(_) => error.into(),
-        })
+            write.lock().confirmed.extend(open);
+        };
+        self.audit_if_about_rights(&origin, &cluster.log.read(), &refusal);
+        Err(WriteError::Refused(refusal).into())
     }
+}
+
+/// Decides about a request with the newest state. A write and a preview call the same function.
+pub(super) type Decision =
+    Box<dyn FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send>;
+
+/// The change of a user, with its questions to registries.
+struct UserWrite {
+    decide: Decision,
+    confirmed: BTreeSet<ImageQuestion>,
+    open: Vec<ImageQuestion>,
 }

@@ -33,12 +33,22 @@ impl Worker {
         }
         let failed = |why: &str| Preparation::Failed(format!("cannot fetch image {reference}: {why}"));
         let login = registry_login(&self.order.borrow().set, &self.task.spec.container);
+        // Another node or a public registry needs no login, so a damaged one matters only after a failure.
+        let (login, damage) = match login {
+            Ok(login) => (login, String::new()),
+            Err(secret) => (
+                None,
+                format!(
+                    ". The secret {secret} contains no valid login: deploy with --with-registry-auth to replace it"
+                ),
+            ),
+        };
         let mut status = self.context.images.fetcher.start_or_join(&reference, login);
         loop {
             let current = status.borrow_and_update().clone();
             match current {
                 FetchStatus::Ended(Ok(())) => return Preparation::Done,
-                FetchStatus::Ended(Err(error)) => return failed(&chain(error)),
+                FetchStatus::Ended(Err(error)) => return failed(&format!("{}{damage}", chain(error))),
                 FetchStatus::FindingNodes => self.set_activity(Activity::Fetching, "fetching image"),
                 FetchStatus::Transferring(have, total) => {
                     self.set_activity(Activity::Fetching, progress_text(have, total))
@@ -64,11 +74,14 @@ impl Worker {
     }
 }
 
-/// The login for the registry of a container's image, if the cluster stores one as a secret.
-fn registry_login(set: &AssignmentSet, container: &ContainerSpec) -> Option<RegistryLogin> {
+/// The login for the registry of a container's image, if the cluster stores one as a secret. The error is the name of a damaged one.
+fn registry_login(set: &AssignmentSet, container: &ContainerSpec) -> Result<Option<RegistryLogin>, String> {
     let named = |name: String| set.secrets.values().find(|s| s.spec.name == name);
-    let secret = container.login_secrets().find_map(named)?;
-    credentials(RegistryAuth::decode(secret.spec.data.as_slice()).ok())
+    let Some(secret) = container.login_secrets().find_map(named) else {
+        return Ok(None);
+    };
+    let login = RegistryAuth::decode(secret.spec.data.as_slice()).map_err(|_| secret.spec.name.clone())?;
+    Ok(credentials(Some(login)))
 }
 
 /// Text for the status of a task while its image is fetched. `have` and `total` are bytes.

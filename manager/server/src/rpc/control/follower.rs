@@ -20,13 +20,14 @@ use proto::control::{DeployStackReply, DeployStackRequest};
 use proto::host::RegistryAuth;
 use tonic::Status;
 
-use super::stacks::Decision;
 use super::{ControlRpc, RequestOrigin};
 use crate::age_keys;
 use crate::clock::wall_clock;
 use crate::node::Manager;
 use crate::raft::LogEvent;
+use crate::rpc::registries::stored_login;
 use crate::rpc::status::refused;
+use crate::rpc::writes::Decision;
 
 /// The access of the polling loop to the records and their secrets. No rpc offers it.
 #[derive(Clone)]
@@ -158,11 +159,14 @@ impl Follower {
     }
 
     /// The login that the cluster has stored for the registry of an image, if the following may use it.
-    pub fn registry_login(&self, seen: &Follow, image: &str) -> Option<RegistryAuth> {
-        let state = self.0.known_state()?;
-        let rights = rights_of(&state, seen).ok()?;
-        let login = follow::registry_login(Sight::new(&state, &rights), seen, image)?;
-        prost::Message::decode(login.as_slice()).ok()
+    ///
+    /// # Errors
+    /// The rights of the owner have ended, or the login is damaged.
+    pub fn registry_login(&self, seen: &Follow, image: &str) -> Result<Option<RegistryAuth>, Status> {
+        let state = self.0.require_cluster()?.log.read();
+        let rights = rights_of(&state, seen)?;
+        let login = follow::registry_login(Sight::new(&state, &rights), seen, image);
+        login.map(|(name, data)| stored_login(&name, &data)).transpose()
     }
 
     /// Whether a version that waits for this service would still be refused. It only reads memory.

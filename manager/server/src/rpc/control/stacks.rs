@@ -17,15 +17,11 @@ use tonic::{Response, Status};
 use super::shown::without_secrets;
 use super::{ControlRpc, RequestOrigin, image_pins};
 use crate::leader::write_queue::WriteError;
-use crate::random::RandomIds;
 use crate::rpc::RpcResult;
+use crate::rpc::writes::Decision;
 
 /// Maximum number of changed objects that the history names for one revision, so that all revisions fit into one message.
 const CHANGES_MAX: usize = 100;
-
-/// Decides about a request with the newest state. A write and a preview call the same function.
-pub(super) type Decision =
-    Box<dyn FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send>;
 
 impl ControlRpc {
     /// Writes the changes of a decision, and reports them.

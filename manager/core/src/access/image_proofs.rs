@@ -1,0 +1,234 @@
+//! Decides which images of a request their registry must confirm. Nodes ask for no login if the cluster has an image, so the
+//! leader asks before a stack gets it.
+
+use std::collections::BTreeSet;
+
+use model::object::Object;
+use model::policy::PolicySetting as S;
+use model::spec::ImageRef;
+
+use super::neighbours::{is_image_id, owner_of, repository};
+use super::policy::allows;
+use super::sharing::had;
+use super::verdict::PolicyVerdict;
+use crate::admit::Refusal;
+use crate::images::Inventory;
+use crate::state::{Kind, State, stack_of_service};
+use crate::txn::{Action, Txn};
+
+/// The question whether a registry gives an image to a stack.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ImageQuestion {
+    /// The image, as its registry knows it.
+    pub image: String,
+    /// The name and the content of the secret with the login; absent: the image must be public.
+    pub login: Option<(String, Vec<u8>)>,
+    stack: Option<String>,
+}
+
+impl ImageQuestion {
+    /// The refusal of the request, if the registry has answered with `why`.
+    pub fn refusal(&self, why: &str) -> Refusal {
+        let instead =
+            format!("{why:.400}. Deploy with --with-registry-auth and a login that may pull the image");
+        refusal(self.stack.as_deref(), repository(&self.image), &instead)
+    }
+}
+
+fn refusal(stack: Option<&str>, exception: String, instead: &str) -> Refusal {
+    let mut verdict = PolicyVerdict::default();
+    verdict.add("", [(S::Image, exception)]);
+    verdict
+        .close(stack, instead)
+        .expect_err("the verdict has a violation")
+}
+
+/// The questions for the images that a user who is no administrator brings into stacks by `txn`. The policy has accepted it.
+///
+/// # Errors
+/// [`Refusal`] if a reference joins a name with the ID of an image that does not have this name.
+pub fn image_questions(
+    state: &State,
+    txn: &Txn,
+    held: &Inventory,
+) -> Result<BTreeSet<ImageQuestion>, Refusal> {
+    let mut images = BTreeSet::new();
+    for action in &txn.actions {
+        if let Action::Put(Object::Service(new)) = action {
+            let image = &new.spec.task.container.image;
+            if (state.service(new.id)).is_none_or(|old| old.spec.task.container.image != *image) {
+                images.insert((stack_of_service(new), image.as_str()));
+            }
+        }
+    }
+    let mut questions = BTreeSet::new();
+    for (stack, image) in images {
+        // The policy judges a bare ID.
+        if is_image_id(image) || has_run(state, stack, image) {
+            continue;
+        }
+        for asked in to_confirm(state, stack, image, held)? {
+            let (login, stack) = (login_of(state, stack, image), stack.map(str::to_owned));
+            questions.insert(ImageQuestion {
+                image: asked,
+                login,
+                stack,
+            });
+        }
+    }
+    Ok(questions)
+}
+
+/// Whether a stack has or had an image. A rollback must work while the registry is down.
+fn has_run(state: &State, stack: Option<&str>, image: &str) -> bool {
+    let mut own = state.services().filter(|s| stack_of_service(s) == stack);
+    own.any(|service| {
+        let revisions = service.history.iter().map(|revision| &revision.spec);
+        let mut specs = [&service.spec]
+            .into_iter()
+            .chain(&service.previous_spec)
+            .chain(revisions);
+        specs.any(|spec| spec.task.container.image == image)
+    }) || had(state, stack, |spec| spec.task.container.image == image)
+}
+
+/// The login of the stack, else that of the cluster. The policy decides for which repositories a stack may use the latter.
+fn login_of(state: &State, stack: Option<&str>, image: &str) -> Option<(String, Vec<u8>)> {
+    let parts = ImageRef::parse(image);
+    let own = stack.map(|stack| parts.login_secret_of(stack));
+    own.into_iter().chain([parts.login_secret()]).find_map(|name| {
+        let Object::Secret(secret) = state.object(state.named(Kind::Secret, &name)?)? else {
+            return None;
+        };
+        Some((name, secret.spec.data.clone()))
+    })
+}
+
+/// Whether the cluster or another stack has a login for the registry of an image.
+fn has_foreign_login(state: &State, stack: Option<&str>, image: &str) -> bool {
+    let parts = ImageRef::parse(image);
+    state.objects_of(Kind::Secret).any(|secret| {
+        let owner = owner_of(&secret);
+        let login = owner.map_or_else(|| parts.login_secret(), |owner| parts.login_secret_of(owner));
+        owner != stack && secret.name() == login
+    })
+}
+
+/// The references that the registry of an image must give to the stack.
+fn to_confirm(
+    state: &State,
+    stack: Option<&str>,
+    image: &str,
+    held: &Inventory,
+) -> Result<Vec<String>, Refusal> {
+    let (parts, name) = (ImageRef::parse(image), repository(image));
+    let is_allowed = |value: &str| allows(state, stack, S::Image, value);
+    let mut asked = Vec::new();
+    if parts.digest.is_some_and(is_allowed) {
+        return Ok(asked);
+    }
+    // Such a login may bring the image later. And a copy from another node looks like a build.
+    let may_be_private = name.contains('/') && has_foreign_login(state, stack, image);
+    let meanings = held.meanings(image);
+    if meanings.is_empty() && !is_allowed(&name) && (may_be_private || parts.digest.is_some()) {
+        asked.push(image.to_owned());
+    }
+    for (id, names) in meanings {
+        let id = id.to_string();
+        let is_by_id = parts.digest == Some(id.as_str());
+        // An archive and another node give a digest without a name.
+        let names = Vec::from_iter(names.iter().filter(|known| !known.starts_with('@')));
+        let same = Vec::from_iter(names.iter().copied().filter(|known| repository(known) == name));
+        if names.iter().any(|known| is_allowed(&repository(known)))
+            || names.is_empty() && !is_by_id && is_allowed(&name)
+        {
+            continue;
+        }
+        if is_by_id && same.is_empty() {
+            return Err(refusal(stack, id, "use a name that this image has"));
+        }
+        let pulled = same.iter().copied().find(|known| known.contains('@'));
+        if pulled.is_some() || same.is_empty() || may_be_private {
+            // No registry knows an ID.
+            asked.push(match is_by_id {
+                true => pulled.cloned().unwrap_or_else(|| parts.key()),
+                false => image.to_owned(),
+            });
+        }
+    }
+    Ok(asked)
+}
+
+#[cfg(test)]
+mod tests {
+    use model::spec::ImageId;
+    use model::{NodeId, Timestamp};
+
+    use super::super::check_write_tests::{cluster, stack};
+    use super::*;
+    use crate::admit;
+    use crate::images::HeldImage;
+
+    /// Writes the digests `#1` to `#9` in full.
+    fn full(text: &str) -> String {
+        (1..=9).fold(text.to_owned(), |text, n| {
+            text.replace(&format!("#{n}"), &ImageId([n; 32]).to_string())
+        })
+    }
+
+    #[test]
+    fn a_registry_confirms_each_new_image_that_may_be_private() {
+        let (mut sim, mut held) = (cluster(), Inventory::default());
+        let images = [
+            (1, "r.test/a:1 r.test/a@#7"),
+            (2, "built:1"),
+            (3, "@#8"),
+            (4, "open.test/a@#6"),
+        ];
+        let images = images.map(|(id, names)| HeldImage {
+            id: ImageId([id; 32]),
+            created: Timestamp(0),
+            names: names.split(' ').map(full).collect(),
+        });
+        held.report(NodeId(1), images.into()).unwrap();
+        sim.allow("shop", vec![S::Image.with("open.test/*")]);
+        let mut shop = stack("shop");
+        for image in ["company.test/old:1", "company.test/old:2"] {
+            shop.services[0].task.container.image = image.into();
+            assert_eq!(sim.deploy_as("admin", &shop), "");
+        }
+        for (image, wanted) in [
+            ("built:1", ""),
+            ("built:1@#2", ""),
+            ("new.test/a:1", ""),
+            ("open.test/a@#6", ""),
+            ("company.test/old:1", ""),
+            (
+                "company.test/old:3",
+                "company.test/old:3 registry-login.company.test",
+            ),
+            ("registry.test/later:1", "registry.test/later:1"),
+            ("r.test/a:1", "r.test/a:1"),
+            ("r.test/a:1@#1", "r.test/a@#7"),
+            ("r.test/a@#7", "r.test/a@#7"),
+            ("x@#7", "x@#7"),
+            ("x@#8", "x@#8"),
+            ("x@#9", "x@#9"),
+            ("open.test/a@#7", "open.test/a@#7"),
+            ("x@#1", "refused"),
+            ("x@#3", "refused"),
+            ("built:1@#1", "refused"),
+            ("open.test/a@#1", "refused"),
+        ] {
+            shop.services[0].task.container.image = full(image);
+            let admitted =
+                admit::deploy_stack(&sim.state, shop.clone(), true, sim.now, &mut sim.ids).unwrap();
+            let words = |asked: ImageQuestion| [Some(asked.image), asked.login.map(|(name, _)| name)];
+            let found = match image_questions(&sim.state, &admitted.txn, &held) {
+                Ok(all) => Vec::from_iter(all.into_iter().flat_map(words).flatten()).join(" "),
+                Err(_) => "refused".into(),
+            };
+            assert_eq!(found, full(wanted), "{image}");
+        }
+    }
+}
