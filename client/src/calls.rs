@@ -223,6 +223,8 @@ pub struct Client<E> {
     is_remote: bool,
     /// Present if the calls about the cluster share one connection.
     kept: Option<Arc<OnceCell<Channel>>>,
+    /// The node that answers the calls to this host; absent: that of the daemon.
+    node: Option<NodeId>,
     error: PhantomData<fn() -> E>,
 }
 
@@ -291,6 +293,7 @@ impl<E: CallError> Client<E> {
             old_state: None,
             is_remote: false,
             kept: None,
+            node: None,
             error: PhantomData,
         }
     }
@@ -410,7 +413,15 @@ impl<E: CallError> Client<E> {
 
     /// Returns a client for calls to this host.
     pub fn host(&self) -> Host {
-        self.host_of(None)
+        self.host_of(self.node)
+    }
+
+    /// Returns a client for which another node is "this host".
+    pub fn at_node(&self, node: NodeId) -> Self {
+        Self {
+            node: Some(node),
+            ..self.clone()
+        }
     }
 
     /// Returns a client for calls to a node through the managers; without a node, for calls to this host.

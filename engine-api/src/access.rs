@@ -13,6 +13,7 @@ use tower::ServiceExt;
 
 use crate::daemon::Daemon;
 use crate::error::ApiError;
+use crate::other_hosts;
 
 /// The way on which clients reach the API.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,6 +27,11 @@ pub enum Entrance {
 }
 
 impl Entrance {
+    /// Whether the client has a token, and is no administrator.
+    pub(crate) async fn is_confined(self, daemon: &Daemon) -> Result<bool, ApiError> {
+        Ok(self == Self::Tokens && !self.is_admin(daemon).await?)
+    }
+
     /// Whether the client is an administrator.
     pub(crate) async fn is_admin(self, daemon: &Daemon) -> Result<bool, ApiError> {
         Ok(self == Self::Full || self == Self::Tokens && daemon.rights().await?.is_admin())
@@ -37,10 +43,15 @@ pub(crate) async fn answer_as(entrance: Entrance, endpoints: Router, mut request
     request.extensions_mut().insert(entrance);
     let (method, uri) = (request.method().clone(), request.uri().clone());
     if entrance == Entrance::Tokens
-        && let Some(daemon) = request.extensions().get::<Daemon>()
-        && let Err(refusal) = check_token(daemon, &method, uri.path()).await
+        && let Some(daemon) = request.extensions().get::<Daemon>().cloned()
     {
-        return refusal.into_response();
+        if let Err(refusal) = check_token(&daemon, &method, uri.path()).await {
+            return refusal.into_response();
+        }
+        match other_hosts::holder(&daemon, &method, uri.path()).await {
+            Ok(there) => drop(request.extensions_mut().insert(there.unwrap_or(daemon))),
+            Err(error) => return error.into_response(),
+        }
     }
     let is_viewer = entrance == Entrance::ReadOnly;
     // Builds and imports fetch repositories and write files before they call the daemon.

@@ -14,6 +14,7 @@ mod http;
 mod images;
 mod networks;
 mod old_state;
+mod other_hosts;
 mod platform;
 mod prune;
 mod server;

@@ -5,16 +5,19 @@ use std::collections::BTreeMap;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
+use futures::StreamExt;
 use proto::host::{ListVolumesRequest, RemoveVolumesRequest, Volume};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use tonic::Code;
 
+use crate::access::Entrance;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{JsonBody, Params, Path};
 use crate::http::uninterrupted::uninterrupted;
+use crate::other_hosts;
 use client::spec::decode;
 use client::time;
 
@@ -42,12 +45,33 @@ pub(crate) async fn all(daemon: &Daemon) -> Result<Vec<Volume>, ApiError> {
 }
 
 /// `GET /volumes`.
-async fn list(Extension(daemon): Extension<Daemon>, params: Params) -> Result<Json<Value>, ApiError> {
+async fn list(
+    Extension(daemon): Extension<Daemon>,
+    Extension(entrance): Extension<Entrance>,
+    params: Params,
+) -> Result<Json<Value>, ApiError> {
     let request = ListVolumesRequest {
         names: Vec::new(),
         filters: params.filters()?,
     };
-    let reply = daemon.host().list_volumes(request).await?.into_inner();
+    let mut reply = daemon.host().list_volumes(request.clone()).await?.into_inner();
+    if entrance.is_confined(&daemon).await? {
+        let mut answers = other_hosts::ask(&daemon, false, |there| {
+            let request = request.clone();
+            Box::pin(async move { there.host().list_volumes(request).await })
+        })
+        .await?;
+        while let Some((node, answer)) = answers.next().await {
+            match answer {
+                Ok(more) => reply.volumes.extend(more.into_inner().volumes),
+                Err(status) => reply
+                    .warnings
+                    .push(other_hosts::unanswered(&node, &status).message().into()),
+            }
+        }
+        reply.volumes.sort_by(|a, b| a.name.cmp(&b.name));
+        reply.volumes.dedup_by(|a, b| a.name == b.name);
+    }
     let shown: Vec<_> = reply.volumes.iter().map(shown).collect();
     Ok(Json(json!({"Volumes": shown, "Warnings": reply.warnings})))
 }

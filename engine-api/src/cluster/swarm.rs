@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::{Extension, Json};
 use model::object::{Cluster, Object};
 use proto::control::{
@@ -44,9 +44,13 @@ pub(crate) async fn describe(daemon: &Daemon) -> Result<(Arc<Cluster>, Value), A
 pub(crate) async fn inspect(
     Extension(daemon): Extension<Daemon>,
     Extension(entrance): Extension<Entrance>,
+    headers: HeaderMap,
 ) -> Result<Json<Value>, ApiError> {
     let (_, mut shown) = describe(&daemon).await?;
-    if entrance == Entrance::Tokens && !entrance.is_admin(&daemon).await? {
+    // Libraries read the settings here. The docker command would print an empty token, so it gets the refusal of the daemon.
+    let agent = headers.get(header::USER_AGENT);
+    let is_command = agent.is_some_and(|agent| agent.as_bytes().starts_with(b"Docker-Client/"));
+    if !is_command && entrance.is_confined(&daemon).await? {
         shown["JoinTokens"] = json!({"Worker": "", "Manager": ""});
         return Ok(Json(shown));
     }

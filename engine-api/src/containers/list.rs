@@ -2,12 +2,15 @@
 
 use axum::Extension;
 use axum::response::Response;
+use futures::StreamExt;
 use proto::host::{DiskUseRequest, ListContainersRequest, ListImagesRequest};
 
+use crate::access::Entrance;
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::body::json_text;
 use crate::http::request::{Params, Version};
+use crate::other_hosts;
 use client::container_json::{Sizes, summary};
 use client::spec::to_text;
 use client::time;
@@ -53,6 +56,7 @@ fn limit(params: &Params) -> Result<Option<usize>, ApiError> {
 /// `GET /containers/json`.
 pub(super) async fn list(
     Extension(daemon): Extension<Daemon>,
+    Extension(entrance): Extension<Entrance>,
     Extension(version): Extension<Version>,
     params: Params,
 ) -> Result<Response, ApiError> {
@@ -63,10 +67,21 @@ pub(super) async fn list(
     };
     let mut containers = daemon
         .host()
-        .list_containers(request)
+        .list_containers(request.clone())
         .await?
         .into_inner()
         .containers;
+    if entrance.is_confined(&daemon).await? {
+        let mut answers = other_hosts::ask(&daemon, true, |there| {
+            let request = request.clone();
+            Box::pin(async move { there.host().list_containers(request).await })
+        })
+        .await?;
+        while let Some((node, answer)) = answers.next().await {
+            let reply = answer.map_err(|status| other_hosts::unanswered(&node, &status))?;
+            containers.extend(reply.into_inner().containers);
+        }
+    }
     containers.sort_by_key(|c| std::cmp::Reverse(c.created_at_ms));
     containers.truncate(limit.unwrap_or(usize::MAX));
     let sizes = sizes(&daemon, &params).await?;

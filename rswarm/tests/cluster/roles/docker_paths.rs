@@ -226,6 +226,26 @@ fn objects(team: &Team<'_>, stack: &str) -> Result<[String; 3], Failed> {
     Ok([task, container, exec.to_owned()])
 }
 
+fn tasks_of_other_nodes_are_reached(team: &Team<'_>) -> Outcome {
+    let user = USERS
+        .iter()
+        .position(|user| *user == "deploy:shop")
+        .ok_or("no user deploys")?;
+    let container = team.task("shop", 3)?.parse::<model::TaskId>()?.container_id();
+    let paths = [
+        "/containers/json".to_owned(),
+        format!("/containers/{container}/json"),
+    ];
+    for (status, body) in ask(
+        team,
+        user,
+        &paths.map(|path| ("GET".to_owned(), path, String::new())),
+    )? {
+        equal(&body, (&*status, body.contains(&container)), ("200", true))?;
+    }
+    Ok(())
+}
+
 pub(super) fn check(team: &Team<'_>) -> Outcome {
     let rows: Vec<Vec<&str>> = TABLE
         .trim()
@@ -247,6 +267,7 @@ pub(super) fn check(team: &Team<'_>) -> Outcome {
         team.ok(user, &format!("auth docker-context --folder {number}"))?;
     }
     let (shop, blog) = (objects(team, "shop")?, objects(team, "blog")?);
+    tasks_of_other_nodes_are_reached(team)?;
     let now = std::time::UNIX_EPOCH.elapsed()?.as_secs().to_string();
     let mut wrong = 0;
     // The administrator comes first, so that no other user may get what was kept for him.
