@@ -239,6 +239,7 @@ impl<E> Client<E> {
     pub fn with_errors<F>(&self) -> Client<F> {
         Client {
             kept: self.kept.clone(),
+            node: self.node,
             route: self.route.clone(),
             old_state: self.old_state.clone(),
             is_remote: self.is_remote,

@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use manager_core::access::{self, Sight};
 use manager_core::admit::{self, Pinning, ResolveImage, StackVerdict};
-use manager_core::{Admitted, Change, Refusal, State, preview, stacks};
-use model::Timestamp;
+use manager_core::{Change, Refusal, State, preview, stacks};
 use model::access::{Rights, Role};
 use model::object::{Key, Object, REMOVED_STACK_AGE, SourceRole, Stack, StackPoint, StackRevision};
 use model::spec::StackSpec;
@@ -299,14 +298,15 @@ pub(super) fn compare(
 mod tests {
     use std::sync::Arc;
 
-    use manager_core::Entry;
     use manager_core::admit::ClusterRequest;
+    use manager_core::{Admitted, Entry};
     use model::spec::{SecretSpec, ServiceSpec};
-    use model::{Level, NodeId};
+    use model::{Level, NodeId, Timestamp};
     use prost::Message;
 
     use super::*;
     use crate::raft::{decode_txn, encode_txn};
+    use crate::random::RandomIds;
 
     /// Applies a decision as a follower does, from its bytes. Returns their number.
     fn commit(state: &mut State, admitted: Result<Admitted, Refusal>) -> usize {

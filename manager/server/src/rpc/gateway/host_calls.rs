@@ -25,6 +25,8 @@ use crate::rpc::status::refused;
 use crate::rpc::writes::{NAMED_MAX, RequestOrigin};
 
 const HOST: &str = "/rswarm.host.Host/";
+/// Longest wait for the first message of a build. Its client may have to fetch or pack the context first.
+const CONTEXT_LIMIT: std::time::Duration = std::time::Duration::from_secs(3600);
 
 /// A request whose first field has the names of its objects.
 #[derive(Message)]
@@ -106,7 +108,10 @@ impl Gateway {
         }
         let node = super::forward::node_in_metadata(&request)?.unwrap_or_else(|| self.manager.node_id());
         let (parts, body) = request.into_parts();
-        let (first, rest) = messages::split_first(body, HOST_REQUEST_MAX).await?;
+        let (first, rest) = match name {
+            "BuildImage" => messages::split_first_within(body, HOST_REQUEST_MAX, CONTEXT_LIMIT).await?,
+            _ => messages::split_first(body, HOST_REQUEST_MAX).await?,
+        };
         let prepared = match prepared_id(name, &first)? {
             id if id.is_empty() => None,
             id => {

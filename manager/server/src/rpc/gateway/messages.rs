@@ -44,7 +44,16 @@ fn put_message(out: &mut Vec<u8>, message: &[u8]) {
 }
 
 /// Waits for the first message of a body, which may have `max` bytes. Returns it, and the rest of the body.
-pub(super) async fn split_first(mut body: Body, max: usize) -> Result<(Bytes, Body), Status> {
+pub(super) async fn split_first(body: Body, max: usize) -> Result<(Bytes, Body), Status> {
+    split_first_within(body, max, FIRST_LIMIT).await
+}
+
+/// As [`split_first`], with another time limit.
+pub(super) async fn split_first_within(
+    mut body: Body,
+    max: usize,
+    limit: Duration,
+) -> Result<(Bytes, Body), Status> {
     let mut pending = BytesMut::new();
     let read = async {
         loop {
@@ -58,7 +67,7 @@ pub(super) async fn split_first(mut body: Body, max: usize) -> Result<(Bytes, Bo
         }
     };
     let late = |_| Status::deadline_exceeded("the client did not send its request in time");
-    let first = tokio::time::timeout(FIRST_LIMIT, read).await.map_err(late)??;
+    let first = tokio::time::timeout(limit, read).await.map_err(late)??;
     Ok((first, prepend(pending.freeze(), body)))
 }
 
