@@ -57,11 +57,20 @@ pub(crate) fn deploying_does_not_give_root(bed: &Bed) -> Outcome {
         "h3",
     )?;
     laptop.ok(&with_file("", &format!("{ci} stack diff shop")), "")?;
-    if registry.is_some() {
+    if let Some(Registry { address, .. }) = &registry {
         contains(&bed.ok(1, "secret ls")?, "shop_registry-login.")?;
         laptop.refused(
             &with_file("", &format!("{blog} stack deploy blog")),
             "allow blog --image",
+        )?;
+        // No service has this repository, so only the registry refuses `user:wrong`.
+        let wrong = format!(r#"{{"auths": {{"{address}": {{"auth": "dXNlcjp3cm9uZw=="}}}}}}"#);
+        laptop.refused(
+            &format!(
+                "mkdir wrong; echo '{wrong}' >wrong/config.json; DOCKER_CONFIG=$PWD/wrong {blog} service create -d --name blog_b \
+                 --label com.docker.stack.namespace=blog --no-resolve-image --with-registry-auth {address}/shop/other:1"
+            ),
+            "a login that may pull the image",
         )?;
     }
 

@@ -8,6 +8,7 @@ use model::spec::{MountKind, STACK_LABEL, ServiceSpec};
 use super::check_write::is_variant_of;
 use super::neighbours::Neighbourhood;
 use super::policy::{allows, is_confined};
+use super::sharing::had;
 use super::verdict::PolicyVerdict;
 use super::violations::avoids_managers;
 use crate::admit::Refusal;
@@ -23,7 +24,7 @@ use crate::state::{Kind, State, stack_of_service};
 /// The tasks stay off managers, and nodes check that the volumes belong to the stack.
 ///
 /// # Errors
-/// [`Refusal`] if `allow_from` gets the name of an outside service.
+/// [`Refusal`] if `allow_from` gets the name of a service that the user cannot see.
 pub fn confine(
     state: &State,
     rights: &Rights,
@@ -41,7 +42,7 @@ pub fn confine(
         return Ok(());
     }
     let around = Neighbourhood::new(state, state, stack);
-    check_callers(&around, stored.map(|stored| &*stored.spec), spec)?;
+    check_callers(&around, rights, stored.map(|stored| &*stored.spec), spec)?;
     for mount in &mut spec.task.container.mounts {
         if let (MountKind::Volume { name, labels, .. }, Some(stack)) = (&mut mount.kind, stack)
             && around.has_volume(&spec.name, name).is_ok()
@@ -58,9 +59,10 @@ pub fn confine(
     Ok(())
 }
 
-/// Refuses new outside names in `allow_from`. The answer of admission would tell whether such a service exists.
+/// Refuses new names in `allow_from` that the user cannot see. The answer of admission would tell whether such a service exists.
 fn check_callers(
     around: &Neighbourhood<'_>,
+    rights: &Rights,
     old: Option<&ServiceSpec>,
     spec: &ServiceSpec,
 ) -> Result<(), Refusal> {
@@ -69,12 +71,16 @@ fn check_callers(
     let known = old.and_then(|old| old.allow_from.as_deref()).unwrap_or_default();
     for name in spec.allow_from.iter().flatten() {
         let is_allowed = |setting| allows(around.state, around.stack, setting, name);
+        let owner = service_named(around.state, name).and_then(|service| stack_of_service(service));
+        let names_it = |was: &ServiceSpec| was.allow_from.as_ref().is_some_and(|all| all.contains(name));
         // Admission refuses an invalid name.
         if model::spec::check_name("service", name).is_ok()
             && !known.contains(name)
             && !around.has_named(Kind::Service, name)
             && !is_allowed(PolicySetting::Service)
             && !is_allowed(PolicySetting::Name)
+            && !rights.has(Role::Read, owner)
+            && !had(around.state, around.stack, names_it)
         {
             verdict.add("allow_from", [(PolicySetting::Service, name.clone())]);
         }

@@ -64,7 +64,7 @@ pub fn image_questions(
     let mut questions = BTreeSet::new();
     for (stack, image) in images {
         // The policy judges a bare ID.
-        if is_image_id(image) || has_run(state, stack, image) {
+        if is_image_id(image) || has_run(state, stack, &|old| old == image) {
             continue;
         }
         for asked in to_confirm(state, stack, image, held)? {
@@ -79,8 +79,8 @@ pub fn image_questions(
     Ok(questions)
 }
 
-/// Whether a stack has or had an image. A rollback must work while the registry is down.
-fn has_run(state: &State, stack: Option<&str>, image: &str) -> bool {
+/// Whether a stack has or had such an image. A rollback must work while the registry is down.
+fn has_run(state: &State, stack: Option<&str>, is_wanted: &dyn Fn(&str) -> bool) -> bool {
     let mut own = state.services().filter(|s| stack_of_service(s) == stack);
     own.any(|service| {
         let revisions = service.history.iter().map(|revision| &revision.spec);
@@ -88,8 +88,8 @@ fn has_run(state: &State, stack: Option<&str>, image: &str) -> bool {
             .into_iter()
             .chain(&service.previous_spec)
             .chain(revisions);
-        specs.any(|spec| spec.task.container.image == image)
-    }) || had(state, stack, |spec| spec.task.container.image == image)
+        specs.any(|spec| is_wanted(&spec.task.container.image))
+    }) || had(state, stack, |spec| is_wanted(&spec.task.container.image))
 }
 
 /// The login of the stack, else that of the cluster. The policy decides for which repositories a stack may use the latter.
@@ -148,7 +148,15 @@ fn to_confirm(
             return Err(refusal(stack, id, "use a name that this image has"));
         }
         let pulled = same.iter().copied().find(|known| known.contains('@'));
-        if pulled.is_some() || same.is_empty() || may_be_private {
+        let is_doubtful = match pulled {
+            // The official images of Docker Hub are public.
+            Some(_) => name.contains('/'),
+            // No registry knows the next build of an image of the stack.
+            None => {
+                same.is_empty() || may_be_private && !has_run(state, stack, &|old| repository(old) == name)
+            }
+        };
+        if is_doubtful {
             // No registry knows an ID.
             asked.push(match is_by_id {
                 true => pulled.cloned().unwrap_or_else(|| parts.key()),
@@ -169,9 +177,9 @@ mod tests {
     use crate::admit;
     use crate::images::HeldImage;
 
-    /// Writes the digests `#1` to `#9` in full.
+    /// Writes the digests `#0` to `#9` in full.
     fn full(text: &str) -> String {
-        (1..=9).fold(text.to_owned(), |text, n| {
+        (0..=9).fold(text.to_owned(), |text, n| {
             text.replace(&format!("#{n}"), &ImageId([n; 32]).to_string())
         })
     }
@@ -184,6 +192,8 @@ mod tests {
             (2, "built:1"),
             (3, "@#8"),
             (4, "open.test/a@#6"),
+            (5, "company.test/old:5 registry.test/copy:1"),
+            (10, "nginx:1 nginx@#0"),
         ];
         let images = images.map(|(id, names)| HeldImage {
             id: ImageId([id; 32]),
@@ -201,6 +211,10 @@ mod tests {
             ("built:1", ""),
             ("built:1@#2", ""),
             ("new.test/a:1", ""),
+            ("nginx:1@#0", ""),
+            ("nginx:1@#7", "nginx:1@#7"),
+            ("company.test/old:5@#5", ""),
+            ("registry.test/copy:1", "registry.test/copy:1"),
             ("open.test/a@#6", ""),
             ("company.test/old:1", ""),
             (

@@ -262,3 +262,10 @@ fn allow_from_does_not_tell_whether_a_foreign_service_exists() {
     });
     assert_eq!(there, missing);
 }
+
+#[test]
+fn allow_from_takes_a_foreign_service_that_the_user_sees() {
+    let mut shop = stack("shop");
+    shop.services[0].allow_from = Some(vec!["blog_web".into()]);
+    assert_eq!(cluster().deploy_as("deploy:shop read:blog", &shop), "");
+}

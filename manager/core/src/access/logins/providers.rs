@@ -7,7 +7,7 @@ use model::ids::IdSource;
 use model::object::{Access, AccessEntry, Binding, IdProvider, Key, Meta, Object};
 use model::{AccessId, Level};
 
-use super::claims::quoted;
+use super::claims::{EVENT, quoted};
 use super::shared_issuers::identifying_claims;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
 use crate::state::{Scratch, State, provider_id};
@@ -212,7 +212,8 @@ fn check_binding(provider: &IdProvider, binding: &Binding) -> Result<(), Refusal
 /// # Errors
 /// [`Refusal`] if the binding is not valid, exists, or would match strangers.
 pub fn add_binding(state: &State, binding: &Binding, ids: &mut impl IdSource) -> Result<Admitted, Refusal> {
-    check_binding(provider_named(state, &binding.provider)?, binding)?;
+    let provider = provider_named(state, &binding.provider)?;
+    check_binding(provider, binding)?;
     if let Some((id, _)) = state.bindings().find(|(_, present)| *present == binding) {
         let message = format!("grant {} exists with these claims, as {id}", binding.grant);
         return Err(Refusal::new(RefusalKind::AlreadyExists, message));
@@ -229,6 +230,12 @@ pub fn add_binding(state: &State, binding: &Binding, ids: &mut impl IdSource) ->
     if let Some((name, _)) = binding.claims.iter().find(|(_, value)| value.contains('*')) {
         (admitted.warnings).push(format!(
             "the claim {name} is compared letter by letter: `*` is no wildcard"
+        ));
+    }
+    // Many pipelines deploy by `workflow_run`, and its token does not tell who has caused it.
+    if identifying_claims(provider).contains(&"repository_id") && !binding.claims.contains_key(EVENT) {
+        admitted.warnings.push(format!(
+            "this grant also matches jobs of workflow_run, which the pull request of a stranger can cause: replace it by one with --claim {EVENT}=push"
         ));
     }
     Ok(admitted)

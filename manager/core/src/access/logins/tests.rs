@@ -437,3 +437,16 @@ fn each_table_has_its_bound() {
     expect(spend(&sim.state, &job, "", NOW), "maximum", "marks");
     expect(spend(&sim.state, &job, "", Timestamp(NOW.0 + 1)), "", "old marks");
 }
+
+#[test]
+fn a_grant_for_github_without_an_event_gets_a_warning() {
+    let mut sim = cluster();
+    for (issuer, claims, count) in [
+        ("github", "repository_id=9", 1),
+        ("github", "repository_id=9 event_name=push", 0),
+        ("corp-ci", "repository_id=9", 0),
+    ] {
+        let admitted = add_binding(&sim.state, &binding(issuer, claims), &mut sim.ids).unwrap();
+        assert_eq!(admitted.warnings.len(), count, "{issuer} {claims}");
+    }
+}
