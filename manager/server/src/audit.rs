@@ -37,6 +37,10 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 const EXPIRE_EVERY: Duration = Duration::from_secs(3_600);
 /// Maximum size of the waiting lines of each kind, in bytes: some 100,000 records. They wait long only while the disk is full.
 const WAITING_MAX: usize = 32 << 20;
+/// Time for which the record of a read also stands for its repetitions.
+const READ_COVERS: Duration = Duration::from_secs(3_600);
+/// Maximum number of such records in memory. Further reads are all recorded.
+const READS_MAX: usize = 256;
 
 /// The audit log of this manager.
 pub(crate) struct AuditLog {
@@ -67,6 +71,8 @@ struct InMemory {
     /// Why the last write has failed.
     failure: Option<String>,
     refusals: RefusalLimit,
+    /// The records that [`AuditLog::begin_read`] has written lately.
+    reads: Vec<AuditRecord>,
 }
 
 impl InMemory {
@@ -195,6 +201,23 @@ impl AuditLog {
         memory.push_local(&record);
         self.has_work.notify_one();
         result
+    }
+
+    /// As [`Self::begin_call`], unless the user has read the same lately. A tool that polls must not push other calls out of the log.
+    pub(crate) fn begin_read(&self, record: AuditRecord) -> Result<(), String> {
+        let is_recent = |old: &AuditRecord| (old.at..old.at + READ_COVERS).contains(&record.at);
+        let covers =
+            |old: &AuditRecord| is_recent(old) && old.actor == record.actor && old.objects == record.objects;
+        if self.memory.lock().reads.iter().any(covers) {
+            return Ok(());
+        }
+        self.begin_call(record.clone())?;
+        let mut memory = self.memory.lock();
+        // Concurrent calls arrive in any order, so a later record stays.
+        memory.reads.retain(|old| record.at < old.at + READ_COVERS);
+        memory.reads.push(record);
+        memory.reads.truncate(READS_MAX);
+        Ok(())
     }
 
     /// The refusal for users with a token, while records cannot be written.

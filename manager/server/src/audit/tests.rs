@@ -196,3 +196,21 @@ fn another_cluster_does_not_see_the_records() {
     }
     assert!(folder.0.path().join("audit.former/calls.log").exists());
 }
+
+#[test]
+fn a_repeated_read_has_one_record_an_hour() {
+    let folder = Folder::new();
+    let log = folder.open(0);
+    for (at, who, object, count) in [
+        (1, "ann", 1, 1),
+        (2, "ann", 1, 1),
+        (3, "bob", 1, 2),
+        (4, "ann", 2, 3),
+        (3_600_001, "ann", 1, 4),
+    ] {
+        let mut read = record(object);
+        (read.at, read.actor.name) = (Timestamp(at), who.into());
+        log.begin_read(read).unwrap();
+        assert_eq!(search(&log, 9).0.len(), count, "{at}");
+    }
+}

@@ -34,6 +34,8 @@ const LIMIT_MAX: u32 = 10_000;
 const SEARCH_LIMIT: Duration = Duration::from_secs(20);
 /// A piece of a copy ends at about this size, in bytes.
 const PIECE_BYTES: usize = 256 * 1024;
+/// The call behind Docker's `GET /swarm`, which tools repeat every few seconds.
+const POLLED: &str = "/rswarm.control.Control/JoinToken";
 
 impl Manager {
     /// The audit log, if this node is a manager of a cluster that has one.
@@ -63,7 +65,12 @@ impl Manager {
             return Ok(());
         };
         let record = audit::of_call(actor, path, objects, "", wall_clock());
-        let written = spawn_blocking(move || log.begin_call(record)).await;
+        let begin = if path == POLLED {
+            AuditLog::begin_read
+        } else {
+            AuditLog::begin_call
+        };
+        let written = spawn_blocking(move || begin(&log, record)).await;
         written.map_err(stopping)?.map_err(Status::resource_exhausted)
     }
 

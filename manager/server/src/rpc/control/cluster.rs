@@ -389,8 +389,6 @@ impl ControlRpc {
         } else {
             NodeRole::Worker
         };
-        let name = if request.manager { "manager" } else { "worker" };
-        self.audit_read(&id, "join token", name).await?;
         if request.rotate {
             self.write(id.clone(), move |state, _, _| admit::rotate_token(state, role))
                 .await?;
@@ -408,7 +406,7 @@ impl ControlRpc {
                 };
                 admit::make_token(state, &wanted, now)
             };
-            let (_, version) = self.write(id, decide).await?;
+            let (_, version) = self.write(id.clone(), decide).await?;
             // If several requests shared an entry, the newest matching token may belong to another request. Both tokens
             // are equally good.
             let _ = version;
@@ -433,6 +431,10 @@ impl ControlRpc {
             None => ca::standing_token(&cluster.security, role),
         };
         let token = token.ok_or_else(|| Status::not_found("there is no such join token"))?;
+        // The number tells a rotated token from the one that the user has read earlier.
+        let name = if request.manager { "manager" } else { "worker" };
+        self.audit_read(&id, "join token", &format!("{name} {}", token.serial))
+            .await?;
         let own = state.node(self.manager.node_id());
         Ok(Response::new(wire::JoinTokenReply {
             token: ca::token_text(&cluster.security, token)?,
