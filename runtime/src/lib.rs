@@ -30,7 +30,7 @@ pub use config::{
 };
 pub use filesystem::terminal::Terminal;
 pub use hooks::Hook;
-pub use logs::{LOG_LINE_MAX, LogLine, LogPattern, LogQuery, LogStream, read_linked_log};
+pub use logs::{LOG_LINE_MAX, LogLine, LogLines, LogPattern, LogQuery, LogStream, read_linked_log};
 pub use operations::changes::{ChangeKind, FileChange};
 pub use operations::confinement::Confinement;
 pub use operations::container::{ContainerInfo, ContainerState, Runtime, RuntimeConfig, Started};

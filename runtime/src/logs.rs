@@ -14,7 +14,7 @@ use crate::config::LogConfig;
 
 pub use pattern::LogPattern;
 pub(crate) use reader::read;
-pub use reader::read_linked_log;
+pub use reader::{LogLines, read_linked_log};
 
 /// Maximum length of a log line in bytes. Longer lines are split, as in Docker.
 pub const LOG_LINE_MAX: usize = 16 << 10;

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Seek, SeekFrom};
+use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -31,12 +32,27 @@ const GAP_MAX: u32 = 3;
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 const LOOK_AGAIN_UNTOLD: Duration = Duration::from_millis(50);
 
+/// The lines of a log that is being read. The reader ends when this is dropped.
+#[derive(Debug)]
+pub struct LogLines {
+    receiver: mpsc::Receiver<LogLine>,
+    failure: Arc<OnceLock<io::Error>>,
+}
+
+impl LogLines {
+    /// Waits for the next line; `None` at the end of the log. A cancelled wait loses no line.
+    pub async fn recv(&mut self) -> Option<LogLine> {
+        self.receiver.recv().await
+    }
+
+    /// The first failure to read a file. The reader goes on with the other files, so lines may be missing.
+    pub fn failure(&self) -> Option<&io::Error> {
+        self.failure.get()
+    }
+}
+
 /// Reads the log in a folder that [`crate::Runtime::link_log`] has filled.
-pub fn read_linked_log(
-    dir: PathBuf,
-    query: LogQuery,
-    pattern: Option<LogPattern>,
-) -> mpsc::Receiver<LogLine> {
+pub fn read_linked_log(dir: PathBuf, query: LogQuery, pattern: Option<LogPattern>) -> LogLines {
     read(
         dir,
         LogQuery {
@@ -55,7 +71,7 @@ pub(crate) fn read(
     query: LogQuery,
     pattern: Option<LogPattern>,
     ended: impl Fn() -> bool + Send + 'static,
-) -> mpsc::Receiver<LogLine> {
+) -> LogLines {
     let (sender, receiver) = mpsc::channel(QUEUE);
     // The watch begins before the first read, so no later line is missed.
     let changes = query.follow.then(|| FolderChanges::of(&dir)).flatten();
@@ -69,9 +85,11 @@ pub(crate) fn read(
         place: None,
         next: None,
         ended: Box::new(ended),
+        failure: Arc::default(),
     };
+    let failure = reader.failure.clone();
     tokio::spawn(send_lines(reader, changes, sender));
-    receiver
+    LogLines { receiver, failure }
 }
 
 async fn send_lines(
@@ -150,9 +168,21 @@ struct LogReader {
     /// The log file after that of `place`. The present one is read to its end first.
     next: Option<File>,
     ended: Box<dyn Fn() -> bool + Send>,
+    failure: Arc<OnceLock<io::Error>>,
 }
 
 impl LogReader {
+    /// Returns the result of a read, and keeps its error for [`LogLines::failure`].
+    fn note_failure<T>(&self, read: io::Result<Option<T>>) -> Option<T> {
+        read.unwrap_or_else(|error| {
+            self.failure.get_or_init(|| {
+                tracing::warn!(%error, "cannot read a log file in {}", self.dir.display());
+                error
+            });
+            None
+        })
+    }
+
     /// Reads the next lines that the query asks for.
     fn batch(&mut self) -> Batch {
         let Some(most) = self.tail.take() else {
@@ -222,7 +252,12 @@ impl LogReader {
             self.skip_records();
             if self.sender.is_closed() {
                 batch.then = Then::End;
-            } else if let Some(line) = self.place.as_mut().and_then(next_line) {
+            } else if let Some(line) = self
+                .place
+                .as_mut()
+                .map(next_line)
+                .and_then(|read| self.note_failure(read))
+            {
                 if self.query.selects(&line) {
                     bytes += self.take(line, &mut batch.lines);
                 } else if self.query.is_over(line.time_ns) {
@@ -301,7 +336,7 @@ impl LogReader {
         }
         let mut missing = 0;
         let files = (0..).map_while(|age| {
-            let file = File::open(file_of(&self.dir, age)).ok();
+            let file = self.note_failure(files::unless_missing(File::open(file_of(&self.dir, age))));
             missing = if file.is_some() { 0 } else { missing + 1 };
             (missing <= GAP_MAX).then_some(file)
         });
@@ -318,31 +353,31 @@ fn size(pieces: &[LogLine]) -> usize {
 
 /// Returns the next complete record of a log file. `None` if there is none yet: an incomplete record is read again
 /// later.
-fn next_line(reader: &mut BufReader<File>) -> Option<LogLine> {
-    let mut text = Vec::new();
-    let read = reader.read_until(b'\n', &mut text).ok()?;
-    if read == 0 {
-        return None;
+fn next_line(reader: &mut BufReader<File>) -> io::Result<Option<LogLine>> {
+    loop {
+        let mut text = Vec::new();
+        let read = reader.read_until(b'\n', &mut text)?;
+        if read == 0 {
+            return Ok(None);
+        }
+        if text.last() != Some(&b'\n') {
+            let back = i64::try_from(read).map_err(io::Error::other)?;
+            reader.seek(SeekFrom::Current(-back))?;
+            return Ok(None);
+        }
+        // An incomplete line of a killed shim must not hide the lines after it.
+        if let Ok(record) = serde_json::from_slice::<LogRecord>(&text) {
+            return Ok(Some(LogLine {
+                time_ns: record.time_ns,
+                stream: record.stream,
+                text: record.log.into_bytes(),
+            }));
+        }
     }
-    if text.last() != Some(&b'\n') {
-        let back = i64::try_from(read).ok()?;
-        reader.seek(SeekFrom::Current(-back)).ok()?;
-        return None;
-    }
-    // An incomplete line of a killed shim must not hide the lines after it.
-    let Ok(record) = serde_json::from_slice::<LogRecord>(&text) else {
-        return next_line(reader);
-    };
-    Some(LogLine {
-        time_ns: record.time_ns,
-        stream: record.stream,
-        text: record.log.into_bytes(),
-    })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
 
     use super::super::{LOG_LINE_MAX, LogWriter, link, record};
@@ -570,5 +605,18 @@ mod tests {
         }
         let mut lines = read_linked_log(dir.path().to_owned(), LogQuery::default(), None);
         assert_eq!(lines.recv().await.unwrap().text, b"old");
+        assert!(lines.failure().is_none());
+    }
+
+    #[tokio::test]
+    async fn an_unreadable_file_is_reported_and_hides_no_other_line() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(file_of(dir.path(), 1)).unwrap();
+        let mut text = b"damaged\n".repeat(50_000);
+        record(&mut text, LogStream::Stdout, b"new", 1);
+        fs::write(file_of(dir.path(), 0), text).unwrap();
+        let mut lines = read_linked_log(dir.path().to_owned(), LogQuery::default(), None);
+        assert_eq!(lines.recv().await.unwrap().text, b"new");
+        assert!(lines.failure().is_some());
     }
 }

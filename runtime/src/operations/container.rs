@@ -12,12 +12,11 @@ use std::sync::Arc;
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::process::Command;
-use tokio::sync::mpsc;
 
 use crate::config::ContainerConfig;
 use crate::filesystem::{empty_mounts, mounts};
 use crate::launch::spawner::Spawner;
-use crate::logs::{self, LogLine, LogPattern, LogQuery};
+use crate::logs::{self, LogLines, LogPattern, LogQuery};
 use crate::operations::error::OpenError;
 use crate::plan::{HostFacts, LaunchPlan};
 use crate::resources::cgroup;
@@ -358,7 +357,7 @@ impl Runtime {
     }
 
     /// Reads the log of a container.
-    pub fn logs(&self, id: &str, query: LogQuery) -> mpsc::Receiver<LogLine> {
+    pub fn logs(&self, id: &str, query: LogQuery) -> LogLines {
         self.search_logs(id, query, None)
     }
 
@@ -371,12 +370,7 @@ impl Runtime {
     }
 
     /// Reads the lines of a container that match `pattern`. The tail of the query counts only these.
-    pub fn search_logs(
-        &self,
-        id: &str,
-        query: LogQuery,
-        pattern: Option<LogPattern>,
-    ) -> mpsc::Receiver<LogLine> {
+    pub fn search_logs(&self, id: &str, query: LogQuery, pattern: Option<LogPattern>) -> LogLines {
         let dir = self.dir(id);
         // A reader follows one run of a container. The record of the next run is another file.
         let record = |dir: &Path| {

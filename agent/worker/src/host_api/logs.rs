@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use agent_core::single::Phase;
 use model::merge::{Merge, MergeTimeouts, Next};
 use proto::host as w;
-use runtime::{ContainerInfo, ContainerState, LogLine, LogPattern, LogQuery, LogStream, read_linked_log};
+use runtime::{ContainerInfo, ContainerState, LogLines, LogPattern, LogQuery, LogStream, read_linked_log};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
@@ -33,7 +33,7 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(40);
 struct OpenLog {
     /// The fields that its first entry has beside the line.
     origin: w::LogEntry,
-    lines: mpsc::Receiver<LogLine>,
+    lines: LogLines,
     /// Whether the log ends without a wait for its container.
     is_finite: bool,
     /// Counts the log among those that the node reads.
@@ -195,7 +195,7 @@ async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
                 tokio::select! {
                     event = queue.recv() => match event {
                         Some(event) => take(&mut merge, event),
-                        None => return,
+                        None => break,
                     },
                     () = tokio::time::sleep(late.unwrap_or_default()), if late.is_some() => {}
                     () = tokio::time::sleep(PROGRESS_EVERY), if is_searching => {
@@ -203,12 +203,17 @@ async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
                     }
                 }
             }
-            Next::End => return,
+            Next::End => break,
         }
+    }
+    // An error ends the stream, so it comes after all lines.
+    if let Some(failure) = readers.join_all().await.into_iter().flatten().next() {
+        let _ = sender.send(Err(failure)).await;
     }
 }
 
-async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<LogEvent>) {
+/// Passes on the lines of a log. Returns the error for a log that may lack lines.
+async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<LogEvent>) -> Option<Status> {
     let ahead = Arc::new(Semaphore::new(AHEAD));
     while let Ok(place) = ahead.clone().acquire_owned().await
         && let Some(line) = log.lines.recv().await
@@ -220,9 +225,11 @@ async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<LogEvent>) {
             line: line.text,
             ..log.origin.clone()
         };
-        if events.send((number, Some((entry, place)))).await.is_err() {
-            return;
-        }
+        events.send((number, Some((entry, place)))).await.ok()?;
     }
     let _ = events.send((number, None)).await;
+    let error = log.lines.failure()?;
+    Some(Status::data_loss(format!(
+        "lines may be missing, because a log file cannot be read: {error}: the log of the daemon names its folder"
+    )))
 }
