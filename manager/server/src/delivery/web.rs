@@ -38,8 +38,8 @@ pub(super) async fn send(
     };
     let answer = request.send().await.map_err(broken)?;
     let advice = match answer.status().as_u16() {
-        200..300 => return Ok(()),
-        300..400 => "give the address to which it redirects",
+        200..=299 => return Ok(()),
+        300..=399 => "give the address to which it redirects",
         401 | 403 => "check the address and the login",
         429 => "wait, or raise the rate limit of the server",
         500.. => "see the log of the server",
