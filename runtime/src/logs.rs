@@ -16,7 +16,7 @@ pub use pattern::LogPattern;
 pub(crate) use reader::read;
 pub use reader::{LogLines, read_linked_log};
 
-/// Maximum length of a log line in bytes. Longer lines are split, as in Docker.
+/// Length in bytes at which a log line is split, as in Docker. A piece also has the rest of its last character.
 pub const LOG_LINE_MAX: usize = 16 << 10;
 /// Name of the present log file of a container. Older ones have a number at the end.
 pub(crate) const FILE: &str = "log.json";
@@ -159,7 +159,7 @@ impl LogWriter {
         let mut pending = std::mem::take(&mut self.partial[index]);
         for byte in bytes {
             pending.push(*byte);
-            if *byte == b'\n' || pending.len() >= LOG_LINE_MAX {
+            if *byte == b'\n' || is_full(&pending) {
                 record(&mut out, stream, &pending, time_ns);
                 pending.clear();
                 // Small pieces, compared with the size of a file, keep the rotation within its limit.
@@ -213,6 +213,16 @@ impl LogWriter {
         self.file = append_to(&file_of(&self.dir, 0));
         self.size = 0;
     }
+}
+
+/// Whether a piece of a long line ends here. A record is text, so a split within a character would destroy it.
+fn is_full(piece: &[u8]) -> bool {
+    piece.len() >= LOG_LINE_MAX + 3
+        || (piece.len() >= LOG_LINE_MAX
+            && piece
+                .utf8_chunks()
+                .last()
+                .is_some_and(|end| end.invalid().is_empty()))
 }
 
 fn append_to(path: &Path) -> Option<File> {

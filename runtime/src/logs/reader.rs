@@ -564,7 +564,8 @@ mod tests {
         let mut writer = LogWriter::open(dir.path(), config);
         let (padding, noise) = ("x".repeat(LOG_LINE_MAX - 3), "noise\n".repeat(4000));
         let (split, unended) = (format!("{padding}needle\n"), format!("{padding}end"));
-        for text in ["needle 1\n", &noise, &split, &noise, "a\nb\n", &unended] {
+        let wide = format!("{padding}xx€uro\n");
+        for text in ["needle 1\n", &wide, &noise, &split, &noise, "a\nb\n", &unended] {
             writer.write(LogStream::Stdout, text.as_bytes());
         }
         for _ in 0..2 {
@@ -575,6 +576,7 @@ mod tests {
             ("needle", None, format!("needle 1\n{split}")),
             ("needle", Some(1), split.clone()),
             ("dle$", None, split.clone()),
+            ("€uro", None, wide.clone()),
             ("^dle|stdout", None, String::new()),
             ("end$", None, unended.clone()),
             ("^[abn]", Some(3), "noise\na\nb\n".into()),
