@@ -96,13 +96,22 @@ fn of_silent(state: &State, node: &Node, name: &str, out: &mut Findings) {
         }
         NodeState::Unknown | NodeState::Ready => format!("{title} {name} sends no heartbeat"),
     };
+    let mut cause = node.status.message.clone();
+    if state
+        .volumes_with_replication()
+        .any(|volume| volume.home == Some(node.id))
+    {
+        cause += if cause.is_empty() { "" } else { "; " };
+        cause +=
+            "if a service waits for a volume there, `rswarm service why SERVICE` tells how to use a copy";
+    }
     out.add(
         K::NodeDown,
         object(kind, name, None),
         summary,
         format!("rswarm node ps {name}"),
     )
-    .because(&node.status.message)
+    .because(&cause)
     .since(node.meta.updated_at - node.status.silent)
     .problem
     .affected

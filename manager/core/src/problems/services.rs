@@ -85,11 +85,13 @@ pub(super) fn find(
 /// A crash loop is over when all tasks run, and twice the usual time between its crashes has passed.
 fn present_loop(state: &State, survey: &SlotSurvey, now: Timestamp) -> Option<SlotLoop> {
     let crashes = survey.crash_loop?;
-    let calm = if survey.gap.as_ref().is_some_and(|gap| now >= gap.normal_until) {
-        CRASH_WINDOW
-    } else {
-        limited(state, crashes.last.since(crashes.first)).max(LISTED_MIN)
-    };
+    let usual = limited(state, crashes.last.since(crashes.first)).max(LISTED_MIN);
+    // A gap that begins after the loop has a cause of its own.
+    let lasts = survey
+        .gap
+        .as_ref()
+        .is_some_and(|gap| now >= gap.normal_until && gap.since < crashes.last + usual);
+    let calm = if lasts { CRASH_WINDOW } else { usual };
     (now.since(crashes.last) < calm).then_some(crashes)
 }
 

@@ -185,6 +185,14 @@ fn a_crash_loop_lasts_between_crashes_and_quotes_no_output() {
     assert!(watch.list[0].cause.ends_with("exit code 3"));
     assert!(!format!("{:?}", watch.list).contains("hunter2"));
     assert!(watch.after(20).is_empty());
+    watch.service(1, "shop", |s| {
+        Arc::make_mut(&mut s.spec).mode = ServiceMode::Replicated { replicas: 2 }
+    });
+    watch.task(1, TaskState::Pending, |t| {
+        unplaced(t);
+        t.slot = SlotKey::Replica(2);
+    });
+    assert_eq!(watch.after(5), [K::TasksUnplaced]);
 }
 
 #[test]

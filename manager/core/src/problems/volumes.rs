@@ -82,14 +82,24 @@ fn of_home(state: &State, condition: &VolumeCondition<'_>, awaited: &[&String], 
         .critical_if(true)
         .because(&format!("{word}{}", home.unwrap_or_default()));
     }
-    if is_near(details.used, volume.size) {
+    let is_over = volume.size.0 > 0 && details.used.0 > volume.size.0;
+    if is_over && awaited.contains(&&volume.name) {
+        add(out, state, volume, K::VolumeUnavailable, "is full", INSPECT)
+            .critical_if(true)
+            .because(&format!(
+                "it holds more than its size of {}, so its tasks wait: raise its size, or delete files",
+                volume.size
+            ));
+        out.hidden.insert((K::VolumeNearSize, volume.name.clone()));
+    } else if is_near(details.used, volume.size) {
         add(out, state, volume, K::VolumeNearSize, "is near its size", INSPECT).because(&format!(
             "it uses more than 90 % of {}, and its tasks stop at the limit: raise its size, or delete files",
             volume.size
         ));
     }
     let drill = (state.is_drill() && volume.backup().is_some()).then_some(Cluster::DRILL_ADVICE);
-    if let Some(why) = drill.or(condition.ineffective.first().map(String::as_str)) {
+    let unfit = condition.unfit.first().filter(|_| !volume.upkeep.is_late);
+    if let Some(why) = drill.or(condition.ineffective.first().or(unfit).map(String::as_str)) {
         add(
             out,
             state,
@@ -111,8 +121,10 @@ fn of_copies(state: &State, observed: &Observed<'_>, condition: &VolumeCondition
         let cause = if nodes.len() < wanted {
             nodes.extend(upkeep.leftovers.iter().map(|left| left.node));
             format!("it has {} of {wanted} standbys", upkeep.standbys.len())
+        } else if let Some(why) = condition.unfit.first() {
+            why.clone()
         } else {
-            "a standby lacks more writes than max_loss allows".to_owned()
+            "a standby lacks an image, or more writes than max_loss allows".to_owned()
         };
         add(
             out,

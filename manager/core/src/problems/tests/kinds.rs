@@ -7,11 +7,11 @@ use std::time::Duration;
 use model::job::{JobRun, JobStatus, RunState};
 use model::object::notify::Receiver;
 use model::object::{
-    Access, AccessEntry, AcmeFailure, Activity, Certificate, Follow, Meta, Node, NodeRole, NodeState, Object,
-    Service, SlotKey, Task, UpdateState, UpdateStatus, Volume, WorkKind, WorkOutcome,
+    Access, AccessEntry, AcmeFailure, Activity, Availability, Certificate, Follow, Meta, Node, NodeRole,
+    NodeState, Object, Service, SlotKey, Task, UpdateState, UpdateStatus, Volume, WorkKind, WorkOutcome,
 };
 use model::problem::{ClusterProblem, ProblemKind as K};
-use model::spec::{BackupSpec, Mount, MountKind, Route, ServiceMode};
+use model::spec::{BackupSpec, Mount, MountKind, Route, ServiceMode, ServiceSpec};
 use model::task_state::TaskState::{Failed, Pending, Preparing, Rejected, Running, Shutdown};
 use model::volume_duty::VolumeReport;
 use model::{AccessId, Bytes, Level, NodeId, ServiceId, Timestamp};
@@ -228,6 +228,32 @@ fn each_kind_is_found_with_the_severity_and_the_command_of_the_manual() {
             row.contains(&format!("`{command}`")) && row.contains(problem.severity.as_str()),
             "{problem:?}"
         );
+    }
+}
+
+#[test]
+fn the_problem_of_a_volume_names_its_true_cause() {
+    type Row = (K, &'static str, fn(&mut Watch));
+    #[rustfmt::skip]
+    let rows: [Row; 3] = [
+        (K::VolumeUnavailable, "more than its size", |w| {
+            volume(w, |v, r| (v.size, r.used) = (Bytes(100), Bytes(101)));
+            w.service(1, "shop", mounts);
+            w.task(1, Failed, |t| {
+                let mut service = Service::new(ServiceId(1), Meta::default(), ServiceSpec::default());
+                mounts(&mut service);
+                t.spec = service.spec.task.clone().into();
+                crashed(t);
+            });
+        }),
+        (K::StandbyLate, "drained", |w| { provoke(w, K::StandbyLate); node(w, |n| n.spec.availability = Availability::Drain); }),
+        (K::NodeDown, "service why", |w| { volume(w, |v, _| { backed_up(v); v.home = Some(NodeId(3)); }); w.node(3, NodeState::Down); }),
+    ];
+    for (kind, words, cause) in rows {
+        let mut watch = Watch::new(Level::OURS);
+        cause(&mut watch);
+        assert_eq!(watch.after(5), [kind], "{words}");
+        assert!(watch.list[0].cause.contains(words), "{:?}", watch.list);
     }
 }
 

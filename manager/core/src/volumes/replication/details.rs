@@ -105,6 +105,8 @@ pub(crate) struct VolumeCondition<'a> {
     pub(crate) blockage: Option<&'static str>,
     /// Why its settings do not protect it.
     pub(crate) ineffective: Vec<String>,
+    /// Why standbys could not run the tasks.
+    pub(crate) unfit: Vec<String>,
 }
 
 /// The conditions of the volumes that have replication or a report, and of those in `awaited`. Unlike [`describe`], this does not
@@ -131,7 +133,8 @@ pub(crate) fn conditions<'a>(
             volume,
             details: group.details(volume, reports.is_some()),
             blockage: blockage.filter(|_| !group.users.is_empty()),
-            ineffective: [group.ineffective_settings(volume), group.unfit_standbys(volume)].concat(),
+            ineffective: group.ineffective_settings(volume),
+            unfit: group.unfit_standbys(volume),
         });
     }
     all
