@@ -20,14 +20,14 @@ const rules = { createHTML: (html) => html };
 const policy = trustedTypes?.createPolicy("page", rules) ?? rules;
 
 /**
- * Gives each cell but the first of a row its heading, which a phone shows beside it.
+ * Gives each cell but the first of a row its heading, which a phone shows beside it. A name and its value need none.
  * @param {ParentNode} root
  */
 function labelCells(root) {
   for (const table of root.querySelectorAll("table")) {
     const headings = [...table.querySelectorAll("th")].map((heading) => heading.textContent);
     for (const cell of table.querySelectorAll("td")) {
-      if (cell.cellIndex > 0) cell.setAttribute("data-th", headings[cell.cellIndex] ?? "");
+      if (cell.cellIndex > 0 && headings.length > 2) cell.setAttribute("data-th", headings[cell.cellIndex] ?? "");
     }
   }
 }

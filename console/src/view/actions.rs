@@ -289,7 +289,7 @@ pub(crate) fn of_service(service: &Service, rights: &Rights) -> Markup {
                 @if rights.has(Role::Deploy, service.owner.as_deref()) {
                     @let page = parts::path("services", &service.spec.name);
                     a.button href={ (page) "/change" } { "Change" }
-                    a.button href={ (page) "/remove" } { "Remove" }
+                    a.button.danger href={ (page) "/remove" } { "Remove" }
                 }
             }
         }
@@ -312,7 +312,7 @@ pub(crate) fn of_stack(name: &str, rights: &Rights) -> Markup {
     html! { @if rights.has(Role::Deploy, Some(name)) { .actions {
         a.button href={ (order.page()) "/source" } { "Source" }
         a.button href=(order.path()) { (order.words.label) }
-        a.button href={ (order.page()) "/remove" } { "Remove" }
+        a.button.danger href={ (order.page()) "/remove" } { "Remove" }
     } } }
 }
 

@@ -29,7 +29,7 @@ pub(crate) fn picture(hosts: &[HostWithTasks], nodes: usize) -> Markup {
     html! {
         @if !hosts.is_empty() {
             section.card {
-                header { h2 { "Hosts and their tasks" } (legend(&[(Tone::Good, "running"), (Tone::Busy, "changing"), (Tone::Warn, "not ready")])) }
+                header { h2 { "Hosts and their tasks" } (legend(&[(Tone::Good, "running"), (Tone::Busy, "changing"), (Tone::Warn, "not ready"), (Tone::Bad, "failed or lost")])) }
                 .hosts { @for shown in hosts { (host(shown, has_names)) } }
                 @if nodes > hosts.len() { p { a href="/nodes" { "Show all " (nodes) " nodes" } } }
             }

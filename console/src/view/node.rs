@@ -5,6 +5,7 @@ use client::status::manager_status;
 use maud::{Markup, html};
 use model::Timestamp;
 use model::access::Rights;
+use model::object::NodeState;
 
 use super::actions;
 use super::health::{ListedNode, node_health};
@@ -62,11 +63,12 @@ pub(crate) fn details(listed @ (node, _): &ListedNode, now: Timestamp) -> Markup
         ("Joined", ago(node.meta.created_at, now)),
         ("ID", html! { span.mono { (node.id) } }),
     ];
+    let reported = |text: Markup| html! { @if node.status.state == NodeState::Down { span.muted { "unknown; last report: " (text) } } @else { (text) } };
     let machine = [
         ("CPUs", html! { (host.cpus) }),
         ("Memory", html! { (parts::memory(host.memory.0)) }),
-        ("Disk", html! { (docker::disk(node)) }),
-        ("Networks", html! { (docker::data_plane(node)) }),
+        ("Disk", reported(html! { (docker::disk(node)) })),
+        ("Networks", reported(html! { (docker::data_plane(node)) })),
         ("Platform", html! { (host.platform.os) "/" (host.platform.arch) }),
         ("Version", html! { (host.engine_version) }),
     ];

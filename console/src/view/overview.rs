@@ -52,7 +52,7 @@ pub(crate) fn parts(survey: &ClusterSurvey, answer: &ProblemAnswer, now: Timesta
             "warnings",
             html! { @for warning in &survey.warnings { (notice(Tone::Warn, sentence(warning))) } },
         ),
-        ("figures", figures(survey)),
+        ("figures", figures(survey, answer)),
     ]
 }
 
@@ -104,7 +104,16 @@ fn unsettled(survey: &ClusterSurvey, answer: &ProblemAnswer) -> Vec<Markup> {
     rows
 }
 
-fn figures(survey: &ClusterSurvey) -> Markup {
+fn figures(survey: &ClusterSurvey, answer: &ProblemAnswer) -> Markup {
+    // A crashing service has all its tasks between two crashes.
+    let critical = BTreeSet::from_iter(
+        answer
+            .iter()
+            .flat_map(|reply| &reply.problems)
+            .flat_map(|problem| &problem.affected)
+            .filter(|object| object.is_critical && object.kind == "service")
+            .map(|object| object.name.as_str()),
+    );
     let services = || survey.services.iter();
     let stacks = BTreeSet::from_iter(services().filter_map(|counted| counted.stack.as_ref()));
     let ready = survey
@@ -113,7 +122,9 @@ fn figures(survey: &ClusterSurvey) -> Markup {
         .filter(|listed| node_health(listed).0 != Tone::Bad)
         .count();
     let well = services()
-        .filter(|counted| counted.health().0 >= Tone::Busy)
+        .filter(|counted| {
+            counted.health().0 >= Tone::Busy && !critical.contains(counted.service.spec.name.as_str())
+        })
         .count();
     // A job wants tasks only during a run.
     let lasting = services().filter(|counted| counted.tally.is_none());
@@ -123,11 +134,11 @@ fn figures(survey: &ClusterSurvey) -> Markup {
     html! {
         .figures {
             @if !survey.nodes.is_empty() {
-                a href="/nodes" { span { "Nodes up" } strong { (ready) small { " of " (survey.nodes.len()) } } }
+                a href="/nodes" { span { "Nodes up" } strong.short[ready < survey.nodes.len()] { (ready) small { " of " (survey.nodes.len()) } } }
             }
             a href="/stacks" { span { "Stacks" } strong { (stacks.len()) } }
-            a href="/services" { span { "Services in order" } strong { (well) small { " of " (survey.services.len()) } } }
-            a href="/tasks" { span { "Tasks ready" } strong { (running) small { " of " (wanted) } } }
+            a href="/services" { span { "Services in order" } strong.short[well < survey.services.len()] { (well) small { " of " (survey.services.len()) } } }
+            a href="/tasks" { span { "Tasks ready" } strong.short[running < wanted] { (running) small { " of " (wanted) } } }
         }
     }
 }

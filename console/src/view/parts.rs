@@ -102,8 +102,18 @@ pub(crate) fn table(headings: &[&str], rows: Markup) -> Markup {
 
 /// An amount of memory, rounded for reading, such as `1.2 MiB` or `384 MiB`.
 pub(crate) fn memory(bytes: u64) -> String {
-    let mut text = client::sizes::bytes(bytes, 1024, 2);
-    text.insert(text.find(char::is_alphabetic).unwrap_or(0), ' ');
+    spaced(&client::sizes::bytes(bytes, 1024, 2))
+}
+
+/// Puts a space between each number and its unit, as in `1.2 MB/20 GiB`.
+pub(crate) fn spaced(sizes: &str) -> String {
+    let mut text = String::new();
+    for sign in sizes.chars() {
+        if sign.is_alphabetic() && text.ends_with(|last: char| last.is_ascii_digit()) {
+            text.push(' ');
+        }
+        text.push(sign);
+    }
     text
 }
 

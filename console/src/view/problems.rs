@@ -61,6 +61,7 @@ fn entry(problem: &ClusterProblem, now: Timestamp) -> Markup {
                 @if !problem.cause.is_empty() { p { (sentence(&problem.cause)) } }
                 @if !problem.affected.is_empty() {
                     p.affected {
+                        span { "Affects:" }
                         @for affected in &problem.affected { span { (affected.kind) " " (object(affected)) } }
                         @if problem.omitted > 0 { span { "and " (problem.omitted) " more" } }
                     }

@@ -141,7 +141,7 @@ pub(crate) fn details(title: &str, object: &Object, services: &[CountedService],
 fn content(data: &[u8]) -> Markup {
     match std::str::from_utf8(data) {
         Ok("") => html! { p.muted { "The content is empty, or your role may not read it." } },
-        Ok(text) => html! { pre { (text) } },
+        Ok(text) => html! { pre.file tabindex="0" { (text) } },
         Err(_) => html! { p.muted { (parts::counted(data.len(), "byte")) " that are no text." } },
     }
 }
@@ -173,7 +173,9 @@ pub(crate) fn images(services: &[CountedService], hosts: &HostNames, query: &Pag
         rows,
         lists::nothing_runs("No service uses an image yet"),
     );
-    let nodes = html! { p { @for (id, name) in hosts { a href={ (path("nodes", &id.to_string())) "/images" } { (name) } " " } } };
+    let mut by_name = Vec::from_iter(hosts);
+    by_name.sort_by_key(|&(_, name)| name);
+    let nodes = html! { .actions { @for (id, name) in by_name { a.button href={ (path("nodes", &id.to_string())) "/images" } { (name) } } } };
     page.push((
         "nodes",
         html! { @if !hosts.is_empty() { (card("Images on each node", nodes)) } },
@@ -201,7 +203,7 @@ pub(crate) fn stored_images(
         td.mono.wrap { (cut(&names(image))) }
         td { (digest(&image.id)) }
         td { (ago(Timestamp(image.created_at_ms), now)) }
-        td.num { (client::volumes::size(image.size_bytes)) }
+        td.num { (parts::spaced(&client::volumes::size(image.size_bytes))) }
     } } };
     let (rows, none) = (
         table(&["Image", "ID", "Created", ">Size"], rows),
@@ -224,7 +226,7 @@ pub(crate) fn source(stack: &str, source: &StackSource, is_changed: bool) -> Mar
             @if is_changed { (parts::notice(Tone::Warn, "Commands have changed the services since these files were deployed.")) }
             p.muted { "These files are from " (source.place()) "." }
         }
-        @for (name, text) in &source.files { (card(name, html! { pre { (text) } })) }
+        @for (name, text) in &source.files { (card(name, html! { pre.file tabindex="0" { (text) } })) }
         @if !source.variables.is_empty() { (card("Variables", parts::labels(source.variables.iter()))) }
         @if !source.omitted.is_empty() { p.muted { "Left out, because they hold secrets: " (cut(&source.omitted.join(", "))) "." } }
     }

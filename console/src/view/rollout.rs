@@ -42,7 +42,12 @@ pub(crate) fn card(
     {
         return html! {};
     }
-    let ((tone, word), slots) = (rollout_health(update.state), slots(service, tasks));
+    let (tone, word) = if update.state == UpdateState::Completed && !update.failed_slots.is_empty() {
+        (Tone::Warn, "Ended with failures")
+    } else {
+        rollout_health(update.state)
+    };
+    let slots = slots(service, tasks);
     let done = slots.iter().filter(|(_, (tone, _))| *tone == Tone::Good).count();
     let earlier = service
         .history
@@ -61,7 +66,7 @@ pub(crate) fn card(
             @if let Some(changes) = changes.filter(|changes| !changes.is_empty()) { p.mono.wrap { (cut(&changes)) } }
             @if !update.verdict.is_empty() { (notice(tone, html! { strong { "Verdict: " } (sentence(&update.verdict)) })) }
             @if update.state == UpdateState::Canary {
-                (notice(tone, html! { strong { @if service.is_judged() { "Evidence: " } @else { "Canary: " } } (sentence(&update.message)) }))
+                (notice(tone, html! { @if service.is_judged() { strong { "Evidence: " } } (sentence(&update.message)) }))
             } @else if update.verdict.is_empty() || !update.message.contains(&update.verdict) {
                 p { (sentence(&update.message)) }
             }

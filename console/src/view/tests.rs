@@ -106,7 +106,7 @@ fn pages_show_the_problems_that_the_daemon_lists() {
             kind: kind.into(),
             name: name.into(),
             stack: stack.into(),
-            is_critical: false,
+            is_critical: true,
         });
     let lost = ClusterProblem {
         cause: "<b>".into(),
@@ -117,6 +117,7 @@ fn pages_show_the_problems_that_the_daemon_lists() {
         problems: vec![lost],
         ..Default::default()
     });
+    assert!(overview(1, &answer).contains(r#"in order</span><strong class="short">0<"#));
     let page = overview(0, &answer);
     for text in ["1 problem", "/nodes/h2", "/services/web", "&lt;b&gt;"] {
         assert_eq!(page.matches(text).count(), 1, "{text}: {page}");
@@ -216,7 +217,10 @@ fn a_volume_shows_its_copies_its_work_and_what_has_failed() {
     };
     let has = |page: &str, texts: &[&str]| assert!(texts.iter().all(|text| page.contains(text)), "{page}");
     let (list, overview) = pages(details.clone());
-    has(&list, &["1.2MB", "h3, 12s behind", "5 hours ago", "backup never"]);
+    has(
+        &list,
+        &["1.2 MB", "h3, 12s behind", "5 hours ago", "backup never"],
+    );
     has(&overview, &["No problems"]);
     let (list, overview) = pages(VolumeDetails {
         is_late: true,
@@ -238,6 +242,17 @@ fn a_volume_shows_its_copies_its_work_and_what_has_failed() {
         &["copying to h2", r#"max="9" value="3""#, "no &lt;bucket&gt;"],
     );
     has(&overview, &["Moving"]);
+    assert_eq!(pages(VolumeDetails::default()).0.matches(">none<").count(), 2);
+}
+
+#[test]
+fn a_rollout_with_failed_slots_is_no_success() {
+    let mut web = service("web", 0, 1, Some(UpdateState::Completed)).service;
+    let update = Arc::make_mut(&mut web).update.as_mut().unwrap();
+    (update.completed_at, update.failed_slots) = (Some(NOW), vec![SlotKey::Replica(1)]);
+    let rights = Visit::with_grants(&["admin"]).rights;
+    let card = rollout::card(&web, &[], &HostNames::new(), None, &rights, NOW).0;
+    assert!(card.contains("Ended with failures"), "{card}");
 }
 
 #[test]
@@ -378,4 +393,19 @@ fn a_query_that_cannot_be_read_has_defaults_and_every_page_leads_back() {
     assert!(links("page=3").contains("401–401 of 401") && !links("page=3").contains("Next"));
     assert!(links("page=4294967295").contains("?page=3"));
     assert_eq!(pager(&PageQuery::default(), PAGE_ROWS).0, "");
+}
+
+#[test]
+fn the_disk_and_the_networks_of_a_lost_node_are_unknown() {
+    let mut lost = model::object::Node {
+        id: model::NodeId(1),
+        meta: Meta::default(),
+        spec: Default::default(),
+        description: Default::default(),
+        status: Default::default(),
+        identity: Default::default(),
+    };
+    lost.status.state = model::object::NodeState::Down;
+    let page = node::details(&(Arc::new(lost), None), NOW).0;
+    assert_eq!(page.matches("unknown; last report").count(), 2, "{page}");
 }

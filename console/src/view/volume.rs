@@ -12,8 +12,8 @@ use proto::control::{ClusterVolume, VolumeDetails, VolumeHistoryReply};
 use proto::types::{SavedKind, WorkKind};
 
 use super::paging::{PageQuery, pager};
-use super::parts::{self, Tone, ago, badge, card, cut, facts, link, notice, path, sentence, table};
-use super::volumes::{activity, home, state};
+use super::parts::{self, Tone, ago, badge, card, cut, facts, link, notice, path, sentence, spaced, table};
+use super::volumes::{activity, home, protection, state};
 
 /// Maximum number of links in one cell. More would hide the page.
 const LINKS_MAX: usize = 50;
@@ -21,8 +21,8 @@ const LINKS_MAX: usize = 50;
 /// Links to objects of one section.
 pub(crate) fn links(section: &str, names: &[String]) -> Markup {
     html! {
-        @for name in names.iter().take(LINKS_MAX) { (link(section, name)) " " }
-        @if names.len() > LINKS_MAX { "and " (names.len() - LINKS_MAX) " more" }
+        @for (index, name) in names.iter().take(LINKS_MAX).enumerate() { @if index > 0 { ", " } (link(section, name)) }
+        @if names.len() > LINKS_MAX { " and " (names.len() - LINKS_MAX) " more" }
     }
 }
 
@@ -80,8 +80,8 @@ pub(crate) fn work(volumes: Vec<ClusterVolume>, number: u64) -> Markup {
                 (sentence(&step)) ". The work goes on if you leave this page."
                 @for progress in volumes.iter().filter_map(|volume| volume.details.as_ref()?.progress.as_ref()) {
                     div {
-                        (sentence(&progress.activity)) ": " (words::size(progress.done))
-                        @if progress.total > 0 { " of " (words::size(progress.total)) " " progress max=(progress.total) value=(progress.done) aria-label="Progress" {} }
+                        (sentence(&progress.activity)) ": " (spaced(&words::size(progress.done)))
+                        @if progress.total > 0 { " of " (spaced(&words::size(progress.total))) " " progress max=(progress.total) value=(progress.done) aria-label="Progress" {} }
                     }
                 }
             },
@@ -133,14 +133,14 @@ pub(crate) fn overview(volume: &ClusterVolume, now: Timestamp) -> Markup {
         ("State", html! { (state(volume)) (activity(volume)) }),
         ("Scope", html! { (volume.scope) }),
         ("Home", home(volume)),
-        ("Size", html! { (words::usage(volume)) }),
+        ("Size", html! { (spaced(&words::usage(volume))) }),
         ("Stack", links("stacks", stack(volume).as_slice())),
         ("Services", links("services", &volume.services)),
         ("Moves with", links("volumes", &details.group)),
         ("Other files on", html! { (cut(&volume.copies.join(", "))) }),
     ];
     let safety = [
-        ("Standbys", html! { (cut(&words::standbys(volume))) }),
+        ("Standbys", protection(volume, words::standbys)),
         (
             "Last backup",
             html! { @if details.has_backups { (words::backup(volume)) div.muted { (sentence(&details.backup_error)) } } @else { "no backups are set up" } },
@@ -193,7 +193,7 @@ pub(crate) fn history(
         td.mono { (cut(&saved.id)) }
         td { (words::saved_kind(saved.kind())) }
         td { (ago(Timestamp(saved.at_ms), now)) }
-        td.num { (words::size(saved.bytes)) }
+        td.num { (spaced(&words::size(saved.bytes))) }
         td { @if saved.kind() == SavedKind::Backup { (format!("restic {:.8}", saved.restic_id)) } @else { (saved.node) } }
         td.wrap { (cut(&saved.note)) }
         td.num { @if may_restore {
@@ -210,6 +210,7 @@ pub(crate) fn history(
         } @else if history.problems.is_empty() {
             section.card { (parts::empty("No snapshots or backups yet", parts::command(&format!("rswarm volume snapshot {}", super::actions::quoted(&volume.name))))) }
         }
+        @if volume.details.as_ref().is_some_and(|details| !details.has_backups) { p.muted { "No backups are set up for this volume." } }
         @if !history.repository.is_empty() { p.muted { "Repository: " code { (history.repository) } } }
     }
 }
@@ -220,9 +221,9 @@ pub(crate) fn of_owner(volumes: &[ClusterVolume]) -> Markup {
         td { (link("volumes", &volume.name)) }
         td.wrap { (state(volume)) (activity(volume)) }
         td { (home(volume)) }
-        td.num { (words::usage(volume)) }
-        td.wrap { (cut(&words::standbys(volume))) }
-        td { (words::backup(volume)) }
+        td.num { (spaced(&words::usage(volume))) }
+        td { (protection(volume, words::standbys)) }
+        td { (protection(volume, words::backup)) }
     } } };
     let content = html! {
         (table(&["Volume", "State", "Home", ">Size", "Standbys", "Last backup"], rows))

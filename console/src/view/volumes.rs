@@ -4,7 +4,7 @@ use client::volumes::{backup, proven, standbys, usage, work};
 use maud::{Markup, html};
 use proto::control::ClusterVolume;
 
-use super::parts::{Tone, badge, cut, link, path, table, with_code};
+use super::parts::{Tone, badge, cut, link, path, spaced, table, with_code};
 
 /// The work in progress with its bar, and the problems that the nodes report.
 pub(super) fn activity(volume: &ClusterVolume) -> Markup {
@@ -26,6 +26,12 @@ pub(super) fn activity(volume: &ClusterVolume) -> Markup {
 /// The link to the home of a volume; empty if it has none.
 pub(super) fn home(volume: &ClusterVolume) -> Markup {
     html! { @if !volume.home_id.is_empty() { a href=(path("nodes", &volume.home_id)) { (volume.home) } } }
+}
+
+/// The standbys or the last backup of a volume. An empty cell would hide that it has none.
+pub(super) fn protection(volume: &ClusterVolume, words: fn(&ClusterVolume) -> String) -> Markup {
+    let text = words(volume);
+    html! { @if text.is_empty() && volume.details.is_some() { span.muted { "none" } } @else { (cut(&text)) } }
 }
 
 /// The state of a volume.
@@ -52,9 +58,9 @@ pub(crate) fn list(volumes: &[ClusterVolume]) -> Markup {
                 td { (link("volumes", &volume.name)) }
                 td.wrap { (state(volume)) (activity(volume)) }
                 td { (home(volume)) @if volume.home_id.is_empty() { span.muted { "scope " (volume.scope) } } }
-                td.num { (usage(volume)) }
-                td { (cut(&standbys(volume))) }
-                td.wrap[!error.is_empty()] { (backup(volume)) @if !error.is_empty() { div.muted { (with_code(&cut(error))) } } }
+                td.num { (spaced(&usage(volume))) }
+                td { (protection(volume, standbys)) }
+                td.wrap[!error.is_empty()] { (protection(volume, backup)) @if !error.is_empty() { div.muted { (with_code(&cut(error))) } } }
                 td.wrap { (cut(&proven(volume))) }
                 td.wrap { @for service in &volume.services { (link("services", service)) " " } }
             }
