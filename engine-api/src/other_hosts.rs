@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::http::Method;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
+use model::object::NodeState;
 use proto::host::{ContainerRequest, ExecRequest, ListVolumesRequest};
 use tonic::{Code, Status};
 
@@ -20,7 +21,7 @@ const AT_ONCE: usize = 32;
 /// The name of a node, and its answer.
 type HostAnswers<T> = stream::BoxStream<'static, (String, Result<T, Status>)>;
 
-/// Makes a call to each other node that is up; with `needs_task`, only to those that have a task of the user.
+/// Makes a call to each other node that is not down; with `needs_task`, only to those that have a task of the user.
 pub(crate) async fn ask<T: Send + 'static>(
     daemon: &Daemon,
     needs_task: bool,
@@ -28,7 +29,8 @@ pub(crate) async fn ask<T: Send + 'static>(
 ) -> Result<HostAnswers<T>, ApiError> {
     let own = daemon.info().await?.node_id;
     let mut nodes = daemon.nodes(&[]).await?;
-    nodes.retain(|(node, _)| !node.status.is_away() && node.id.to_string() != own);
+    // The tasks of a disconnected node still run, so an answer must not hide them.
+    nodes.retain(|(node, _)| node.status.state != NodeState::Down && node.id.to_string() != own);
     if needs_task {
         let tasks = daemon.tasks(&[]).await?;
         let used = BTreeSet::from_iter(tasks.iter().filter_map(|task| task.node));
@@ -56,8 +58,8 @@ fn object_of<'a>(method: &Method, path: &'a str) -> Option<(&'static str, &'a st
     match Vec::from_iter(path.split('/').skip(1))[..] {
         ["containers", name, _] => Some(("container", name)),
         ["exec", id, _] => Some(("exec", id)),
-        // Several nodes can have a volume of one name, so a removal must not choose among them.
-        ["volumes", name] if *method == Method::GET => Some(("volume", name)),
+        ["containers", name] if *method == Method::DELETE => Some(("container", name)),
+        ["volumes", name] if *method != Method::POST => Some(("volume", name)),
         _ => None,
     }
 }
@@ -100,6 +102,13 @@ pub(crate) async fn holder(daemon: &Daemon, method: &Method, path: &str) -> Resu
     let mut failure = None;
     while let Some((node, answer)) = answers.next().await {
         match answer {
+            // Several nodes can have a volume of one name, so a removal must not choose among them.
+            Ok(_) if kind == "volume" && *method == Method::DELETE => {
+                let text = format!(
+                    "cannot remove volume {name}: it is on node {node}: use `rswarm volume rm --cluster {name}`"
+                );
+                return Err(Status::failed_precondition(text).into());
+            }
             Ok(there) => return Ok(Some(there)),
             Err(status) if status.code() == Code::NotFound => {}
             Err(status) if status.code() == Code::Unavailable => failure = Some(unanswered(&node, &status)),
@@ -119,7 +128,9 @@ mod tests {
             (Method::POST, "/containers/a/exec", Some(("container", "a"))),
             (Method::POST, "/exec/a/start", Some(("exec", "a"))),
             (Method::GET, "/volumes/a", Some(("volume", "a"))),
-            (Method::DELETE, "/volumes/a", None),
+            (Method::DELETE, "/volumes/a", Some(("volume", "a"))),
+            (Method::DELETE, "/containers/a", Some(("container", "a"))),
+            (Method::POST, "/volumes/prune", None),
             (Method::GET, "/containers/json", None),
         ] {
             assert_eq!(object_of(&method, path), wanted, "{path}");
