@@ -1,18 +1,22 @@
 //! Registries, logins and platforms of images.
 
+use std::time::Duration;
+
 use model::Level;
 use model::spec::{ImageId, ImageRef, STACK_LABEL, SecretSpec, ServiceSpec};
 use prost::Message;
 use proto::control::{CreateRequest, Spec, spec};
-use proto::host::{RegistryAuth, ResolveImageReply, ResolveImageRequest};
+use proto::host::{CheckLoginRequest, RegistryAuth, ResolveImageReply, ResolveImageRequest};
 use proto::types::Kind;
 use serde_json::Value;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use crate::calls::{CallError, Client};
 
 /// The registry of image names without a registry.
 pub const HUB: &str = "docker.io";
+/// Time limit for the check of a login. A deploy must work while the registry is silent.
+const LOGIN_CHECK_LIMIT: Duration = Duration::from_secs(5);
 
 /// Returns the registry in a name or an address, as `host[:port]`. All names of Docker Hub become `docker.io`.
 pub fn registry(text: &str) -> String {
@@ -100,7 +104,11 @@ pub async fn resolve<E: CallError>(
     // the digest for this name.
     let key = ImageRef::parse(image).key();
     let services = client.services(&[]).await?;
-    let same = services.iter().map(|(service, ..)| &service.spec).find(|spec| {
+    let present = services.iter().map(|(service, ..)| &service.spec);
+    let previous = services
+        .iter()
+        .filter_map(|(service, ..)| service.previous_spec.as_ref());
+    let same = present.chain(previous).find(|spec| {
         let parts = ImageRef::parse(&spec.task.container.image);
         parts.digest.is_some() && parts.key() == key
     });
@@ -150,6 +158,23 @@ pub async fn share_login<E: CallError>(
     // The data of a secret never changes, so only the same login is accepted here. Nodes that fetch an image now keep it.
     if client.update(secret.name.clone(), 0, wanted()).await.is_ok() {
         return Ok(());
+    }
+    let request = CheckLoginRequest {
+        registry: image.registry().into(),
+        auth: Some(login.clone()),
+    };
+    let mut host = client.host();
+    // A bearer token can be valid for one repository alone, so the check says nothing about it.
+    if login.registry_token.is_empty()
+        && let Ok(Err(status)) = tokio::time::timeout(LOGIN_CHECK_LIMIT, host.check_login(request)).await
+        && status.code() == Code::Unauthenticated
+    {
+        let text = format!(
+            "cannot replace the login in the secret {}: {}. Log in again, or leave out --with-registry-auth",
+            secret.name,
+            status.message()
+        );
+        return Err(Status::failed_precondition(text).into());
     }
     client.remove(Kind::Secret, secret.name.clone(), false).await?;
     client.create(wanted()).await.map(drop)

@@ -72,6 +72,8 @@ pub(crate) fn deploying_does_not_give_root(bed: &Bed) -> Outcome {
             ),
             "a login that may pull the image",
         )?;
+        let mistyped = format!("DOCKER_CONFIG=$PWD/wrong {deploy}");
+        laptop.refused(&with_file("", &mistyped), "cannot replace the login")?;
     }
 
     bed.ok(2, "policy quota shop --tasks 1")?;

@@ -68,6 +68,13 @@ pub fn image_questions(
             continue;
         }
         for asked in to_confirm(state, stack, image, held)? {
+            // The history may have the same image with a tag, where the request has its ID.
+            let digest = ImageRef::parse(&asked).digest;
+            let is_same =
+                |old: &str| ImageRef::parse(old).digest == digest && repository(old) == repository(&asked);
+            if digest.is_some() && has_run(state, stack, &is_same) {
+                continue;
+            }
             let (login, stack) = (login_of(state, stack, image), stack.map(str::to_owned));
             questions.insert(ImageQuestion {
                 image: asked,
@@ -203,12 +210,13 @@ mod tests {
         held.report(NodeId(1), images.into()).unwrap();
         sim.allow("shop", vec![S::Image.with("open.test/*")]);
         let mut shop = stack("shop");
-        for image in ["company.test/old:1", "company.test/old:2"] {
-            shop.services[0].task.container.image = image.into();
+        for image in ["ran.test/a:1@#9", "company.test/old:1", "company.test/old:2"] {
+            shop.services[0].task.container.image = full(image);
             assert_eq!(sim.deploy_as("admin", &shop), "");
         }
         for (image, wanted) in [
             ("built:1", ""),
+            ("ran.test/a@#9", ""),
             ("built:1@#2", ""),
             ("new.test/a:1", ""),
             ("nginx:1@#0", ""),
