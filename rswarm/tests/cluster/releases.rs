@@ -171,6 +171,7 @@ impl Upgrade<'_> {
         self.type_with(Path::new(NEW));
         for number in 1..=2 {
             bed.refused(number, "swarm update --level newest", "does not know level")?;
+            bed.refused(number, "notify create chat http://192.0.2.100", "E_LEVEL")?;
             if self.level < 5 {
                 bed.refused(number, "volume ls --cluster", "E_LEVEL")?;
                 bed.refused(number, "route ls", "E_LEVEL")?;
