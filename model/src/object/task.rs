@@ -244,6 +244,7 @@ pub enum Activity {
     /// A hook runs.
     Hook,
     /// The task accepts no connections. The message contains the reason.
+    /// For a task that has ended: its node has stopped it as unhealthy, and the error contains the reason.
     NotReady,
     /// The task is prepared, and waits for services on which it depends.
     Waiting,

@@ -662,6 +662,11 @@ impl Worker {
             // The program did not end by itself, even if its exit code is 0.
             (self.local.stopped_by_us, self.unhealthy) = (true, Some(CUT_OFF.into()));
         }
+        let activity = if self.unhealthy.is_some() {
+            Activity::NotReady
+        } else {
+            Activity::Other
+        };
         let reason = self.unhealthy.take().or_else(|| {
             oom.then(|| {
                 format!(
@@ -681,7 +686,7 @@ impl Worker {
             Some(problem) => format!("finished; pre_stop: {problem}"),
             None => "finished".into(),
         };
-        self.set_activity(Activity::Other, finished);
+        self.set_activity(activity, finished);
     }
 
     async fn release(&mut self) {

@@ -86,13 +86,22 @@ pub(super) fn find(
 fn present_loop(state: &State, survey: &SlotSurvey, now: Timestamp) -> Option<SlotLoop> {
     let crashes = survey.crash_loop?;
     let usual = limited(state, crashes.last.since(crashes.first)).max(LISTED_MIN);
-    // A gap that begins after the loop has a cause of its own.
+    // A gap that begins after the loop, or lacks a node, has a cause of its own.
     let lasts = survey
         .gap
         .as_ref()
-        .is_some_and(|gap| now >= gap.normal_until && gap.since < crashes.last + usual);
+        .is_some_and(|gap| !gap.is_unplaced && now >= gap.normal_until && gap.since < crashes.last + usual);
     let calm = if lasts { CRASH_WINDOW } else { usual };
     (now.since(crashes.last) < calm).then_some(crashes)
+}
+
+/// The command that shows why the last task has failed.
+fn failure_command(survey: &SlotSurvey, name: &str) -> String {
+    if survey.is_failure_unlogged {
+        format!("rswarm service ps --no-trunc {name}")
+    } else {
+        format!("rswarm service logs --tail 50 {name}")
+    }
 }
 
 fn of_job(
@@ -113,7 +122,7 @@ fn of_job(
             K::JobFailed,
             service_object(service),
             format!("Job {name} has failed"),
-            format!("rswarm service logs {name}"),
+            failure_command(survey, name),
         )
         .because(&survey.last_failure)
         .since(run.ended_at.unwrap_or(run.started_at));
@@ -123,7 +132,7 @@ fn of_job(
             K::CrashLoop,
             service_object(service),
             summary,
-            format!("rswarm service logs {name}"),
+            failure_command(survey, name),
         )
         .because(&survey.last_failure)
         .since(crashes.first);
@@ -133,6 +142,7 @@ fn of_job(
         .as_ref()
         .filter(|gap| gap.is_unplaced && now >= gap.normal_until);
     if gap.is_some() || !survey.lost_on.is_empty() {
+        out.hidden.insert((K::CrashLoop, name.clone()));
         let summary = format!("Job {name} waits for a node");
         let raw = out.add(
             K::TasksUnplaced,
@@ -193,7 +203,7 @@ fn of_tasks(
             K::CrashLoop,
             service_object(service),
             summary,
-            format!("rswarm service logs --tail 50 {name}"),
+            failure_command(survey, name),
         )
         .critical_if(ready == 0 || (survey.looping >= wanted && span < FAST_LOOP))
         .because(&format!(
@@ -223,6 +233,10 @@ fn of_tasks(
     let is_short = is_worst || (gap.is_some() && rollout.is_some());
     for (kind, lasts) in [
         (K::ServiceDown, is_worst),
+        (
+            K::CrashLoop,
+            ready == 0 || (survey.crash_loop.is_some() && (has_lost || gap.is_some())),
+        ),
         (K::ServiceLacksTasks, is_short),
         (K::TasksUnplaced, is_short),
         (K::RolloutFailed, rollout.is_some()),

@@ -47,6 +47,8 @@ pub(super) struct SlotSurvey {
     pub(super) unserved_at: Option<Timestamp>,
     /// How the last task has failed.
     pub(super) last_failure: String,
+    /// Whether that task did not start, or its node stopped it. Then its log lacks the reason.
+    pub(super) is_failure_unlogged: bool,
     /// The last crashes of each slot. The history of tasks may be too short for them.
     crashes: BTreeMap<SlotKey, BTreeSet<Timestamp>>,
     /// The spec and the user's start to which the crashes belong.
@@ -105,6 +107,8 @@ impl SlotSurvey {
         tasks.retain(|t| t.desired != DesiredState::Remove && !service.is_of_earlier_start(t));
         let failed = tasks.iter().filter(|t| has_failed(t)).max_by_key(|t| t.over_at());
         self.last_failure = failed.map(|task| ending(task)).unwrap_or_default();
+        self.is_failure_unlogged =
+            failed.is_some_and(|t| !t.has_started() || t.status.activity == Activity::NotReady);
         let (mut lacking, mut done) = (0, 0);
         for slot in tasks.chunk_by_mut(|a, b| a.slot == b.slot) {
             slot.sort_by_key(|t| (t.meta.created_at, t.is_live(), t.id));
@@ -256,6 +260,7 @@ fn ending(task: &Task) -> String {
     let (name, container) = (task.name(), task.status.container.as_ref());
     match container.and_then(|c| c.exit_code) {
         _ if container.is_some_and(|c| c.oom_killed) => format!("{name} ran out of memory"),
+        Some(_) if task.status.activity == Activity::NotReady => format!("{name} was stopped as unhealthy"),
         Some(code) => format!("{name} ended with exit code {code}"),
         None if task.status.state == TaskState::Rejected => match task.status.activity {
             Activity::Fetching => format!("{name}: {}", task.status.error),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use model::ids::IdSource;
 use model::object::{
-    ContainerStatus, Meta, Node, NodeState, NodeStatus, Object, Service, SlotKey, Task, Volume,
+    Activity, ContainerStatus, Meta, Node, NodeState, NodeStatus, Object, Service, SlotKey, Task, Volume,
 };
 use model::problem::{ClusterProblem, ProblemKind as K, Severity};
 use model::spec::{ServiceMode, ServiceSpec, VolumeScope};
@@ -193,6 +193,40 @@ fn a_crash_loop_lasts_between_crashes_and_quotes_no_output() {
         t.slot = SlotKey::Replica(2);
     });
     assert_eq!(watch.after(5), [K::TasksUnplaced]);
+}
+
+/// A leader with an open crash loop.
+fn looping(crash: fn(&mut Task)) -> Watch {
+    let mut watch = Watch::new(Level::OURS);
+    watch.service(1, "shop", |_| ());
+    (0..3).for_each(|_| {
+        watch.after(10);
+        watch.task(1, TaskState::Failed, crash);
+    });
+    assert_eq!([watch.open_after(1), watch.open_after(60)], [0, 1]);
+    watch
+}
+
+#[test]
+fn a_crash_loop_does_not_end_for_lack_of_a_node() {
+    let (mut lost, mut drained) = (looping(crashed), looping(crashed));
+    lost.task(1, TaskState::Preparing, |_| ());
+    lost.node(2, NodeState::Down);
+    drained.task(1, TaskState::Pending, unplaced);
+    for (mut watch, listed) in [(lost, K::NodeDown), (drained, K::ServiceDown)] {
+        assert_eq!([watch.after(200), watch.after(200)], [[listed], [listed]]);
+        assert!(watch.state.problems().any(|p| p.kind == K::CrashLoop));
+    }
+}
+
+#[test]
+fn an_unhealthy_task_is_not_explained_by_its_exit_code_or_log() {
+    let watch = looping(|task| {
+        crashed(task);
+        task.status.activity = Activity::NotReady;
+    });
+    assert!(watch.list[0].cause.ends_with("was stopped as unhealthy"));
+    assert_eq!(watch.list[0].command, "rswarm service ps --no-trunc shop_web");
 }
 
 #[test]
