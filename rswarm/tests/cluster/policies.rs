@@ -59,6 +59,9 @@ pub(crate) fn deploying_does_not_give_root(bed: &Bed) -> Outcome {
     laptop.ok(&with_file("", &format!("{ci} stack diff shop")), "")?;
     if let Some(Registry { address, .. }) = &registry {
         contains(&bed.ok(1, "secret ls")?, "shop_registry-login.")?;
+        laptop.ok(&with_file("", &deploy), "")?;
+        let refusals = bed.ok(1, "audit --refused")?;
+        equal(&refusals, refusals.contains("secret update"), false)?;
         laptop.refused(
             &with_file("", &format!("{blog} stack deploy blog")),
             "allow blog --image",

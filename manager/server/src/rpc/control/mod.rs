@@ -268,7 +268,13 @@ impl Control for ControlRpc {
             } else {
                 Role::Deploy
             };
-            let reference = &sight.target(kind, &reference, role)?;
+            // A user does not see the registry login of the own stack, but may renew it.
+            let reference = &if kind == Kind::Secret && access::is_own_name(state, &rights, kind, &reference)
+            {
+                reference.clone()
+            } else {
+                sight.target(kind, &reference, role)?
+            };
             match &spec {
                 ObjectSpec::Service(spec) => {
                     if let Some(spec) = shown::with_hidden_values(sight, reference, spec)? {
