@@ -270,3 +270,39 @@ fn only_other_images_in_another_folder_are_another_project() {
         assert_eq!(seen, wanted, "{line}");
     }
 }
+
+#[test]
+fn a_fresh_copy_is_recorded_only_if_the_stack_writes_in_it() {
+    for (service, wanted) in [("db=pg=./d", "y"), ("db=pg=rows", "x")] {
+        let mut sim = Sim::new(2);
+        for id in ["x", "y"] {
+            run(&mut sim, &format!("up 1 /a/shop {id} {service}")).unwrap();
+        }
+        assert_eq!(record(&sim).source().unwrap().folder_id, wanted);
+    }
+}
+
+#[test]
+fn a_deploy_warns_once_if_it_replaces_an_edit() {
+    let mut sim = Sim::new(2);
+    for (image, is_edited, warns) in [
+        ("a", true, false),
+        ("b", true, false),
+        ("c", false, true),
+        ("d", false, false),
+        ("e", true, false),
+        ("e", false, false),
+        ("f", false, false),
+    ] {
+        let mut stack = project(&format!("1 /a/shop x web={image}"));
+        Arc::make_mut(stack.source.as_mut().unwrap()).is_edited = is_edited;
+        let admitted = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).unwrap();
+        let said = admitted.warnings.concat();
+        assert_eq!(
+            [said.contains("console"), said.contains("--revision 2 ")],
+            [warns; 2],
+            "{image}"
+        );
+        sim.admit(Ok(admitted));
+    }
+}

@@ -306,6 +306,11 @@ impl<'a> StackUpdate<'a> {
             self.prune_objects(&namespace, &external, prune);
         }
         if self.state.level() >= Level::SOURCES && !keeps_source {
+            self.warnings.extend(super::stack_origin::replaced_edit(
+                self.state,
+                &namespace,
+                stack.source.as_deref(),
+            ));
             self.scratch.occasion.source = stack.source.filter(|source| source.bytes() <= STACK_SOURCE_BYTES);
             self.scratch.occasion.changes_origin = stack.changes_origin;
         }

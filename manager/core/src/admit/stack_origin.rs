@@ -149,6 +149,15 @@ pub(super) fn keep_data_origin(state: &State, stack: &mut StackSpec) {
     });
 }
 
+/// The warning for a deploy whose files differ from those that the console has edited.
+pub(super) fn replaced_edit(state: &State, name: &str, new: Option<&StackSource>) -> Option<String> {
+    let (record, new) = (state.stack(name)?, new?);
+    let old = record.source()?;
+    let number = record.history.iter().rfind(|r| r.source.is_some())?.number;
+    (old.is_edited && !new.is_edited && !old.has_texts_of(new)).then(|| format!(
+"stack {name} was edited in the console, and these files replace the edit: `rswarm stack source --revision {number} {name}` shows the edited files"))
+}
+
 /// Checks that a `down` in the folder of `project` may remove the stack `name`.
 ///
 /// # Errors

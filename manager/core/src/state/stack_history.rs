@@ -4,6 +4,7 @@
 //! deploys. The log entry only names the changed objects: [`remembering`] takes their old versions from the state.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use model::fields::EncodedSize;
@@ -129,7 +130,10 @@ pub(super) fn next(
     let is_reworded = new_source.as_ref().is_some_and(|new| {
         occasion.changes_origin
             || known.is_none_or(|old| {
-                !old.has_texts_of(new) || (new.commit().is_some() && !old.has_place_of(new))
+                !old.has_texts_of(new)
+                    || (new.commit().is_some() && !old.has_place_of(new))
+                    || (old.is_edited && !new.is_edited)
+                    || replaces_data_folder(after, name, old, new)
             })
     });
     let is_same = first.is_none() && !prunes_more && (reading == stack.reading() || !after.has_stack(name));
@@ -178,6 +182,22 @@ pub(super) fn next(
     });
     stack.oldest = stack.oldest.max(number - newer.count() as u64);
     Some(stack)
+}
+
+/// Whether a fresh copy has replaced a folder in which the stack writes. The next `up` finds the data by the id of that copy.
+fn replaces_data_folder(state: &State, name: &str, old: &StackSource, new: &StackSource) -> bool {
+    let writes_inside = |object: Object| {
+        let Object::Service(service) = object else {
+            return false;
+        };
+        let mounts = &service.spec.task.container.mounts;
+        mounts.iter().any(|m| {
+            !m.read_only
+                && m.node_path()
+                    .is_some_and(|path| Path::new(&path).starts_with(&new.folder))
+        })
+    };
+    old.folder_id != new.folder_id && old.has_place_of(new) && state.stack_objects(name).any(writes_inside)
 }
 
 /// The first revision of a stack that had objects before it had a record.
