@@ -95,6 +95,7 @@ fn completed(sight: Sight<'_>, object: &Object, mut wire: types::Object) -> type
     {
         // The last report of the task is old. Clients of all releases know this state for it.
         status.state = TaskState::Orphaned.number();
+        status.at_ms = task.meta.updated_at.0;
         status.error =
             "its node is down; the task goes on if the node returns before a replacement starts".into();
     }
@@ -176,6 +177,21 @@ mod tests {
     use model::object::Task;
 
     use super::*;
+
+    #[test]
+    fn a_task_is_orphaned_since_its_loss_was_written() {
+        let mut task = Task {
+            loss: TaskLoss::Unreachable,
+            ..Task::default()
+        };
+        task.meta.updated_at = model::Timestamp(7);
+        let (state, rights) = (State::new(), Rights::everywhere(Role::Admin));
+        let shown = for_user(Sight::new(&state, &rights), &Object::Task(Arc::new(task)));
+        let Some(Wire::Task(task)) = shown.object else {
+            panic!("no task")
+        };
+        assert_eq!(task.status.unwrap().at_ms, 7);
+    }
 
     #[test]
     fn a_reply_has_a_bound_and_room_for_all_tasks_that_share_their_spec() {
