@@ -85,7 +85,7 @@ pub(super) struct Which {
     /// Show logs since a time: 2024-05-01T12:00:00Z (a time without a zone is UTC), 10m (ten minutes ago), or seconds since 1970
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     since: Option<u64>,
-    /// Show logs before a time, written as for --since: a time without a zone is UTC, and -10m is in ten minutes
+    /// Show logs up to and including a time, written as for --since: a time without a zone is UTC, and -10m is in ten minutes
     #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
     until: Option<u64>,
     /// Show only lines that match a regular expression, such as 'status=5..'; --tail counts these lines

@@ -321,9 +321,11 @@ impl LogStreamPlan {
                 .get(id)
                 .map_or_else(|| id.to_string(), |t| t.name.clone())
         };
-        let mut names: Vec<String> = tasks.iter().take(NAMED_MAX).map(name).collect();
-        if tasks.len() > NAMED_MAX {
-            names.push(format!("{} more", tasks.len() - NAMED_MAX));
+        // The tasks of one slot have the same name.
+        let all = BTreeSet::from_iter(tasks.iter().map(name));
+        let mut names = Vec::from_iter(all.iter().take(NAMED_MAX).cloned());
+        if all.len() > NAMED_MAX {
+            names.push(format!("{} more", all.len() - NAMED_MAX));
         }
         if tasks.is_empty() {
             names.push("any earlier tasks there".into());
@@ -399,6 +401,14 @@ mod tests {
             }
         }
         (opened, warned)
+    }
+
+    #[test]
+    fn a_warning_names_a_slot_once() {
+        let mut plan = plan(false);
+        plan.update_task(TaskId(12), task(11, true));
+        let warning = plan.warning(NodeId(1), &[TaskId(11), TaskId(12)], "down");
+        assert!(matches!(warning, Action::Warn(text) if text.contains("of web.11 is")));
     }
 
     #[test]

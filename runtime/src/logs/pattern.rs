@@ -6,7 +6,9 @@ use regex_automata::meta::Regex;
 use regex_syntax::ast::parse::ParserBuilder;
 use regex_syntax::ast::{self, Ast};
 use regex_syntax::hir::translate::TranslatorBuilder;
-use regex_syntax::hir::{Class, ClassBytes, ClassBytesRange, ClassUnicode, ClassUnicodeRange, Hir, HirKind};
+use regex_syntax::hir::{
+    Class, ClassBytes, ClassBytesRange, ClassUnicode, ClassUnicodeRange, Hir, HirKind, Look,
+};
 
 use super::LOG_LINE_MAX;
 
@@ -30,7 +32,7 @@ pub struct LogPattern {
 }
 
 impl LogPattern {
-    /// Compiles an expression. Classes such as `\w` have only ASCII, because the program has no tables of Unicode.
+    /// Compiles an expression. Classes such as `\w` have only ASCII, because the program has no classes of Unicode.
     ///
     /// # Errors
     /// A text that names the mistake in the expression.
@@ -176,7 +178,7 @@ fn rewrite(hir: &Hir, leaf: &dyn Fn(&Hir) -> Hir) -> Hir {
     }
 }
 
-/// Lets classes such as `.` and `[^a]` match a character instead of a byte.
+/// Lets classes such as `.` and `[^a]` match a character instead of a byte, and `\b` know the letters of all alphabets.
 fn whole_characters(leaf: &Hir) -> Hir {
     match leaf.kind() {
         HirKind::Class(Class::Bytes(class))
@@ -188,6 +190,15 @@ fn whole_characters(leaf: &Hir) -> Hir {
                 .map(|r| ClassUnicodeRange::new(r.start().into(), end(r.end())));
             Hir::class(Class::Unicode(ClassUnicode::new(ranges)))
         }
+        HirKind::Look(look) => Hir::look(match look {
+            Look::WordAscii => Look::WordUnicode,
+            Look::WordAsciiNegate => Look::WordUnicodeNegate,
+            Look::WordStartAscii => Look::WordStartUnicode,
+            Look::WordEndAscii => Look::WordEndUnicode,
+            Look::WordStartHalfAscii => Look::WordStartHalfUnicode,
+            Look::WordEndHalfAscii => Look::WordEndHalfUnicode,
+            other => *other,
+        }),
         _ => leaf.clone(),
     }
 }
@@ -238,6 +249,7 @@ mod tests {
             (r"a\sb.c[^x]d", false, "a\tb\x1bc\"d\n"),
             (r"\bword\b", false, "\tword\n"),
             (r"\x1b\[31m", false, "\x1b[31m\n"),
+            (r"\bärger\b", false, "viel ärger\n"),
             ("M.ller", false, "Müller\n"),
             ("ärger|x{3}", true, "ÄRGER\n"),
             (r"\w+ 5\d\d", false, "GET 503"),
@@ -261,6 +273,7 @@ mod tests {
             ("ОШИБКА", true, "ошибка", true),
             ("ΛΆΘΟΣ", true, "λάθος", true),
             ("größe", true, "GRÖẞE", true),
+            (r"\bärger", true, "verärgert", false),
             ("ß", true, "class", false),
             ("ä", false, "Ä", false),
             ("(?i)x|^ä+$", false, "Ää", true),
