@@ -30,6 +30,17 @@ pub(crate) fn check(receiver: &Receiver) -> Result<(), String> {
     Ok(())
 }
 
+/// Checks the URL of a receiver whose owner may not reach the host. Only a delivery looks a host name up.
+///
+/// # Errors
+/// The URL has an IP address that each delivery would refuse.
+pub(crate) fn check_confined(receiver: &Receiver) -> Result<(), String> {
+    let url = destination::url(receiver)?;
+    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    host.parse()
+        .map_or(Ok(()), |ip| destination::guard(&url, &[ip], false))
+}
+
 /// Sends a message, or the heartbeat if there is none. It tries once.
 ///
 /// # Errors

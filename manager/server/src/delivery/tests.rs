@@ -97,6 +97,22 @@ fn a_problem_that_has_ended_wakes_nobody() {
 }
 
 #[test]
+fn a_written_address_of_the_host_is_refused_at_once() {
+    for (address, passes) in [
+        ("http://127.0.0.1:9/", false),
+        ("http://[::1]/", false),
+        ("http://192.0.2.1/", true),
+        ("http://a.test/", true),
+    ] {
+        assert_eq!(
+            super::check_confined(&receiver(ReceiverFormat::Webhook, address)).is_ok(),
+            passes,
+            "{address}"
+        );
+    }
+}
+
+#[test]
 fn wrong_settings_are_refused_without_their_secrets() {
     for (format, address) in [
         (ReceiverFormat::Webhook, "file:///secret"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use manager_core::access::Sight;
+use manager_core::access::{Sight, follow};
 use manager_core::notify::{self, admission};
 use manager_core::{Admitted, Kind, Refusal, State};
 use model::audit::AuditedObject;
@@ -100,14 +100,13 @@ impl Receivers for ReceiversRpc {
         let (rights, checked) = (origin.rights.clone(), delivery::check(&wanted));
         let origin = origin.naming(Kind::Stack, &wanted.stack);
         let written = self.0.write(origin, move |state, now, _| {
-            let admitted = admission::create(
-                Sight::new(state, &rights),
-                wanted.clone(),
-                replaces,
-                now,
-                wall_clock(),
-            )?;
-            match &checked {
+            let sight = Sight::new(state, &rights);
+            let admitted = admission::create(sight, wanted.clone(), replaces, now, wall_clock())?;
+            let mut checked = checked.clone();
+            if !follow::may_reach_host(sight, wanted.stack.as_deref()) {
+                checked = checked.and_then(|()| delivery::check_confined(&wanted));
+            }
+            match checked {
                 Ok(()) => Ok(admitted),
                 Err(why) => Err(Refusal::invalid(format!(
                     "cannot create receiver {}: {why}",
