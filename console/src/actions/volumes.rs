@@ -30,7 +30,7 @@ pub(super) async fn form(
                     && !node.status.is_away()
                     && node.spec.availability == Availability::Active
             });
-            html! { label.field { "New home" select name="node" {
+            html! { input type="hidden" name="from" value=(shown.home_id); label.field { "New home" select name="node" {
                 option value="" { "The managers choose, and prefer a standby" }
                 @for (node, _) in &nodes { option value=(node.id.to_string()) { (node.description.hostname) } }
             } } }
@@ -88,6 +88,15 @@ pub(super) async fn begin(
                 .await?
         }
         VolumeAction::Move => {
+            let all = client::stack::cluster_volumes(daemon).await?;
+            let (volume, from) = (crate::pages::find_volume(&all, &name)?, fields.get("from"));
+            if !from.is_empty() && from != volume.home_id {
+                let text = format!(
+                    "The volume has moved to {} since you opened this form: open it again for another move.",
+                    volume.home
+                );
+                return Err(PageError::new(StatusCode::CONFLICT, text));
+            }
             calls
                 .move_volume(wire::MoveVolumeRequest {
                     name,
