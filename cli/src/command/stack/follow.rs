@@ -347,14 +347,15 @@ async fn ask_and_wait(
         )));
     }
     if !cause.is_empty() {
+        // The cause comes last, because it has the advice that helps.
         return Err(Fail::new(format!(
-            "{}: {state}: {cause}\nNothing was deployed, and the following stays: `{}` tries again",
-            record.subject(),
+            "nothing was deployed, and the following stays (`{}` tries again)\n{}: {state}: {cause}",
             record.command(if record.paused.is_empty() {
                 "poll"
             } else {
                 "resume"
-            })
+            }),
+            record.subject()
         )));
     }
     if record.deployed_at == known.deployed_at || record.deployed.is_empty() {
