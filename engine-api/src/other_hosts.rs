@@ -1,12 +1,13 @@
 //! Shows the containers and volumes of other nodes to a token. Its tasks run on workers, and it reaches only managers.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::Method;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
-use model::object::NodeState;
+use model::object::{Node, NodeState};
 use proto::host::{ContainerRequest, ExecRequest, ListVolumesRequest};
 use tonic::{Code, Status};
 
@@ -18,8 +19,8 @@ const NODE_LIMIT: Duration = Duration::from_secs(5);
 /// Maximum number of nodes that one request asks at the same time.
 const AT_ONCE: usize = 32;
 
-/// The name of a node, and its answer.
-type HostAnswers<T> = stream::BoxStream<'static, (String, Result<T, Status>)>;
+/// A node, and its answer.
+type HostAnswers<T> = stream::BoxStream<'static, (Arc<Node>, Result<T, Status>)>;
 
 /// Makes a call to each other node that is not down; with `needs_task`, only to those that have a task of the user.
 pub(crate) async fn ask<T: Send + 'static>(
@@ -42,14 +43,15 @@ pub(crate) async fn ask<T: Send + 'static>(
         calls.push(async move {
             let answer = tokio::time::timeout(NODE_LIMIT, asked).await;
             let late = |_| Err(Status::unavailable("no answer in time"));
-            (node.description.hostname.clone(), answer.unwrap_or_else(late))
+            (node, answer.unwrap_or_else(late))
         });
     }
     Ok(stream::iter(calls).buffer_unordered(AT_ONCE).boxed())
 }
 
 /// The error for a node that gave no answer.
-pub(crate) fn unanswered(node: &str, status: &Status) -> Status {
+pub(crate) fn unanswered(node: &Node, status: &Status) -> Status {
+    let node = &node.description.hostname;
     Status::unavailable(format!("cannot ask node {node}: {}: try again", status.message()))
 }
 
@@ -104,6 +106,7 @@ pub(crate) async fn holder(daemon: &Daemon, method: &Method, path: &str) -> Resu
         match answer {
             // Several nodes can have a volume of one name, so a removal must not choose among them.
             Ok(_) if kind == "volume" && *method == Method::DELETE => {
+                let node = &node.description.hostname;
                 let text = format!(
                     "cannot remove volume {name}: it is on node {node}: use `rswarm volume rm --cluster {name}`"
                 );
