@@ -11,7 +11,7 @@ use crate::daemons::{LIMIT, percentile};
 use crate::failover::{cli, three_managers};
 use crate::git_http::HttpRepository;
 
-const ROUNDS: u32 = 7;
+const ROUNDS: u32 = 15;
 const IDLE_STACKS: usize = 200;
 /// The default interval, so each stack polls once in a measurement.
 const IDLE_TIME: Duration = Duration::from_secs(60);
@@ -63,7 +63,7 @@ pub(crate) async fn measure() -> Vec<(&'static str, f64)> {
     );
     let (mut by_hand, mut pushed) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
-        // A request for a poll leaves the interval out of the time.
+        // A request for a poll leaves the interval out of the time. Each poll finds two new commits.
         for (line, port, times) in [
             ("up -q -p hand", 8080, &mut by_hand),
             ("follow poll shop", 8081, &mut pushed),
