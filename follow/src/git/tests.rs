@@ -92,6 +92,9 @@ fn serve_http(stream: impl Read + Write, folder: &Path) -> Option<()> {
                 } else {
                     "result"
                 };
+                if String::from_utf8_lossy(&request).contains("deepen 1") {
+                    fs::write(folder.join("single"), "").ok()?;
+                }
                 let mut child = command
                     .arg(folder)
                     .stdin(Stdio::piped())
@@ -296,6 +299,31 @@ async fn the_next_commit_downloads_only_its_changes() {
         assert_eq!(found, large_packs, "{change}");
     }
     assert_eq!(git.history_room.available_permits(), 300);
+}
+
+#[tokio::test]
+async fn the_commits_of_a_push_come_together_unless_they_are_large() {
+    let (folder, mut git) = repository();
+    let address = format!("http://127.0.0.1:{}/2", http_server(&folder).0);
+    let mut access = token("me:s3cret");
+    access.history = Some(KeptHistory::default());
+    git.limits.bytes = 200_000;
+    shell(folder.path(), "git config uploadpack.allowFilter true");
+    for row @ (bytes, commits, comes_alone) in
+        [(1, 1, true), (1, 2, false), (1, 9, false), (300_000, 1, true)]
+    {
+        let ancestors = [shell(folder.path(), "git rev-parse HEAD")];
+        let script = format!(
+            "rm -f single; head -c {bytes} /dev/urandom > zeros; git commit -qam a
+            for n in $(seq {commits}); do echo $n > zeros; git commit -qam b; done; git rev-parse HEAD"
+        );
+        let commit = shell(folder.path(), &script);
+        let files = git
+            .check_out(&address, "main", &commit, &ancestors, &access)
+            .await;
+        assert_eq!(files.unwrap().history_gap, None, "{row:?}");
+        assert_eq!(folder.path().join("single").exists(), comes_alone, "{row:?}");
+    }
 }
 
 #[tokio::test]

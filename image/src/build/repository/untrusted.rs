@@ -85,10 +85,7 @@ impl CommitFetch<'_> {
         use CommitError::{Interrupted, Refused};
         let own = self.into.join(".git");
         fs::rename(self.history, &own)?;
-        if !fs::exists(own.join("HEAD"))? {
-            self.init()?;
-        }
-        self.fetch(&["--depth=1"])?;
+        self.download(&own)?;
         let submodules = self.check_size()?;
         self.git(&["read-tree", self.commit], Refused)?;
         self.git(&["checkout-index", "--all"], Interrupted)?;
@@ -103,6 +100,32 @@ impl CommitFetch<'_> {
         remove_histories(self.into, false)?;
         set_modes(self.into)?;
         Ok((submodules, gap))
+    }
+
+    /// Gets the objects of the commit into the repository `own`.
+    fn download(&self, own: &Path) -> Result<(), CommitError> {
+        if !fs::exists(own.join("HEAD"))? {
+            self.init()?;
+        } else if !self.ancestors.is_empty() {
+            // Beside kept objects, a few more commits are small, and most pushes then need no second download for the search.
+            let depth = format!("--depth={}", DEPTHS[0]);
+            if self.search_step().fetch(&[depth.as_str()]).is_ok() {
+                return Ok(());
+            }
+            // The files of older commits must not fail this one. Any other cause fails the next download too.
+            fs::remove_dir_all(own)?;
+            self.init()?;
+        }
+        self.fetch(&["--depth=1"])
+    }
+
+    /// The steps of the search for an ancestor share the limit of one download.
+    fn search_step(&self) -> Self {
+        let limits = CommitLimits {
+            bytes: self.limits.bytes / DEPTHS.len() as u64,
+            ..self.limits
+        };
+        Self { limits, ..*self }
     }
 
     fn init(&self) -> Result<(), CommitError> {
@@ -161,12 +184,7 @@ impl CommitFetch<'_> {
             self.into.join(".git/objects/info/alternates"),
             objects.as_os_str().as_bytes(),
         )?;
-        // The steps share the limit of one download.
-        let limits = CommitLimits {
-            bytes: self.limits.bytes / DEPTHS.len() as u64,
-            ..self.limits
-        };
-        let step = Self { limits, ..*self };
+        let step = self.search_step();
         for depth in DEPTHS {
             step.fetch(&[format!("--depth={depth}").as_str(), "--filter=tree:0"])?;
             if self.has_ancestor()? {
