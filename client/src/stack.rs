@@ -25,7 +25,7 @@ mod takeover;
 pub use edit::{OpenedStack, ServiceSetting};
 pub use image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
 pub use images::ImageOptions;
-pub use node_volumes::cluster_volumes;
+pub use node_volumes::{cluster_volumes, list_volumes};
 pub use prepare::{DeployOptions, check, prepare};
 pub use project::{FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject};
 pub use selection::{ServiceSelection, Start};

@@ -46,19 +46,28 @@ pub(super) async fn node_volumes<E: CallError>(client: &Client<E>) -> Result<Vec
     Ok(futures::future::join_all(lists).await)
 }
 
-/// The volumes that the managers know; none in a cluster below [`Level::HOMES`].
+/// The volumes that the managers know.
 ///
 /// # Errors
-/// The error of the call.
-pub async fn cluster_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<ClusterVolume>, E> {
+/// The error of the call, also in a cluster below [`Level::HOMES`].
+pub async fn list_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<ClusterVolume>, E> {
     let reply = client
         .control()
         .list_cluster_volumes(ListClusterVolumesRequest::default())
         .await;
-    if reply.is_err() && client.cluster().await?.level < Level::HOMES {
+    Ok(client.reply(reply).await?.volumes)
+}
+
+/// The result of [`list_volumes`]; none in a cluster below [`Level::HOMES`].
+///
+/// # Errors
+/// The error of the call.
+pub async fn cluster_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<ClusterVolume>, E> {
+    let listed = list_volumes(client).await;
+    if listed.is_err() && client.cluster().await?.level < Level::HOMES {
         return Ok(Vec::new());
     }
-    Ok(client.reply(reply).await?.volumes)
+    listed
 }
 
 /// Refuses `external` volumes that the services mount and no node has. Waits until the managers know those with files, because only then

@@ -1,18 +1,17 @@
 //! What a user wants to know after a deploy: the addresses of the services, and the last words of a failed task.
 
 use std::net::{IpAddr, SocketAddr};
-use std::time::Duration;
 
 use model::object::Task;
 use model::spec::{PortSpec, Protocol, PublishMode, Route, RouteProtocol, RouteTls};
 use proto::host::LogsRequest;
+use tonic::Status;
 
 use crate::calls::{CallError, Client};
+use crate::logs::{AT_ONCE, Follower, LogItem, Subject};
 
 /// Number of log lines that are shown of a failed task.
-const LAST_LINES: u64 = 15;
-/// Longest wait for these lines. The node of the task may be the cause of the failure.
-const LOGS_LIMIT: Duration = Duration::from_secs(5);
+const LAST_LINES: usize = 15;
 /// Usual ports of programs that speak no HTTP: remote shells, mail, names, directories, databases and queues.
 const NO_WEB: &[u16] = &[
     21, 22, 25, 53, 110, 143, 389, 445, 465, 587, 636, 993, 995, 1025, 1433, 1521, 1883, 2181, 2222, 3306,
@@ -113,30 +112,33 @@ pub async fn addresses<E: CallError>(client: &Client<E>, stack: &str) -> Result<
     Ok(all)
 }
 
-/// Returns the last lines that a task wrote; none if its node cannot tell.
-pub async fn last_lines<E: CallError>(client: &Client<E>, task: &Task) -> Vec<String> {
-    let subject = crate::logs::Subject {
+/// Returns the last lines that a task wrote. The caller limits the time.
+///
+/// # Errors
+/// The error of the call, or the reason why the node of the task cannot tell.
+pub async fn last_lines<E: CallError>(client: &Client<E>, task: &Task) -> Result<Vec<Vec<u8>>, E> {
+    let subject = Subject {
         service: task.service,
         task: Some(task.id),
     };
     let request = LogsRequest {
-        tail: Some(LAST_LINES),
+        tail: Some(LAST_LINES as u64),
         ..LogsRequest::default()
     };
     let mut lines = Vec::new();
-    let reading = async {
-        let mut follower = crate::logs::Follower::open(client, subject, request, crate::logs::SORTED)
-            .await
-            .ok()?;
-        while let Some(item) = follower.next().await.ok()? {
-            if let crate::logs::LogItem::Line(_, entry) = item {
-                lines.push(String::from_utf8_lossy(&entry.line).trim_end().to_owned());
-            }
+    let mut follower = Follower::open(client, subject, request, AT_ONCE).await?;
+    while let Some(item) = follower.next().await? {
+        match item {
+            LogItem::Line(_, entry) => lines.push(entry.line),
+            LogItem::Warning(text) => return Err(Status::not_found(text).into()),
+            _ => {}
         }
-        Some(())
-    };
-    let _ = tokio::time::timeout(LOGS_LIMIT, reading).await;
-    lines
+        // A long line comes in many pieces.
+        if lines.len() > LAST_LINES {
+            lines.remove(0);
+        }
+    }
+    Ok(lines)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use maud::{Markup, html};
 use model::spec::{MountKind, StackSource};
 use proto::control::GetStackSourceRequest;
 
-use super::reads::{self, optional};
+use super::reads::optional;
 use crate::error::PageError;
 use crate::view::health::CountedService;
 use crate::view::layout::{self, Section};
@@ -34,7 +34,7 @@ pub(super) async fn volumes(daemon: &Daemon, services: &[CountedService], stack:
     if !are_mounted && stack.is_none() {
         return html! {};
     }
-    let Some(mut all) = optional(daemon, reads::volumes(daemon)).await else {
+    let Some(mut all) = optional(daemon, client::stack::list_volumes(daemon)).await else {
         return html! { @if are_mounted { (unreadable("Volumes")) } };
     };
     all.retain(|listed| {

@@ -3,14 +3,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::logs::{AT_ONCE, Follower, LogItem, Subject};
 use maud::{Markup, html};
 use model::TaskId;
 use model::access::Role;
 use model::object::Task;
 use model::task_state::TaskState;
 use parking_lot::Mutex;
-use proto::host::LogsRequest;
 
 use crate::error::PageError;
 use crate::styled;
@@ -20,8 +18,6 @@ use crate::view::problems::ProblemAnswer;
 use crate::view::service;
 use crate::visit::{Daemon, Visit};
 
-/// Number of lines in the card.
-const LINES: usize = 15;
 /// The page waits this long for the node of the task.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Shortest time between two reads of one tab, because each makes a record in the audit log.
@@ -84,29 +80,8 @@ fn last_crash<'a>(counted: &CountedService, tasks: &'a [Arc<Task>], has_restarts
 }
 
 async fn read(daemon: &Daemon, task: &Task) -> Result<Markup, PageError> {
-    let subject = Subject {
-        service: task.service,
-        task: Some(task.id),
-    };
-    let request = LogsRequest {
-        tail: Some(LINES as u64),
-        ..LogsRequest::default()
-    };
-    let (mut follower, mut lines) = (
-        Follower::open(daemon, subject, request, AT_ONCE).await?,
-        Vec::new(),
-    );
-    while let Some(item) = follower.next().await? {
-        match item {
-            LogItem::Line(_, entry) => lines.push(cut(&styled::plain(&entry.line))),
-            LogItem::Warning(text) => return Err(PageError::not_found(text)),
-            _ => {}
-        }
-        // A long line comes in many pieces.
-        if lines.len() > LINES {
-            lines.remove(0);
-        }
-    }
+    let lines = client::stack::last_lines(daemon, task).await?;
+    let lines = Vec::from_iter(lines.iter().map(|line| cut(&styled::plain(line))));
     Ok(html! {
         @if lines.is_empty() { p.muted { "The log of the task has no lines." } } @else { pre tabindex="0" { (lines.join("\n")) } }
         p.muted {

@@ -109,7 +109,9 @@ pub(super) async fn volumes(visit: Visit, query: PageQuery) -> Response {
     );
     let page = page.every(REPORTS_REFRESH);
     page.show_with(visit, query, |visit, query| async move {
-        let list = query.select(reads::volumes(&visit.daemon).await?, |volume| volume.name.clone());
+        let list = query.select(client::stack::list_volumes(&visit.daemon).await?, |volume| {
+            volume.name.clone()
+        });
         let none = empty(
             "No volumes yet",
             html! { p { "A volume appears here when a service mounts it by its name." } },

@@ -50,7 +50,7 @@ async fn parts(visit: Visit, is_day: bool) -> Result<PageParts, PageError> {
         reasons(daemon, &services),
         pictured(daemon, &nodes, running),
         reads::problems(daemon),
-        optional(daemon, reads::volumes(daemon)),
+        optional(daemon, client::stack::list_volumes(daemon)),
         optional(daemon, daemon.info()),
         reads::usage(daemon, Kind::Cluster, "", is_day),
     );

@@ -6,9 +6,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use client::calls::read_filters;
 use model::object::{Object, Task};
-use proto::control::{
-    ClusterVolume, ListClusterVolumesRequest, ListRequest, UsageHistoryReply, UsageHistoryRequest,
-};
+use proto::control::{ListRequest, UsageHistoryReply, UsageHistoryRequest};
 use proto::types::{self, Kind};
 
 use crate::error::PageError;
@@ -192,15 +190,6 @@ pub(crate) async fn task(daemon: &Daemon, reference: &str) -> Result<Arc<Task>, 
 /// Returns the stack of the service of a task; absent if it has none, or the service is removed.
 pub(crate) async fn stack_of_task(daemon: &Daemon, task: &Task) -> Option<String> {
     service(daemon, &task.service.to_string()).await.ok()?.stack
-}
-
-/// Lists the volumes of the cluster.
-pub(super) async fn volumes(daemon: &Daemon) -> Result<Vec<ClusterVolume>, PageError> {
-    let reply = daemon
-        .control()
-        .list_cluster_volumes(ListClusterVolumesRequest::default())
-        .await;
-    Ok(daemon.reply(reply).await?.volumes)
 }
 
 /// Returns the figures for the charts of an object, if the visitor may see them.

@@ -140,19 +140,22 @@ fn tell_the_unchanged(before: &Before, changes: &[StackChange]) {
 }
 
 async fn print_last_lines(client: &Client, service: &str, task: Option<TaskId>) {
+    /// Longest wait for the lines. The node of the task may be the cause of the failure.
+    const LIMIT: std::time::Duration = std::time::Duration::from_secs(5);
     let Some(id) = task else { return };
     // The managers may have removed the task meanwhile. The failure itself has been shown.
     let Ok(Object::Task(task)) = client.get(Kind::Task, &id.to_string()).await else {
         return;
     };
-    let lines = stack::last_lines(client, &task).await;
-    if !lines.is_empty() {
+    if let Ok(Ok(lines)) = tokio::time::timeout(LIMIT, stack::last_lines(client, &task)).await
+        && !lines.is_empty()
+    {
         render::progress(&format!(
             "The last lines of {} (`rswarm service logs {service}` has all):",
             task.name()
         ));
         lines
             .iter()
-            .for_each(|line| render::progress(&format!("  | {line}")));
+            .for_each(|line| render::progress(&format!("  | {}", String::from_utf8_lossy(line).trim_end())));
     }
 }
