@@ -19,12 +19,12 @@ use model::problem::{ClusterProblem, Severity};
 
 use crate::access::{Sight, follow};
 use crate::admit::{Admitted, Refusal};
-use crate::problems::limited;
+use crate::problems::{QUIET, limited};
 use crate::state::{State, receiver_id};
 use admission::{put, rights_of};
 
 /// Maximum number of receivers in one log entry. A full outbox has some hundred KiB.
-const WRITES_MAX: usize = 4;
+const WRITES_MAX: usize = 3;
 
 /// Whether a receiver may have an address that only the host reaches.
 ///
@@ -53,6 +53,7 @@ pub fn plan(state: &State, now: Timestamp, wall_clock: Timestamp) -> Admitted {
             .access(receiver_id(&r.name))
             .map(|record| record.meta.version)
     });
+    let scopes = deploys::services_by_scope(state);
     for receiver in receivers {
         let mut next = receiver.clone();
         if let Err(refusal) = rights_of(state, receiver, wall_clock) {
@@ -67,11 +68,12 @@ pub fn plan(state: &State, now: Timestamp, wall_clock: Timestamp) -> Admitted {
                 &mut next.outbox,
                 problems(state, receiver),
                 receiver.is_critical_only,
+                limited(state, QUIET),
                 limited(state, outbox::FLAPPING_HOLD),
                 now,
             );
             if receiver.wants_deploys {
-                deploys::note(state, receiver.stack.as_deref(), &mut next.outbox, now);
+                deploys::note(state, &scopes[&receiver.stack.as_deref()], &mut next.outbox, now);
             }
             outbox::seal(&mut next.outbox, envelope(state, receiver, now));
         }

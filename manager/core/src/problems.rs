@@ -34,6 +34,7 @@ pub(crate) use findings::limited;
 pub use observed::{DEFAULT_CERTIFICATE, GivenCertificate, Observed};
 use slots::SlotSurvey;
 use timing::ProblemTimes;
+pub(crate) use timing::QUIET;
 
 /// Each review reads the changed tasks of a service up to this size. Larger services wait for the end of a rest.
 const SMALL_SERVICE: usize = 100;

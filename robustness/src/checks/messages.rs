@@ -12,8 +12,6 @@ use crate::world::World;
 
 /// News may be so late: the figures of a route cover 70 s, and after a burst a receiver gets one message a minute.
 pub(crate) const DELAY_MAX: Duration = Duration::from_secs(130);
-/// The end of a problem that has returned so often is held back for longer than a run lasts.
-const FLAPPING_REPEATS: u64 = 2;
 
 fn notices(message: &Value) -> impl Iterator<Item = ((&str, &str), &Value)> {
     let all = message["notices"].as_array().into_iter().flatten();
@@ -59,8 +57,7 @@ pub(crate) fn are_complete(messages: &[Value], listed: &[Value]) -> Outcome {
         }
     }
     for (key, notice) in open {
-        let is_flapping = notice["repeats"].as_u64() >= Some(FLAPPING_REPEATS);
-        if !is_flapping && !listed.iter().any(|problem| key_of(problem) == key) {
+        if !listed.iter().any(|problem| key_of(problem) == key) {
             return broken("end-is-not-told", notice);
         }
     }
@@ -81,7 +78,7 @@ mod tests {
             ("1w 2c 3e", false, ""),
             ("1w 2e 1w 2e", false, ""),
             ("1w", true, ""),
-            ("1f", false, ""),
+            ("1f", false, "end-is-not-told"),
             ("1w", false, "end-is-not-told"),
             ("1w 2e 3w", false, "end-is-not-told"),
             ("1w 1w 1w 2e", false, "message-comes-three-times"),

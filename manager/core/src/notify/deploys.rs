@@ -30,8 +30,25 @@ fn author(service: &Service) -> Option<&str> {
     Some(service.origin.as_ref()?.by.as_str()).filter(|by| !by.is_empty())
 }
 
-/// Notes the deploys that have begun or ended in a stack; without a stack, in the cluster.
-pub(super) fn note(state: &State, stack: Option<&str>, outbox: &mut NoticeOutbox, now: Timestamp) {
+/// The services of each stack whose deploys a receiver wants; without a stack, those of the cluster.
+pub(super) fn services_by_scope(state: &State) -> BTreeMap<Option<&str>, Vec<&Service>> {
+    let receivers = state.receivers().filter(|r| r.wants_deploys);
+    let mut scopes = BTreeMap::from_iter(receivers.map(|r| (r.stack.as_deref(), Vec::<&Service>::new())));
+    if scopes.is_empty() {
+        return scopes;
+    }
+    for service in state.services() {
+        for scope in stack_of_service(service).map(Some).into_iter().chain([None]) {
+            if let Some(services) = scopes.get_mut(&scope) {
+                services.push(service);
+            }
+        }
+    }
+    scopes
+}
+
+/// Notes the deploys that have begun or ended among the services in `scope`.
+pub(super) fn note(state: &State, scope: &[&Service], outbox: &mut NoticeOutbox, now: Timestamp) {
     let (from, until) = (outbox.deploys_from, now - CHANGE_AGE);
     let oldest = outbox
         .deploys
@@ -39,10 +56,9 @@ pub(super) fn note(state: &State, stack: Option<&str>, outbox: &mut NoticeOutbox
         .map(|deploy| deploy.since)
         .fold(from, Timestamp::min);
     let mut changed: BTreeMap<String, Vec<&Service>> = BTreeMap::new();
-    for service in state.services().filter(|s| changed_at(s) >= Some(oldest)) {
-        let own = stack_of_service(service);
-        if (stack.is_none() || own == stack) && service.spec.one_off_of().is_none() {
-            let subject = own.map_or_else(
+    for &service in scope {
+        if changed_at(service) >= Some(oldest) && service.spec.one_off_of().is_none() {
+            let subject = stack_of_service(service).map_or_else(
                 || format!("service {}", service.spec.name),
                 |own| format!("stack {own}"),
             );
@@ -84,12 +100,16 @@ pub(super) fn note(state: &State, stack: Option<&str>, outbox: &mut NoticeOutbox
 
 /// The result for one service; `None`: it has none yet. The message of a rollout is left out, because it can quote a health check.
 fn outcome(state: &State, service: &Service, now: Timestamp) -> Option<Result<(), &'static str>> {
+    let has_failures = service.update.iter().any(|u| !u.failed_slots.is_empty());
     match service.update.as_ref().map(|update| update.state) {
         Some(UpdateState::Updating | UpdateState::Canary | UpdateState::RollbackStarted) => None,
         Some(UpdateState::Paused) => Some(Err("its rollout is paused")),
         Some(UpdateState::RollbackPaused) => Some(Err("its rollback is paused")),
         Some(UpdateState::RollbackCompleted) if author(service).is_none() => {
             Some(Err("the cluster has rolled it back"))
+        }
+        Some(UpdateState::Completed) if has_failures && !has_started(state, service, now) => {
+            Some(Err("its rollout has ended with failures"))
         }
         Some(UpdateState::Completed | UpdateState::RollbackCompleted) => Some(Ok(())),
         None if has_failed_for_good(state, service) => Some(Err("a task has failed, and none follows")),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::Timestamp;
 use model::notify::{Notice, NoticeEvent, NoticeOutbox, Notification};
 
-/// Maximum number of notices in a message. Further news stays a difference, until the next message has room.
+/// Maximum number of notices in a message. While so many wait, ends stay a difference, so [`KNOWN_MAX`] bounds the further beginnings.
 pub(super) const NOTICES_MAX: usize = 50;
 /// Maximum number of objects that a notice names. People read it on a phone.
 pub(super) const NAMED_MAX: usize = 10;
@@ -23,11 +23,12 @@ pub(super) const BURST: u32 = 20;
 /// Time between two messages after a burst.
 pub(super) const PACE: Duration = Duration::from_secs(60);
 
-/// Notes the beginnings and ends. `open` has a beginning for each open problem.
+/// Notes the beginnings and ends. `open` has a beginning for each open problem, which stays open for the time `quiet` after its end.
 pub(super) fn note_problems(
     outbox: &mut NoticeOutbox,
     mut open: Vec<Notice>,
     is_critical_only: bool,
+    quiet: Duration,
     flapping_hold: Duration,
     now: Timestamp,
 ) {
@@ -48,7 +49,10 @@ pub(super) fn note_problems(
         }
         if outbox.waiting.len() < NOTICES_MAX {
             known.event = NoticeEvent::Ended;
-            outbox.waiting.push(known.clone());
+            outbox.waiting.push(Notice {
+                ended_at: known.ended_at.map(|at| (at - quiet).max(known.since)),
+                ..known.clone()
+            });
         } else {
             outbox.omitted += 1;
         }
@@ -78,7 +82,7 @@ fn begin(outbox: &mut NoticeOutbox, mut problem: Notice) {
     };
     let fits =
         earlier.is_some_and(is_open) || outbox.known.iter().filter(|known| is_open(known)).count() < room;
-    if !fits || outbox.waiting.len() >= NOTICES_MAX {
+    if !fits {
         outbox.omitted += 1;
         return;
     }
@@ -90,23 +94,29 @@ fn begin(outbox: &mut NoticeOutbox, mut problem: Notice) {
     if let Some(at) = place.or(forgettable) {
         outbox.known.remove(at);
     }
-    outbox.known.push(Notice {
+    let short = Notice {
         cause: String::new(),
         affected: Vec::new(),
         command: String::new(),
         ..problem.clone()
-    });
-    outbox.waiting.push(problem);
+    };
+    outbox.known.push(short.clone());
+    // The details of more than two messages would make the log entry too large.
+    let has_room = outbox.waiting.len() < 2 * NOTICES_MAX;
+    outbox.waiting.push(if has_room { problem } else { short });
 }
 
-/// Makes the waiting notices the message that is due, if the receiver has the last one and the pace allows it.
+/// Makes the oldest waiting notices the message that is due, if the receiver has the last one and the pace allows it.
 pub(super) fn seal(outbox: &mut NoticeOutbox, envelope: Notification) {
     let now = envelope.at;
     if outbox.due.is_none() && !outbox.waiting.is_empty() && outbox.busy_until <= now + PACE * (BURST - 1) {
         outbox.busy_until = outbox.busy_until.max(now) + PACE;
+        let count = outbox.waiting.len().min(NOTICES_MAX);
+        let notices = outbox.waiting.drain(..count).collect();
+        let rest = u32::try_from(outbox.waiting.len()).unwrap_or(u32::MAX);
         outbox.due = Some(Notification {
-            notices: std::mem::take(&mut outbox.waiting),
-            omitted: outbox.omitted,
+            notices,
+            omitted: outbox.omitted.saturating_add(rest),
             ..envelope
         });
     }

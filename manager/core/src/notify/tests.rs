@@ -23,7 +23,7 @@ fn problem(number: usize, is_critical: bool) -> Notice {
 }
 
 fn step(outbox: &mut NoticeOutbox, open: &[Notice], now: Timestamp) {
-    outbox::note_problems(outbox, open.to_vec(), false, FLAPPING_HOLD, now);
+    outbox::note_problems(outbox, open.to_vec(), false, Duration::ZERO, FLAPPING_HOLD, now);
     outbox::seal(
         outbox,
         Notification {
@@ -114,7 +114,7 @@ fn ever_new_problems_are_paced() {
             START + Duration::from_secs(second as u64),
         );
         messages += u64::from(outbox.due.take().is_some());
-        assert!(outbox.known.len() <= KNOWN_MAX && outbox.waiting.len() <= NOTICES_MAX);
+        assert!(outbox.known.len() <= KNOWN_MAX && outbox.waiting.len() <= NOTICES_MAX + KNOWN_MAX);
     }
     assert_eq!(messages, u64::from(BURST) + 599 / PACE.as_secs());
 }
@@ -138,6 +138,26 @@ fn a_thousand_warnings_are_two_messages_and_hide_nothing_critical() {
     assert_eq!(next(&open), Some((2, 899)));
     open[0].is_critical = false;
     assert_eq!(next(&open), None);
+}
+
+#[test]
+fn a_short_problem_behind_a_full_message_is_told_with_its_true_end() {
+    let mut outbox = NoticeOutbox::default();
+    let open = Vec::from_iter((0..=NOTICES_MAX).map(|n| problem(n, true)));
+    step(&mut outbox, &open, START);
+    outbox::note_problems(
+        &mut outbox,
+        open[..NOTICES_MAX].to_vec(),
+        false,
+        QUIET,
+        FLAPPING_HOLD,
+        START + QUIET,
+    );
+    let news = Vec::from_iter(outbox.waiting.iter().map(|n| (n.event, n.ended_at)));
+    assert_eq!(
+        news,
+        [(NoticeEvent::Began, None), (NoticeEvent::Ended, Some(START))]
+    );
 }
 
 fn wanted(stack: Option<&str>) -> Receiver {
@@ -196,6 +216,17 @@ fn a_deploy_is_told_once_with_its_result_and_not_to_another_stack() {
     assert_eq!(told(&mut sim, 60), [NoticeEvent::Deployed]);
     sim.update(image("crash"));
     assert_eq!(told(&mut sim, 60), [NoticeEvent::DeployFailed]);
+}
+
+#[test]
+fn a_rollout_that_continues_over_its_failures_is_no_success() {
+    let (mut sim, mut web) = (Sim::new(2), spec("a", 2));
+    create(&mut sim, "admin", &wanted(None), false).unwrap();
+    web.update.failure_action = model::spec::FailureAction::Continue;
+    sim.create(web);
+    told(&mut sim, 20);
+    sim.update(image("crash"));
+    assert_eq!(told(&mut sim, 120), [NoticeEvent::DeployFailed]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use model::Timestamp;
 use model::object::{Node, NodeRole, NodeState};
 use model::problem::{AffectedObject, ProblemKind as K};
 use model::units::format_duration;
@@ -85,6 +86,10 @@ fn services_on(state: &State, node: &Node) -> Vec<AffectedObject> {
         .collect()
 }
 
+pub(super) fn silent_since(node: &Node) -> Timestamp {
+    node.meta.updated_at - node.status.silent
+}
+
 fn of_silent(state: &State, node: &Node, name: &str, out: &mut Findings) {
     let (kind, title) = match node.spec.role {
         NodeRole::Manager => ("manager", "Manager"),
@@ -96,7 +101,12 @@ fn of_silent(state: &State, node: &Node, name: &str, out: &mut Findings) {
         }
         NodeState::Unknown | NodeState::Ready => format!("{title} {name} sends no heartbeat"),
     };
-    let mut cause = node.status.message.clone();
+    // The message about a silence has its length at one moment, and a problem is read later.
+    let mut cause = match (node.status.silent.is_zero(), node.status.host_answers) {
+        (true, _) => node.status.message.clone(),
+        (false, true) => "it sends no heartbeat, but the host answers: start or unlock its daemon".into(),
+        (false, false) => "it sends no heartbeat".into(),
+    };
     if state
         .volumes_with_replication()
         .any(|volume| volume.home == Some(node.id))
@@ -112,7 +122,7 @@ fn of_silent(state: &State, node: &Node, name: &str, out: &mut Findings) {
         format!("rswarm node ps {name}"),
     )
     .because(&cause)
-    .since(node.meta.updated_at - node.status.silent)
+    .since(silent_since(node))
     .problem
     .affected
     .extend(services_on(state, node));

@@ -11,9 +11,11 @@ use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
 use super::findings::{Findings, is_near, limited, object, service_object};
+use super::nodes::silent_since;
 use super::observed::Observed;
 use super::slots::{CRASH_WINDOW, CRASHES, SlotLoop, SlotSurvey};
 use crate::certificates::is_dns_job;
+use crate::node_health::DAEMON_PATIENCE;
 use crate::orchestrate::is_paused_by_failure;
 use crate::state::{State, stack_of_service};
 use crate::traffic::{ROUTE_WINDOW, RouteFigures};
@@ -194,11 +196,31 @@ fn of_tasks(
             .critical_if(ready == 0)
             .needs(&Vec::from_iter(survey.lost_on.iter().copied()));
     }
+    // The tasks of a locked manager count as ready for an hour, although nobody would notice their end.
+    let mut unwatched = survey.unwatched_on.iter().filter_map(|id| state.node(*id));
+    if unwatched.any(|node| now.since(silent_since(node)) > DAEMON_PATIENCE) {
+        out.add(
+            K::ServiceDown,
+            service_object(service),
+            format!("Service {name} may be down"),
+            command(),
+        )
+        .critical_if(true)
+        .needs(&Vec::from_iter(survey.unwatched_on.iter().copied()));
+    }
     let crash_loop = present_loop(state, survey, now);
     if let Some(crashes) = crash_loop {
         let span = crashes.last.since(crashes.first);
         let time = format_duration(Duration::from_secs(span.as_secs() + 1));
-        let summary = format!("Service {name} crashes again and again{addition}");
+        let (word, advice) = if survey.is_clean_exit {
+            (
+                "exits",
+                ": keep its program in the foreground, or use the restart condition on-failure",
+            )
+        } else {
+            ("crashes", "")
+        };
+        let summary = format!("Service {name} {word} again and again{addition}");
         out.add(
             K::CrashLoop,
             service_object(service),
@@ -207,7 +229,7 @@ fn of_tasks(
         )
         .critical_if(ready == 0 || (survey.looping >= wanted && span < FAST_LOOP))
         .because(&format!(
-            "{CRASHES} crashes within {time}; {}",
+            "{CRASHES} {word} within {time}; {}{advice}",
             survey.last_failure
         ))
         .since(crashes.first);
@@ -233,10 +255,7 @@ fn of_tasks(
     let is_short = is_worst || (gap.is_some() && rollout.is_some());
     for (kind, lasts) in [
         (K::ServiceDown, is_worst),
-        (
-            K::CrashLoop,
-            ready == 0 || (survey.crash_loop.is_some() && (has_lost || gap.is_some())),
-        ),
+        (K::CrashLoop, ready == 0 || survey.has_gap_in_loop),
         (K::ServiceLacksTasks, is_short),
         (K::TasksUnplaced, is_short),
         (K::RolloutFailed, rollout.is_some()),

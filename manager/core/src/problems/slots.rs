@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::object::{Activity, Availability, Service, SlotKey, Task, TaskLoss};
+use model::spec::ServiceMode;
 use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, Timestamp};
 
@@ -35,6 +36,8 @@ pub(super) struct SlotSurvey {
     pub(super) wanted: usize,
     /// The silent nodes that explain slots without a ready task.
     pub(super) lost_on: BTreeSet<NodeId>,
+    /// The silent nodes with ready tasks, if no other node has one.
+    pub(super) unwatched_on: BTreeSet<NodeId>,
     /// Of the other slots without a ready task, the one that is a problem first.
     pub(super) gap: Option<SlotGap>,
     /// The volumes of slots without a ready task.
@@ -43,12 +46,16 @@ pub(super) struct SlotSurvey {
     pub(super) crash_loop: Option<SlotLoop>,
     /// Number of slots in a crash loop.
     pub(super) looping: usize,
+    /// Whether one of these slots has no ready task, so that the end of its loop is unknown.
+    pub(super) has_gap_in_loop: bool,
     /// When requests last had a reason to fail that another rule judges.
     pub(super) unserved_at: Option<Timestamp>,
     /// How the last task has failed.
     pub(super) last_failure: String,
     /// Whether that task did not start, or its node stopped it. Then its log lacks the reason.
     pub(super) is_failure_unlogged: bool,
+    /// Whether the program of that task has ended with exit code 0.
+    pub(super) is_clean_exit: bool,
     /// The last crashes of each slot. The history of tasks may be too short for them.
     crashes: BTreeMap<SlotKey, BTreeSet<Timestamp>>,
     /// The spec and the user's start to which the crashes belong.
@@ -109,6 +116,12 @@ impl SlotSurvey {
         self.last_failure = failed.map(|task| ending(task)).unwrap_or_default();
         self.is_failure_unlogged =
             failed.is_some_and(|t| !t.has_started() || t.status.activity == Activity::NotReady);
+        self.is_clean_exit = failed.is_some_and(|t| t.status.state == TaskState::Complete);
+        let serves = |t: &Task| t.desired == DesiredState::Running && t.is_ready();
+        let serving = tasks.iter().filter(|t| serves(t)).filter_map(|t| t.node);
+        if serving.clone().all(|node| silent.contains(&node)) {
+            self.unwatched_on = serving.collect();
+        }
         let (mut lacking, mut done) = (0, 0);
         for slot in tasks.chunk_by_mut(|a, b| a.slot == b.slot) {
             slot.sort_by_key(|t| (t.meta.created_at, t.is_live(), t.id));
@@ -124,11 +137,12 @@ impl SlotSurvey {
                 });
                 times.extend(crashed.map(|t| t.over_at()));
                 self.note_crashes(newest.slot, times, now);
-                if !slot
-                    .iter()
-                    .any(|t| t.desired == DesiredState::Running && t.is_ready())
-                {
+                if !slot.iter().any(|t| serves(t)) {
                     lacking += 1;
+                    self.has_gap_in_loop |= self
+                        .crashes
+                        .get(&newest.slot)
+                        .is_some_and(|all| all.len() == CRASHES);
                     self.note_gap(state, slot, silent);
                 }
             }
@@ -142,6 +156,16 @@ impl SlotSurvey {
         if lacking == 0 && self.ready < self.wanted {
             let cause = "the managers have not created its tasks".to_owned();
             self.gap = Some(SlotGap::new(service.meta.updated_at, START_TIME, cause));
+        }
+        // A global service that has lost its last node has no task that waits.
+        if service.spec.mode == ServiceMode::Global && self.wanted + done == 0 && self.tasks > 0 {
+            let changes = tasks.iter().map(|t| t.meta.updated_at);
+            let since = changes.fold(service.meta.updated_at, Timestamp::max);
+            self.wanted = 1;
+            self.gap = Some(SlotGap {
+                is_unplaced: true,
+                ..SlotGap::new(since, PLACEMENT_TIME, "no active node fits it any more".into())
+            });
         }
     }
 

@@ -12,7 +12,7 @@ use model::object::{
 };
 use model::problem::{ClusterProblem, ProblemKind as K, Severity};
 use model::spec::{ServiceMode, ServiceSpec, VolumeScope};
-use model::task_state::TaskState;
+use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId, ServiceId, TaskId, Timestamp};
 
 use super::findings::{Findings, object};
@@ -141,7 +141,7 @@ fn unplaced(task: &mut Task) {
 
 #[test]
 fn a_service_has_a_problem_only_if_nobody_asked_for_its_state() {
-    use TaskState::{Failed, Pending, Preparing, Running};
+    use TaskState::{Failed, Pending, Preparing, Running, Shutdown};
     type Row = (
         &'static str,
         fn(&mut Service),
@@ -151,8 +151,9 @@ fn a_service_has_a_problem_only_if_nobody_asked_for_its_state() {
         &'static [K],
     );
     let two = |s: &mut Service| Arc::make_mut(&mut s.spec).mode = ServiceMode::Replicated { replicas: 2 };
+    let global = |s: &mut Service| Arc::make_mut(&mut s.spec).mode = ServiceMode::Global;
     #[rustfmt::skip]
-    let rows: [Row; 9] = [
+    let rows: [Row; 11] = [
         ("runs", |_| (), Running, |_| (), 999, &[]),
         ("starts", |_| (), Preparing, |_| (), 100, &[]),
         ("starts for too long", |_| (), Preparing, |_| (), 130, &[K::ServiceDown]),
@@ -160,6 +161,8 @@ fn a_service_has_a_problem_only_if_nobody_asked_for_its_state() {
         ("is not ready", |_| (), Running, |t| t.status.unready = true, 1, &[K::ServiceDown]),
         ("has no node", |_| (), Pending, unplaced, 5, &[K::ServiceDown]),
         ("lacks a task", two, Running, |_| (), 130, &[K::ServiceLacksTasks]),
+        ("runs on each node", global, Running, |t| t.slot = SlotKey::Node(NodeId(2)), 999, &[]),
+        ("has lost its last node", global, Shutdown, |t| (t.slot, t.desired) = (SlotKey::Node(NodeId(2)), DesiredState::Shutdown), 5, &[K::ServiceDown]),
         ("is stopped", |s| s.is_stopped = true, Failed, crashed, 999, &[]),
         ("sleeps", |s| s.is_asleep = true, Failed, crashed, 999, &[]),
     ];
@@ -216,6 +219,63 @@ fn a_crash_loop_does_not_end_for_lack_of_a_node() {
     for (mut watch, listed) in [(lost, K::NodeDown), (drained, K::ServiceDown)] {
         assert_eq!([watch.after(200), watch.after(200)], [[listed], [listed]]);
         assert!(watch.state.problems().any(|p| p.kind == K::CrashLoop));
+    }
+}
+
+#[test]
+fn a_crash_loop_ends_although_another_slot_has_no_node() {
+    let mut watch = looping(crashed);
+    watch.service(1, "shop", |s| {
+        Arc::make_mut(&mut s.spec).mode = ServiceMode::Replicated { replicas: 2 }
+    });
+    watch.task(1, TaskState::Running, |_| ());
+    watch.task(1, TaskState::Pending, |t| {
+        unplaced(t);
+        t.slot = SlotKey::Replica(2);
+    });
+    assert_eq!([watch.after(5), watch.after(60)], [[K::TasksUnplaced]; 2]);
+    assert!(watch.state.problems().all(|p| p.kind != K::CrashLoop));
+}
+
+#[test]
+fn an_exit_with_code_0_is_no_crash() {
+    let watch = looping(|task| {
+        crashed(task);
+        task.status.state = TaskState::Complete;
+    });
+    assert_eq!(watch.list[0].summary, "Service shop_web exits again and again");
+}
+
+#[test]
+fn a_long_silence_of_the_only_daemon_of_a_service_is_critical() {
+    let mut watch = Watch::new(Level::OURS);
+    watch.service(1, "shop", |_| ());
+    watch.task(1, TaskState::Running, |_| ());
+    let mut node = Node::clone(watch.state.node(NodeId(2)).unwrap());
+    (node.status.state, node.status.silent) = (NodeState::Disconnected, Duration::from_secs(5));
+    node.status.message = "no heartbeat for 5.0 s".into();
+    watch.put(Object::Node(node.into()));
+    for severity in [Severity::Warning, Severity::Critical] {
+        assert_eq!(watch.after(100), [K::NodeDown]);
+        assert_eq!(watch.list[0].severity, severity);
+        assert_eq!(watch.list[0].cause, "it sends no heartbeat");
+    }
+}
+
+#[test]
+fn a_short_absence_does_not_begin_the_wait_anew() {
+    for (absence, open) in [(5, 1), (45, 0)] {
+        let mut watch = Watch::new(Level::OURS);
+        for (state, seconds) in [
+            (NodeState::Down, 40),
+            (NodeState::Ready, absence),
+            (NodeState::Down, 40),
+        ] {
+            watch.node(2, state);
+            watch.after(0);
+            watch.after(seconds);
+        }
+        assert_eq!(watch.open_after(0), open, "{absence}");
     }
 }
 

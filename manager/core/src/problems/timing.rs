@@ -14,7 +14,7 @@ use crate::state::{State, problem_id};
 use crate::txn::{Action, Txn};
 
 /// Time without a problem after which it is closed, and the time between two changes of its objects.
-const QUIET: Duration = Duration::from_secs(60);
+pub(crate) const QUIET: Duration = Duration::from_secs(60);
 /// Maximum number of transitions in one log entry.
 pub(super) const WRITES_MAX: usize = 32;
 /// Number of open problems from which only critical ones are opened, up to twice as many. Nobody reads more.
@@ -25,6 +25,9 @@ const OPEN_MAX: usize = 500;
 pub(super) struct ProblemTimes {
     /// The problems of the last review, each with the beginning of its waiting time; absent before the first review.
     present: Option<BTreeMap<ProblemKey, (ClusterProblem, Timestamp)>>,
+    /// The problems that went away while they waited, each with the time at which its absence outweighs that wait.
+    /// So a service that answers for a moment each minute is still told.
+    interrupted: BTreeMap<ProblemKey, Timestamp>,
     /// The beginning of the quiet time of open problems.
     quiet: BTreeMap<ProblemKey, Timestamp>,
 }
@@ -45,6 +48,7 @@ impl ProblemTimes {
                 .map(|p| (key_of(p), (p.clone(), p.since)))
                 .collect()
         });
+        self.interrupted.retain(|_, until| *until > now);
         let mut present = BTreeMap::new();
         for (key, mut problem) in findings.fold() {
             let told = if problem.since.0 == 0 {
@@ -52,15 +56,23 @@ impl ProblemTimes {
             } else {
                 problem.since.min(now)
             };
+            let waited = self.interrupted.remove(&key).unwrap_or(now).since(now);
             // An old beginning shortens no later wait: the consequences of a cause that has just ended need time to end, too.
-            let fresh = (told, if is_new_leader { told } else { now });
+            let fresh = (told, if is_new_leader { told } else { now - waited });
             let (since, waits_from) = earlier
                 .remove(&key)
                 .map_or(fresh, |(known, from)| (known.since, from));
             problem.since = open.get(&key).map_or(since, |(_, stored)| stored.since);
             present.insert(key, (problem, waits_from));
         }
-        earlier.retain(|key, _| findings.is_unknown(key) && !findings.hidden.contains(key));
+        earlier.retain(|key, (_, waits_from)| {
+            let (is_unknown, is_hidden) = (findings.is_unknown(key), findings.hidden.contains(key));
+            if !is_unknown && !is_hidden && !open.contains_key(key) {
+                self.interrupted
+                    .insert(key.clone(), now + now.since(*waits_from).min(key.0.wait()));
+            }
+            is_unknown && !is_hidden
+        });
 
         let quiet_time = limited(state, QUIET);
         let mut due: Vec<&ClusterProblem> = Vec::new();
