@@ -154,21 +154,21 @@ pub(crate) fn unknown_leader_is_followed(bed: &Bed) -> Outcome {
     bed.host(3).kill();
     bed.ok(1, "node promote h4 h5")?;
     bed.settled_as(1, &["h1", "h2", "h4", "h5"], 0)?;
-    // The lead goes round until one has it that h3 knows as a worker.
-    until("h4 or h5 leads", PATIENCE, || {
-        let leader = bed.leader()?;
-        if leader.number >= 4 {
-            return Ok(Ok(()));
-        }
+    // Among equal logs the IDs decide an election. So the other old manager misses a write, and only h4 or h5 can win.
+    let leader = bed.leader()?;
+    if leader.number < 4 {
+        let behind = bed.host(3 - leader.number);
+        behind.kill();
+        bed.ok(4, "network create missed")?;
         leader.kill();
-        until("another one leads", PATIENCE, || {
+        behind.start()?;
+        until("h4 or h5 leads", PATIENCE, || {
             let found = bed.leader_by(4).ok().flatten();
-            Ok(is(found.is_some_and(|l| l.number != leader.number), true))
+            Ok(is(found.is_some_and(|l| l.number >= 4), true))
         })?;
         leader.start()?;
         bed.settled_as(4, &["h1", "h2", "h4", "h5"], 0)?;
-        Ok(Err(leader.name.clone()))
-    })?;
+    }
     bed.ok(4, "network create meanwhile")?;
     bed.host(3).start()?;
     bed.settled_as(4, &["h1", "h2", "h3", "h4", "h5"], 0)?;
