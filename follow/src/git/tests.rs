@@ -241,7 +241,7 @@ async fn only_a_branch_without_the_deployed_commit_is_rewritten() {
     let (folder, git) = repository();
     shell(
         folder.path(),
-        "git branch back v1; git commit -qm three --allow-empty; git branch next",
+        "git branch back v1; git commit -qm three --allow-empty; git update-ref refs/heads/next HEAD",
     );
     let (port, mut access) = (http_server(&folder).0, token("me:s3cret"));
     access.history = Some(KeptHistory::default());
