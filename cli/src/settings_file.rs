@@ -22,5 +22,25 @@ pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
 
 /// Reads the text of a file.
 pub(crate) fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
-    String::from_utf8(read(path)?).map_err(|_| io::Error::other("the file is not UTF-8 text"))
+    text_from(read(path)?.as_slice())
+}
+
+/// Reads a bounded source as text. A byte order mark must not become a part of a password or an address.
+pub(crate) fn text_from(mut source: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    source.read_to_end(&mut bytes)?;
+    deploy::text::decode(bytes).map_err(io::Error::other)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_that_was_saved_on_windows_has_the_same_text() {
+        let saved: [&[u8]; 3] = [b"u:p", b"\xef\xbb\xbfu:p", b"\xff\xfeu\0:\0p\0"];
+        for bytes in saved {
+            assert_eq!(text_from(bytes).expect("a text"), "u:p");
+        }
+    }
 }

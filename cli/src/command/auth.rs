@@ -87,8 +87,7 @@ async fn obtain(url: &PortUrl, invitation: Option<&str>, args: &LoginArgs) -> Re
         return token(&read_file(file)?);
     }
     if args.token_stdin {
-        let mut text = String::new();
-        std::io::stdin().take(INPUT_MAX).read_to_string(&mut text)?;
+        let text = settings_file::text_from(std::io::stdin().take(INPUT_MAX))?;
         return token(&text);
     }
     let visitor = |trust| Client::at_port(PortRoute::without_token(url.clone(), Ok(trust)));

@@ -19,9 +19,8 @@ where
 
 /// Reads a text that must not be empty, because an empty one would remove the setting.
 pub(super) fn read(what: &str, source: std::io::Result<impl Read>) -> Result<String, Fail> {
-    let mut text = String::new();
-    let read = source.and_then(|source| source.take(FILE_MAX).read_to_string(&mut text));
-    read.map_err(|error| Fail::new(format!("cannot read {what}: {error}")))?;
+    let read = source.and_then(|source| crate::settings_file::text_from(source.take(FILE_MAX)));
+    let text = read.map_err(|error| Fail::new(format!("cannot read {what}: {error}")))?;
     match text.trim() {
         "" => Err(Fail::new(format!("{what} is empty"))),
         text => Ok(text.to_owned()),

@@ -168,7 +168,7 @@ fn text_of(path: Option<&Path>) -> Result<String, Fail> {
         return Ok(String::new());
     };
     let text = if path == Path::new("-") {
-        std::io::read_to_string(std::io::stdin().take(INPUT_MAX))
+        settings_file::text_from(std::io::stdin().take(INPUT_MAX))
     } else {
         settings_file::read_text(path)
     };

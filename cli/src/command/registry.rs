@@ -345,8 +345,7 @@ pub(crate) async fn login(client: &Client, args: LoginArgs) -> Result<u8, Fail> 
             password
         }
         None if args.password_stdin => {
-            let mut text = String::new();
-            std::io::stdin().take(SECRET_MAX).read_to_string(&mut text)?;
+            let text = crate::settings_file::text_from(std::io::stdin().take(SECRET_MAX))?;
             // Files and `echo` end the password with one newline, which is not part of it.
             let text = text.strip_suffix('\n').unwrap_or(&text);
             text.strip_suffix('\r').unwrap_or(text).to_owned()

@@ -200,8 +200,8 @@ pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail
     };
     let mut host_keys = String::new();
     if let Some(file) = &args.known_hosts {
-        host_keys =
-            std::fs::read_to_string(file).map_err(|error| format!("read {}: {error}", file.display()))?;
+        host_keys = crate::settings_file::read_text(file)
+            .map_err(|error| format!("read {}: {error}", file.display()))?;
         if host_keys.trim().is_empty() {
             return Err(Fail::new(format!(
                 "{} is empty: fill it with `ssh-keyscan HOST`",
