@@ -23,7 +23,6 @@ mod settings_file;
 mod switches;
 mod template;
 mod terminal_text;
-mod whole_lines;
 
 use std::path::Path;
 use std::process::ExitCode;

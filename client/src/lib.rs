@@ -38,3 +38,4 @@ pub mod routes;
 pub mod stack;
 pub mod tokens;
 pub mod wait;
+pub mod whole_lines;

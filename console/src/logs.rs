@@ -329,9 +329,11 @@ impl LogReader {
     /// Reads the next piece of a download; absent at its end.
     async fn file_piece(mut self) -> Result<Option<(String, Self)>, PageError> {
         let mut piece = String::new();
-        while piece.len() < PIECE_BYTES
-            && let Some(item) = self.follower.next().await?
-        {
+        while piece.len() < PIECE_BYTES {
+            let Some(item) = self.follower.next().await? else {
+                piece += &self.collector.file_end();
+                break;
+            };
             piece += &self.collector.file_text(item);
         }
         Ok((!piece.is_empty()).then_some((piece, self)))

@@ -2,6 +2,7 @@
 
 use client::logs::{Follower, LogItem, SOON, SORTED, Subject, cannot_search};
 use client::time;
+use client::whole_lines::WholeLines;
 use futures::{TryStreamExt, stream};
 use proto::host::{LogEntry, LogsRequest};
 
@@ -10,7 +11,8 @@ use crate::locate::{self, locate_in_projects};
 use crate::output::{Line, Output};
 use crate::prefix::LinePrefixes;
 use crate::render;
-use crate::whole_lines::WholeLines;
+
+const _: () = assert!(client::whole_lines::PIECE == runtime::LOG_LINE_MAX);
 
 /// Fetch the logs of a container
 #[derive(clap::Args)]

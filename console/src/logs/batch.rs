@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use client::logs::LogItem;
+use client::whole_lines::WholeLines;
 use proto::host::LogEntry;
 use serde::Serialize;
 
@@ -52,6 +53,8 @@ pub(super) struct LogCollector {
     removed: VecDeque<String>,
     /// The outputs that are inside a long line whose beginning is shown.
     inside_line: BTreeSet<(String, bool)>,
+    /// The long lines of a download whose ends have not come yet.
+    unfinished: WholeLines,
     entries: VecDeque<LogEntry>,
     bytes: usize,
     position: u64,
@@ -89,24 +92,35 @@ impl LogCollector {
         self.search.is_empty() || styled::plain(&entry.line).to_lowercase().contains(&self.search)
     }
 
-    /// Returns the text that an item adds to a downloaded file, and keeps no line.
+    /// Returns the text that an item adds to a downloaded file.
     pub(super) fn file_text(&mut self, item: LogItem) -> String {
         match item {
-            LogItem::Line(_, entry) if self.is_wanted(&entry) => {
-                let name = self.names.get(&entry.task).unwrap_or(&entry.task);
-                format!(
-                    "{} {name} | {}\n",
-                    client::time::rfc3339(entry.time_ns),
-                    styled::plain(&entry.line)
-                )
-            }
-            LogItem::Line(..) => String::new(),
+            LogItem::Line(_, piece) => self.file_line(piece).unwrap_or_default(),
             LogItem::Warning(text) => format!("Warning: {text}\n"),
             other => {
                 self.add(other);
                 String::new()
             }
         }
+    }
+
+    fn file_line(&mut self, piece: LogEntry) -> Option<String> {
+        let line = self.unfinished.take(piece)?;
+        self.written(&line)
+    }
+
+    /// Returns the lines that the log has left unfinished, for the end of a downloaded file.
+    pub(super) fn file_end(&mut self) -> String {
+        let mut unfinished = std::mem::take(&mut self.unfinished);
+        unfinished.rest().filter_map(|line| self.written(&line)).collect()
+    }
+
+    fn written(&self, entry: &LogEntry) -> Option<String> {
+        self.is_wanted(entry).then(|| {
+            let name = self.names.get(&entry.task).unwrap_or(&entry.task);
+            let time = client::time::rfc3339(entry.time_ns);
+            format!("{time} {name} | {}\n", styled::plain(&entry.line))
+        })
     }
 
     fn add_line(&mut self, mut entry: LogEntry) {
@@ -203,6 +217,21 @@ mod tests {
         let lines = batch("", pieces).lines;
         let shown = lines.iter().map(|line| (line.text[0].0.len(), line.cut));
         assert_eq!(Vec::from_iter(shown), [(LINE_MAX + 1, true), (4, false)]);
+    }
+
+    #[test]
+    fn a_download_has_the_whole_of_a_long_line() {
+        let mut collector = LogCollector::new("error", 0);
+        let first = format!("ERROR{}", "x".repeat(client::whole_lines::PIECE - 5));
+        let lines = [first.as_str(), "end\n", "fine\n", first.as_str()].map(|piece| {
+            collector.file_line(LogEntry {
+                line: piece.as_bytes().to_vec(),
+                ..LogEntry::default()
+            })
+        });
+        let file = String::from_iter(lines.into_iter().flatten());
+        assert!(file.ends_with(&format!("| {first}end\n")));
+        assert!(collector.file_end().ends_with(&format!("| {first}\n")));
     }
 
     #[test]

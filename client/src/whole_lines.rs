@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use proto::host::LogEntry;
 
 /// Size of each piece except the last, in bytes.
-const PIECE: usize = runtime::LOG_LINE_MAX;
-/// Maximum size of a joined line in bytes. A longer line is printed in parts, which limits memory.
+pub const PIECE: usize = 16 << 10;
+/// Maximum size of a joined line in bytes. A longer line is returned in parts, which limits memory.
 const JOINED_MAX: usize = 1 << 20;
 
 /// Joins the pieces of log lines.
 #[derive(Default)]
-pub(crate) struct WholeLines {
+pub struct WholeLines {
     /// Incomplete lines by task and stream; true is standard error.
     open: BTreeMap<(String, bool), LogEntry>,
 }
 
 impl WholeLines {
     /// Adds a piece. Returns the line when it is complete, with the time of its first piece.
-    pub(crate) fn take(&mut self, piece: LogEntry) -> Option<LogEntry> {
+    pub fn take(&mut self, piece: LogEntry) -> Option<LogEntry> {
         let has_more = piece.line.len() >= PIECE && !piece.line.ends_with(b"\n");
         let key = (piece.task.clone(), piece.stderr);
         let line = match self.open.remove(&key) {
@@ -36,7 +36,7 @@ impl WholeLines {
     }
 
     /// Returns the incomplete lines at the end of the logs.
-    pub(crate) fn rest(&mut self) -> impl Iterator<Item = LogEntry> {
+    pub fn rest(&mut self) -> impl Iterator<Item = LogEntry> {
         std::mem::take(&mut self.open).into_values()
     }
 }
