@@ -1,5 +1,8 @@
 //! Removes a service or a stack, once the visitor has typed its name. Volumes stay.
 
+use std::collections::BTreeSet;
+
+use axum::http::StatusCode;
 use maud::{Markup, html};
 use proto::control::{RemoveRequest, RemoveStacksRequest};
 use proto::types::Kind;
@@ -10,8 +13,27 @@ use crate::view::actions::ActionOrder;
 use crate::view::{parts, volume};
 use crate::visit::Daemon;
 
+/// Stands for the services that a form removes. A service that is made anew under its name has another ID.
+fn mark(ids: impl IntoIterator<Item = impl ToString>) -> String {
+    let sorted = BTreeSet::from_iter(ids.into_iter().map(|id| id.to_string()));
+    crate::assets::fingerprint(&String::from_iter(sorted))
+}
+
+/// Refuses a form that was shown for other services than the present ones.
+fn check_seen(fields: &FormFields, present: &str) -> Result<(), PageError> {
+    if ["", present].contains(&fields.get("seen")) {
+        return Ok(());
+    }
+    Err(PageError::new(
+        StatusCode::CONFLICT,
+        "A service was created or removed since you opened this form: go back, and press Remove again.",
+    ))
+}
+
 pub(super) async fn service_form(daemon: &Daemon, order: &mut ActionOrder) -> Result<Markup, PageError> {
-    let service = daemon.get(Kind::Service, &order.reference).await?;
+    let service = daemon.service(&order.reference).await?;
+    let seen = mark([service.id]);
+    let service = model::object::Object::Service(service);
     order.name = service.name().into();
     Ok(html! {
         @if let Some(stack) = service.stack() {
@@ -20,6 +42,7 @@ pub(super) async fn service_form(daemon: &Daemon, order: &mut ActionOrder) -> Re
                 a href={ "/deploy?stack=" (parts::encoded(stack)) } { "Edit the files" } " to remove it there too."
             }
         }
+        input type="hidden" name="seen" value=(seen);
         (order.name_field(true))
     })
 }
@@ -35,7 +58,11 @@ pub(super) async fn stack_form(daemon: &Daemon, order: &ActionOrder) -> Result<M
             html! { @if let Some((follow, _)) = followed { (follow.source()) } },
         ),
     ];
-    Ok(html! { (parts::facts(&facts)) (order.name_field(true)) })
+    Ok(html! {
+        (parts::facts(&facts))
+        input type="hidden" name="seen" value=(mark(services.iter().map(|service| service.id)));
+        (order.name_field(true))
+    })
 }
 
 /// Returns the warnings of the daemon.
@@ -48,6 +75,7 @@ pub(super) async fn service(
     let service = daemon.service(&order.reference).await?;
     order.name.clone_from(&service.spec.name);
     fields.confirm_name(&order.name)?;
+    check_seen(fields, &mark([service.id]))?;
     let request = RemoveRequest {
         kind: Kind::Service.into(),
         references: vec![service.id.to_string()],
@@ -63,6 +91,8 @@ pub(super) async fn stack(
     fields: &FormFields,
 ) -> Result<Vec<String>, PageError> {
     fields.confirm_name(&name)?;
+    let services = client::stack::services_on_manager(daemon, &name).await?;
+    check_seen(fields, &mark(services.iter().map(|service| service.id)))?;
     let request = RemoveStacksRequest {
         namespaces: vec![name],
         ..Default::default()

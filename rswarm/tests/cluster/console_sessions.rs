@@ -198,6 +198,8 @@ fn settings_change_and_objects_go(bed: &Bed, ada: &Person, root: &Person) -> Out
     ada.sends("/stacks/shop/remove", "confirm=shop", " 403 ")?;
     for (path, name) in [("/services/lone/remove", "lone"), ("/stacks/blog/remove", "blog")] {
         root.sends(path, "confirm=shop", "Nothing was changed")?;
+        root.sees(path, "name=\"seen\"")?;
+        root.sends(path, &format!("confirm={name}&seen=other"), " 409 ")?;
         root.sends(path, &format!("confirm={name}"), "is removed")?;
         equal(name, bed.ok(1, "service ls")?.contains(name), false)?;
     }
