@@ -559,3 +559,20 @@ fn a_wrong_exception_changes_nothing() {
     sim.write_at(Level::JOBS);
     says(refused(&sim, "s1", Vec::new(), Vec::new()), "E_LEVEL");
 }
+
+#[test]
+fn a_stack_returns_to_its_private_image_that_another_stack_runs() {
+    let version = |digit: &str| {
+        let mut shop = stack("shop");
+        shop.services[0].task.container.image = format!("registry.test/blog/web@sha256:{}", digit.repeat(64));
+        shop
+    };
+    for (earlier, is_refused) in [("a", true), ("b", false)] {
+        let mut sim = cluster();
+        for digit in [earlier, "c"] {
+            assert_eq!(sim.deploy_as("admin", &version(digit)), "");
+        }
+        let refusal = sim.deploy_as("deploy:shop", &version("b"));
+        assert_eq!(!refusal.is_empty(), is_refused, "{refusal}");
+    }
+}

@@ -213,7 +213,15 @@ impl<'a> Neighbourhood<'a> {
                 }
             };
             let list = match self.has_service(service) {
-                true => &mut known.own,
+                true => {
+                    // A stack may return to its earlier version, also while another stack runs that one.
+                    let earlier =
+                        (service.history.iter().map(|revision| &revision.spec)).chain(&service.previous_spec);
+                    let digests =
+                        earlier.filter_map(|spec| ImageRef::parse(&spec.task.container.image).digest);
+                    known.own.extend(digests.map(str::to_owned));
+                    &mut known.own
+                }
                 false if is_private() => &mut known.private,
                 false => continue,
             };
