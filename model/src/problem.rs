@@ -160,6 +160,8 @@ kinds! {
     MemoryNearLimit = "memory_near_limit", 600;
     /// A new commit or image cannot be fetched or deployed.
     FollowFailed = "follow_failed", 300;
+    /// Another program of a node has a port that a service publishes.
+    PortTaken = "port_taken", 60;
     /// Many requests of a route fail.
     RouteFails = "route_fails", 300;
     /// A certificate ends soon, or browsers refuse it.

@@ -106,6 +106,8 @@ pub struct RouteFigures {
     pub requests: u64,
     /// Number of requests that failed.
     pub errors: u64,
+    /// Number of requests whose client gave up after a long wait.
+    pub unanswered: u64,
     /// Requests per second. If the traffic began less than a minute ago, only the time since then counts.
     pub per_second: f64,
     /// The duration that 95 % of the requests keep, rounded up to the bound of a bucket.
@@ -187,6 +189,7 @@ impl Traffic {
             RouteFigures {
                 requests: all.requests,
                 errors: all.errors,
+                unanswered: all.unanswered,
                 per_second: all.requests as f64 / time.as_secs_f64(),
                 p95: all.p95(),
             }

@@ -98,6 +98,8 @@ pub struct RouteCounters {
     pub by_class: [u64; 5],
     /// The answers with a status of 5xx, with a `grpc-status` that blames the server, or with a broken body.
     pub errors: u64,
+    /// The GET and HEAD requests whose client hung up after a long wait for the answer.
+    pub unanswered: u64,
     /// The time until the end of the answer. For a WebSocket, the time until its start.
     pub duration: Durations,
     /// The requests in which a trusted proxy named no client. A balancer that passes TCP sends only such requests.
@@ -114,6 +116,7 @@ impl RouteCounters {
         self.errors += other.errors;
         self.duration.add(&other.duration);
         self.unnamed += other.unnamed;
+        self.unanswered += other.unanswered;
     }
 }
 

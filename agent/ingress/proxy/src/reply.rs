@@ -24,6 +24,8 @@ use crate::worker::LiveRoute;
 
 /// The status of a request whose client left before the answer, as nginx logs it.
 const HUNG_UP: u16 = 499;
+/// A client that leaves earlier may just have changed its mind.
+const LONG_WAIT: Duration = Duration::from_secs(4);
 
 /// One request, from its head to the end of its answer. Dropping it counts and logs the request.
 pub(crate) struct RequestRecord {
@@ -111,6 +113,12 @@ impl Drop for RequestRecord {
             counters.unnamed += u64::from(is_trusted && self.origin == Some(sender));
             counters.by_class[usize::from(status / 100).clamp(1, 5) - 1] += 1;
             counters.errors += u64::from(self.has_failed || status >= 500);
+            // An upload can be slow because of its client.
+            counters.unanswered += u64::from(
+                self.status.is_none()
+                    && matches!(self.method, Method::GET | Method::HEAD)
+                    && now.saturating_sub(self.started) >= LONG_WAIT,
+            );
             counters
                 .duration
                 .record(self.switched_at.unwrap_or(now).saturating_sub(self.started));

@@ -110,10 +110,11 @@ fn calls_for(before: &Reading, now: &Reading) -> Vec<w::ReportTrafficRequest> {
     let total = |route: &RouteCounters| route.by_class.iter().sum::<u64>();
     let mut routes = now.counters.routes.iter().filter_map(|(name, is)| {
         let was = before.counters.routes.get(name).unwrap_or(&unused);
-        let counts = growth(
+        let mut counts = growth(
             (total(was), was.errors, &was.duration),
             (total(is), is.errors, &is.duration),
         );
+        counts.unanswered = is.unanswered.saturating_sub(was.unanswered);
         (counts.requests > 0).then(|| w::RouteTraffic {
             name: name.clone(),
             requests: Some(counts),

@@ -28,7 +28,12 @@ pub(super) fn find(state: &State, observed: &Observed<'_>, out: &mut Findings) -
     for certificate in state.certificates().filter(|c| c.unused_since.is_none()) {
         count += 1;
         let host = &certificate.name;
-        let Some(known) = status(state, host) else {
+        // The state also has spare copies of certificates from secrets, which no authority renews.
+        let is_given = observed
+            .certificates
+            .as_ref()
+            .is_some_and(|all| all.contains_key(host));
+        let Some(known) = status(state, host).filter(|_| !is_given) else {
             continue;
         };
         // Some authorities issue certificates for a few days only.

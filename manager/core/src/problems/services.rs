@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::job::{JobStatus, RunState};
 use model::object::{Service, UpdateState};
 use model::problem::ProblemKind as K;
-use model::spec::ATTACHMENT_LABEL;
+use model::spec::{ATTACHMENT_LABEL, PublishMode};
 use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
@@ -15,6 +15,7 @@ use super::nodes::silent_since;
 use super::observed::Observed;
 use super::slots::{CRASH_WINDOW, CRASHES, SlotLoop, SlotSurvey};
 use crate::certificates::is_dns_job;
+use crate::host_ports;
 use crate::node_health::DAEMON_PATIENCE;
 use crate::orchestrate::is_paused_by_failure;
 use crate::state::{State, stack_of_service};
@@ -47,8 +48,16 @@ pub(super) fn find(
     }
     let routes = observed.routes.iter().flatten();
     let failing = BTreeMap::from_iter(
-        routes.filter(|(_, f)| f.errors >= ROUTE_ERRORS_MIN && f.errors > f.requests / 20),
+        routes.filter(|(_, f)| failures(f) >= ROUTE_ERRORS_MIN && failures(f) > f.requests / 20),
     );
+    // Only a request that succeeds shows that a route works again.
+    let open = state.problems().filter(|p| p.kind == K::RouteFails);
+    let unproven = BTreeSet::from_iter(open.map(|p| &p.subject).filter(|name| {
+        let figures = observed.routes.as_ref().and_then(|all| all.get(*name));
+        figures.is_none_or(|f| failures(f) >= f.requests)
+    }));
+    let programs = state.nodes().flat_map(|node| &node.description.ports_in_use);
+    let used_ports = BTreeSet::from_iter(programs.map(|used| used.port));
     let now = observed.now;
     for service in state.services() {
         let spec = &service.spec;
@@ -63,8 +72,9 @@ pub(super) fn find(
             of_job(state, service, job, survey, now, out);
         } else if survey.wanted > 0 {
             let is_listed = of_tasks(state, service, survey, now, out);
-            if !failing.is_empty() {
-                of_routes(service, survey, is_listed, &failing, now, out);
+            of_ports(state, service, &used_ports, out);
+            if !failing.is_empty() || !unproven.is_empty() {
+                of_routes(service, survey, is_listed, &failing, &unproven, now, out);
             }
         }
         let (name, limit) = (&spec.name, spec.task.resources.limits.memory);
@@ -308,12 +318,41 @@ fn failed_rollout<'a>(
     has_failed.then_some((what, cause, since))
 }
 
+/// `used_ports`: the numbers that a program of any node uses. The text names no program, because users of a stack read it.
+fn of_ports(state: &State, service: &Service, used_ports: &BTreeSet<u16>, out: &mut Findings) {
+    let taken = (service.endpoint.ports.iter())
+        .filter(|port| port.mode == PublishMode::Ingress && used_ports.contains(&port.published))
+        .find_map(|port| Some((port.published, host_ports::holder(state, port)?.0)));
+    if let Some((port, node)) = taken {
+        let (name, host) = (&service.spec.name, &node.description.hostname);
+        let summary = format!("Port {port} of service {name} is taken on node {host}");
+        out.add(
+            K::PortTaken,
+            service_object(service),
+            summary,
+            format!("rswarm node inspect {host}"),
+        )
+        .critical_if(true)
+        .because("another program listens there: stop it, or publish another port");
+    }
+}
+
+/// Clients also leave long polls that work, so unanswered requests count only if they are the majority.
+fn failures(figures: &RouteFigures) -> u64 {
+    if figures.unanswered > figures.requests / 2 {
+        figures.errors.saturating_add(figures.unanswered)
+    } else {
+        figures.errors
+    }
+}
+
 /// `is_listed`: the tasks of the service have a problem.
 fn of_routes(
     service: &Service,
     survey: &SlotSurvey,
     is_listed: bool,
     failing: &BTreeMap<&String, &RouteFigures>,
+    unproven: &BTreeSet<&String>,
     now: Timestamp,
     out: &mut Findings,
 ) {
@@ -321,6 +360,9 @@ fn of_routes(
     let open = routes.iter().filter(|route| route.rules.maintenance.is_none());
     for name in BTreeSet::from_iter(open.map(|route| route.name())) {
         let Some(figures) = failing.get(&name) else {
+            if unproven.contains(&name) {
+                out.cannot_tell(K::RouteFails, &name);
+            }
             continue;
         };
         // The figures still have the errors of an outage that has ended. A start is not normal while requests fail.
@@ -343,8 +385,9 @@ fn of_routes(
         raw.problem.affected.push(service_object(service));
         raw.causes.push((K::CrashLoop, service.spec.name.clone()));
         raw.critical_if(true).because(&format!(
-            "{} of {} requests have failed in the last minute",
-            figures.errors, figures.requests
+            "{} of {} requests have failed within a minute",
+            failures(figures),
+            figures.requests
         ));
     }
 }

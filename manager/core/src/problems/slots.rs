@@ -147,6 +147,10 @@ impl SlotSurvey {
                 }
             }
         }
+        let is_global = service.spec.mode == ServiceMode::Global;
+        let is_site = (is_global || self.wanted > 0)
+            && !service.spec.mode.is_job()
+            && !service.spec.effective_routes().is_empty();
         // The count of a global service leaves out the slots whose tasks are lost or have failed for good.
         self.wanted = if service.spec.mode.is_global() {
             self.ready + lacking
@@ -157,14 +161,20 @@ impl SlotSurvey {
             let cause = "the managers have not created its tasks".to_owned();
             self.gap = Some(SlotGap::new(service.meta.updated_at, START_TIME, cause));
         }
-        // A global service that has lost its last node has no task that waits.
-        if service.spec.mode == ServiceMode::Global && self.wanted + done == 0 && self.tasks > 0 {
+        // A global service that has lost its last node has no task that waits. A route needs a task in any case.
+        if self.wanted == 0 && (is_site || (is_global && done == 0 && self.tasks > 0)) {
+            let cause = match done {
+                0 => "no active node fits it",
+                _ => {
+                    "its program has ended with exit code 0, and only the restart condition any starts it again"
+                }
+            };
             let changes = tasks.iter().map(|t| t.meta.updated_at);
             let since = changes.fold(service.meta.updated_at, Timestamp::max);
             self.wanted = 1;
             self.gap = Some(SlotGap {
-                is_unplaced: true,
-                ..SlotGap::new(since, PLACEMENT_TIME, "no active node fits it any more".into())
+                is_unplaced: done == 0,
+                ..SlotGap::new(since, PLACEMENT_TIME, cause.into())
             });
         }
     }

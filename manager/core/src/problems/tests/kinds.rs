@@ -8,11 +8,15 @@ use model::job::{JobRun, JobStatus, RunState};
 use model::object::notify::Receiver;
 use model::object::{
     Access, AccessEntry, AcmeFailure, Activity, Availability, Certificate, Follow, Meta, Node, NodeRole,
-    NodeState, Object, Service, SlotKey, Task, UpdateState, UpdateStatus, Volume, WorkKind, WorkOutcome,
+    NodeState, Object, PortInUse, Service, SlotKey, Task, UpdateState, UpdateStatus, Volume, WorkKind,
+    WorkOutcome,
 };
 use model::problem::{ClusterProblem, ProblemKind as K};
-use model::spec::{BackupSpec, Mount, MountKind, Route, ServiceMode, ServiceSpec};
-use model::task_state::TaskState::{Failed, Pending, Preparing, Rejected, Running, Shutdown};
+use model::spec::{
+    BackupSpec, Mount, MountKind, PortSpec, Protocol, PublishMode, RestartCondition, Route, ServiceMode,
+    ServiceSpec,
+};
+use model::task_state::TaskState::{Complete, Failed, Pending, Preparing, Rejected, Running, Shutdown};
 use model::volume_duty::VolumeReport;
 use model::{AccessId, Bytes, Level, NodeId, ServiceId, Timestamp};
 
@@ -66,6 +70,28 @@ fn failed_job(service: &mut Service) {
     });
 }
 
+fn taken_port(watch: &mut Watch) {
+    running(watch, |s| {
+        s.endpoint.ports.push(PortSpec {
+            published: 8080,
+            target: 80,
+            name: String::new(),
+            protocol: Protocol::Tcp,
+            mode: PublishMode::Ingress,
+            host_ip: String::new(),
+            proxy: false,
+        })
+    });
+    node(watch, |n| {
+        n.description.ports_in_use.insert(PortInUse {
+            protocol: Protocol::Tcp,
+            port: 8080,
+            address: None,
+            program: "nginx".into(),
+        });
+    });
+}
+
 fn failing_route(watch: &mut Watch) {
     watch.service(1, "shop", |service| {
         Arc::make_mut(&mut service.spec).routes.push(Route {
@@ -76,6 +102,7 @@ fn failing_route(watch: &mut Watch) {
     let figures = RouteFigures {
         requests: 100,
         errors: 6,
+        unanswered: 0,
         per_second: 1.0,
         p95: None,
     };
@@ -193,6 +220,7 @@ fn provoke(w: &mut Watch, kind: K) {
             let follow = Follow { name: "web".into(), poll_error: "no answer".into(), ..Follow::default() };
             record(w, AccessEntry::Follow(Box::new(follow)));
         }
+        K::PortTaken => taken_port(w),
         K::RouteFails => { failing_route(w); w.task(1, Running, |_| ()); }
         K::CertificateEnds => w.observed.certificates = Some([("a.test".into(), GivenCertificate::default())].into()),
         K::CertificateNotIssued => refused_certificate(w),
@@ -223,7 +251,10 @@ fn each_kind_is_found_with_the_severity_and_the_command_of_the_manual() {
         assert_eq!(found, [kind]);
         let (problem, start) = (&watch.list[0], format!("| `{}` |", kind.as_str()));
         let row = manual.lines().find(|line| line.starts_with(&start)).unwrap();
-        let command = problem.command.replace(problem.affected[0].name.as_str(), "NAME");
+        let command = problem
+            .command
+            .replace(problem.affected[0].name.as_str(), "NAME")
+            .replace("h2", "NODE");
         assert!(
             row.contains(&format!("`{command}`")) && row.contains(problem.severity.as_str()),
             "{problem:?}"
@@ -316,4 +347,52 @@ fn each_of_many_stacks_sees_the_loss_of_its_host() {
     watch.node(2, NodeState::Down);
     assert_eq!(watch.open_after(60), 1);
     assert!((1..=250).all(|id| seen_by(&watch, &format!("s{id}")).len() == 1));
+}
+
+#[test]
+fn a_site_without_a_task_is_down_unless_it_was_scaled_down() {
+    for (mode, has_ended, is_down) in [
+        (ServiceMode::Global, false, true),
+        (ServiceMode::Replicated { replicas: 1 }, true, true),
+        (ServiceMode::Replicated { replicas: 0 }, false, false),
+    ] {
+        let mut watch = Watch::new(Level::OURS);
+        failing_route(&mut watch);
+        let mut service = Service::clone(watch.state.service(ServiceId(1)).unwrap());
+        Arc::make_mut(&mut service.spec).mode = mode;
+        watch.put(Object::Service(service.into()));
+        if has_ended {
+            watch.task(1, Complete, |t| {
+                Arc::make_mut(&mut t.spec).restart.condition = RestartCondition::OnFailure
+            });
+        }
+        assert_eq!(watch.after(5), Vec::from_iter(is_down.then_some(K::ServiceDown)));
+    }
+}
+
+#[test]
+fn a_route_that_hangs_fails_until_requests_succeed() {
+    let mut watch = Watch::new(Level::OURS);
+    provoke(&mut watch, K::RouteFails);
+    for (unanswered, open) in [(Some(3), 0), (Some(10), 1), (None, 1), (Some(0), 0)] {
+        let figures = unanswered.map(|unanswered| RouteFigures {
+            requests: 10,
+            errors: 0,
+            unanswered,
+            per_second: 1.0,
+            p95: None,
+        });
+        watch.observed.routes = Some(BTreeMap::from_iter(figures.map(|f| ("a.test".to_owned(), f))));
+        watch.after(1);
+        assert_eq!(watch.open_after(300), open, "{unanswered:?}");
+    }
+}
+
+#[test]
+fn the_authority_is_not_blamed_for_a_certificate_from_a_secret() {
+    let mut watch = Watch::new(Level::OURS);
+    refused_certificate(&mut watch);
+    let host = watch.state.certificates().next().unwrap().name.clone();
+    watch.observed.certificates = Some([(host, GivenCertificate::default())].into());
+    assert_eq!(watch.after(1), [K::CertificateEnds]);
 }
