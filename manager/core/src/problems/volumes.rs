@@ -9,6 +9,7 @@ use model::problem::ProblemKind as K;
 
 use super::findings::{Findings, RawProblem, is_near, object};
 use super::observed::Observed;
+use crate::routes::secret_named;
 use crate::state::State;
 use crate::state::volumes::{host_name, owner};
 use crate::volumes::replication::{VolumeCondition, conditions};
@@ -177,7 +178,11 @@ fn of_backups(state: &State, condition: &VolumeCondition<'_>, wall_clock: Timest
     let Some(backup) = volume.backup().filter(|_| !state.is_drill()) else {
         return;
     };
-    if !condition.details.backup_error.is_empty() {
+    // A removed stack takes its secret along. That is one problem, which `of_home` adds.
+    let is_left_over = !condition.is_mounted
+        && secret_named(state, &backup.secret).is_none()
+        && owner::of(state, &volume.name).stack().is_some();
+    if !is_left_over && !condition.details.backup_error.is_empty() {
         add(
             out,
             state,
@@ -202,6 +207,7 @@ fn of_backups(state: &State, condition: &VolumeCondition<'_>, wall_clock: Timest
     }
     // The admission has checked the schedule.
     if let Some(last) = upkeep.last_backup.filter(|_| upkeep.next_backup.is_some())
+        && !is_left_over
         && let Ok(schedule) = CronSchedule::new(&backup.schedule, &backup.timezone)
         && let Some(second) = schedule.next(last).and_then(|first| schedule.next(first))
         && wall_clock.since(second) > BACKUP_TIME

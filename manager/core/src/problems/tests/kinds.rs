@@ -8,8 +8,8 @@ use model::job::{JobRun, JobStatus, RunState};
 use model::object::notify::Receiver;
 use model::object::{
     Access, AccessEntry, AcmeFailure, Activity, Availability, Certificate, Follow, Meta, Node, NodeRole,
-    NodeState, Object, PortInUse, Service, SlotKey, Task, UpdateState, UpdateStatus, Volume, WorkKind,
-    WorkOutcome,
+    NodeState, Object, PortInUse, Service, SlotKey, Task, UpdateState, UpdateStatus, Volume, VolumeOwner,
+    WorkKind, WorkOutcome,
 };
 use model::problem::{ClusterProblem, ProblemKind as K};
 use model::spec::{
@@ -266,7 +266,8 @@ fn each_kind_is_found_with_the_severity_and_the_command_of_the_manual() {
 fn the_problem_of_a_volume_names_its_true_cause() {
     type Row = (K, &'static str, fn(&mut Watch));
     #[rustfmt::skip]
-    let rows: [Row; 3] = [
+    let rows: [Row; 4] = [
+        (K::ProtectionIneffective, "backup=", |w| volume(w, |v, _| { failed_backup(v); v.owner = Some(VolumeOwner::Stack("shop".into())); })),
         (K::VolumeUnavailable, "more than its size", |w| {
             volume(w, |v, r| (v.size, r.used) = (Bytes(100), Bytes(101)));
             w.service(1, "shop", mounts);

@@ -107,6 +107,8 @@ pub(crate) struct VolumeCondition<'a> {
     pub(crate) ineffective: Vec<String>,
     /// Why standbys could not run the tasks.
     pub(crate) unfit: Vec<String>,
+    /// Whether a service mounts it.
+    pub(crate) is_mounted: bool,
 }
 
 /// The conditions of the volumes that have replication or a report, and of those in `awaited`. Unlike [`describe`], this does not
@@ -135,6 +137,7 @@ pub(crate) fn conditions<'a>(
             blockage: blockage.filter(|_| !group.users.is_empty()),
             ineffective: group.ineffective_settings(volume),
             unfit: group.unfit_standbys(volume),
+            is_mounted: !group.users.is_empty(),
         });
     }
     all

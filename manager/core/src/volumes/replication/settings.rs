@@ -100,8 +100,13 @@ impl<'a> Group<'a> {
         if let Some(BackupSpec { secret, .. }) = &protection.backup
             && secret_named(self.state, secret).is_none()
         {
+            let or_end = if self.users.is_empty() {
+                format!(", or end the backups with `rswarm volume update {name} backup=`")
+            } else {
+                String::new()
+            };
             all.push(format!(
-                "volume {name} gets no backups, because their secret {secret} is missing: create it, or deploy its stack"
+                "volume {name} gets no backups, because their secret {secret} is missing: create it, or deploy its stack{or_end}"
             ));
         }
         if protection.fails_over() {
