@@ -384,8 +384,12 @@ fn of_routes(
         );
         raw.problem.affected.push(service_object(service));
         raw.causes.push((K::CrashLoop, service.spec.name.clone()));
+        let addition = match failures(figures) - figures.errors {
+            0 => String::new(),
+            count => format!("; the clients of {count} gave up before an answer came"),
+        };
         raw.critical_if(true).because(&format!(
-            "{} of {} requests have failed within a minute",
+            "{} of {} requests have failed within a minute{addition}",
             failures(figures),
             figures.requests
         ));

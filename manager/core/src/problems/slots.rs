@@ -150,7 +150,7 @@ impl SlotSurvey {
         let is_global = service.spec.mode == ServiceMode::Global;
         let is_site = (is_global || self.wanted > 0)
             && !service.spec.mode.is_job()
-            && !service.spec.effective_routes().is_empty();
+            && !(service.endpoint.ports.is_empty() && service.spec.effective_routes().is_empty());
         // The count of a global service leaves out the slots whose tasks are lost or have failed for good.
         self.wanted = if service.spec.mode.is_global() {
             self.ready + lacking
@@ -161,7 +161,7 @@ impl SlotSurvey {
             let cause = "the managers have not created its tasks".to_owned();
             self.gap = Some(SlotGap::new(service.meta.updated_at, START_TIME, cause));
         }
-        // A global service that has lost its last node has no task that waits. A route needs a task in any case.
+        // A global service that has lost its last node has no task that waits. A route or a port needs a task in any case.
         if self.wanted == 0 && (is_site || (is_global && done == 0 && self.tasks > 0)) {
             let cause = match done {
                 0 => "no active node fits it",

@@ -70,18 +70,20 @@ fn failed_job(service: &mut Service) {
     });
 }
 
-fn taken_port(watch: &mut Watch) {
-    running(watch, |s| {
-        s.endpoint.ports.push(PortSpec {
-            published: 8080,
-            target: 80,
-            name: String::new(),
-            protocol: Protocol::Tcp,
-            mode: PublishMode::Ingress,
-            host_ip: String::new(),
-            proxy: false,
-        })
+fn publish(service: &mut Service) {
+    service.endpoint.ports.push(PortSpec {
+        published: 8080,
+        target: 80,
+        name: String::new(),
+        protocol: Protocol::Tcp,
+        mode: PublishMode::Ingress,
+        host_ip: String::new(),
+        proxy: false,
     });
+}
+
+fn taken_port(watch: &mut Watch) {
+    running(watch, publish);
     node(watch, |n| {
         n.description.ports_in_use.insert(PortInUse {
             protocol: Protocol::Tcp,
@@ -306,7 +308,7 @@ fn rejected(watch: &mut Watch, activity: fn(&mut Task)) {
 fn a_stack_sees_its_outage_as_one_problem_with_the_cause_and_without_secrets() {
     type Row = (K, &'static str, fn(&mut Watch));
     #[rustfmt::skip]
-    let rows: [Row; 8] = [
+    let rows: [Row; 10] = [
         (K::ServiceDown, "is down, and its rollout is paused", |w| { w.service(1, "shop", paused); w.task(1, Failed, crashed); }),
         (K::RolloutFailed, "with 1 of 2 tasks", |w| {
             running(w, |s| { two(s); paused(s); });
@@ -322,6 +324,11 @@ fn a_stack_sees_its_outage_as_one_problem_with_the_cause_and_without_secrets() {
             w.task(1, Preparing, |_| ());
         }),
         (K::RouteFails, "6 of 100", |w| { failing_route(w); w.task(1, Preparing, |_| ()); }),
+        (K::RouteFails, "clients of 60 gave up", |w| {
+            provoke(w, K::RouteFails);
+            w.observed.routes.as_mut().unwrap().get_mut("a.test").unwrap().unanswered = 60;
+        }),
+        (K::ServiceDown, "no active node", |w| w.service(1, "shop", |s| { publish(s); Arc::make_mut(&mut s.spec).mode = ServiceMode::Global; })),
         (K::NodeCutOff, "shop_web", |w| { running(w, |_| ()); provoke(w, K::NodeCutOff); }),
         (K::NodeDown, "shop_web", |w| { running(w, |_| ()); w.node(2, NodeState::Disconnected); }),
     ];
