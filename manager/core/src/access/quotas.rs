@@ -161,7 +161,7 @@ pub(super) fn warnings(state: &State, policy: &Policy) -> Vec<String> {
         let used = QuotaAmount::total(&parts(state, &policy.stack, resource));
         if used.outgrows(QuotaAmount::default(), bound) {
             all.push(format!(
-                "the quota of {} for {} is {}, but the use is {}: the tasks keep running, and requests that add to the excess are refused, such as a start after a stop",
+                "the quota of {} for {} is {}, but the use is {}: the tasks keep running, and requests that add to the excess are refused",
                 holder(policy),
                 resource.flag(),
                 resource.show(bound),

@@ -256,3 +256,17 @@ fn only_a_valid_request_for_the_quota_changes_it() {
     sim.write_at(Level::ACCESS);
     says(refusal(&sim, "tasks", "1"), "E_LEVEL");
 }
+
+#[test]
+fn a_stopped_service_keeps_its_room() {
+    let mut sim = Sim::new(2);
+    assert_eq!(sim.deploy_as("admin", &limited("shop", |_| {})), "");
+    let mut web = model::object::Service::clone(sim.state.services().next().unwrap());
+    web.is_stopped = true;
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::Put(Object::Service(web.into()))],
+    });
+    let used = QuotaAmount::total(&parts(&sim.state, "shop", QuotaResource::Memory));
+    assert_eq!(used.most, 2 * GIB);
+}

@@ -109,13 +109,13 @@ impl<'a> ServiceDemand<'a> {
         }
     }
 
-    /// Whether only a request of a user gives the service a task again.
+    /// Whether the service has done its work. A stopped one keeps its room, so that it can always start again.
     pub(super) fn is_at_rest(&self) -> bool {
         let service = self.service;
         // More slots continue a run that has ended.
         let last = service.job.as_ref().and_then(|job| job.runs.last());
         let is_full = last.is_some_and(|run| u64::from(run.completed) + u64::from(run.failed) >= self.slots);
-        service.is_stopped || service.is_ended_one_off() && is_full
+        service.is_ended_one_off() && is_full
     }
 
     pub(super) fn part(&self, resource: QuotaResource) -> QuotaPart<'a> {
