@@ -47,9 +47,7 @@ pub(super) fn find(
         }
     }
     let routes = observed.routes.iter().flatten();
-    let failing = BTreeMap::from_iter(
-        routes.filter(|(_, f)| failures(f) >= ROUTE_ERRORS_MIN && failures(f) > f.requests / 20),
-    );
+    let failing = BTreeMap::from_iter(routes.filter(|(_, f)| are_many(failures(f), f)));
     // Only a request that succeeds shows that a route works again.
     let open = state.problems().filter(|p| p.kind == K::RouteFails);
     let unproven = BTreeSet::from_iter(open.map(|p| &p.subject).filter(|name| {
@@ -337,6 +335,10 @@ fn of_ports(state: &State, service: &Service, used_ports: &BTreeSet<u16>, out: &
     }
 }
 
+fn are_many(failed: u64, figures: &RouteFigures) -> bool {
+    failed >= ROUTE_ERRORS_MIN && failed > figures.requests / 20
+}
+
 /// Clients also leave long polls that work, so unanswered requests count only if they are the majority.
 fn failures(figures: &RouteFigures) -> u64 {
     if figures.unanswered > figures.requests / 2 {
@@ -388,7 +390,9 @@ fn of_routes(
             0 => String::new(),
             count => format!("; the clients of {count} gave up before an answer came"),
         };
-        raw.critical_if(true).because(&format!(
+        // While other requests succeed, the unanswered ones may be long polls.
+        let is_sure = are_many(figures.errors, figures) || failures(figures) >= figures.requests;
+        raw.critical_if(is_sure).because(&format!(
             "{} of {} requests have failed within a minute{addition}",
             failures(figures),
             figures.requests

@@ -404,3 +404,15 @@ fn the_authority_is_not_blamed_for_a_certificate_from_a_secret() {
     watch.observed.certificates = Some([(host, GivenCertificate::default())].into());
     assert_eq!(watch.after(1), [K::CertificateEnds]);
 }
+
+#[test]
+fn unanswered_requests_are_critical_only_if_none_succeeds() {
+    for (unanswered, severity) in [(60, "warning"), (100, "critical")] {
+        let mut watch = Watch::new(Level::OURS);
+        provoke(&mut watch, K::RouteFails);
+        let figures = watch.observed.routes.as_mut().unwrap().get_mut("a.test").unwrap();
+        (figures.errors, figures.unanswered) = (0, unanswered);
+        assert_eq!(watch.after(1), [K::RouteFails]);
+        assert_eq!(seen_by(&watch, "shop")[0].severity.as_str(), severity);
+    }
+}
