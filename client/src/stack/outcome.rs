@@ -115,7 +115,7 @@ pub async fn addresses<E: CallError>(client: &Client<E>, stack: &str) -> Result<
 /// Returns the last lines that a task wrote. The caller limits the time.
 ///
 /// # Errors
-/// The error of the call, or the reason why the node of the task cannot tell.
+/// The error of the call, or the reason why the node of the task has sent no line.
 pub async fn last_lines<E: CallError>(client: &Client<E>, task: &Task) -> Result<Vec<Vec<u8>>, E> {
     let subject = Subject {
         service: task.service,
@@ -130,7 +130,7 @@ pub async fn last_lines<E: CallError>(client: &Client<E>, task: &Task) -> Result
     while let Some(item) = follower.next().await? {
         match item {
             LogItem::Line(_, entry) => lines.push(entry.line),
-            LogItem::Warning(text) => return Err(Status::not_found(text).into()),
+            LogItem::Warning(text) if lines.is_empty() => return Err(Status::not_found(text).into()),
             _ => {}
         }
         // A long line comes in many pieces.
