@@ -3,6 +3,7 @@
 mod autoscale;
 mod balancer;
 mod cdi;
+mod companion;
 mod container;
 mod dependencies;
 mod disconnect;
@@ -34,6 +35,7 @@ mod volume;
 pub use autoscale::*;
 pub use balancer::*;
 pub use cdi::*;
+pub use companion::*;
 pub use container::*;
 pub use dependencies::*;
 pub use disconnect::*;

@@ -70,6 +70,8 @@ pub struct ContainerSpec {
     /// Readiness check of the container. A task that fails the check gets no connections, but continues to run. Absent:
     /// a healthy task is ready.
     pub readiness: Option<Healthcheck>,
+    /// Check that holds back both other checks until its first success. A container that fails it is restarted.
+    pub startup: Option<Healthcheck>,
     /// Hooks that run one after the other before the container is prepared. Each hook runs in a container of its own
     /// with the same image, network, mounts and limits. If one hook fails, the task is rejected.
     pub pre_start: Vec<Hook>,
@@ -167,6 +169,17 @@ pub enum MountKind {
     },
     /// A file system in memory.
     Tmpfs(TmpfsMount),
+    /// A folder that the containers of a task share. It is empty at the start of the task, and ends with it.
+    Scratch {
+        /// Name of the folder in the task. All mounts of one name agree in `in_memory` and `size`.
+        name: String,
+        /// Whether the files are in memory instead of on the disk.
+        in_memory: bool,
+        /// Maximum size; zero: no limit.
+        size: Bytes,
+        /// Folder inside it that is mounted; empty: the whole folder.
+        subpath: String,
+    },
 }
 
 /// The file in a container through which it reads a secret or config.
@@ -189,8 +202,11 @@ pub struct SecretRef {
     pub id: SecretId,
     /// Name of the secret, for messages and for finding its id.
     pub name: String,
-    /// The file in the container that contains the secret.
+    /// The file in the container that contains the secret. It has no meaning with `variable`.
     pub target: FileTarget,
+    /// Environment variable that gets the value instead of a file; empty: none. Its name alone in [`ContainerSpec::env`] marks its
+    /// place among the variables. Otherwise it comes first.
+    pub variable: String,
 }
 
 /// A config that a container may read.

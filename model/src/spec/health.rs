@@ -5,6 +5,8 @@ use std::time::Duration;
 
 /// Maximum length of the path in an HTTP probe, in bytes.
 pub const PROBE_PATH_MAX: usize = 2048;
+/// Maximum number of headers in an HTTP probe.
+pub const PROBE_HEADERS_MAX: usize = 32;
 
 /// A health check or readiness check. If a duration or the number of retries is zero, the default applies. Defaults of
 /// health checks are those of Docker; defaults of readiness checks are in brackets.
@@ -27,6 +29,12 @@ pub struct Healthcheck {
     /// Time between two probes in the start period; zero: 5 s. (For a readiness check: until the first success; zero: 1
     /// s.)
     pub start_interval: Duration,
+    /// Time after the start of the container without any probe.
+    pub delay: Duration,
+    /// Whether the container is healthy until it fails the check, instead of after its first success. Only for health checks.
+    pub assume_healthy: bool,
+    /// Number of successes in a row after which the check passes; zero: 1.
+    pub successes: u32,
 }
 
 /// A probe over the network. It needs no program in the image.
@@ -44,11 +52,22 @@ pub enum NetProbe {
         path: String,
         /// HTTP statuses that count as success, within 100 to 599.
         status: RangeInclusive<u16>,
+        /// Headers of the request as `(name, value)`, at most [`PROBE_HEADERS_MAX`].
+        headers: Vec<(String, String)>,
+        /// Whether the request uses TLS. The certificate is not verified.
+        https: bool,
     },
     /// A TCP connection. The probe succeeds if the task accepts the connection.
     Tcp {
         /// Port of the TCP server, not 0.
         port: u16,
+    },
+    /// A call of `grpc.health.v1.Health/Check` without TLS. The probe succeeds if the answer is `SERVING`.
+    Grpc {
+        /// Port of the gRPC server, not 0.
+        port: u16,
+        /// Name of the service in the call; empty: the whole server.
+        service: String,
     },
 }
 

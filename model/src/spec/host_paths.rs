@@ -32,7 +32,7 @@ impl Mount {
                 let folder = volume_mount(options).ok()?.filter(|mount| mount.is_bind())?;
                 Some(folder.device.trim_end_matches('/').to_owned())
             }
-            MountKind::Tmpfs(_) => None,
+            MountKind::Tmpfs(_) | MountKind::Scratch { .. } => None,
         }
     }
 }

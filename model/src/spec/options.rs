@@ -67,10 +67,18 @@ pub struct ContainerOptions {
     pub links: Vec<String>,
     /// Mounted files of other images. Not for services.
     pub image_mounts: Vec<ImageMount>,
+    /// Whether `$(NAME)` in variables, command and arguments stands for the value of an earlier variable.
+    pub expand_variables: bool,
+    /// A further group of the process, which owns its volumes, secrets and configs.
+    pub fs_group: Option<u32>,
+    /// Whether the start fails if the user is root.
+    pub non_root: bool,
+    /// Whether a missing subpath of a volume is created.
+    pub create_subpaths: bool,
 }
 
 impl ContainerOptions {
-    /// The settings that differ from their defaults, each as the flag that sets it and its value.
+    /// The settings that differ from their defaults, each as the flag or key that sets it and its value.
     pub fn given(&self) -> Vec<(&'static str, String)> {
         let rows = |options: &Self| {
             // A new setting does not compile until it has its row.
@@ -100,6 +108,10 @@ impl ContainerOptions {
                 volumes_from,
                 links,
                 image_mounts,
+                expand_variables,
+                fs_group,
+                non_root,
+                create_subpaths,
             } = options;
             let word = |is_set: &bool, word: &str| if *is_set { word } else { "" }.to_owned();
             let of_disks = |limit: fn(&DiskLimits) -> u64| {
@@ -139,6 +151,10 @@ impl ContainerOptions {
                     "--mount type=image",
                     list(image_mounts.iter().map(|mount| &mount.image)),
                 ),
+                ("expand_variables", expand_variables.to_string()),
+                ("fs_group", list(fs_group)),
+                ("non_root", non_root.to_string()),
+                ("create_subpaths", create_subpaths.to_string()),
             ]
         };
         if *self == Self::default() {

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{
-    Autoscale, ContainerSpec, Dependency, EndpointSpec, Labels, LogDriver, Mount, NetworkAttachment,
-    OnDisconnect, Placement, Rebalance, Resources, RestartPolicy, Schedule, UpdateConfig, UpdateOrder,
+    Autoscale, Companion, ContainerSpec, Dependency, EndpointSpec, Labels, LogDriver, Mount,
+    NetworkAttachment, OnDisconnect, Placement, Rebalance, Resources, RestartPolicy, Schedule, UpdateConfig,
+    UpdateOrder,
 };
 
 /// Label of a job that runs one command beside a service of its stack. The value is the name of that service.
@@ -81,7 +82,7 @@ impl ServiceSpec {
     pub fn leaves_first(&self, task: &TaskSpec) -> bool {
         self.is_exclusive(task)
             || self.update.is_stop_first_explicit
-            || task.container.mounts.iter().any(Mount::is_shared_and_writable)
+            || task.mounts().any(Mount::is_shared_and_writable)
     }
 }
 
@@ -159,13 +160,19 @@ pub const HOST_NETWORK: &str = "host";
 /// The network name with which a service has only the loopback interface. No network object has this name.
 pub const NO_NETWORK: &str = "none";
 
-/// The spec of each task of a service: its container, its placement, and what happens after it ends.
+/// The spec of each task of a service: its containers, its placement, and what happens after it ends.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TaskSpec {
-    /// The container that the task runs.
+    /// The first container of the task. Rules read [`TaskSpec::containers`].
     pub container: ContainerSpec,
-    /// Limits and reservations of the task.
+    /// Limits and reservations of the first container. Only this container can reserve generic resources.
     pub resources: Resources,
+    /// Name of the first container; empty: [`MAIN_CONTAINER`](super::MAIN_CONTAINER).
+    pub container_name: String,
+    /// Further containers, at most [`COMPANIONS_MAX`](super::COMPANIONS_MAX).
+    pub companions: Vec<Companion>,
+    /// Whether the containers of the task see each other's processes.
+    pub share_processes: bool,
     /// Whether and when a new task replaces an ended one.
     pub restart: RestartPolicy,
     /// The rules by which the scheduler chooses the node of the task.
@@ -202,12 +209,11 @@ impl TaskSpec {
 
     /// Whether two specs give the same containers. The standbys and backups of volumes have no effect on a container.
     pub fn runs_like(&self, other: &Self) -> bool {
-        let is_protected = |spec: &Self| spec.container.mounts.iter().any(super::Mount::has_protection);
+        let is_protected = |spec: &Self| spec.mounts().any(super::Mount::has_protection);
         let bare = |spec: &Self| {
             let mut spec = spec.clone();
-            spec.container
-                .mounts
-                .iter_mut()
+            spec.containers_mut()
+                .flat_map(|container| &mut container.mounts)
                 .for_each(super::Mount::remove_protection);
             spec
         };
