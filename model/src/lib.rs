@@ -20,6 +20,7 @@ pub mod job;
 pub mod object;
 pub mod problem;
 pub mod route_ports;
+mod task_containers;
 pub mod task_state;
 
 // What users may do, and what they did.

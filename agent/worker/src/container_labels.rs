@@ -6,6 +6,8 @@ use model::TaskId;
 
 /// ID of the container's task.
 pub(crate) const TASK_LABEL: &str = "com.docker.swarm.task.id";
+/// Name of the container in its task. Only in a task that has companions, or a name for its first container.
+pub(crate) const CONTAINER_LABEL: &str = "rswarm.container";
 /// Name of the container's service.
 pub(crate) const SERVICE_LABEL: &str = "com.docker.swarm.service.name";
 /// ID of the container's service.
@@ -49,11 +51,18 @@ pub(crate) const ID_DIGITS: usize = 64;
 
 /// ID of a container for clients. The runtime knows the container of a task by the ID of the task.
 pub(crate) fn shown_id(id: &str) -> String {
-    id.parse::<TaskId>()
-        .map_or_else(|_| id.to_owned(), TaskId::container_id)
+    TaskId::of_runtime_id(id).map_or_else(
+        || id.to_owned(),
+        |(task, companion)| task.number_of(companion).container_id(),
+    )
 }
 
 /// Whether a container of the runtime belongs to no service, so that the managers do not know it.
 pub(crate) fn is_host_container(id: &str) -> bool {
     id.len() == ID_DIGITS && id.bytes().all(|b| b.is_ascii_hexdigit())
+}
+
+/// The task whose first container or companion has this ID in the runtime.
+pub(crate) fn task_of(id: &str) -> Option<TaskId> {
+    TaskId::of_runtime_id(id).map(|(task, _)| task)
 }

@@ -72,16 +72,16 @@ impl EventSubject for Task {
         let node = self.node.map(|node| node.to_string());
         let own = [
             (TASK_LABEL, self.id.to_string()),
-            (NAME_LABEL, self.container_name()),
+            (NAME_LABEL, self.runtime_name()),
             (SERVICE_LABEL, self.service_name.clone()),
             (SERVICE_ID_LABEL, self.service.to_string()),
             (NODE_LABEL, node.unwrap_or_default()),
             ("image", self.spec.container.image.clone()),
-            ("name", self.container_name()),
+            ("name", self.runtime_name()),
         ];
         let mut attributes = self.spec.container.labels.clone();
         attributes.extend(own.map(|(key, value)| (key.to_owned(), value)));
-        (self.id.container_id(), attributes)
+        (self.container_number().container_id(), attributes)
     }
 }
 

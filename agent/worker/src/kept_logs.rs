@@ -54,19 +54,23 @@ pub(crate) struct KeptLog {
     /// Name of the task, such as `web.1`.
     pub(crate) name: String,
     pub(crate) task: TaskId,
+    /// Name of the companion; empty for the first container of the task.
+    pub(crate) companion: String,
 }
 
 impl KeptLog {
-    /// Reads the name `SERVICE.CREATED.NAME.TASK`; `None` for a folder of somebody else.
+    /// Reads the name `SERVICE.CREATED.NAME.TASK[-COMPANION]`; `None` for a folder of somebody else.
     fn at(folder: PathBuf) -> Option<Self> {
         let (service, rest) = folder.file_name()?.to_str()?.split_once('.')?;
         let (created_ms, rest) = rest.split_once('.')?;
-        let (name, task) = rest.rsplit_once('.')?;
+        let (name, id) = rest.rsplit_once('.')?;
+        let (task, companion) = TaskId::of_runtime_id(id)?;
         Some(Self {
             service: service.parse().ok()?,
             created_ms: created_ms.parse().ok()?,
             name: name.to_owned(),
-            task: task.parse().ok()?,
+            task,
+            companion: companion.to_owned(),
             folder,
         })
     }

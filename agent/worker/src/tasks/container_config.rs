@@ -27,8 +27,8 @@ use super::host_facts::HostFacts;
 use crate::cdi;
 use crate::clock::now;
 use crate::container_labels::{
-    IMAGE_ID_LABEL, IMAGE_LABEL, LOG_DRIVER_LABEL, NAME_LABEL, NODE_LABEL, SERVICE_ID_LABEL, SERVICE_LABEL,
-    STOP_AFTER_LABEL, TASK_LABEL, is_of_swarm,
+    CONTAINER_LABEL, IMAGE_ID_LABEL, IMAGE_LABEL, LOG_DRIVER_LABEL, NAME_LABEL, NODE_LABEL, SERVICE_ID_LABEL,
+    SERVICE_LABEL, STOP_AFTER_LABEL, TASK_LABEL, is_of_swarm,
 };
 use crate::log_delivery::{self, driver_label};
 use crate::volumes::{VolumeError, VolumeRecord, VolumeUse, Volumes};
@@ -195,7 +195,7 @@ fn labels(of: &Described, image: &Image, facts: &HostFacts<'_>) -> BTreeMap<Stri
     let mut ours = match &of.identity {
         Identity::Task(task) => vec![
             (TASK_LABEL, task.id.to_string()),
-            (NAME_LABEL, task.container_name()),
+            (NAME_LABEL, task.runtime_name()),
             (SERVICE_LABEL, task.service_name.clone()),
             (SERVICE_ID_LABEL, task.service.to_string()),
             (NODE_LABEL, facts.node.to_string()),
@@ -203,6 +203,9 @@ fn labels(of: &Described, image: &Image, facts: &HostFacts<'_>) -> BTreeMap<Stri
         Identity::Single { name, .. } => vec![(NAME_LABEL, name.clone())],
     };
     ours.push((IMAGE_LABEL, of.spec.container.image.clone()));
+    if !of.spec.container_name.is_empty() {
+        ours.push((CONTAINER_LABEL, of.spec.container_name.clone()));
+    }
     ours.push((IMAGE_ID_LABEL, image.id.clone()));
     if let (Some(_), OnDisconnect::StopAfter(after)) = (of.task(), of.spec.on_disconnect) {
         ours.push((STOP_AFTER_LABEL, after.as_millis().to_string()));
@@ -299,7 +302,7 @@ pub(crate) fn container(
     let (id, docker_id) = match &of.identity {
         Identity::Task(task) => {
             mounts.extend(devices::mounts(&task.granted).map_err(causes::chain)?);
-            (task.id.to_string(), task.id.container_id())
+            (task.runtime_id(), task.container_number().container_id())
         }
         Identity::Single { id, .. } => (id.clone(), id.clone()),
     };
@@ -447,8 +450,8 @@ pub(crate) fn step(
     let mut config = container(&of, image, set, volumes, facts, namespace)?;
     // Searches for the task must find only its main container.
     config.labels.remove(TASK_LABEL);
-    let suffix = id.trim_start_matches(&task.id.to_string());
-    let name = format!("{}{suffix}", task.container_name());
+    let suffix = id.trim_start_matches(&task.runtime_id());
+    let name = format!("{}{suffix}", task.runtime_name());
     config.labels.insert(NAME_LABEL.to_owned(), name);
     config.id = id;
     Ok(config)
@@ -557,7 +560,10 @@ pub(super) fn volume_use(
     let is_anonymous = name.is_empty();
     let name = if is_anonymous {
         let hash = (mount.target.bytes()).fold(5381u64, |h, b| h.wrapping_mul(33) ^ u64::from(b));
-        format!("{}-{hash:x}", of.number())
+        format!(
+            "{}-{hash:x}",
+            of.task().map_or_else(|| of.number(), Task::container_number)
+        )
     } else {
         of.expand(name, facts)?
     };

@@ -10,6 +10,7 @@ use runtime::Runtime;
 use tokio::sync::watch;
 
 use crate::clock::boottime;
+use crate::container_labels::task_of;
 use crate::leases::limited_containers;
 use crate::manager_contact::ManagerAbsence;
 
@@ -27,7 +28,7 @@ pub(super) async fn run(
         let mut next: Option<Timestamp> = None;
         for (id, after) in limited_containers(&runtime) {
             let Some(since) = since else { break };
-            if id.parse().is_ok_and(|id| watched.contains(&id)) {
+            if task_of(&id).is_some_and(|id| watched.contains(&id)) {
                 continue;
             }
             let rule = OnDisconnect::StopAfter(after);

@@ -80,7 +80,8 @@ impl Check {
         let image = context.images.store.resolve(&spec.image).ok()?;
         let check = container_config::healthcheck(spec, &image.config)?;
         let health = if well { Health::Healthy } else { Health::Starting };
-        context.health.begin(target.task, health);
+        let companion = TaskId::of_runtime_id(&target.container).map_or("", |(_, name)| name);
+        context.health.begin(target.task.number_of(companion), health);
         Some(Self::start(
             context,
             target,

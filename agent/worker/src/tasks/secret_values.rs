@@ -153,7 +153,7 @@ impl<F: Fn() -> Arc<AssignmentSet>> Renewer<F> {
         plans.obtained(id, ttls, self.task.slot, now);
         match driver.on_change()? {
             OnChange::Signal(signal) if has_changed => {
-                let sent = self.context.runtime.signal(&self.task.id.to_string(), signal);
+                let sent = self.context.runtime.signal(&self.task.runtime_id(), signal);
                 sent.map_err(causes::chain)?;
             }
             OnChange::Restart if has_changed => plans.plan_restart(id, self.task.slot, now),
@@ -163,7 +163,7 @@ impl<F: Fn() -> Arc<AssignmentSet>> Renewer<F> {
     }
 
     fn store(&self, plans: &Renewals) {
-        let path = self.context.runtime.notes_path(&self.task.id.to_string());
+        let path = self.context.runtime.notes_path(&self.task.runtime_id());
         let text = serde_json::to_string(&StoredPlans::from(plans)).map_err(std::io::Error::from);
         if let Err(error) = text.and_then(|text| records::write_note(&path, &text)) {
             tracing::warn!(%error, task = %self.task.id, "cannot store the times at which the secrets of a task are renewed");
@@ -172,7 +172,7 @@ impl<F: Fn() -> Arc<AssignmentSet>> Renewer<F> {
 
     /// The plans of an earlier agent. Without them, each value may have ended.
     fn stored_plans(&self, set: &AssignmentSet) -> Renewals {
-        let path = self.context.runtime.notes_path(&self.task.id.to_string());
+        let path = self.context.runtime.notes_path(&self.task.runtime_id());
         let text = in_place(|| records::read_note(&path)).ok().flatten();
         if let Some(stored) = text.and_then(|text| serde_json::from_str::<StoredPlans>(&text).ok()) {
             return stored.into();
@@ -208,7 +208,7 @@ fn present_values(context: &TaskContext, task: &Task, set: &AssignmentSet) -> Re
     {
         let path = target_path(&used.target, SECRETS_FOLDER);
         let value =
-            (context.runtime.given_file(&task.id.to_string(), &path)).and_then(|file| file.read(SECRET_MAX));
+            (context.runtime.given_file(&task.runtime_id(), &path)).and_then(|file| file.read(SECRET_MAX));
         values.insert(used.id, value.map_err(|e| file_error(context, &path, &e))?);
     }
     Ok(values)
@@ -233,7 +233,7 @@ fn rewrite_files(context: &TaskContext, task: &Task, set: &AssignmentSet) -> Res
         .zip(secrets.chain(configs))
         .filter(|(_, may_change)| *may_change)
     {
-        let given = context.runtime.given_file(&task.id.to_string(), &file.target);
+        let given = context.runtime.given_file(&task.runtime_id(), &file.target);
         let written = given.and_then(|given| given.rewrite(&file.content));
         has_changed |= written.map_err(|e| file_error(context, &file.target, &e))?;
     }

@@ -244,7 +244,7 @@ impl Worker {
 
     /// Takes over the container of this task if an earlier agent created it.
     async fn adopt(&mut self) {
-        let name = self.id.to_string();
+        let name = self.task.runtime_id();
         let over = self.task.status.state.is_terminal();
         let Some(info) = self.context.runtime.inspect(&name) else {
             self.local.seen = without_container(&self.task);
@@ -493,7 +493,7 @@ impl Worker {
         if !self.freshen_secrets().await {
             return;
         }
-        let name = self.id.to_string();
+        let name = self.task.runtime_id();
         if let Err(error) = self.grant_lease().await {
             self.local.seen = Seen::Failed {
                 error,
@@ -579,12 +579,16 @@ impl Worker {
             StopOptions::default().or_those_of(&self.task.spec.container, &self.context.images.store);
         self.context
             .leases
-            .grant(self.id.to_string(), after, signal)
+            .grant(self.task.runtime_id(), after, signal)
             .await
     }
 
     fn watch_end(&self) {
-        (self.context).watch_end(self.id.to_string(), self.events.0.clone(), ContainerEvent::Ended);
+        (self.context).watch_end(
+            self.task.runtime_id(),
+            self.events.0.clone(),
+            ContainerEvent::Ended,
+        );
     }
 
     fn stop(&mut self) {
@@ -603,7 +607,7 @@ impl Worker {
         let grace = self.local.stop_grace(grace, now);
         self.local.killed_by = Some(now + grace);
         crash::point("agent.before_stop");
-        let (context, name) = (self.context.clone(), self.id.to_string());
+        let (context, name) = (self.context.clone(), self.task.runtime_id());
         let (task, events) = (self.task.clone(), self.events.0.clone());
         background::spawn(async move {
             let grace = match hurried {
@@ -637,7 +641,7 @@ impl Worker {
         let started_ms = self
             .context
             .runtime
-            .inspect(&self.id.to_string())
+            .inspect(&self.task.runtime_id())
             .map(|info| info.started_ms);
         let ran_ms = exit
             .zip(started_ms)
@@ -658,7 +662,7 @@ impl Worker {
             self.context.events.program(&self.task, event);
         }
         let has_lease = self.task.spec.on_disconnect != OnDisconnect::Keep;
-        if has_lease && self.context.runtime.lease_has_ended(&self.id.to_string()) {
+        if has_lease && self.context.runtime.lease_has_ended(&self.task.runtime_id()) {
             // The program did not end by itself, even if its exit code is 0.
             (self.local.stopped_by_us, self.unhealthy) = (true, Some(CUT_OFF.into()));
         }
@@ -695,13 +699,13 @@ impl Worker {
         }
         crash::point("agent.mid_release");
         self.context
-            .release_volumes(&Described::of_task(&self.task), &self.id.to_string())
+            .release_volumes(&Described::of_task(&self.task), &self.task.runtime_id())
             .await;
         if self.local.seen == Seen::Prepared || matches!(self.local.seen, Seen::Failed { .. }) {
             // The program never ran, so there is no log to keep.
             self.remove_unstarted().await;
         } else if !self.task.keeps_files && !keeps_files(&self.local) {
-            let (context, name) = (self.context.clone(), self.id.to_string());
+            let (context, name) = (self.context.clone(), self.task.runtime_id());
             let _ = blocking(move || context.runtime.trim(&name)).await;
         }
         self.local.released = true;
@@ -709,7 +713,7 @@ impl Worker {
 
     /// Restarts the task on this host, because no manager can be reached to replace it.
     async fn restart(&mut self) {
-        let name = self.id.to_string();
+        let name = self.task.runtime_id();
         self.context.kept_logs.keep(&self.context.runtime, &name).await;
         if let Err(error) = self.context.runtime.remove(&name).await {
             tracing::error!(error = chain(error), task = %self.id, "cannot remove the old container of a task that must be restarted, trying again");
@@ -729,7 +733,7 @@ impl Worker {
     }
 
     async fn forget(&mut self) {
-        let name = self.id.to_string();
+        let name = self.task.runtime_id();
         let _ = self.context.network.detach(self.id).await;
         self.context.health.forget(self.id);
         crash::point("agent.mid_forget");

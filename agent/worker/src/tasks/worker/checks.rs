@@ -49,7 +49,7 @@ impl Worker {
         let (context, spec) = (&self.context, &self.task.spec.container);
         let target = ProbeTarget {
             task: self.id,
-            container: self.id.to_string(),
+            container: self.task.runtime_id(),
             address: self.task.addresses.first().map(|(_, address)| *address),
         };
         let health = Check::of_health(context, target.clone(), spec, well);
@@ -81,7 +81,12 @@ impl Worker {
         match verdict {
             CheckVerdict::Health(verdict) => {
                 let context = &self.context;
-                context.health.add(self.id, &verdict, &context.events, &self.task);
+                context.health.add(
+                    self.task.container_number(),
+                    &verdict,
+                    &context.events,
+                    &self.task,
+                );
                 let ProbeVerdict {
                     mut health,
                     output,

@@ -88,7 +88,7 @@ async fn measure(
     task: &Task,
     limits: &[WriteLimit],
 ) -> (Option<Excess>, Duration) {
-    let (context, id, limits) = (context.clone(), task.id.to_string(), limits.to_vec());
+    let (context, id, limits) = (context.clone(), task.runtime_id(), limits.to_vec());
     let scan = blocking(move || {
         let began = Instant::now();
         let all = limits.into_iter().filter_map(|limit| {

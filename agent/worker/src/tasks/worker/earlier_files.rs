@@ -17,7 +17,7 @@ impl Worker {
         let Some(earlier) = self.task.files_from else {
             return Ok(false);
         };
-        let (from, to) = (earlier.to_string(), self.id.to_string());
+        let (from, to) = (earlier.to_string(), self.task.runtime_id());
         let limit = STOP_MARGIN.saturating_add(self.task.spec.container.stop_grace.unwrap_or_default());
         let (runtime, began) = (&self.context.runtime, Instant::now());
         while began.elapsed() < limit
@@ -31,7 +31,7 @@ impl Worker {
 
     /// Removes a container whose program never ran.
     pub(super) async fn remove_unstarted(&self) {
-        let (runtime, name) = (&self.context.runtime, self.id.to_string());
+        let (runtime, name) = (&self.context.runtime, self.task.runtime_id());
         if let Some(earlier) = self.task.files_from
             && let Err(error) = runtime.move_changes(&name, &earlier.to_string()).await
         {

@@ -6,12 +6,11 @@
 use std::time::Duration;
 
 use causes::chain;
-use model::TaskId;
 use model::object::Activity;
 
 use super::{Preparation, Worker};
 use crate::blocking::blocking;
-use crate::container_labels::NAME_LABEL;
+use crate::container_labels::{NAME_LABEL, task_of};
 use crate::mount_table::{contains, mounts_of};
 
 /// Time between two looks at the containers.
@@ -47,8 +46,7 @@ impl Worker {
         let set = self.order.borrow().set.clone();
         blocking(move || {
             let should_stop = |id: &str| {
-                let id = id.parse::<TaskId>();
-                id.is_ok_and(|id| id != task.id && set.tasks.get(&id).is_none_or(|t| !t.is_live()))
+                task_of(id).is_some_and(|id| id != task.id && set.tasks.get(&id).is_none_or(|t| !t.is_live()))
             };
             let all = context.runtime.try_list().map_err(chain)?;
             for container in all.into_iter().filter(|c| should_stop(&c.id)) {

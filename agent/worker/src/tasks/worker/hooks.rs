@@ -7,7 +7,6 @@ use agent_core::Seen;
 use agent_core::health::{Health, OUTPUT_MAX};
 use agent_core::hooks::pre_stop_limit;
 use image::Image;
-use model::TaskId;
 use model::object::{Activity, Task};
 use model::spec::Hook;
 use model::units::format_duration;
@@ -41,7 +40,7 @@ impl Worker {
             let step = format!("pre_start {number} of {}", hooks.len());
             self.set_activity(Activity::Hook, step);
             self.report();
-            let name = format!("{}.pre_start-{number}", self.id);
+            let name = format!("{}.pre_start-{number}", task.runtime_id());
             let done = self.step(&name, hook, image.clone(), namespace.clone()).await;
             if let Err(error) = self.context.runtime.remove(&name).await {
                 tracing::warn!(%error, container = name, "cannot remove the container of a pre_start hook");
@@ -216,14 +215,14 @@ async fn run(context: &TaskContext, task: &Task, hooks: &[Hook]) -> Result<(), S
             cwd: hook.dir.clone(),
             ..ExecConfig::default()
         };
-        let ended = execute(context, task.id, &config).await;
+        let ended = execute(context, task, &config).await;
         ended.map_err(|problem| format!("{}: {problem}", hook.command.join(" ")))?;
     }
     Ok(())
 }
 
-async fn execute(context: &TaskContext, task: TaskId, config: &ExecConfig) -> Result<(), String> {
-    let session = context.runtime.exec(&task.to_string(), config).map_err(chain)?;
+async fn execute(context: &TaskContext, task: &Task, config: &ExecConfig) -> Result<(), String> {
+    let session = context.runtime.exec(&task.runtime_id(), config).map_err(chain)?;
     match outcome(session).await {
         (0, _) => Ok(()),
         (code, output) => Err(said(&format!("exit code {code}"), &output)),

@@ -112,7 +112,7 @@ impl Worker {
             return false;
         }
         let created = async {
-            let removed = self.context.runtime.remove(&self.id.to_string()).await;
+            let removed = self.context.runtime.remove(&self.task.runtime_id()).await;
             removed.map_err(causes::chain)?;
             let (image, namespace) = self.attach().await?;
             self.create(image, namespace).await
