@@ -1,6 +1,7 @@
 //! The rules for specs that need no state of the cluster. The manager refuses a spec for its first problem; the crate `deploy`
 //! shows all problems with their places in a file.
 
+mod companion;
 mod container;
 mod endpoint;
 mod file;
@@ -21,7 +22,7 @@ mod volume;
 use std::time::Duration;
 
 use crate::fields::{EncodedSize, SPEC_BYTES_MAX};
-use crate::spec::{Labels, check_name};
+use crate::spec::{COMPANIONS_MAX, ContainerSpec, Labels, Resources, TaskSpec, check_name};
 
 pub use endpoint::{KnownNetwork, assignable, can_be_given, endpoint, is_of_node, is_on_host, ports_clash};
 pub use file::file;
@@ -71,7 +72,9 @@ pub enum SpecPart {
     Log,
     Limits,
     Reservations,
-    // Of its container.
+    Companions,
+    MainContainer,
+    // Of a container.
     ContainerLabels,
     Image,
     Command,
@@ -89,6 +92,7 @@ pub enum SpecPart {
     ContainerOptions,
     Healthcheck,
     Readiness,
+    Startup,
     PreStart,
     PostStart,
     PreStop,
@@ -108,6 +112,8 @@ pub enum SpecPart {
 pub struct SpecProblem {
     /// The part of the spec.
     pub part: SpecPart,
+    /// Name of the companion that has the part; empty: the object itself has it.
+    pub companion: String,
     /// The entry, if the part is a list or a map: its text, its key or its target. Empty: the whole part.
     pub entry: String,
     /// The problem, and what to do.
@@ -136,6 +142,7 @@ impl<'a> Problems<'a> {
     fn add_entry(&mut self, part: SpecPart, entry: impl ToString, message: impl Into<String>) {
         self.push(SpecProblem {
             part,
+            companion: String::new(),
             entry: entry.to_string(),
             message: message.into(),
             subject: format!("{} {}: ", self.kind, self.name),
@@ -146,6 +153,7 @@ impl<'a> Problems<'a> {
     fn add_sentence(&mut self, part: SpecPart, message: String) {
         self.push(SpecProblem {
             part,
+            companion: String::new(),
             entry: String::new(),
             message,
             subject: String::new(),
@@ -162,6 +170,30 @@ impl<'a> Problems<'a> {
     fn note_entry(&mut self, part: SpecPart, entry: &str, result: Result<(), impl Into<String>>) {
         if let Err(message) = result {
             self.add_entry(part, entry, message);
+        }
+    }
+
+    /// Applies a rule to each container of a task, with its resources.
+    fn of_containers<'t>(
+        &mut self,
+        task: &'t TaskSpec,
+        rule: &mut dyn FnMut(&'t ContainerSpec, &Resources, &mut Self),
+    ) {
+        rule(&task.container, &task.resources, self);
+        for other in task.companions.iter().take(COMPANIONS_MAX) {
+            self.of_companion(&other.name, &mut |out| {
+                rule(&other.container, &other.resources, out)
+            });
+        }
+    }
+
+    /// Names a companion in the problems that a rule finds.
+    fn of_companion(&mut self, name: &str, rule: &mut dyn FnMut(&mut Self)) {
+        let known = self.all.len();
+        rule(self);
+        for problem in &mut self.all[known..] {
+            name.clone_into(&mut problem.companion);
+            problem.subject = format!("{}container {name:.80}: ", problem.subject);
         }
     }
 

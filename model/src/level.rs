@@ -148,6 +148,9 @@ impl Level {
     pub const LOG_SEARCH: Self = Self(6);
     /// Lowest level at which a service records the architecture of its image.
     pub const ARCHITECTURES: Self = Self(6);
+    /// Lowest level with companions, scratch folders, and the settings of containers and probes that pods have. An older agent would
+    /// ignore them.
+    pub const COMPANIONS: Self = Self(6);
     /// The highest level that this build knows.
     pub const OURS: Self = Self(6);
 

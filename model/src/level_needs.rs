@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 
 use crate::spec::{
-    ContainerOptions, ContainerSpec, FileSpec, LogAddress, LogReceiver, Mount, MountKind, PROGRESS_DEADLINE,
-    PlacementStrategy, Reading, Rebalance, RestartPolicy, ServiceSpec, StackSpec, UpdateConfig,
-    VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope, protection_key,
+    ContainerOptions, ContainerSpec, FileSpec, LogAddress, LogReceiver, Mount, MountKind, NetProbe,
+    PROGRESS_DEADLINE, PlacementStrategy, Reading, Rebalance, RestartPolicy, ServiceSpec, StackSpec,
+    TaskSpec, UpdateConfig, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope, protection_key,
 };
 use crate::{Level, check, template};
 
@@ -125,21 +125,74 @@ pub fn of_file<const IS_SECRET: bool>(spec: &FileSpec<IS_SECRET>) -> Vec<LevelNe
         "its driver",
         "give tasks an empty file",
     );
+    needs.add_if(
+        spec.is_empty_secret(),
+        Level::COMPANIONS,
+        "its empty value",
+        "refuse it",
+    );
     needs.0
 }
 
 /// The needs of a service. The manager checks drivers of volumes and the network of the node itself, when it resolves them.
 pub fn of_service(spec: &ServiceSpec) -> Vec<LevelNeed> {
     let mut needs = LevelNeeds::default();
+    if let Some(setting) = setting_of_pods(&spec.task) {
+        needs.add(Level::COMPANIONS, setting, "ignore it");
+    }
     placement(spec, &mut needs);
-    container(&spec.task.container, &mut needs);
+    for one in spec.task.containers() {
+        container(one, &mut needs);
+    }
     task(spec, &mut needs);
     traffic(spec, &mut needs);
     orchestration(spec, &mut needs);
-    for one in &spec.task.container.mounts {
+    for one in spec.task.mounts() {
         mount(one, &mut needs);
     }
     needs.0
+}
+
+/// The first setting of a task that needs [`Level::COMPANIONS`].
+pub fn setting_of_pods(task: &TaskSpec) -> Option<&'static str> {
+    let c = &task.container;
+    let checks = || c.healthcheck.iter().chain(&c.readiness);
+    let is_newer = |net: &NetProbe| match net {
+        NetProbe::Http { headers, https, .. } => *https || !headers.is_empty(),
+        NetProbe::Tcp { .. } => false,
+        NetProbe::Grpc { .. } => true,
+    };
+    let settings = [
+        (!task.companions.is_empty(), "companions"),
+        (!task.container_name.is_empty(), "main_container"),
+        (task.share_processes, "share_processes"),
+        (
+            c.mounts
+                .iter()
+                .any(|m| matches!(m.kind, MountKind::Scratch { .. })),
+            "a scratch folder",
+        ),
+        (
+            c.secrets.iter().any(|s| !s.variable.is_empty()),
+            "a secret as a variable",
+        ),
+        (c.options.expand_variables, "expand_variables"),
+        (c.options.fs_group.is_some(), "fs_group"),
+        (c.options.non_root, "non_root"),
+        (c.options.create_subpaths, "create_subpaths"),
+        (c.startup.is_some(), "a startup check"),
+        (
+            checks().any(|h| !h.delay.is_zero() || h.assume_healthy || h.successes > 0),
+            "delay, assume_healthy or successes of a check",
+        ),
+        (
+            checks().filter_map(|h| h.net.as_ref()).any(is_newer),
+            "a probe with headers, https or grpc",
+        ),
+    ];
+    settings
+        .into_iter()
+        .find_map(|(is_used, setting)| is_used.then_some(setting))
 }
 
 fn placement(spec: &ServiceSpec, needs: &mut LevelNeeds) {
@@ -344,8 +397,18 @@ mod tests {
     #[test]
     fn a_client_finds_each_setting_that_a_release_would_lose() {
         type Row = (&'static str, fn(&mut ServiceSpec), Option<u32>);
-        let rows: [Row; 7] = [
+        let rows: [Row; 9] = [
             ("nothing", |_| {}, None),
+            (
+                "a companion",
+                |s| s.task.companions.push(crate::spec::Companion::default()),
+                Some(6),
+            ),
+            (
+                "fs_group",
+                |s| s.task.container.options.fs_group = Some(0),
+                Some(6),
+            ),
             ("known to all releases", |s| s.task.priority = 1, None),
             (
                 "unconfined",

@@ -229,7 +229,7 @@ fn texts_of_all_versions(container: &ContainerSpec) -> impl Iterator<Item = &str
     let of_hooks = hooks.into_iter().flatten().flat_map(|hook| &hook.env);
     let of_mounts = container.mounts.iter().filter_map(|mount| match &mount.kind {
         MountKind::Volume { name: source, .. } | MountKind::Bind { source, .. } => Some(source),
-        MountKind::Tmpfs(_) => None,
+        MountKind::Tmpfs(_) | MountKind::Scratch { .. } => None,
     });
     let all = (container.env.iter())
         .chain([&container.hostname])
@@ -243,7 +243,7 @@ fn texts_of_new_versions(container: &ContainerSpec) -> impl Iterator<Item = &str
     let targets = container.mounts.iter().map(|mount| &mount.target);
     let of_volumes = container.mounts.iter().flat_map(|mount| match &mount.kind {
         MountKind::Volume { options, labels, .. } => options.values().chain(labels.values()).collect(),
-        MountKind::Bind { .. } | MountKind::Tmpfs(_) => Vec::new(),
+        MountKind::Bind { .. } | MountKind::Tmpfs(_) | MountKind::Scratch { .. } => Vec::new(),
     });
     targets.chain(of_volumes).map(String::as_str)
 }

@@ -51,6 +51,14 @@ pub(crate) fn header_values(mut headers: BTreeMap<String, String>) -> BTreeMap<S
     headers
 }
 
+/// Keeps only the names of the headers of a probe, which may log in.
+fn pair_values(mut headers: Vec<types::Pair>) -> Vec<types::Pair> {
+    for header in &mut headers {
+        header.value = HIDDEN.into();
+    }
+    headers
+}
+
 /// Hides the options of a volume or log driver. Passwords and tokens can be in any of them, also inside an address, so only the
 /// type of the file system stays.
 fn options(mut options: BTreeMap<String, String>) -> BTreeMap<String, String> {
@@ -152,23 +160,26 @@ classify! {
     types::Schedule { cron, timezone, concurrency, history, starting_deadline_ns }
     types::TaskSpec {
         container, resources, restart, placement, networks, log, force_update, stop_after_ns, priority, depends_on, host_network,
-        no_network, available_at_start
+        no_network, available_at_start, container_name, companions, share_processes
     }
+    types::Companion { name, role, container, resources }
     types::Dependency { service, condition, optional, restart }
     types::ContainerSpec {
         image, command, args, env: variables, hostname, dir, user, groups, tty, open_stdin, read_only, init, labels, mounts,
         secrets, configs, healthcheck, hosts, dns, stop_signal, stop_grace_ns, cap_add, cap_drop, ulimits, sysctls, oom_score_adj,
-        readiness, pre_start, post_start, pre_stop, no_new_privileges, options, no_entrypoint
+        readiness, pre_start, post_start, pre_stop, no_new_privileges, options, no_entrypoint, startup
     }
     types::Hook { command, user, dir, env: variables }
     types::Pair { name, value }
     types::Mount { target, read_only, kind }
     types::VolumeMount { name, no_copy, subpath, driver, options: options, labels }
     types::BindMount { source, propagation, non_recursive, create_source }
-    types::TmpfsMount { size_bytes, mode, uid, gid, exec }
-    types::FileRef { id, name, target, uid, gid, mode }
-    types::Healthcheck { test, interval_ns, timeout_ns, retries, start_period_ns, start_interval_ns, net }
-    types::HttpProbe { port, path, status_first, status_last }
+    types::TmpfsMount { size_bytes, mode, uid, gid, exec, scratch }
+    types::ScratchMount { name, in_memory, size_bytes, subpath }
+    types::FileRef { id, name, target, uid, gid, mode, variable }
+    types::Healthcheck { test, interval_ns, timeout_ns, retries, start_period_ns, start_interval_ns, net, delay_ns, assume_healthy, successes }
+    types::HttpProbe { port, path, status_first, status_last, headers: pair_values, https }
+    types::GrpcProbe { port, service }
     types::DnsConfig { servers, search, options }
     types::Ulimit { name, soft, hard }
     types::Resources { limits, reservations }
@@ -357,7 +368,7 @@ classify! {
 classify_oneof! {
     types::service_mode::Mode { Replicated, Global, ReplicatedJob, GlobalJob }
     types::mount::Kind { Volume, Bind, Tmpfs }
-    types::healthcheck::Net { Http, Tcp }
+    types::healthcheck::Net { Http, Tcp, Grpc }
     types::slot::Slot { Replica, Node }
     types::object::Object { Cluster, Node, Service, Task, Network, Secret, Config, Volume, Stack, Certificate, Issuers, Access }
 }
@@ -421,10 +432,24 @@ mod tests {
                 ..types::Mount::default()
             }],
             pre_stop: hooks,
+            startup: Some(types::Healthcheck {
+                net: Some(types::healthcheck::Net::Http(types::HttpProbe {
+                    headers: vec![types::Pair {
+                        name: "Authorization".into(),
+                        value: "s3cret".into(),
+                    }],
+                    ..types::HttpProbe::default()
+                })),
+                ..types::Healthcheck::default()
+            }),
             ..types::ContainerSpec::default()
         };
         let (name, options) = ("gelf".into(), driver_options());
         Some(types::TaskSpec {
+            companions: vec![types::Companion {
+                container: Some(container.clone()),
+                ..types::Companion::default()
+            }],
             container: Some(container),
             log: Some(types::LogDriver { name, options }),
             ..types::TaskSpec::default()

@@ -9,7 +9,7 @@ use crate::node::{Position, YamlNode};
 use crate::problem::{PROBLEMS_MAX, Problem, Report};
 
 /// The keys of an entry of a list by which a problem can name it, the most exact one first.
-const ENTRY_KEYS: [&str; 4] = ["published", "target", "subnet", "source"];
+const ENTRY_KEYS: [&str; 5] = ["published", "target", "subnet", "source", "name"];
 
 /// Reports the problems for which every cluster would refuse the stack. `tree` is the merged file, and `report` has the problems of
 /// the conversion.
@@ -20,7 +20,15 @@ pub(crate) fn validate(tree: &YamlNode, stack: &StackSpec, report: &mut Report) 
         if found.len() > PROBLEMS_MAX {
             break;
         }
-        let owner = object_key(tree, stack, object);
+        let mut owner = object_key(tree, stack, object);
+        if !problem.companion.is_empty() {
+            // A service with `network_mode: service:NAME` is a companion too.
+            let listed = owner
+                .child("companions")
+                .and_then(|all| all.entry(&problem.companion));
+            owner =
+                listed.unwrap_or_else(|| object_key(tree, stack, StackObject::Service(&problem.companion)));
+        }
         let key = part_key(&owner, &stack.namespace, &problem);
         // The conversion has its own words for some rules, and goes on with empty values after a problem.
         let is_repeat = |Problem { path, message, .. }: &Problem| {
@@ -191,6 +199,9 @@ const fn paths(part: SpecPart) -> &'static [&'static str] {
         SpecPart::ContainerOptions => &[],
         SpecPart::Healthcheck => &["healthcheck"],
         SpecPart::Readiness => &["readiness"],
+        SpecPart::Startup => &["startup"],
+        SpecPart::Companions => &["companions", "share_processes"],
+        SpecPart::MainContainer => &["main_container"],
         SpecPart::PreStart => &["pre_start"],
         SpecPart::PostStart => &["post_start"],
         SpecPart::PreStop => &["pre_stop"],

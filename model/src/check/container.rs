@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use super::{Problems, SpecPart, duration, health, volume};
 use crate::signal;
-use crate::spec::{ContainerSpec, IMAGE_MAX, ImageRef, Mount, MountKind, check_volume_name};
+use crate::spec::{ContainerSpec, IMAGE_MAX, ImageRef, Mount, MountKind, check_name, check_volume_name};
 
 /// Maximum length of the digest in an image reference, including its `@`.
 const DIGEST_MAX: usize = 80;
@@ -14,6 +14,8 @@ const DRIVER_MAX: usize = 255;
 const LIST_MAX: usize = 1_000;
 /// Maximum size of command, arguments and environment together, in bytes. The kernel accepts 2 MiB (execve(2)).
 const WORDS_MAX: usize = 1 << 20;
+/// Maximum length of the name of a variable that gets a secret, in bytes.
+const VARIABLE_MAX: usize = 1_024;
 
 /// Files below /proc that a mount may replace, as in runc. Tools such as lxcfs use this to show a container its own CPU
 /// and memory values. The runtime has the same list.
@@ -98,6 +100,23 @@ pub(super) fn check(c: &ContainerSpec, out: &mut Problems<'_>) {
     }
     health::check(c, out);
     targets(c, out);
+    secret_variables(c, out);
+}
+
+fn secret_variables(c: &ContainerSpec, out: &mut Problems<'_>) {
+    for (at, secret) in c.secrets.iter().enumerate() {
+        let name = &secret.variable;
+        let problem = if name.len() > VARIABLE_MAX || name.contains(|ch: char| ch == '=' || ch.is_control()) {
+            format!(
+                "\"{name:.80}\" cannot be the name of a variable: use at most {VARIABLE_MAX} bytes, without \"=\""
+            )
+        } else if !name.is_empty() && c.secrets[..at].iter().any(|other| other.variable == *name) {
+            format!("two secrets have the variable {name}: remove one")
+        } else {
+            continue;
+        };
+        out.add_entry(SpecPart::Secrets, &secret.name, problem);
+    }
 }
 
 fn image(text: &str) -> Result<(), String> {
@@ -192,7 +211,8 @@ fn targets(c: &ContainerSpec, out: &mut Problems<'_>) {
             .and(volume::settings(mount));
         out.note_entry(SpecPart::Mounts, &mount.target, checked);
     }
-    let secrets = (c.secrets.iter()).map(|secret| (SpecPart::Secrets, "/run/secrets/", &secret.target));
+    let files = c.secrets.iter().filter(|secret| secret.variable.is_empty());
+    let secrets = files.map(|secret| (SpecPart::Secrets, "/run/secrets/", &secret.target));
     let configs = c
         .configs
         .iter()
@@ -248,5 +268,14 @@ fn source(mount: &Mount) -> Result<(), String> {
             Ok(())
         }
         MountKind::Tmpfs(tmpfs) => tmpfs.mode.map_or(Ok(()), mode),
+        MountKind::Scratch { name, subpath, .. } => {
+            check_name("scratch folder", name).map_err(|e| e.to_string())?;
+            if subpath.starts_with('/') || subpath.contains('\0') || subpath.split('/').any(|p| p == "..") {
+                return Err(format!(
+                    "scratch folder {name}: the subpath {subpath} must stay inside the folder"
+                ));
+            }
+            Ok(())
+        }
     }
 }

@@ -63,18 +63,14 @@ pub(super) fn network_mode(spec: &ServiceSpec, out: &mut Problems<'_>) {
         if !spec.endpoint.ports.is_empty() {
             out.add(SpecPart::Ports, format!("{only}: remove its published ports"));
         }
-        let c = &task.container;
-        for (part, check) in [
-            (SpecPart::Healthcheck, &c.healthcheck),
-            (SpecPart::Readiness, &c.readiness),
-        ] {
-            if check.as_ref().is_some_and(|check| check.net.is_some()) {
+        out.of_containers(task, &mut |c, _, out| {
+            for (part, _) in super::health::checks(c).filter(|(_, check)| check.net.is_some()) {
                 out.add(
                     part,
                     format!("{only}: use a command as the probe, not http or tcp"),
                 );
             }
-        }
+        });
     }
     if !is_on_host(spec) {
         return;

@@ -13,11 +13,7 @@ pub fn file<const IS_SECRET: bool>(spec: &FileSpec<IS_SECRET>) -> Vec<SpecProble
     let mut out = Problems::of(kind, &spec.name);
     out.check_name_and_labels(&spec.labels);
     let size = spec.data.len();
-    let (least, most) = if IS_SECRET {
-        ("at least 1 and ", SECRET_MAX)
-    } else {
-        ("", CONFIG_MAX)
-    };
+    let most = if IS_SECRET { SECRET_MAX } else { CONFIG_MAX };
     match &spec.driver {
         Some(_) if !IS_SECRET => out.add(SpecPart::Driver, "only a secret can have a driver: remove it"),
         Some(_) if size > 0 => out.add(SpecPart::Data, "a secret with a driver has no content of its own: remove one of the two"),
@@ -26,9 +22,9 @@ pub fn file<const IS_SECRET: bool>(spec: &FileSpec<IS_SECRET>) -> Vec<SpecProble
             "the value of a driver cannot be a template: put the template into a config or another secret, and use this secret there",
         ),
         Some(given) => driver(given, &mut out),
-        None if (IS_SECRET && size == 0) || size > most => out.add_sentence(
+        None if size > most => out.add_sentence(
             SpecPart::Data,
-            format!("{kind} {} has {size} bytes: it must have {least}at most {most}", spec.name),
+            format!("{kind} {} has {size} bytes: it must have at most {most}", spec.name),
         ),
         None if spec.is_template => out.note(SpecPart::Data, template::check_file(&spec.data)),
         None => {}
@@ -120,7 +116,7 @@ mod tests {
                     driver: None,
                     ..plain()
                 },
-                Some(SpecPart::Data),
+                None,
             ),
         ] {
             let parts: Vec<_> = file(&spec).iter().map(|p| p.part).collect();

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use crate::spec::{ContainerSpec, HOOKS_MAX, Healthcheck, Hook, NetProbe, PROBE_PATH_MAX};
+use crate::spec::{ContainerSpec, HOOKS_MAX, Healthcheck, Hook, NetProbe, PROBE_HEADERS_MAX, PROBE_PATH_MAX};
 use crate::units::format_duration;
 
 use super::{Problems, SpecPart, duration};
 
 /// Shortest duration for the interval, timeout and other times of a health check.
 const TIME_MIN: Duration = Duration::from_millis(1);
+/// Maximum size of all headers of a probe, in bytes. Servers refuse more.
+const HEADER_BYTES_MAX: usize = 16 << 10;
 
-/// Checks the health check, the readiness check and the hooks of a container.
+/// Checks the probes and the hooks of a container.
 pub(super) fn check(c: &ContainerSpec, out: &mut Problems<'_>) {
     for (part, kind, hooks) in kinds(c) {
         if hooks.len() > HOOKS_MAX {
@@ -27,6 +29,34 @@ pub(super) fn check(c: &ContainerSpec, out: &mut Problems<'_>) {
     if let Some(r) = &c.readiness {
         out.note(SpecPart::Readiness, readiness(r));
     }
+    if let Some(s) = &c.startup {
+        out.note(SpecPart::Startup, startup(s));
+    }
+    for (part, check) in checks(c) {
+        if check.assume_healthy && part != SpecPart::Healthcheck {
+            out.add(part, "assume_healthy is only for the health check: remove it");
+        }
+    }
+}
+
+pub(super) fn checks(c: &ContainerSpec) -> impl Iterator<Item = (SpecPart, &Healthcheck)> {
+    let all = [
+        (SpecPart::Healthcheck, &c.healthcheck),
+        (SpecPart::Readiness, &c.readiness),
+        (SpecPart::Startup, &c.startup),
+    ];
+    all.into_iter()
+        .filter_map(|(part, check)| Some((part, check.as_ref()?)))
+}
+
+fn startup(s: &Healthcheck) -> Result<(), String> {
+    one("startup", s)?;
+    if !s.asks() {
+        return Err(
+            "the startup check has no probe: give it a test, http, tcp or grpc, or leave it out".into(),
+        );
+    }
+    Ok(())
 }
 
 fn readiness(r: &Healthcheck) -> Result<(), String> {
@@ -101,6 +131,7 @@ fn one(kind: &str, h: &Healthcheck) -> Result<(), String> {
         ("timeout", h.timeout),
         ("start period", h.start_period),
         ("start interval", h.start_interval),
+        ("delay", h.delay),
     ] {
         let name = format!("{kind} {name}");
         duration(&name, d)?;
@@ -129,13 +160,25 @@ fn one(kind: &str, h: &Healthcheck) -> Result<(), String> {
 }
 
 fn probe(kind: &str, net: &NetProbe) -> Result<(), String> {
-    let (NetProbe::Http { port, .. } | NetProbe::Tcp { port }) = net;
+    let (NetProbe::Http { port, .. } | NetProbe::Tcp { port } | NetProbe::Grpc { port, .. }) = net;
     if *port == 0 {
         return Err(format!("the {kind} check has port 0: use a port from 1 to 65535"));
     }
-    let NetProbe::Http { path, status, .. } = net else {
+    if matches!(net, NetProbe::Grpc { service, .. } if service.len() > PROBE_PATH_MAX) {
+        return Err(format!(
+            "the gRPC service of the {kind} check has more than {PROBE_PATH_MAX} bytes"
+        ));
+    }
+    let NetProbe::Http {
+        path,
+        status,
+        headers,
+        ..
+    } = net
+    else {
         return Ok(());
     };
+    request_headers(kind, headers)?;
     if !path.starts_with('/') {
         return Err(format!(
             "the path \"{path}\" of the {kind} check must begin with /"
@@ -161,6 +204,27 @@ fn probe(kind: &str, net: &NetProbe) -> Result<(), String> {
     Ok(())
 }
 
+fn request_headers(kind: &str, headers: &[(String, String)]) -> Result<(), String> {
+    let bytes: usize = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+    if headers.len() > PROBE_HEADERS_MAX || bytes > HEADER_BYTES_MAX {
+        return Err(format!(
+            "the {kind} check can have at most {PROBE_HEADERS_MAX} headers with {HEADER_BYTES_MAX} bytes together"
+        ));
+    }
+    for (name, value) in headers {
+        let is_name = !name.is_empty()
+            && name
+                .chars()
+                .all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+        if !is_name || value.contains(char::is_control) {
+            return Err(format!(
+                "the header \"{name:.80}\" of the {kind} check is not valid: write a name such as X-Probe, and a value in one line"
+            ));
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -179,6 +243,8 @@ mod tests {
                 port: 80,
                 path: path.into(),
                 status: first..=last,
+                headers: Vec::new(),
+                https: false,
             }),
             ..Healthcheck::default()
         }

@@ -4,15 +4,16 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::{
-    PROBLEMS_MAX, Problems, SpecPart, SpecProblem, container, duration, endpoint, health, job, placement,
-    route,
+    PROBLEMS_MAX, Problems, SpecPart, SpecProblem, companion, container, duration, endpoint, health, job,
+    placement, route,
 };
 use crate::fields::{EncodedSize, SPEC_BYTES_MAX};
 use crate::object::Cluster;
 use crate::spec::{
-    ATTACHMENT_LABEL, Autoscale, CPU_MIN, FailureAction, GenericResources, Hook, KINDS_MAX, MEMORY_MIN,
-    OnDisconnect, PlacementStrategy, Protocol, REPLICAS_MAX, Rebalance, Reservations, RestartPolicy,
-    STOP_AFTER_MAX, STOP_AFTER_MIN, ServiceMode, ServiceSpec, UpdateConfig, parse_amount,
+    ATTACHMENT_LABEL, Autoscale, CPU_MIN, ContainerSpec, FailureAction, GenericResources, Hook, KINDS_MAX,
+    Labels, MEMORY_MIN, OnDisconnect, PlacementStrategy, Protocol, REPLICAS_MAX, Rebalance, Reservations,
+    Resources, RestartPolicy, STOP_AFTER_MAX, STOP_AFTER_MIN, ServiceMode, ServiceSpec, UpdateConfig,
+    parse_amount,
 };
 use crate::units::format_duration;
 use crate::{Bytes, Level, NanoCpus, template};
@@ -34,16 +35,17 @@ pub const GROWTH_BYTES_MAX: usize = 64 << 10;
 /// would start no container.
 pub fn reserved_label(spec: &ServiceSpec) -> Vec<SpecProblem> {
     let mut out = Problems::of("service", &spec.name);
-    for (part, labels) in [
-        (SpecPart::Labels, &spec.labels),
-        (SpecPart::ContainerLabels, &spec.task.container.labels),
-    ] {
+    let check = |part, labels: &Labels, out: &mut Problems<'_>| {
         if labels.contains_key(ATTACHMENT_LABEL) {
             out.add_entry(part, ATTACHMENT_LABEL, format!(
                 "the label {ATTACHMENT_LABEL} is reserved for the connections of single containers to networks: remove it, or choose another name"
             ));
         }
-    }
+    };
+    check(SpecPart::Labels, &spec.labels, &mut out);
+    out.of_containers(&spec.task, &mut |c, _, out| {
+        check(SpecPart::ContainerLabels, &c.labels, out)
+    });
     out.all
 }
 
@@ -65,11 +67,6 @@ pub(super) fn service_within(spec: &ServiceSpec, bytes_max: usize) -> Vec<SpecPr
     let mut problems = Problems::of("service", &spec.name);
     let out = &mut problems;
     out.check_name_and_labels(&spec.labels);
-    out.check_labels(
-        SpecPart::ContainerLabels,
-        "container of service",
-        &spec.task.container.labels,
-    );
     let replicas = match spec.mode {
         ServiceMode::Replicated { replicas } => replicas,
         ServiceMode::ReplicatedJob { completions, .. } => completions,
@@ -86,9 +83,13 @@ pub(super) fn service_within(spec: &ServiceSpec, bytes_max: usize) -> Vec<SpecPr
     }
     out.note(SpecPart::Rebalance, rebalance(spec));
     job::check(spec, out);
-    container::check(&spec.task.container, out);
-    templates(spec, out);
-    resources(spec, out);
+    out.of_containers(&spec.task, &mut |c, own, out| {
+        out.check_labels(SpecPart::ContainerLabels, "container of service", &c.labels);
+        container::check(c, out);
+        templates(spec, c, out);
+        resources(own, out);
+    });
+    companion::check(&spec.task, out);
     out.note(SpecPart::Update, update("update", &spec.update));
     out.note(SpecPart::Rollback, update("rollback", &spec.rollback));
     if spec.rollback.failure_action == FailureAction::Rollback {
@@ -159,8 +160,7 @@ fn restart(restart: &RestartPolicy, out: &mut Problems<'_>) {
     }
 }
 
-fn templates(spec: &ServiceSpec, out: &mut Problems<'_>) {
-    let c = &spec.task.container;
+fn templates(spec: &ServiceSpec, c: &ContainerSpec, out: &mut Problems<'_>) {
     let is_in = |hooks: &[Hook], text: &str| hooks.iter().any(|hook| hook.env.iter().any(|e| e == text));
     for (text, why) in template::problems(c, &spec.name, &spec.labels).take(PROBLEMS_MAX) {
         let hooks = health::kinds(c)
@@ -180,8 +180,8 @@ fn templates(spec: &ServiceSpec, out: &mut Problems<'_>) {
     }
 }
 
-fn resources(spec: &ServiceSpec, out: &mut Problems<'_>) {
-    let (limits, reserved) = (&spec.task.resources.limits, &spec.task.resources.reservations);
+fn resources(own: &Resources, out: &mut Problems<'_>) {
+    let (limits, reserved) = (&own.limits, &own.reservations);
     for (part, what, cpu) in [
         (SpecPart::Limits, "CPU limit", limits.cpu),
         (SpecPart::Reservations, "CPU reservation", reserved.cpu),
@@ -328,8 +328,7 @@ fn autoscale(spec: &ServiceSpec, rule: &Autoscale) -> Result<(), String> {
             ));
         }
     }
-    let resources = &spec.task.resources;
-    if rule.memory.is_some() && resources.reservations.memory.0 == 0 && resources.limits.memory.0 == 0 {
+    if rule.memory.is_some() && spec.task.reservations().memory.0 == 0 && spec.task.limits().memory.0 == 0 {
         return Err("autoscale by memory needs a memory reservation or limit, because the target is a percentage of it".into());
     }
     duration("autoscale scale_down_after", rule.scale_down_after)

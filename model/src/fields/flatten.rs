@@ -87,7 +87,12 @@ impl Fields {
             self.set(&format!("{path}.{name}"), text);
             order.push(name);
         }
-        self.orders.insert(path.into(), order);
+        self.order(path, order);
+    }
+
+    /// Records the order of the entries of a list.
+    pub(super) fn order(&mut self, path: &str, names: Vec<String>) {
+        self.orders.insert(path.into(), names);
     }
 }
 

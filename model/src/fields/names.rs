@@ -4,10 +4,10 @@
 use std::ops::RangeInclusive;
 
 use crate::spec::{
-    Autoscale, Concurrency, ConfigRef, ContainerOptions, ContainerSpec, Cors, Dependency,
-    DependencyCondition, Device, DiskLimits, DnsConfig, EndpointMode, EndpointSpec, ErrorPage, FailureAction,
-    FileSpec, FileTarget, Healthcheck, Hook, Hsts, ImageMount, Limits, LogDriver, Maintenance, Mount,
-    MountKind, NetProbe, NetworkAttachment, NetworkSpec, OnDisconnect, PageSource, Placement,
+    Autoscale, Companion, CompanionRole, Concurrency, ConfigRef, ContainerOptions, ContainerSpec, Cors,
+    Dependency, DependencyCondition, Device, DiskLimits, DnsConfig, EndpointMode, EndpointSpec, ErrorPage,
+    FailureAction, FileSpec, FileTarget, Healthcheck, Hook, Hsts, ImageMount, Limits, LogDriver, Maintenance,
+    Mount, MountKind, NetProbe, NetworkAttachment, NetworkSpec, OnDisconnect, PageSource, Placement,
     PlacementStrategy, Platform, PortSpec, Protocol, PublishMode, RateLimit, Rebalance, Reservations,
     Resources, RestartCondition, RestartPolicy, Route, RouteAuth, RouteProtocol, RouteRules, RouteTls,
     Schedule, Seccomp, SecretDriver, SecretRef, ServiceMode, ServiceSpec, SharedNamespace, TaskSpec, TaskTls,
@@ -105,20 +105,22 @@ structs! {
     }
     TaskSpec {
         container: "", resources, restart: "restart_policy", placement, networks, host_network, no_network, available_at_start,
-        log: "logging", force_update, on_disconnect, depends_on, priority
+        log: "logging", force_update, on_disconnect, depends_on, priority, container_name: "main_container", companions, share_processes
     }
     ContainerSpec {
         image, command: "entrypoint", no_entrypoint, args: "command", env: "environment" with variables, hostname, dir: "working_dir",
         user, groups: "group_add", tty, open_stdin: "stdin_open", read_only, init, labels, mounts: "volumes", secrets, configs,
-        healthcheck, readiness, pre_start, post_start, pre_stop, hosts: "extra_hosts" with addresses, dns, stop_signal,
+        healthcheck, readiness, startup, pre_start, post_start, pre_stop, hosts: "extra_hosts", dns, stop_signal,
         stop_grace: "stop_grace_period", cap_add, cap_drop, no_new_privileges, ulimits, sysctls, oom_score_adj, options: ""
     }
     ContainerOptions {
         privileged, devices, device_rules: "device_cgroup_rules", pid, ipc, uts_of_host, cgroups_of_host, cgroup_parent, seccomp,
         apparmor, unmasked, domainname, shm_size, cpu_shares, cpuset_cpus, cpuset_mems, memory_reservation, memory_swappiness,
-        oom_kill_disable, disk_weight, disks, mac_address, volumes_from, links, image_mounts
+        oom_kill_disable, disk_weight, disks, mac_address, volumes_from, links, image_mounts, expand_variables, fs_group, non_root,
+        create_subpaths
     }
     Autoscale { min, max, cpu, memory, requests, idle_after, scale_down_after }
+    Companion { name with in_path, role, container: "", resources }
     ConfigRef { id: "version", name with in_path, target: "" }
     Dependency { service with in_path, condition: "", optional, restart }
     Device { host, container with in_path, access }
@@ -126,7 +128,7 @@ structs! {
     DnsConfig { servers, search, options }
     EndpointSpec { mode: "endpoint_mode", ports }
     FileTarget { name: "target", uid, gid, mode with octal }
-    Healthcheck { test, net: "probe", interval, timeout, retries, start_period, start_interval }
+    Healthcheck { test, net: "probe", interval, timeout, retries, start_period, start_interval, delay, assume_healthy, successes }
     Hook { command, user, dir: "working_dir", env: "environment" }
     ImageMount { image, subpath, target with in_path, image_id }
     Limits { cpu: "cpus", memory, pids, disk, swap }
@@ -156,7 +158,7 @@ structs! {
     TaskTls { server_name, ca_secret: "ca", insecure_skip_verify }
     Schedule { cron, timezone, concurrency, history, starting_deadline }
     SecretDriver { name: "", options }
-    SecretRef { id: "version", name with in_path, target: "" }
+    SecretRef { id: "version", name with in_path, target: "", variable }
     TmpfsMount { size, mode with optional_octal, uid, gid, exec }
     Ulimit { name with in_path, soft, hard }
     UpdateConfig {
@@ -166,6 +168,7 @@ structs! {
 }
 
 enums! {
+    CompanionRole { "init" = Init, "early" = Early, "sidecar" = Sidecar }
     Concurrency { "forbid" = Forbid, "allow" = Allow, "replace" = Replace }
     DependencyCondition { "started" = Started, "healthy" = Healthy, "completed" = Completed }
     EndpointMode { "vip" = Vip, "dnsrr" = DnsRr }
@@ -173,9 +176,10 @@ enums! {
     MountKind {
         "volume" = Volume { name, no_copy, subpath, driver, options, labels },
         "bind" = Bind { source, propagation, non_recursive, create_source },
-        "tmpfs" = Tmpfs(tmpfs)
+        "tmpfs" = Tmpfs(tmpfs),
+        "scratch" = Scratch { name, in_memory, size, subpath }
     }
-    NetProbe { "http" = Http { port, path, status }, "tcp" = Tcp { port } }
+    NetProbe { "http" = Http { port, path, status, headers, https }, "tcp" = Tcp { port }, "grpc" = Grpc { port, service } }
     OnDisconnect { "keep" = Keep, "stop" = StopAfter(after) }
     PlacementStrategy { "spread" = Spread, "binpack" = Binpack }
     PublishMode { "ingress" = Ingress, "host" = Host }
@@ -220,6 +224,25 @@ impl<const IS_SECRET: bool> Flatten for FileSpec<IS_SECRET> {
         field!(labels, path, into;;);
         field!(is_template, path, into; "template";);
         field!(driver, path, into;;);
+    }
+}
+
+/// The fields of a companion have the paths of the first container, below `companions.NAME`.
+impl Flatten for Vec<Companion> {
+    fn flatten(&self, path: &str, into: &mut Fields) {
+        for companion in self {
+            companion.flatten(&below(path, &companion.name), into);
+        }
+        into.order(
+            path,
+            self.iter().map(|companion| companion.name.clone()).collect(),
+        );
+    }
+}
+
+impl Flatten for Vec<(String, String)> {
+    fn flatten(&self, path: &str, into: &mut Fields) {
+        into.entries(path, self.iter().cloned());
     }
 }
 
@@ -278,10 +301,6 @@ fn variables(entries: &[String], path: &str, into: &mut Fields) {
         (name.to_owned(), value.to_owned())
     };
     into.entries(path, entries.iter().map(variable));
-}
-
-fn addresses(hosts: &[(String, String)], path: &str, into: &mut Fields) {
-    into.entries(path, hosts.iter().cloned());
 }
 
 fn allowed(services: &Option<Vec<String>>, path: &str, into: &mut Fields) {

@@ -122,3 +122,40 @@ impl TaskSpec {
         at_start.max(early.saturating_add(later))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::CompanionRole::{Early, Init, Sidecar};
+    use super::*;
+
+    #[test]
+    fn a_task_needs_the_most_that_runs_at_one_time() {
+        let with = |bytes| {
+            let mut own = Resources::default();
+            (own.reservations.memory, own.limits.memory) = (Bytes(bytes), Bytes(bytes));
+            own
+        };
+        for (others, reserved, limit) in [
+            (vec![], 10, 10),
+            (vec![(Init, 12), (Sidecar, 5)], 15, 15),
+            (vec![(Early, 1), (Init, 20), (Early, 2), (Init, 9)], 21, 21),
+            (vec![(Sidecar, 0)], 10, 0),
+            (vec![(Sidecar, u64::MAX)], u64::MAX, u64::MAX),
+        ] {
+            let companion = |&(role, bytes)| Companion {
+                role,
+                resources: with(bytes),
+                ..Companion::default()
+            };
+            let task = TaskSpec {
+                resources: with(10),
+                companions: others.iter().map(companion).collect(),
+                ..TaskSpec::default()
+            };
+            assert_eq!(
+                (task.reservations().memory.0, task.limits().memory.0),
+                (reserved, limit)
+            );
+        }
+    }
+}

@@ -216,6 +216,10 @@ impl ContainerOptions {
                 "the swappiness of the memory must be a number from 0 to {SWAPPINESS_MAX}"
             )));
         }
+        // chown(2) takes this number for "no change".
+        if self.fs_group == Some(u32::MAX) {
+            return Err(InvalidValue(format!("fs_group must be below {}", u32::MAX)));
+        }
         if self.uts_of_host && !self.domainname.is_empty() {
             return Err(
                 "a container with the host name of the host cannot have a domain name of its own".into(),

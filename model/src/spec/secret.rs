@@ -11,7 +11,7 @@ pub const SECRET_MAX: usize = 500 * 1024 - 1;
 /// Maximum size of a config, in bytes.
 pub const CONFIG_MAX: usize = 1000 * 1024 - 1;
 
-/// A secret as the user gave it: 1 to [`SECRET_MAX`] bytes. The `Debug` output does not contain the data.
+/// A secret as the user gave it: 0 to [`SECRET_MAX`] bytes. The `Debug` output does not contain the data.
 pub type SecretSpec = FileSpec<true>;
 /// A config as the user gave it: 0 to [`CONFIG_MAX`] bytes.
 pub type ConfigSpec = FileSpec<false>;
@@ -29,6 +29,13 @@ pub struct FileSpec<const IS_SECRET: bool> {
     pub is_template: bool,
     /// The program that gives each task its value. Only a secret can have one, and it has no `data` then.
     pub driver: Option<SecretDriver>,
+}
+
+impl<const IS_SECRET: bool> FileSpec<IS_SECRET> {
+    /// Whether this is a secret with neither content nor a driver.
+    pub const fn is_empty_secret(&self) -> bool {
+        IS_SECRET && self.data.is_empty() && self.driver.is_none()
+    }
 }
 
 /// A program on the nodes that gives each task the value of a secret.

@@ -136,7 +136,7 @@ impl Mount {
             && match &self.kind {
                 MountKind::Volume { name, options, .. } => !name.is_empty() || !options.is_empty(),
                 MountKind::Bind { .. } => true,
-                MountKind::Tmpfs(_) => false,
+                MountKind::Tmpfs(_) | MountKind::Scratch { .. } => false,
             }
     }
 }

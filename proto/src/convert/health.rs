@@ -2,15 +2,15 @@
 
 use model::spec as m;
 
-use super::table::Field;
+use super::table::{Field, read};
 use super::{WireError, small};
 use crate::types as w;
 use crate::types::healthcheck::Net;
 
 checked_messages! {
     h: m::Healthcheck, w::Healthcheck {
-        test, net, retries;
-        interval: interval_ns, timeout: timeout_ns, start_period: start_period_ns, start_interval: start_interval_ns
+        test, net, retries, assume_healthy, successes;
+        interval: interval_ns, timeout: timeout_ns, start_period: start_period_ns, start_interval: start_interval_ns, delay: delay_ns
     };
 }
 
@@ -22,13 +22,25 @@ impl Field<Net> for m::NetProbe {
     type Error = WireError;
     fn to_wire(&self) -> Net {
         match self {
-            Self::Http { port, path, status } => Net::Http(w::HttpProbe {
+            Self::Http {
+                port,
+                path,
+                status,
+                headers,
+                https,
+            } => Net::Http(w::HttpProbe {
                 port: (*port).into(),
                 path: path.clone(),
                 status_first: (*status.start()).into(),
                 status_last: (*status.end()).into(),
+                headers: headers.to_wire(),
+                https: *https,
             }),
             Self::Tcp { port } => Net::Tcp((*port).into()),
+            Self::Grpc { port, service } => Net::Grpc(w::GrpcProbe {
+                port: (*port).into(),
+                service: service.clone(),
+            }),
         }
     }
     fn from_wire(net: Net, _: &'static str) -> Result<Self, WireError> {
@@ -36,11 +48,17 @@ impl Field<Net> for m::NetProbe {
             Net::Http(http) => Self::Http {
                 port: small(http.port, "healthcheck.http.port")?,
                 path: http.path,
+                headers: read(http.headers),
+                https: http.https,
                 status: small(http.status_first, "healthcheck.http.status_first")?
                     ..=small(http.status_last, "healthcheck.http.status_last")?,
             },
             Net::Tcp(port) => Self::Tcp {
                 port: small(port, "healthcheck.tcp")?,
+            },
+            Net::Grpc(grpc) => Self::Grpc {
+                port: small(grpc.port, "healthcheck.grpc.port")?,
+                service: grpc.service,
             },
         })
     }
@@ -78,8 +96,19 @@ mod tests {
             port: 8080,
             path: "/ready?deep=1".into(),
             status: 200..=204,
+            headers: vec![("Host".into(), "a".into())],
+            https: true,
         };
-        for net in [None, Some(http), Some(m::NetProbe::Tcp { port: 5432 })] {
+        let grpc = m::NetProbe::Grpc {
+            port: 9,
+            service: "a".into(),
+        };
+        for net in [
+            None,
+            Some(http),
+            Some(grpc),
+            Some(m::NetProbe::Tcp { port: 5432 }),
+        ] {
             let check = m::Healthcheck {
                 test: vec!["CMD".into(), "x".into()],
                 net,
@@ -88,6 +117,9 @@ mod tests {
                 retries: 3,
                 start_period: Duration::from_millis(4),
                 start_interval: Duration::from_millis(5),
+                delay: Duration::from_millis(6),
+                assume_healthy: true,
+                successes: 7,
             };
             assert_eq!(m::Healthcheck::try_from(w::Healthcheck::from(&check)), Ok(check));
         }

@@ -24,16 +24,18 @@ checked_messages! {
 
     t: m::TaskSpec, w::TaskSpec {
         container, resources, restart, placement, networks, log, force_update, priority, host_network, no_network,
-        available_at_start, depends_on;
+        available_at_start, depends_on, container_name, companions, share_processes;
         on_disconnect: stop_after_ns
     };
 
     c: m::ContainerSpec, w::ContainerSpec {
         image, command, args, env, hostname, dir, user, groups, tty, open_stdin, read_only, init, labels, mounts, secrets,
         configs, healthcheck, readiness, pre_start, post_start, pre_stop, hosts, dns, stop_signal, cap_add, cap_drop,
-        no_new_privileges, ulimits, sysctls, options, oom_score_adj, no_entrypoint;
+        no_new_privileges, ulimits, sysctls, options, oom_score_adj, no_entrypoint, startup;
         stop_grace: stop_grace_ns
     };
+
+    c: m::Companion, w::Companion, in "companions" { name, role, container, resources };
 
     x: m::Mount, w::Mount, in "mounts" { kind, target, read_only };
 
@@ -89,7 +91,8 @@ messages! {
     l: m::LogDriver, w::LogDriver { name, options };
     d: m::DnsConfig, w::DnsConfig { servers, search, options };
     u: m::Ulimit, w::Ulimit { name, soft, hard };
-    t: m::TmpfsMount, w::TmpfsMount { mode, uid, gid, exec; size: size_bytes };
+    t: m::TmpfsMount, w::TmpfsMount { mode, uid, gid, exec; size: size_bytes }
+    write { scratch: None };
     p: m::Placement, w::Placement { constraints, spread, max_replicas_per_node, platforms, strategy, affinity, image_architecture };
     p: m::Platform, w::Platform { os, arch };
     s: m::SecretSpec, w::SecretSpec { name, labels, data, driver; is_template: template };
@@ -103,6 +106,7 @@ messages! {
 }
 
 enums! {
+    m::CompanionRole, w::CompanionRole { Sidecar: Sidecar, Init: Init, Early: Early }
     m::FailureAction, w::FailureAction { Pause: Pause, Continue: Continue, Rollback: Rollback }
     m::Reading, w::Reading { Swarm: Swarm, Compose: Compose }
     m::UpdateOrder, w::UpdateOrder { StopFirst: StopFirst, StartFirst: StartFirst }
@@ -128,8 +132,8 @@ values! {
 
 checked_values! {
     m::SecretRef, w::FileRef:
-        |s| file(id_or_empty(s.id, SecretId::NIL), &s.name, &s.target),
-        |f, _| Ok(Self { id: parse_or_nil(&f.id, SecretId::NIL, "secrets.id")?, target: target(&f), name: f.name });
+        |s| w::FileRef { variable: s.variable.clone(), ..file(id_or_empty(s.id, SecretId::NIL), &s.name, &s.target) },
+        |f, _| Ok(Self { id: parse_or_nil(&f.id, SecretId::NIL, "secrets.id")?, target: target(&f), name: f.name, variable: f.variable });
     m::ConfigRef, w::FileRef:
         |c| file(id_or_empty(c.id, ConfigId::NIL), &c.name, &c.target),
         |f, _| Ok(Self { id: parse_or_nil(&f.id, ConfigId::NIL, "configs.id")?, target: target(&f), name: f.name });
@@ -143,6 +147,7 @@ fn file(id: String, name: &str, target: &m::FileTarget) -> w::FileRef {
         uid: target.uid,
         gid: target.gid,
         mode: target.mode,
+        variable: String::new(),
     }
 }
 
@@ -216,6 +221,20 @@ impl Field<Option<Kind>> for m::MountKind {
                 create_source: *create_source,
             }),
             Self::Tmpfs(tmpfs) => Kind::Tmpfs(tmpfs.into()),
+            Self::Scratch {
+                name,
+                in_memory,
+                size,
+                subpath,
+            } => Kind::Tmpfs(w::TmpfsMount {
+                scratch: Some(w::ScratchMount {
+                    name: name.clone(),
+                    in_memory: *in_memory,
+                    size_bytes: size.0,
+                    subpath: subpath.clone(),
+                }),
+                ..w::TmpfsMount::default()
+            }),
         })
     }
     fn from_wire(kind: Option<Kind>, name: &'static str) -> Result<Self, WireError> {
@@ -233,6 +252,12 @@ impl Field<Option<Kind>> for m::MountKind {
                 propagation: b.propagation,
                 non_recursive: b.non_recursive,
                 create_source: b.create_source,
+            },
+            Kind::Tmpfs(w::TmpfsMount { scratch: Some(s), .. }) => Self::Scratch {
+                name: s.name,
+                in_memory: s.in_memory,
+                size: model::Bytes(s.size_bytes),
+                subpath: s.subpath,
             },
             Kind::Tmpfs(tmpfs) => Self::Tmpfs(tmpfs.into()),
         })
@@ -293,6 +318,28 @@ fn generic(wire: Vec<w::GenericResource>) -> m::GenericResources {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn companions_and_scratch_folders_survive_the_conversion() {
+        let kind = m::MountKind::Scratch {
+            name: "a".into(),
+            in_memory: true,
+            size: model::Bytes(5),
+            subpath: "b".into(),
+        };
+        let mut task = m::TaskSpec::default();
+        task.container.mounts.push(m::Mount {
+            kind,
+            target: "/a".into(),
+            read_only: false,
+        });
+        task.companions
+            .extend(m::CompanionRole::ALL.map(|role| m::Companion {
+                role,
+                ..m::Companion::default()
+            }));
+        assert_eq!(w::TaskSpec::from(&task).try_into(), Ok(task));
+    }
 
     #[test]
     fn a_monitor_time_that_is_not_set_differs_from_the_default_in_a_field_that_older_builds_keep() {

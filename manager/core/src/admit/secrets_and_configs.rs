@@ -24,6 +24,13 @@ pub fn create_file<Id: Copy, const IS_SECRET: bool>(
 where
     StoredFile<Id, IS_SECRET>: ObjectKind<Id = Id>,
 {
+    // As in Docker. Mostly the command before the pipe has failed.
+    if spec.is_empty_secret() {
+        return Err(Refusal::invalid(format!(
+            "secret {:.80} has 0 bytes: give it a value; only a stack can have an empty secret",
+            spec.name
+        )));
+    }
     let mut scratch = Scratch::new(state);
     let key = add::<Id, IS_SECRET>(&mut scratch, spec, now, ids)?;
     Ok(Admitted::new(scratch, vec![key]))
