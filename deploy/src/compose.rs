@@ -6,6 +6,7 @@
 mod build;
 mod check;
 mod deploy;
+mod discovery;
 mod keyed;
 mod lookup;
 mod mount;

@@ -37,6 +37,7 @@ fn rule(path: &[&str], reading: Reading) -> MergeRule {
         (["services", _, "logging"], _) => MergeRule::Logging,
         (["services", _, "volumes"], _) => MergeRule::By(|n| key(n, "target")),
         (["services", _, "routes"], _) => MergeRule::By(|n| Some(read_route(n).value.name())),
+        (["services", _, "names"], _) => MergeRule::By(|n| key(n, "name")),
         (["services", _, "env_file"], _) => MergeRule::By(|n| key(n, "path")),
         (["services", _, "ports"], Reading::Swarm) => MergeRule::PublishedPorts,
         (["services", _, "ports"], Reading::Compose) => MergeRule::By(whole_port),

@@ -196,6 +196,10 @@ pub struct ServiceAccess {
     pub serves_other_routes: bool,
     /// Whether the policy of the stack shares only some paths of one of the hosts of the routes.
     pub is_guest: bool,
+    /// The names of the service inside its stack, and the ports of its virtual address.
+    pub discovery: crate::spec::Discovery,
+    /// The tasks that must not start yet, in ascending order; empty unless a name leads to all other tasks.
+    pub prepared: Vec<TaskId>,
 }
 
 /// The ports of routes at which a new task must accept connections before it is ready.

@@ -7,6 +7,7 @@ mod endpoint;
 mod file;
 mod health;
 mod job;
+mod names_and_slots;
 mod network;
 mod placement;
 mod route;
@@ -68,6 +69,9 @@ pub enum SpecPart {
     Routes,
     Logins,
     AllowFrom,
+    Namespace,
+    Names,
+    Slots,
     Networks,
     Log,
     Limits,

@@ -95,6 +95,8 @@ impl Level {
     pub const ACCESS: Self = Self(5);
     /// Lowest level with quotas. An older manager would lose them.
     pub const QUOTAS: Self = Self(6);
+    /// Lowest level with names inside a stack, mapped ports and rules for slots. Older hosts would ignore them.
+    pub const NAMES_AND_SLOTS: Self = Self(6);
     /// Lowest level at which stacks share hosts and named logins. An older manager would lose the logins.
     pub const SHARED_ROUTES: Self = Self(6);
     /// Lowest level at which volumes move, and have snapshots, backups and standbys. An older agent would start a task on a sealed

@@ -146,6 +146,7 @@ pub fn of_service(spec: &ServiceSpec) -> Vec<LevelNeed> {
     }
     task(spec, &mut needs);
     traffic(spec, &mut needs);
+    names_and_slots(spec, &mut needs);
     orchestration(spec, &mut needs);
     for one in spec.task.mounts() {
         mount(one, &mut needs);
@@ -193,6 +194,18 @@ pub fn setting_of_pods(task: &TaskSpec) -> Option<&'static str> {
     settings
         .into_iter()
         .find_map(|(is_used, setting)| is_used.then_some(setting))
+}
+
+fn names_and_slots(spec: &ServiceSpec, needs: &mut LevelNeeds) {
+    for (is_used, setting) in [
+        (!spec.discovery.is_empty(), "the key names or namespace"),
+        (
+            spec.slots != crate::spec::SlotRules::default(),
+            "the key ordered, patient, max_surge or max_unavailable",
+        ),
+    ] {
+        needs.add_if(is_used, Level::NAMES_AND_SLOTS, setting, "ignore it");
+    }
 }
 
 fn placement(spec: &ServiceSpec, needs: &mut LevelNeeds) {
@@ -422,6 +435,8 @@ mod tests {
                 |s| s.task.container.no_entrypoint = true,
                 Some(5),
             ),
+            ("a namespace", |s| s.discovery.namespace = "shop".into(), Some(6)),
+            ("patience", |s| s.slots.patient = true, Some(6)),
             ("allow_from", |s| s.allow_from = Some(Vec::new()), Some(5)),
         ];
         for (name, change, wanted) in rows {

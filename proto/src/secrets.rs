@@ -153,7 +153,11 @@ macro_rules! classify_oneof {
 }
 
 classify! {
-    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from }
+    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from, discovery, slots }
+    types::Discovery { namespace, names }
+    types::DiscoveryName { name, mode, task_names, ports }
+    types::DiscoveryPort { name, protocol, port, target }
+    types::SlotRules { ordered, patient, max_surge, max_unavailable }
     types::Autoscale { min, max, cpu_percent, memory_percent, scale_down_after_ns, requests, idle_after_ns }
     types::ServiceMode { mode }
     types::ReplicatedJob { completions, max_concurrent }

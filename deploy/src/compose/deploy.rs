@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use model::spec::{
     Concurrency, EndpointMode, FailureAction, Labels, OnDisconnect, PlacementStrategy, Rebalance,
-    RestartCondition, UpdateOrder,
+    RestartCondition, SlotOrder, SlotRules, UpdateOrder,
 };
 
-use super::lookup::{duration, items, pairs, parsed, positioned, text, texts, word};
+use super::lookup::{duration, flag, items, pairs, parsed, positioned, text, texts, word};
 use super::resources::ComposeResources;
 use crate::node::{Position, Positioned, YamlNode};
 
@@ -31,6 +31,8 @@ pub(crate) struct ComposeDeploy {
     pub autoscale: Option<ComposeAutoscale>,
     pub priority: Option<u32>,
     pub follow_image: Option<Duration>,
+    /// The keys `ordered`, `patient`, `max_surge` and `max_unavailable`.
+    pub slots: SlotRules,
 }
 
 impl ComposeDeploy {
@@ -42,6 +44,7 @@ impl ComposeDeploy {
             ("global-job", ComposeMode::GlobalJob),
         ];
         let endpoint_modes = [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::DnsRr)];
+        let orders = [("updates", SlotOrder::Updates), ("all", SlotOrder::All)];
         let stop_after = node
             .get("on_disconnect")
             .and_then(|rule| duration(rule, "stop_after"));
@@ -66,6 +69,12 @@ impl ComposeDeploy {
             autoscale: node.get("autoscale").map(ComposeAutoscale::read),
             priority: parsed(node, "priority"),
             follow_image: duration(node, "follow_image"),
+            slots: SlotRules {
+                ordered: word(node, "ordered", &orders).unwrap_or_default(),
+                patient: flag(node, "patient"),
+                max_surge: text(node, "max_surge"),
+                max_unavailable: text(node, "max_unavailable"),
+            },
         }
     }
 }

@@ -61,6 +61,8 @@ pub(crate) struct ComposeService {
     pub routes: Vec<Positioned<Route>>,
     pub logins: Vec<Positioned<(String, RouteAuth)>>,
     pub allow_from: Option<Vec<Positioned<String>>>,
+    /// The keys `namespace` and `names`.
+    pub discovery: model::spec::Discovery,
     pub volumes: Vec<ComposeMount>,
     /// Each is `SERVICE[:ro]`.
     pub volumes_from: Vec<Positioned<String>>,
@@ -149,6 +151,7 @@ impl ComposeService {
             routes: items(node, "routes", read_route),
             logins: entries(node, "logins", read_login),
             allow_from: (node.get("allow_from")).map(|_| positioned_texts(node, "allow_from")),
+            discovery: super::discovery::read(node),
             volumes: items(node, "volumes", ComposeMount::read),
             volumes_from: positioned_texts(node, "volumes_from"),
             tmpfs: positioned_texts(node, "tmpfs"),

@@ -58,6 +58,8 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
         routes: routes::routes(service, stack),
         logins: routes::logins(service, stack),
         allow_from: routes::allow_from(service, stack),
+        discovery: service.discovery.clone(),
+        slots: deploy.slots.clone(),
     }
 }
 

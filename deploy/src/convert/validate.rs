@@ -171,6 +171,9 @@ const fn paths(part: SpecPart) -> &'static [&'static str] {
         SpecPart::Routes => &["routes"],
         SpecPart::Logins => &["logins"],
         SpecPart::AllowFrom => &["allow_from"],
+        SpecPart::Namespace => &["namespace"],
+        SpecPart::Names => &["names"],
+        SpecPart::Slots => &["deploy"],
         SpecPart::Networks => &["networks", "network_mode"],
         SpecPart::Log => &["logging"],
         SpecPart::Limits => &[

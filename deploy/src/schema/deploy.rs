@@ -32,6 +32,10 @@ pub(super) const DEPLOY: Shape = Shape::Object(&[
     used("labels", Shape::Pairs(false)),
     used("update_config", UPDATE),
     used("rollback_config", ROLLBACK),
+    used("ordered", Shape::Word(&["none", "updates", "all"])),
+    used("patient", Shape::Bool),
+    used("max_surge", Shape::Text),
+    used("max_unavailable", Shape::Text),
     used(
         "resources",
         Shape::Object(&[

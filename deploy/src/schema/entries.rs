@@ -165,3 +165,18 @@ pub(crate) const LOGIN: Shape = Shape::Object(&[
 ]);
 
 pub(crate) const ROUTE_TLS: Shape = Shape::Object(&[used("secret", Shape::Text)]);
+
+pub(super) const NAME: Shape = Shape::Object(&[
+    used("name", Shape::Text),
+    used("mode", Shape::Word(&["virtual", "ready", "all"])),
+    used("task_names", Shape::Bool),
+    used(
+        "ports",
+        Shape::List(&Shape::Object(&[
+            used("name", Shape::Text),
+            used("port", Shape::Int(1, 65_535)),
+            used("target", Shape::Int(1, 65_535)),
+            used("protocol", Shape::Word(&["tcp", "udp"])),
+        ])),
+    ),
+]);

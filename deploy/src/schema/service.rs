@@ -33,6 +33,8 @@ pub(super) const SERVICE: Shape = Shape::Object(&[
     used("routes", Shape::Routes),
     used("logins", Shape::Named(&Shape::Login)),
     used("allow_from", Shape::Texts),
+    used("namespace", Shape::Text),
+    used("names", Shape::List(&super::entries::NAME)),
     used("volumes", Shape::Mounts),
     used("volumes_from", Shape::Texts),
     used("tmpfs", Shape::TextOrTexts),

@@ -115,6 +115,7 @@ pub(super) fn service_within(spec: &ServiceSpec, bytes_max: usize) -> Vec<SpecPr
     endpoint::network_mode(spec, out);
     route::check(spec, out);
     route::allow_from(spec, out);
+    super::names_and_slots::check(spec, out);
     super::route_logins::check(spec, out);
     out.note(SpecPart::Log, template::check_log_driver(&spec.task.log));
     out.check_size_within(spec, bytes_max);

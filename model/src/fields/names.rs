@@ -13,6 +13,7 @@ use crate::spec::{
     Schedule, Seccomp, SecretDriver, SecretRef, ServiceMode, ServiceSpec, SharedNamespace, TaskSpec, TaskTls,
     TmpfsMount, Ulimit, UpdateConfig, UpdateOrder, format_statuses,
 };
+use crate::spec::{Discovery, DiscoveryName, DiscoveryPort, NameMode, SlotOrder, SlotRules};
 use crate::{ConfigId, NetworkId, SecretId};
 
 use super::flatten::{Fields, Flatten, below, one_line};
@@ -101,7 +102,7 @@ macro_rules! lists {
 structs! {
     ServiceSpec {
         name, labels: "deploy.labels", task: "", mode with replicas, update: "update_config", rollback: "rollback_config", endpoint: "",
-        schedule, autoscale, rebalance, routes, logins, allow_from with allowed
+        schedule, autoscale, rebalance, routes, logins, allow_from with allowed, discovery: "", slots: ""
     }
     TaskSpec {
         container: "", resources, restart: "restart_policy", placement, networks, host_network, no_network, available_at_start,
@@ -124,6 +125,9 @@ structs! {
     ConfigRef { id: "version", name with in_path, target: "" }
     Dependency { service with in_path, condition: "", optional, restart }
     Device { host, container with in_path, access }
+    Discovery { namespace, names }
+    DiscoveryName { name with in_path, mode: "", task_names, ports }
+    DiscoveryPort { port with in_path, protocol with in_path, target, name }
     DiskLimits { path with in_path, weight, read_bytes, write_bytes, read_operations, write_operations }
     DnsConfig { servers, search, options }
     EndpointSpec { mode: "endpoint_mode", ports }
@@ -160,6 +164,7 @@ structs! {
     SecretDriver { name: "", options }
     SecretRef { id: "version", name with in_path, target: "", variable }
     TmpfsMount { size, mode with optional_octal, uid, gid, exec }
+    SlotRules { ordered, patient, max_surge, max_unavailable }
     Ulimit { name with in_path, soft, hard }
     UpdateConfig {
         parallelism, delay, monitor, failure_action, max_failure_ratio, order, is_stop_first_explicit, canary, progress_deadline,
@@ -181,6 +186,7 @@ enums! {
     }
     NetProbe { "http" = Http { port, path, status, headers, https }, "tcp" = Tcp { port }, "grpc" = Grpc { port, service } }
     OnDisconnect { "keep" = Keep, "stop" = StopAfter(after) }
+    NameMode { "virtual" = Virtual, "ready" = Ready, "all" = All }
     PlacementStrategy { "spread" = Spread, "binpack" = Binpack }
     PublishMode { "ingress" = Ingress, "host" = Host }
     Rebalance { "never" = Never, "on-join" = OnJoin }
@@ -190,6 +196,7 @@ enums! {
     RouteTls { "auto" = Auto, "off" = Off, "secret" = Secret(name), "passthrough" = Passthrough }
     Seccomp { "default" = Default, "unconfined" = Unconfined, "profile" = Profile(profile) }
     SharedNamespace { "private" = Own, "host" = Host, "container" = Container(container) }
+    SlotOrder { "none" = None, "updates" = Updates, "all" = All }
     UpdateOrder { "stop-first" = StopFirst, "start-first" = StartFirst }
 }
 
@@ -197,6 +204,8 @@ lists! {
     ConfigRef: |_, config| config.name.clone();
     Dependency: |_, dependency| dependency.service.clone();
     Device: |_, device| device.container.clone();
+    DiscoveryName: |_, one| one.name.clone();
+    DiscoveryPort: |_, port| format!("{}/{}", port.port, Protocol::as_str(port.protocol));
     DiskLimits: |_, disk| disk.path.clone();
     ErrorPage: |number, _| number.to_string();
     Hook: |number, _| number.to_string();

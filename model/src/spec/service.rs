@@ -44,6 +44,10 @@ pub struct ServiceSpec {
     /// Names of the services whose tasks may connect to this one; absent: all members of its networks. Routes and
     /// published ports stay open. A change restarts no task.
     pub allow_from: Option<Vec<String>>,
+    /// Further names of the service inside its stack, and the ports of its virtual address. A change restarts no task.
+    pub discovery: super::Discovery,
+    /// In which order and in what numbers the slots start and change. A change restarts no task.
+    pub slots: super::SlotRules,
 }
 
 impl ServiceSpec {
@@ -53,6 +57,15 @@ impl ServiceSpec {
     pub fn is_exclusive(&self, task: &TaskSpec) -> bool {
         matches!(task.on_disconnect, OnDisconnect::StopAfter(_))
             && self.update.order == UpdateOrder::StopFirst
+    }
+
+    /// Whether new tasks may crash until the deadline of `config`. That needs a deadline, and restarts without a limit.
+    pub fn is_patient(&self, config: &UpdateConfig) -> bool {
+        let restart = &self.task.restart;
+        self.slots.patient
+            && !config.progress_deadline.is_zero()
+            && restart.condition != super::RestartCondition::None
+            && restart.max_attempts == 0
     }
 
     /// The service beside which this job runs one command. Such a job belongs to its stack, but not to the stack's files or history.
@@ -81,6 +94,7 @@ impl ServiceSpec {
     /// otherwise write to the same files.
     pub fn leaves_first(&self, task: &TaskSpec) -> bool {
         self.is_exclusive(task)
+            || self.slots.is_ordered()
             || self.update.is_stop_first_explicit
             || task.mounts().any(Mount::is_shared_and_writable)
     }

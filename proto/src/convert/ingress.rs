@@ -14,12 +14,13 @@ use crate::dispatch as w;
 checked_messages! {
     a: m::ServiceAccess, w::ServiceAccess, in "services.access" {
         routes, is_asleep, canary_weight, serves_other_routes, port_check, handovers, has_waiting_successor, is_guest,
-        awaits_login_port, is_stopped
+        awaits_login_port, is_stopped, prepared
     }
     write {
         moved_ports: a.moved_ports.keys().flat_map(|task| w::MovedPort::of(a, *task)).collect(),
         fallback_ports: a.fallback_ports.iter().map(Into::into).collect(),
         login_ports: a.login_ports.iter().map(Into::into).collect(),
+        discovery: (!a.discovery.is_empty()).then(|| (&a.discovery).into()),
         authorities: a.authorities.clone(),
         new_authorities: a.new_authorities.clone(),
         unfit_ports: a.unfit_ports.keys().filter_map(|task| w::UnfitPorts::of(a, *task)).collect(),
@@ -31,6 +32,7 @@ checked_messages! {
         moved_ports: moved_ports(a.moved_ports)?,
         fallback_ports: a.fallback_ports.into_iter().map(TaskPort::try_from).collect::<Result<_, _>>()?,
         login_ports: a.login_ports.into_iter().map(TaskPort::try_from).collect::<Result<_, _>>()?,
+        discovery: a.discovery.unwrap_or_default().try_into()?,
         authorities: a.authorities,
         new_authorities: a.new_authorities,
         unfit_ports: a.unfit_ports.into_iter().map(unfit_ports).collect::<Result<_, _>>()?,

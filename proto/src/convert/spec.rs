@@ -20,7 +20,17 @@ checked_messages! {
     s: m::ServiceSpec, w::ServiceSpec {
         name, labels, task, mode, update, rollback, endpoint, autoscale, schedule, routes, logins, allow_from;
         rebalance: rebalance_on_join
-    };
+    }
+    write {
+        discovery: (!s.discovery.is_empty()).then(|| (&s.discovery).into()),
+        slots: (s.slots != m::SlotRules::default()).then(|| (&s.slots).into())
+    }
+    read { discovery: s.discovery.unwrap_or_default().try_into()?, slots: s.slots.unwrap_or_default().try_into()? };
+
+    d: m::Discovery, w::Discovery { namespace, names };
+    n: m::DiscoveryName, w::DiscoveryName, in "names" { name, mode, task_names, ports };
+    p: m::DiscoveryPort, w::DiscoveryPort, in "names.ports" { name, protocol, port, target };
+    r: m::SlotRules, w::SlotRules { ordered, patient, max_surge, max_unavailable };
 
     t: m::TaskSpec, w::TaskSpec {
         container, resources, restart, placement, networks, log, force_update, priority, host_network, no_network,
@@ -111,6 +121,8 @@ enums! {
     m::Reading, w::Reading { Swarm: Swarm, Compose: Compose }
     m::UpdateOrder, w::UpdateOrder { StopFirst: StopFirst, StartFirst: StartFirst }
     m::RestartCondition, w::RestartCondition { Any: Any, OnFailure: OnFailure, None: None }
+    m::NameMode, w::NameMode { Virtual: Virtual, Ready: Ready, All: All }
+    m::SlotOrder, w::SlotOrder { None: None, Updates: Updates, All: All }
     m::PlacementStrategy, w::Strategy { Spread: Spread, Binpack: Binpack }
     m::Protocol, w::Protocol { Tcp: Tcp, Udp: Udp, Sctp: Sctp }
 }

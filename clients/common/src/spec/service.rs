@@ -142,6 +142,8 @@ pub fn service(
             None => old.logins.clone(),
         },
         allow_from: body.allow_from.or(old.allow_from.clone(), Ok)?,
+        discovery: old.discovery.clone(),
+        slots: old.slots.clone(),
     };
     keep_equal_parts(&mut spec, old);
     Ok(spec)

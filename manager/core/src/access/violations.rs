@@ -189,6 +189,9 @@ impl<'a> Inspection<'a> {
             logins,
             // `check_callers` judges new names before admission looks for them.
             allow_from: _,
+            // Only the tasks of the same stack see these names.
+            discovery: _,
+            slots: _,
         } = spec;
         self.labels(labels, &["rswarm.http.", model::spec::ONE_OFF_LABEL]);
         self.task(task);

@@ -1,0 +1,90 @@
+//! Names of a service inside its stack, and the ports behind them.
+
+use super::Protocol;
+
+/// The domain of the names with a namespace, as in Kubernetes.
+pub const CLUSTER_DOMAIN: &str = "cluster.local";
+
+/// The names under which the tasks of the same stack find a service. No other task sees them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Discovery {
+    /// Gives each name its longer forms, up to `web.NAMESPACE.svc.cluster.local`; empty: there are none.
+    pub namespace: String,
+    /// The names. They take precedence over aliases and over the names of services.
+    pub names: Vec<DiscoveryName>,
+}
+
+impl Discovery {
+    /// Whether nothing is set.
+    pub fn is_empty(&self) -> bool {
+        self.namespace.is_empty() && self.names.is_empty()
+    }
+
+    /// Whether one of the names has this mode.
+    pub fn has(&self, mode: NameMode) -> bool {
+        self.names.iter().any(|name| name.mode == mode)
+    }
+
+    /// The listed ports of the virtual address. All others reach the same port of a task.
+    pub fn virtual_ports(&self) -> impl Iterator<Item = &DiscoveryPort> {
+        let names = self.names.iter().filter(|name| name.mode == NameMode::Virtual);
+        names.flat_map(|name| &name.ports)
+    }
+
+    /// The longest form of a name.
+    pub fn full_name(&self, name: &str) -> String {
+        self.forms(name).pop().unwrap_or_default()
+    }
+
+    /// All forms of a name, from the shortest to the longest.
+    pub fn forms(&self, name: &str) -> Vec<String> {
+        let namespace = &self.namespace;
+        if namespace.is_empty() {
+            return vec![name.to_owned()];
+        }
+        vec![
+            name.to_owned(),
+            format!("{name}.{namespace}"),
+            format!("{name}.{namespace}.svc"),
+            format!("{name}.{namespace}.svc.{CLUSTER_DOMAIN}"),
+        ]
+    }
+}
+
+/// One name of a service inside its stack.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DiscoveryName {
+    /// One DNS label in lower case.
+    pub name: String,
+    /// The addresses that the name means.
+    pub mode: NameMode,
+    /// Whether each task behind the name is also `HOSTNAME.NAME`.
+    pub task_names: bool,
+    /// The ports behind the name.
+    pub ports: Vec<DiscoveryPort>,
+}
+
+/// The addresses that a name means.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum NameMode {
+    /// The virtual address of the service.
+    #[default]
+    Virtual,
+    /// Those of the ready tasks.
+    Ready,
+    /// Those of all tasks that may run, also if they are not ready.
+    All,
+}
+
+/// A port behind a name.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DiscoveryPort {
+    /// The name in SRV records; empty: the port has none.
+    pub name: String,
+    /// TCP or UDP.
+    pub protocol: Protocol,
+    /// The port at the virtual address.
+    pub port: u16,
+    /// The port at which the tasks listen.
+    pub target: u16,
+}
