@@ -33,7 +33,7 @@ pub use literal::quote as quote_templates;
 pub use project_volumes::{ImageMounts, ProjectVolumes};
 pub use service::IMAGE_LABEL;
 
-pub(crate) use context::object_name;
+pub(crate) use context::{derived_name, object_name};
 pub(crate) use validate::validate;
 
 use std::collections::BTreeMap;

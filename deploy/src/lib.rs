@@ -6,7 +6,7 @@
 
 // The whole way from files to a stack.
 mod load;
-pub use load::{Compose, FILES_MAX, PROFILES_OF, Project, TraefikInputs, load};
+pub use load::{Compose, FILES_MAX, PROFILES_OF, Project, TraefikInputs, load, load_manifests};
 
 // The user's machine.
 mod files;
@@ -25,6 +25,9 @@ mod env_file;
 mod interpolate;
 pub use env_file::{EnvFile, read_env_file};
 pub use interpolate::Vars;
+
+// In place of step 2: Kubernetes manifests as a stack file.
+pub mod kubernetes;
 
 // Step 3: every value in its long form.
 mod normalise;

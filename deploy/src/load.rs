@@ -4,18 +4,21 @@ mod extends;
 mod fill;
 mod from_traefik;
 mod include;
+mod manifests;
 mod profiles;
 
+pub use manifests::load_manifests;
 pub use profiles::PROFILES_OF;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::Reading;
 
-use crate::compose::ComposeFile;
+use crate::compose::{ComposeFile, DataSource};
 use crate::convert::{Converted, StackEnvironment, convert, validate};
 use crate::files::{Files, ReadError, Source, read_source};
 use crate::interpolate::{Vars, interpolate};
+use crate::kubernetes::ManifestFile;
 use crate::merge::{clear, merge};
 use crate::node::{Position, YamlNode, YamlValue};
 use crate::normalise::normalise;
@@ -72,6 +75,7 @@ pub struct Compose {
     new_secrets: Vec<String>,
     /// The secrets of the files, also those that no active service uses.
     declared_secrets: Vec<YamlNode>,
+    manifest_files: Vec<ManifestFile>,
     profiles: profiles::ServiceProfiles,
     warnings: Vec<Problem>,
 }
@@ -140,6 +144,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
         data_variables: loader.data_variables,
         new_secrets: Vec::new(),
         declared_secrets,
+        manifest_files: Vec::new(),
         profiles,
         warnings: loader.report.finish()?,
     })
@@ -395,6 +400,16 @@ impl Compose {
         for secret in &self.new_secrets {
             if let Some(secret) = file.secrets.by_key_mut(secret) {
                 secret.object.external = true;
+            }
+        }
+        for value in &self.manifest_files {
+            let section = if value.section == "secrets" {
+                &mut file.secrets
+            } else {
+                &mut file.configs
+            };
+            if let Some(declared) = section.by_key_mut(&value.key) {
+                declared.sources = vec![DataSource::Content(value.data.clone())];
             }
         }
         let stack = convert(&file, namespace, &from, &mut report);

@@ -18,6 +18,7 @@ use crate::schema::{
     EXTERNAL, FILE_REF, HTTP, KeyRule, ON_DISCONNECT, ROUTE_TLS, SCHEDULE, SchemaKey, Shape, SwarmRule,
     ULIMIT,
 };
+pub(crate) use scalars::truth;
 use trail::KeyTrail;
 
 /// Brings a tree into its long form. Reports everything that does not fit, and removes ignored keys.
@@ -206,7 +207,7 @@ fn by_rule(entry: &YamlEntry, key: &SchemaKey, path: &KeyTrail<'_>, report: &mut
 }
 
 /// The known key with the fewest differing letters, if there are only a few.
-fn nearest<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn nearest<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     known
         .map(|k| (strsim::damerau_levenshtein(key, k), k))
         .filter(|(distance, _)| *distance <= 1 + key.len() / 4)

@@ -40,6 +40,8 @@ impl std::fmt::Display for Problem {
 #[derive(Debug, Default)]
 pub(crate) struct Report {
     pub(crate) reading: Reading,
+    /// Whether the files are Kubernetes manifests. They may have more documents, and the last of two equal keys wins.
+    pub(crate) of_manifests: bool,
     pub(crate) files: Vec<String>,
     pub(crate) problems: Vec<Problem>,
     pub(crate) warnings: Vec<Problem>,

@@ -23,6 +23,8 @@ pub(crate) const NODES_MAX: usize = 1_000_000;
 pub(crate) const TEXT_MAX: usize = 8 * FILE_MAX;
 /// Most documents of one file. Each is merged into all earlier ones.
 const DOCUMENTS_MAX: usize = 64;
+/// Most documents of Kubernetes manifests: ten for each service of the largest stack.
+pub(crate) const MANIFESTS_MAX: usize = 5_000;
 
 /// The keys that lead to a value, from the top.
 pub(crate) type KeyPath = Vec<String>;
@@ -68,6 +70,7 @@ struct WrittenFile<'a> {
     values: Vec<WrittenValue<'a>>,
     /// Indexes of the documents.
     roots: Vec<usize>,
+    roots_max: usize,
     /// Indexes of the open collections.
     open: Vec<usize>,
     anchors: BTreeMap<usize, usize>,
@@ -90,7 +93,14 @@ pub(crate) fn parse(file: usize, text: &str, report: &mut Report) -> Option<Vec<
         );
         return None;
     }
-    let mut written = WrittenFile::default();
+    let mut written = WrittenFile {
+        roots_max: if report.of_manifests {
+            MANIFESTS_MAX
+        } else {
+            DOCUMENTS_MAX
+        },
+        ..WrittenFile::default()
+    };
     let result = written.read(file, text);
     messages::odd_spaces(file, text, &written.text_lines, report);
     if let Err((at, message)) = result {
@@ -214,9 +224,10 @@ impl<'a> WrittenFile<'a> {
             expanded(NODES_MAX, "values")
         } else if self.total.text > TEXT_MAX {
             expanded(TEXT_MAX, "bytes of text")
-        } else if self.roots.len() > DOCUMENTS_MAX {
+        } else if self.roots.len() > self.roots_max {
             Err(format!(
-                "the file has more than {DOCUMENTS_MAX} YAML documents, which is the maximum: remove lines \"---\""
+                "the file has more than {} YAML documents, which is the maximum: remove lines \"---\"",
+                self.roots_max
             ))
         } else {
             Ok(())

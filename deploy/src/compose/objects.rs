@@ -170,7 +170,7 @@ pub(crate) enum DataSource {
     /// Name of an environment variable.
     Environment(String),
     /// The data itself.
-    Content(String),
+    Content(Vec<u8>),
 }
 
 impl ComposeData {
@@ -182,7 +182,7 @@ impl ComposeData {
         let sources = [
             source("file", DataSource::File),
             source("environment", DataSource::Environment),
-            source("content", DataSource::Content),
+            source("content", |text| DataSource::Content(text.into_bytes())),
         ];
         Self {
             object: ComposeObject::read(entry),

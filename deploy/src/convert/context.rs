@@ -124,7 +124,7 @@ pub fn service_name(namespace: &str, key: &str) -> String {
 }
 
 /// As [`StackContext::derived_name`], for the stack `namespace`.
-pub(super) fn derived_name(namespace: &str, text: &str) -> String {
+pub(crate) fn derived_name(namespace: &str, text: &str) -> String {
     let whole = format!("{namespace}_{text}");
     // FNV-1a, whose values no new version of a library can change.
     let hash = (whole.bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

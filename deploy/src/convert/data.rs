@@ -128,7 +128,7 @@ pub(super) fn read(
         DataSource::Environment(name) => (stack.environment.vars)(name)
             .ok_or_else(|| format!("the variable {name} is not set"))?
             .into_bytes(),
-        DataSource::Content(text) => text.clone().into_bytes(),
+        DataSource::Content(data) => data.clone(),
     };
     if data.len() > max {
         let size = data.len();

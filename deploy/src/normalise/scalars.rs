@@ -118,7 +118,7 @@ pub(super) fn subnet(node: &YamlNode) -> Checked {
     Ok(YamlValue::Text(grammar::parse_subnet(t)?.to_string()))
 }
 
-fn truth(text: &str) -> Option<bool> {
+pub(crate) fn truth(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "y" | "on" => Some(true),
         "false" | "no" | "n" | "off" => Some(false),

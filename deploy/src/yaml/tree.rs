@@ -70,6 +70,14 @@ impl<'a> TreeBuilder<'a> {
             .own_tag(index)
             .filter(|tag| !["reset", "override"].contains(tag))
         {
+            // The tag may be the password of a Secret, and the value would be empty.
+            if self.report.of_manifests {
+                self.problem(
+                    at,
+                    "manifests have no tags: put a text that begins with ! in quotes",
+                );
+                return YamlNode::new(at, YamlValue::Null);
+            }
             let message = format!(
                 "the tag !{tag} has no effect: write !override or !reset, or put a text that begins with ! in quotes"
             );
@@ -135,7 +143,13 @@ impl<'a> TreeBuilder<'a> {
                 }
             };
             self.path.push(name);
-            if let Some(first) = own.insert(name, at) {
+            let mut first = own.insert(name, at);
+            if let Some(first) = first.take_if(|_| self.report.of_manifests) {
+                let message = format!("replaces the same key in line {}", first.line);
+                self.report.warn(at, &self.path.join("."), message);
+                all.retain(|entry| entry.at != first);
+            }
+            if let Some(first) = first {
                 self.problem(
                     at,
                     format!("the key is already in line {}: remove one of the two", first.line),

@@ -1,0 +1,176 @@
+//! Rewrites Kubernetes manifests into the tree of a stack file, whose nodes have the positions of the manifests.
+//!
+//! A field is used if a module reads it through [`field::Field`]. The table in `unused.rs` decides about all others, so no
+//! field is dropped by oversight.
+
+mod data;
+mod documents;
+mod field;
+mod kinds;
+mod output;
+mod renderings;
+mod selector;
+mod unused;
+
+pub use documents::is_manifests;
+
+use crate::files::Source;
+use crate::node::{Position, YamlNode};
+use crate::problem::Report;
+use field::{Field, FieldLog};
+
+/// What the user has said about a set of manifests.
+#[derive(Clone, Copy, Default)]
+pub struct ManifestOptions<'a> {
+    /// Name of the stack. It is also the namespace, unless the manifests name one.
+    pub stack: &'a str,
+    /// The objects to leave out, each as `KIND` or `KIND/NAME`.
+    pub skip: &'a [String],
+    /// The host of routes that have none.
+    pub host: Option<&'a str>,
+    /// The same chart, rendered again. A key of a Secret that differs is generated, and any other difference is a problem.
+    pub second_rendering: Option<&'a [Source]>,
+    /// Whether all Secrets with Helm's label count as generated.
+    pub keeps_secrets: bool,
+}
+
+/// A value that the stack file names as a file: that of a Secret, or binary data of a ConfigMap.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ManifestFile {
+    /// `secrets` or `configs`. The stack file has the path `./SECTION/KEY`.
+    pub section: &'static str,
+    /// Its key in that section.
+    pub key: String,
+    /// Its name in the cluster.
+    pub name: String,
+    /// Whether its object has the label `app.kubernetes.io/managed-by: Helm`.
+    pub is_of_helm: bool,
+    /// The value.
+    pub data: Vec<u8>,
+}
+
+impl std::fmt::Debug for ManifestFile {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "{}/{}", self.section, self.key)
+    }
+}
+
+/// One object of the manifests.
+#[derive(Clone, Copy)]
+struct KubeObject<'a> {
+    kind: &'a str,
+    name: &'a str,
+    /// The whole document. All labels and annotations count as read.
+    root: Field<'a>,
+}
+
+/// An object with pods, and the service that it becomes.
+struct Workload<'a> {
+    object: KubeObject<'a>,
+    /// Key of the service in the stack file.
+    key: String,
+    /// The labels of its pods.
+    labels: Vec<(&'a str, &'a str)>,
+    /// The `spec` of its pods.
+    pod: Field<'a>,
+    /// `serviceName` of a StatefulSet, else `subdomain` of the pod.
+    subdomain: Option<&'a str>,
+    /// The ports of all containers.
+    ports: Vec<PodPort<'a>>,
+    /// The mapping of the service.
+    service: YamlNode,
+}
+
+/// An entry of `ports` of a container.
+struct PodPort<'a> {
+    /// May be empty.
+    name: &'a str,
+    number: u16,
+    /// `TCP`, `UDP` or `SCTP`.
+    protocol: &'a str,
+}
+
+/// The stack file while it is written.
+struct StackDraft<'a> {
+    options: &'a ManifestOptions<'a>,
+    namespace: &'a str,
+    /// The objects that are neither skipped nor refused.
+    objects: &'a [KubeObject<'a>],
+    workloads: Vec<Workload<'a>>,
+    /// The top level, without `services`.
+    file: YamlNode,
+    files: Vec<ManifestFile>,
+}
+
+impl<'a> StackDraft<'a> {
+    /// The objects of a kind. The iterator does not borrow the draft.
+    fn all(&self, kind: &'static str) -> impl Iterator<Item = KubeObject<'a>> + use<'a> {
+        self.objects
+            .iter()
+            .copied()
+            .filter(move |object| object.kind == kind)
+    }
+
+    fn find(&self, kind: &'static str, name: &str) -> Option<KubeObject<'a>> {
+        self.all(kind).find(|object| object.name == name)
+    }
+}
+
+impl<'a> KubeObject<'a> {
+    fn spec(self) -> Field<'a> {
+        self.root.get("spec")
+    }
+
+    fn annotations(self) -> Field<'a> {
+        self.root.get("metadata").get("annotations")
+    }
+}
+
+/// A stack file that is not in its long form yet.
+pub(crate) struct Rewritten {
+    pub tree: YamlNode,
+    pub files: Vec<ManifestFile>,
+}
+
+/// Rewrites the manifests, and reports all their problems.
+pub(crate) fn rewrite(sources: &[Source], options: &ManifestOptions<'_>, report: &mut Report) -> Rewritten {
+    let mut first = rewrite_once(sources, options, report);
+    if let Some(again) = options.second_rendering.filter(|_| report.problems.is_empty()) {
+        let mut of_second = Report::default();
+        let second = rewrite_once(again, options, &mut of_second);
+        report.problems = of_second.problems;
+        renderings::compare(&mut first, &second, report);
+    }
+    first
+}
+
+fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut Report) -> Rewritten {
+    let documents = documents::read(sources, report);
+    let log = FieldLog::new(std::mem::take(report));
+    let objects = kinds::objects(&documents, options.skip, &log);
+    let top = Position::default();
+    let mut draft = StackDraft {
+        options,
+        namespace: kinds::namespace(&objects).unwrap_or(options.stack),
+        objects: &objects,
+        workloads: Vec::new(),
+        file: YamlNode::mapping(top),
+        files: Vec::new(),
+    };
+    data::check(&draft);
+    // WORKLOADS
+
+    draft.file.put("rules", top, "kubernetes");
+
+    unused::report(&objects, &log);
+    let (mut tree, files) = (draft.file, draft.files);
+    for workload in draft.workloads {
+        let at = workload.service.at;
+        *tree.child("services", top).child(&workload.key, at) = workload.service;
+    }
+    *report = log.report.take();
+    if tree.get("services").is_none() && report.problems.is_empty() {
+        report.problem(top, "", "the manifests have nothing to run: add the file with the Deployment, StatefulSet, DaemonSet, Job, CronJob or Pod");
+    }
+    Rewritten { tree, files }
+}

@@ -1,0 +1,186 @@
+//! Turns the keys of ConfigMaps and Secrets into configs and secrets. Values of Secrets never enter the tree.
+
+use base64::Engine;
+use model::spec::check_name;
+use ordered::OrderBy;
+
+use super::field::Field;
+use super::{KubeObject, ManifestFile, StackDraft};
+use crate::convert::derived_name;
+use crate::node::Position;
+
+/// One key of a ConfigMap or Secret.
+#[derive(Clone, Copy)]
+pub(super) struct DataEntry<'a> {
+    pub key: &'a str,
+    pub field: Field<'a>,
+    is_base64: bool,
+}
+
+impl DataEntry<'_> {
+    pub(super) fn bytes(self) -> Vec<u8> {
+        let text = self.field.or_empty();
+        if !self.is_base64 {
+            return text.into();
+        }
+        let decoded = base64::engine::general_purpose::STANDARD.decode(text.replace(['\n', '\r'], ""));
+        decoded.unwrap_or_else(|_| {
+            self.field
+                .problem("is not Base64: encode it, or write the text of a Secret below stringData");
+            Vec::new()
+        })
+    }
+}
+
+/// The keys of a ConfigMap or Secret, sorted. `stringData` wins over `data`.
+pub(super) fn entries(object: KubeObject<'_>) -> Vec<DataEntry<'_>> {
+    let parts = if object.kind == "Secret" {
+        ["stringData", "data"]
+    } else {
+        ["data", "binaryData"]
+    };
+    let mut all = Vec::new();
+    for (part, is_base64) in parts.into_iter().zip([false, true]) {
+        all.extend(
+            object
+                .root
+                .get(part)
+                .entries()
+                .into_iter()
+                .map(|(key, field)| DataEntry {
+                    key,
+                    field,
+                    is_base64,
+                }),
+        );
+    }
+    all.order_by(|a, b| (a.key, a.is_base64).cmp(&(b.key, b.is_base64)));
+    all.dedup_by_key(|entry| entry.key);
+    all
+}
+
+pub(super) fn entry<'a>(object: KubeObject<'a>, key: &str) -> Option<DataEntry<'a>> {
+    entries(object).into_iter().find(|entry| entry.key == key)
+}
+
+/// Checks all ConfigMaps and Secrets, also those that nothing uses.
+pub(super) fn check(draft: &StackDraft<'_>) {
+    for entry in draft
+        .all("ConfigMap")
+        .chain(draft.all("Secret"))
+        .flat_map(entries)
+    {
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+        if ["", ".", ".."].contains(&entry.key) || !entry.key.chars().all(is_allowed) {
+            entry
+                .field
+                .problem("a key must be a name of letters, digits, -, _ and .");
+        }
+        entry.bytes();
+    }
+}
+
+/// The section of a stack file for the keys of this kind.
+pub(super) fn section(kind: &str) -> &'static str {
+    if kind == "Secret" { "secrets" } else { "configs" }
+}
+
+/// Names of objects have no `_`, so two keys never get the same text.
+fn key_in_file(name: &str, key: &str) -> String {
+    format!("{}.{key}", name.replace('.', "_"))
+}
+
+impl StackDraft<'_> {
+    /// Declares a secret for a Secret, or a config for any other object. Returns its key in the stack file.
+    pub(super) fn declare(
+        &mut self,
+        object: KubeObject<'_>,
+        key: &str,
+        at: Position,
+        data: Vec<u8>,
+    ) -> String {
+        let (section, key) = (section(object.kind), key_in_file(object.name, key));
+        let declared = self.file.child(section, at).child(&key, at);
+        if !declared.entries().is_empty() {
+            return key;
+        }
+        let mut name = format!("{}_{key}", self.options.stack);
+        if check_name("secret", &name).is_err() {
+            name = derived_name(self.options.stack, &key);
+            declared.put("name", at, &name);
+        }
+        if let ("configs", Ok(text)) = (section, std::str::from_utf8(&data)) {
+            declared.put("content", at, text);
+            return key;
+        }
+        let labels = object.root.get("metadata").get("labels");
+        let is_of_helm = ["app.kubernetes.io/managed-by", "heritage"]
+            .into_iter()
+            .any(|label| labels.get(label).text() == Some("Helm"));
+        declared.put("file", at, &format!("./{section}/{key}"));
+        if is_of_helm && self.options.keeps_secrets && section == "secrets" {
+            declared.put("generated", at, "true");
+        }
+        self.files.push(ManifestFile {
+            section,
+            key: key.clone(),
+            name,
+            is_of_helm,
+            data,
+        });
+        key
+    }
+
+    /// The key in the stack file for a key of a ConfigMap or Secret. If the manifests lack the object, it is external.
+    /// `user` is the mapping that asks for it, and may have `optional`.
+    pub(super) fn data_source(
+        &mut self,
+        kind: &'static str,
+        name: &str,
+        key: &str,
+        user: Field<'_>,
+    ) -> Option<String> {
+        if !user.get("optional").is_true() && self.find(kind, name).is_none() {
+            let (key, at) = (key_in_file(name, key), user.at());
+            self.file
+                .child(section(kind), at)
+                .child(&key, at)
+                .put("external", at, "true");
+            return Some(key);
+        }
+        let object = self.data_object(kind, name, user)?;
+        let entry = wanted_entry(object, key, user)?;
+        Some(self.declare(object, key, entry.field.at(), entry.bytes()))
+    }
+}
+
+impl<'a> StackDraft<'a> {
+    /// A ConfigMap or Secret that must be in the manifests, unless `user` has `optional`.
+    pub(super) fn data_object(
+        &self,
+        kind: &'static str,
+        name: &str,
+        user: Field<'_>,
+    ) -> Option<KubeObject<'a>> {
+        let found = self.find(kind, name);
+        match (found, user.get("optional").is_true()) {
+            (Some(_), _) => {}
+            (None, true) => user.warn(&format!(
+                "left out: it is optional, and the manifests have no {kind}/{name}"
+            )),
+            (None, false) => user.problem(&format!(
+                "the manifests have no {kind}/{name}: add a file with it"
+            )),
+        }
+        found
+    }
+}
+
+/// A key that the object must have, unless `user` has `optional`.
+pub(super) fn wanted_entry<'a>(object: KubeObject<'a>, key: &str, user: Field<'_>) -> Option<DataEntry<'a>> {
+    let found = entry(object, key);
+    if found.is_none() && !user.get("optional").is_true() {
+        user.problem(&format!("{}/{} has no key {key}", object.kind, object.name));
+    }
+    found
+}

@@ -1,0 +1,126 @@
+//! Finds the documents in files of manifests.
+
+use crate::files::Source;
+use crate::node::{Position, YamlNode, YamlValue};
+use crate::problem::Report;
+use crate::yaml::{MANIFESTS_MAX, NODES_MAX, TEXT_MAX, parse};
+
+const UNRENDERED: &str =
+    "this is a template that was not rendered: give the folder of its chart to `rswarm up -f`";
+
+/// Whether a text has Kubernetes manifests, and is no stack file. It may have mistakes.
+pub fn is_manifests(text: &str) -> bool {
+    if !text.contains("apiVersion") {
+        return false;
+    }
+    let begins_line = |key| text.split(['\n', '\r']).any(|line| line.starts_with(key));
+    let mut report = Report::default();
+    report.of_manifests = true;
+    begins_line("apiVersion:")
+        || documents(0, text, &mut report)
+            .iter()
+            .any(|tree| tree.get("apiVersion").is_some())
+}
+
+fn documents(file: usize, text: &str, report: &mut Report) -> Vec<YamlNode> {
+    // kubectl prints several objects as JSON without a separator. The lines keep their numbers.
+    let separated = text
+        .starts_with('{')
+        .then(|| text.replace("\r\n", "\n").replace("}\n{", "}\n--- {"));
+    let parsed = parse(file, separated.as_deref().unwrap_or(text), report);
+    parsed
+        .into_iter()
+        .flatten()
+        .map(|document| document.tree)
+        .collect()
+}
+
+/// The documents of all files that have content. A `List` gives its items.
+pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<YamlNode> {
+    report.of_manifests = true;
+    let (mut all, mut nodes, mut bytes) = (Vec::new(), 0, 0);
+    for source in sources {
+        let (file, known) = (report.file(&source.name), report.problems.len());
+        let trees = documents(file, &source.text, report);
+        if let Some(at) = report
+            .problems
+            .get(known)
+            .and_then(|first| action_near(file, &source.text, first.line))
+        {
+            report.problems.truncate(known);
+            report.problem(at, "", UNRENDERED);
+            continue;
+        }
+        for tree in trees {
+            let size = tree.size();
+            (nodes, bytes) = (nodes + size.0, bytes + size.1);
+            match quoted_action(&tree) {
+                Some(at) => report.problem(at, "", UNRENDERED),
+                None => add(tree, &mut all),
+            }
+        }
+        if all.len() > MANIFESTS_MAX || nodes > NODES_MAX || bytes > TEXT_MAX {
+            let message = format!(
+                "the manifests have more than {MANIFESTS_MAX} objects, {NODES_MAX} values or {TEXT_MAX} bytes, which is the maximum: split the stack"
+            );
+            report.problem(
+                Position {
+                    file,
+                    ..Position::default()
+                },
+                "",
+                message,
+            );
+            return Vec::new();
+        }
+    }
+    all
+}
+
+fn add(mut tree: YamlNode, all: &mut Vec<YamlNode>) {
+    let is_list = tree.text_of("kind").is_some_and(|kind| kind.ends_with("List"))
+        && tree
+            .get("items")
+            .is_some_and(|items| matches!(items.value, YamlValue::List(_) | YamlValue::Null));
+    if is_list {
+        if let Some(YamlValue::List(items)) = tree.take("items").map(|items| items.value) {
+            items.into_iter().for_each(|item| add(item, all));
+        }
+    } else if tree.value != YamlValue::Null {
+        all.push(tree);
+    }
+}
+
+/// The `{{` that has caused a mistake of YAML in this line. The parser may notice it one line later.
+fn action_near(file: usize, text: &str, wrong: u64) -> Option<Position> {
+    let mut near = (1..=wrong)
+        .zip(text.lines())
+        .filter(|(line, text)| line + 1 >= wrong || text.starts_with("{{"));
+    near.find_map(|(line, text)| {
+        Some(Position {
+            file,
+            line,
+            column: text.find("{{")? as u64 + 1,
+        })
+    })
+}
+
+/// A value such as `"{{ .Values.tag }}"`. Annotations and whole files may have templates for other programs.
+fn quoted_action(node: &YamlNode) -> Option<Position> {
+    if let Some((_, action)) = node
+        .scalar()
+        .filter(|text| !text.contains('\n'))
+        .and_then(|text| text.split_once("{{"))
+    {
+        return [".Values.", ".Release.", ".Chart."]
+            .iter()
+            .any(|word| action.contains(word))
+            .then_some(node.at);
+    }
+    let values = node
+        .entries()
+        .iter()
+        .filter(|entry| entry.key != "annotations")
+        .map(|entry| &entry.node);
+    values.chain(node.items()).find_map(quoted_action)
+}

@@ -1,0 +1,235 @@
+//! The table of the fields that no module reads: each is unneeded, ignored with a warning, or refused.
+
+use super::KubeObject;
+use super::field::{Field, FieldLog, WHOLE};
+use crate::normalise::nearest;
+
+#[derive(Clone, Copy)]
+enum FieldRule {
+    /// The field is bookkeeping of Kubernetes, or asks for what a stack does anyway.
+    Unneeded,
+    Ignored(&'static str),
+    Refused(&'static str),
+}
+use FieldRule::{Ignored, Refused, Unneeded};
+
+const POD: &str = "template.spec Pod.spec";
+const CONTAINER: &str = "containers initContainers";
+const CLAIM: &str =
+    "PersistentVolumeClaim.spec volumeClaimTemplates.spec volumeClaimTemplate.spec PersistentVolume.spec";
+const JOB: &str = "Job.spec jobTemplate.spec";
+const ROLLED: &str = "Deployment.spec StatefulSet.spec DaemonSet.spec";
+const AFFINITY: &str = "requiredDuringSchedulingIgnoredDuringExecution";
+const REMOVE: FieldRule = Refused("remove it");
+
+/// The ends of the paths of mappings, their fields, and the rule. A path begins with the kind, and has no indexes.
+/// A field that is empty, or has the value after `=`, needs no word.
+const FIELDS: &[(&str, &str, FieldRule)] = &[
+    (
+        "metadata",
+        "name generateName namespace labels annotations uid resourceVersion generation creationTimestamp deletionTimestamp deletionGracePeriodSeconds managedFields selfLink finalizers ownerReferences",
+        Unneeded,
+    ),
+    ("ConfigMap Secret", "immutable", Unneeded),
+    ("Secret", "type", Unneeded),
+    ("volumeClaimTemplates", "apiVersion kind status", Unneeded),
+    ("jobTemplate volumeClaimTemplate", "metadata", Unneeded),
+    ("fieldRef scaleTargetRef", "apiVersion", Unneeded),
+    (ROLLED, "revisionHistoryLimit", Unneeded),
+    (ROLLED, "paused=false", REMOVE),
+    (
+        "ordinals",
+        "start=0",
+        Refused("the first member has the number 0"),
+    ),
+    (
+        "rollingUpdate",
+        "partition=0",
+        Refused("an update changes all members"),
+    ),
+    (
+        "persistentVolumeClaimRetentionPolicy",
+        "whenDeleted=Retain whenScaled=Retain",
+        Ignored("volumes stay until `rswarm down -v`"),
+    ),
+    (
+        JOB,
+        "manualSelector podReplacementPolicy ttlSecondsAfterFinished",
+        Unneeded,
+    ),
+    (
+        JOB,
+        "podFailurePolicy successPolicy backoffLimitPerIndex maxFailedIndexes managedBy",
+        REMOVE,
+    ),
+    (
+        "template.spec Pod.spec Job.spec jobTemplate.spec",
+        "activeDeadlineSeconds",
+        Ignored("a task has no time limit"),
+    ),
+    (
+        POD,
+        "serviceAccount serviceAccountName automountServiceAccountToken os",
+        Unneeded,
+    ),
+    (POD, "enableServiceLinks", Unneeded),
+    (POD, "tolerations", Ignored("nodes have no taints")),
+    (
+        POD,
+        "imagePullSecrets",
+        Ignored("a deploy uses the logins of `rswarm login`"),
+    ),
+    (
+        POD,
+        "priorityClassName priority=0 preemptionPolicy=PreemptLowerPriority schedulerName=default-scheduler overhead",
+        Ignored("rswarm's scheduler places the tasks"),
+    ),
+    (
+        POD,
+        "hostUsers=true runtimeClassName=runc setHostnameAsFQDN=false hostnameOverride readinessGates schedulingGates resourceClaims ephemeralContainers",
+        REMOVE,
+    ),
+    (POD, "resources", Refused("give resources to the containers")),
+    (
+        CONTAINER,
+        "terminationMessagePath terminationMessagePolicy resizePolicy",
+        Unneeded,
+    ),
+    (CONTAINER, "stdinOnce=false", Ignored("standard input stays open")),
+    (CONTAINER, "volumeDevices restartPolicyRules", REMOVE),
+    ("resources", "claims", REMOVE),
+    ("valueFrom", "fileKeyRef", REMOVE),
+    (
+        "securityContext",
+        "fsGroupChangePolicy windowsOptions seLinuxChangePolicy",
+        Unneeded,
+    ),
+    (
+        "securityContext",
+        "seLinuxOptions",
+        Ignored("containers have no labels of SELinux"),
+    ),
+    (
+        "securityContext",
+        "procMount=Default supplementalGroupsPolicy=Merge",
+        REMOVE,
+    ),
+    (
+        "seccompProfile",
+        "localhostProfile",
+        Refused("write the type RuntimeDefault or Unconfined"),
+    ),
+    (
+        "livenessProbe startupProbe",
+        "terminationGracePeriodSeconds",
+        Ignored("the time of the pod counts"),
+    ),
+    ("postStart preStop", "httpGet tcpSocket", Refused("write exec")),
+    ("volumeMounts", "recursiveReadOnly", Unneeded),
+    ("volumeMounts", "subPathExpr", Refused("write subPath")),
+    (
+        "volumes PersistentVolume.spec",
+        "awsElasticBlockStore azureDisk azureFile cephfs cinder csi fc flexVolume flocker gcePersistentDisk gitRepo glusterfs image iscsi photonPersistentDisk portworxVolume quobyte rbd scaleIO storageos vsphereVolume",
+        Refused("use a claim without a PersistentVolume, nfs or hostPath"),
+    ),
+    (
+        "sources",
+        "serviceAccountToken clusterTrustBundle podCertificate",
+        Refused("rswarm has no API of Kubernetes"),
+    ),
+    (
+        CLAIM,
+        "accessModes resources capacity storageClassName volumeAttributesClassName persistentVolumeReclaimPolicy",
+        Unneeded,
+    ),
+    (
+        CLAIM,
+        "volumeMode=Filesystem dataSource dataSourceRef",
+        Refused("a new volume is an empty folder"),
+    ),
+    (
+        "nodeAffinity podAffinity",
+        "preferredDuringSchedulingIgnoredDuringExecution",
+        Ignored("only required rules place tasks"),
+    ),
+    (
+        "podAntiAffinity",
+        "preferredDuringSchedulingIgnoredDuringExecution",
+        Unneeded,
+    ),
+    (
+        AFFINITY,
+        "namespaces namespaceSelector matchLabelKeys mismatchLabelKeys",
+        Ignored("the rule counts the tasks of this stack"),
+    ),
+    (
+        "topologySpreadConstraints",
+        "maxSkew labelSelector matchLabelKeys minDomains nodeAffinityPolicy nodeTaintsPolicy",
+        Unneeded,
+    ),
+    (
+        "topologySpreadConstraints",
+        "whenUnsatisfiable=ScheduleAnyway",
+        Ignored("tasks are spread as evenly as the nodes allow"),
+    ),
+    (
+        "behavior scaleDown",
+        "scaleUp policies selectPolicy tolerance",
+        Ignored("rswarm's autoscaler chooses the steps"),
+    ),
+];
+
+/// Reports the fields of the objects that were not read.
+pub(super) fn report(objects: &[KubeObject<'_>], log: &FieldLog) {
+    for object in objects {
+        object.root.get("status").accept();
+        walk(object.root, &format!(".{}", object.kind), log);
+    }
+}
+
+fn walk(field: Field<'_>, path: &str, log: &FieldLog) {
+    let Some(node) = field.node().filter(|node| node.scalar().is_none()) else {
+        return;
+    };
+    let asked = log.asked_of(node);
+    if asked.contains(&WHOLE) {
+        return;
+    }
+    for item in node.items() {
+        walk(field.with(item), path, log);
+    }
+    for entry in node.entries() {
+        let inner = field.with(&entry.node);
+        if asked.contains(&entry.key.as_str()) {
+            walk(inner, &format!("{path}.{}", entry.key), log);
+        } else if !inner.is_empty() {
+            judge(inner, &entry.key, path, asked.clone());
+        }
+    }
+}
+
+fn judge(field: Field<'_>, key: &str, path: &str, mut known: Vec<&str>) {
+    let is_end = |end| path.strip_suffix(end).is_some_and(|rest| rest.ends_with('.'));
+    for (_, names, rule) in FIELDS.iter().filter(|row| row.0.split(' ').any(is_end)) {
+        for name in names.split(' ') {
+            let (name, default) = name.split_once('=').unwrap_or((name, ""));
+            if name != key {
+                known.push(name);
+                continue;
+            }
+            let is_default = match default {
+                "" => false,
+                "true" | "false" => field.is_true() == (default == "true"),
+                _ => field.or_empty() == default,
+            };
+            return match rule {
+                Ignored(why) if !is_default => field.warn(&format!("ignored: {why}")),
+                Refused(why) if !is_default => field.problem(&format!("is not supported: {why}")),
+                Unneeded | Ignored(_) | Refused(_) => {}
+            };
+        }
+    }
+    let hint =
+        nearest(key, known.into_iter()).map_or(String::new(), |near| format!("; did you mean {near}?"));
+    field.problem(&format!("there is no such field{hint}"));
+}
