@@ -166,6 +166,14 @@ impl ContainerOptions {
             .collect()
     }
 
+    /// Copies the settings that come from Kubernetes. Neither Docker nor builds below level 6 know them.
+    pub const fn copy_settings_of_pods(&mut self, from: &Self) {
+        self.expand_variables = from.expand_variables;
+        self.fs_group = from.fs_group;
+        self.non_root = from.non_root;
+        self.create_subpaths = from.create_subpaths;
+    }
+
     /// The flags of the settings that a service cannot have, because they name one container or one image of one node.
     pub fn not_for_services(&self) -> Vec<&'static str> {
         let is_of_other = |namespace| matches!(namespace, &SharedNamespace::Container(_));

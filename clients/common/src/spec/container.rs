@@ -52,6 +52,16 @@ forms! {
         ulimits: Vec<UlimitJson> => ulimits,
         oom_score_adj: i32 => oom_score_adj,
         readiness: Extension<HealthConfigJson>,
+        #[serde(skip_serializing_if = "Extension::has_no_value")]
+        startup: Extension<HealthConfigJson>,
+        #[serde(skip_serializing_if = "Extension::has_no_value")]
+        fs_group as "FSGroup": Extension<u32>,
+        #[serde(skip_serializing_if = "Kept::is_zero")]
+        expand_variables: Kept<bool> => options.expand_variables,
+        #[serde(skip_serializing_if = "Kept::is_zero")]
+        non_root: Kept<bool> => options.non_root,
+        #[serde(skip_serializing_if = "Kept::is_zero")]
+        create_subpaths: Kept<bool> => options.create_subpaths,
         pre_start: Kept<Vec<HookJson>> => pre_start,
         post_start: Kept<Vec<HookJson>> => post_start,
         pre_stop: Kept<Vec<HookJson>> => pre_stop,
@@ -92,10 +102,11 @@ struct SelinuxContextJson {
     level: String,
 }
 
-/// The options without those that `Privileges` has.
+/// The options without those that have fields of their own.
 fn beyond_docker(options: &ContainerOptions) -> ContainerOptions {
     let mut rest = options.clone();
     rest.seccomp = Seccomp::Default;
+    rest.copy_settings_of_pods(&ContainerOptions::default());
     if rest.apparmor == UNCONFINED {
         rest.apparmor.clear();
     }
@@ -124,6 +135,8 @@ pub(super) fn shown(spec: &ContainerSpec) -> ContainerSpecJson {
         stop_grace_period: Some(nanoseconds(spec.stop_grace_or_default())),
         healthcheck: spec.healthcheck.as_ref().map(health::shown),
         readiness: spec.readiness.as_ref().map(health::shown).into(),
+        startup: spec.startup.as_ref().map(health::shown).into(),
+        fs_group: spec.options.fs_group.into(),
         hosts: hosts.map(|(name, address)| format!("{address} {name}")).collect(),
         secrets: spec.secrets.iter().map(Into::into).collect(),
         configs: spec.configs.iter().map(Into::into).collect(),
@@ -145,12 +158,15 @@ pub(super) fn container(
     choice("ContainerSpec.Isolation", &json.isolation, &[("default", ())])?;
     let mut tied = json.privileges.onto(json.onto(old.clone()));
     tied.set_command(json.command);
+    options.copy_settings_of_pods(&tied.options);
+    options.fs_group = json.fs_group.or(old.options.fs_group, Ok)?;
+    let mut stored = Vec::from_iter(&old.secrets);
     let secrets = json.secrets.into_iter();
     let configs = json.configs.into_iter();
     Ok(ContainerSpec {
         mounts: mount::mounts(json.mounts, &old.mounts)?,
         secrets: secrets
-            .map(|s| file::secret_reference(s, names))
+            .map(|s| file::secret_reference(s, &mut stored, names))
             .collect::<Result<_, _>>()?,
         configs: configs
             .map(|c| file::config_reference(c, names))
@@ -162,6 +178,9 @@ pub(super) fn container(
         readiness: json
             .readiness
             .or(old.readiness.clone(), |check| health::check(check, None))?,
+        startup: json
+            .startup
+            .or(old.startup.clone(), |check| health::check(check, None))?,
         hosts: hosts(&json.hosts)?,
         // The default is shown for an absent value, so it is taken for one.
         stop_grace: (json.stop_grace_period.map(Duration::from_nanos)).filter(|g| *g != STOP_GRACE_DEFAULT),

@@ -32,6 +32,12 @@ impl<'de> Deserialize<'de> for Anything {
 #[serde(transparent)]
 pub(super) struct Kept<T>(pub(super) Option<T>);
 
+impl<T: Default + PartialEq> Kept<T> {
+    pub(super) fn is_zero(&self) -> bool {
+        self.0.as_ref().is_none_or(|value| *value == T::default())
+    }
+}
+
 /// A field that only rswarm has, and that may have no value. Docker's clients leave it out, and then the stored value stays.
 #[derive(Debug, Default, Serialize)]
 #[serde(untagged)]
@@ -48,6 +54,10 @@ pub(super) enum Extension<T> {
 impl<T> Extension<T> {
     pub(super) fn is_absent(&self) -> bool {
         matches!(self, Self::Absent)
+    }
+
+    pub(super) fn has_no_value(&self) -> bool {
+        !matches!(self, Self::Given(_))
     }
 
     /// The converted value of the request, or the stored value if the request does not mention the field.

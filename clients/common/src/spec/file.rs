@@ -33,6 +33,8 @@ forms! {
         id as "SecretID": String,
         name as "SecretName": String,
         file: FileTargetJson,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        variable: Option<String>,
     }
 
     struct ConfigReferenceJson {
@@ -74,6 +76,7 @@ impl From<&SecretRef> for SecretReferenceJson {
             id: secret.id.to_string(),
             name: secret.name.clone(),
             file: shown_target(&secret.target),
+            variable: (!secret.variable.is_empty()).then(|| secret.variable.clone()),
         }
     }
 }
@@ -173,12 +176,28 @@ fn target(json: FileTargetJson, default_name: String) -> Result<FileTarget, Spec
     })
 }
 
-pub(super) fn secret_reference(json: SecretReferenceJson, names: &Names<'_>) -> Result<SecretRef, SpecError> {
+/// Docker's clients drop the variable. It comes from the first equal reference in `stored`, which is used up.
+pub(super) fn secret_reference(
+    json: SecretReferenceJson,
+    stored: &mut Vec<&SecretRef>,
+    names: &Names<'_>,
+) -> Result<SecretRef, SpecError> {
     let found = names.secret(if json.id.is_empty() { &json.name } else { &json.id })?;
     let name = found.spec.name.clone();
+    let at = stored
+        .iter()
+        .position(|was| was.name == name && was.target.name == json.file.name);
+    let kept = at.map(|at| stored.remove(at).variable.clone());
+    let variable = json.variable.or(kept).unwrap_or_default();
+    let file = if variable.is_empty() {
+        name.clone()
+    } else {
+        String::new()
+    };
     Ok(SecretRef {
         id: found.id,
-        target: target(json.file, name.clone())?,
+        target: target(json.file, file)?,
+        variable,
         name,
     })
 }

@@ -25,6 +25,14 @@ forms! {
         tmpfs_options: Option<TmpfsOptionsJson>,
         #[serde(skip_serializing_if = "Option::is_none")]
         image_options: Option<ImageOptionsJson>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        scratch_options: Option<ScratchOptionsJson>,
+    }
+
+    struct ScratchOptionsJson {
+        memory: bool,
+        size_bytes: u64,
+        subpath: String,
     }
 
     struct ImageOptionsJson {
@@ -119,6 +127,19 @@ pub(super) fn shown(mount: &Mount) -> MountJson {
                 options: exec.into_iter().chain(owner).collect(),
             });
         }
+        MountKind::Scratch {
+            name,
+            in_memory,
+            size,
+            subpath,
+        } => {
+            (json.kind, json.source) = ("scratch".into(), Some(name));
+            json.scratch_options = Some(ScratchOptionsJson {
+                memory: in_memory,
+                size_bytes: size.0,
+                subpath,
+            });
+        }
     }
     json
 }
@@ -181,13 +202,36 @@ enum Kind {
 /// Converts the mounts of a container. The docker command sorts them in each update, and another order alone must not
 /// restart tasks. So equal mounts keep the stored order.
 pub(super) fn mounts(list: Vec<MountJson>, old: &[Mount]) -> Result<Vec<Mount>, SpecError> {
-    let new: Vec<Mount> = list.into_iter().map(mount).collect::<Result<_, _>>()?;
+    let convert = |json: MountJson| {
+        if json.kind == "scratch" {
+            Ok(scratch(json, old))
+        } else {
+            mount(json)
+        }
+    };
+    let new: Vec<Mount> = list.into_iter().map(convert).collect::<Result<_, _>>()?;
     let is_equal =
         new.len() == old.len() && new.iter().all(|m| old.contains(m)) && old.iter().all(|m| new.contains(m));
     Ok(if is_equal { old.to_vec() } else { new })
 }
 
-fn mount(json: MountJson) -> Result<Mount, SpecError> {
+/// Docker's clients keep the type and the source of a scratch folder, but drop its options.
+fn scratch(json: MountJson, old: &[Mount]) -> Mount {
+    let stored = || shown(old.iter().find(|was| was.target == json.target)?).scratch_options;
+    let options = json.scratch_options.or_else(stored).unwrap_or_default();
+    Mount {
+        kind: MountKind::Scratch {
+            name: json.source.unwrap_or_default(),
+            in_memory: options.memory,
+            size: Bytes(options.size_bytes),
+            subpath: options.subpath,
+        },
+        target: json.target,
+        read_only: json.read_only,
+    }
+}
+
+pub(super) fn mount(json: MountJson) -> Result<Mount, SpecError> {
     let kinds = [
         ("bind", Kind::Bind),
         ("volume", Kind::Volume),

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use model::NetworkId;
 use model::spec::{
-    Dependency, DependencyCondition, HOST_NETWORK, NO_NETWORK, NetworkAttachment, OnDisconnect, Placement,
-    Platform, RestartCondition, RestartPolicy, TaskSpec,
+    Companion, CompanionRole, Dependency, DependencyCondition, HOST_NETWORK, NO_NETWORK, NetworkAttachment,
+    OnDisconnect, Placement, Platform, RestartCondition, RestartPolicy, TaskSpec,
 };
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +24,12 @@ const CONDITIONS: [(&str, RestartCondition); 3] = [
     ("any", RestartCondition::Any),
     ("on-failure", RestartCondition::OnFailure),
     ("none", RestartCondition::None),
+];
+
+const ROLES: [(&str, CompanionRole); 3] = [
+    ("sidecar", CompanionRole::Sidecar),
+    ("init", CompanionRole::Init),
+    ("early", CompanionRole::Early),
 ];
 
 forms! {
@@ -44,6 +50,19 @@ forms! {
         available_at_start: Kept<bool> => available_at_start,
         depends_on: Option<Vec<DependencyJson>>,
         on_disconnect: Option<OnDisconnectJson>,
+        #[serde(skip_serializing_if = "Kept::is_zero")]
+        main_container: Kept<String> => container_name,
+        #[serde(skip_serializing_if = "Kept::is_zero")]
+        share_processes: Kept<bool> => share_processes,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        companions: Option<Vec<CompanionJson>>,
+    }
+
+    struct CompanionJson {
+        name: String,
+        role: String,
+        container_spec: ContainerSpecJson,
+        resources: ResourceRequirementsJson,
     }
 
     struct RestartPolicyJson for RestartPolicy {
@@ -117,6 +136,12 @@ pub(crate) fn shown(task: &TaskSpec) -> TaskSpecJson {
         required: Some(!d.optional),
         restart: d.restart,
     };
+    let companion = |c: &Companion| CompanionJson {
+        name: c.name.clone(),
+        role: c.role.as_str().into(),
+        container_spec: container::shown(&c.container),
+        resources: resources::shown(&c.resources),
+    };
     let mut resources = resources::shown(&task.resources);
     resources.memory_swappiness = task.container.options.memory_swappiness.map(Into::into);
     TaskSpecJson {
@@ -132,6 +157,7 @@ pub(crate) fn shown(task: &TaskSpec) -> TaskSpecJson {
             ..Form::of(&task.placement)
         },
         networks: shown_networks(task),
+        companions: (!task.companions.is_empty()).then(|| task.companions.iter().map(companion).collect()),
         depends_on: Some(task.depends_on.iter().map(dependency).collect()),
         on_disconnect: Some(match task.on_disconnect {
             OnDisconnect::Keep => OnDisconnectJson::Keep,
@@ -192,6 +218,13 @@ pub(super) fn task(
     }
     Ok(TaskSpec {
         container,
+        companions: match json.companions {
+            Some(list) => list
+                .into_iter()
+                .map(|json| companion(json, old, names))
+                .collect::<Result<_, _>>()?,
+            None => old.companions.clone(),
+        },
         resources: resources::resources(json.resources, &old.resources)?,
         restart: restart(&json.restart_policy, &old.restart, is_job)?,
         placement: placement(json.placement, &old.placement)?,
@@ -208,6 +241,21 @@ pub(super) fn task(
             None => old.on_disconnect,
         },
         ..tied
+    })
+}
+
+fn companion(json: CompanionJson, old: &TaskSpec, names: &Names<'_>) -> Result<Companion, SpecError> {
+    let new = Companion::default();
+    let old = old
+        .companions
+        .iter()
+        .find(|c| c.name == json.name)
+        .unwrap_or(&new);
+    Ok(Companion {
+        name: json.name,
+        role: choice("Companions.Role", &json.role, &ROLES)?,
+        container: container::container(json.container_spec, &old.container, names)?,
+        resources: resources::resources(json.resources, &old.resources)?,
     })
 }
 

@@ -5,6 +5,7 @@
 //! in a field of level 5 that has no effect. A client of level 5 sends the mark back, and a client of level 4 drops it.
 
 mod logins;
+mod pods;
 mod route_keys;
 
 use std::collections::BTreeSet;
@@ -18,7 +19,7 @@ use model::spec::{Reading, ServiceSpec, StackSpec, UpdateOrder};
 use super::{Refusal, owner};
 use crate::state::{Kind, State};
 
-/// The highest level that has added fields to the spec of a service, apart from its logins and the keys of its routes.
+/// The highest level that has added fields to the spec of a service, apart from those that the modules above keep.
 const LAST_FIELDS: Level = Level::ROUTES;
 /// Maximum number of fields that one message names.
 const NAMED_MAX: usize = 5;
@@ -101,7 +102,10 @@ pub fn complete_update(
     reference: &str,
     spec: &mut ServiceSpec,
 ) -> Result<Option<String>, Refusal> {
+    let at_risk = pods::at_risk(state, client, state.find(Kind::Service, reference).ok(), spec);
     let of_service = keep_newer_fields(state, client, reference, spec)?;
+    let whole = at_risk.and_then(|old| pods::completed(spec, old));
+    let of_service = of_service.or(whole.map(|whole| replace(spec, whole)));
     let of_routes = route_keys::keep(state, client, reference, spec)?;
     let whole = logins::completed(state, client, state.find(Kind::Service, reference).ok(), spec);
     let of_logins = whole.map(|whole| replace(spec, whole));

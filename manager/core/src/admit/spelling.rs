@@ -14,7 +14,8 @@ pub(super) fn means_the_same(one: &TaskSpec, other: &TaskSpec) -> bool {
 /// The spec with its defaults written out, and its lists sorted where their order has no effect.
 fn uniform(spec: &TaskSpec) -> TaskSpec {
     let mut spec = spec.clone();
-    container(&mut spec.container);
+    spec.containers_mut().for_each(container);
+    spec.container_name = spec.main_name().to_owned();
     spec.placement.constraints.iter_mut().for_each(constraint);
     as_set(&mut spec.placement.constraints);
     as_set(&mut spec.placement.affinity);
@@ -35,10 +36,12 @@ fn uniform(spec: &TaskSpec) -> TaskSpec {
 fn container(c: &mut ContainerSpec) {
     let image = ImageRef::parse(&c.image);
     c.image = format!("{}@{}", image.key(), image.digest.unwrap_or_default());
-    // The last value of a name wins.
-    let name = |entry: &str| entry.split('=').next().unwrap_or_default().to_owned();
-    let env: BTreeMap<String, String> = c.env.drain(..).map(|entry| (name(&entry), entry)).to_map();
-    c.env = env.into_values().collect();
+    // The last value of a name wins. But `$(NAME)` sees only the variables before it.
+    if !c.options.expand_variables {
+        let name = |entry: &str| entry.split('=').next().unwrap_or_default().to_owned();
+        let env: BTreeMap<String, String> = c.env.drain(..).map(|entry| (name(&entry), entry)).to_map();
+        c.env = env.into_values().collect();
+    }
     c.init = Some(c.init == Some(true));
     c.stop_grace = Some(c.stop_grace_or_default());
     if let Some(number) = signal::parse(&c.stop_signal) {
@@ -66,7 +69,8 @@ fn container(c: &mut ContainerSpec) {
     c.secrets
         .iter_mut()
         .for_each(|s| absolute(&mut s.target, "/run/secrets/"));
-    c.secrets.order_by(|a, b| a.target.name.cmp(&b.target.name));
+    c.secrets
+        .order_by(|a, b| (&a.variable, &a.target.name).cmp(&(&b.variable, &b.target.name)));
     c.configs.iter_mut().for_each(|c| absolute(&mut c.target, "/"));
     c.configs.order_by(|a, b| a.target.name.cmp(&b.target.name));
 }
@@ -160,5 +164,9 @@ mod tests {
             change(&mut other);
             assert_eq!(means_the_same(&base, &other), is_same, "{name}");
         }
+        base.container.options.expand_variables = true;
+        let mut other = base.clone();
+        other.container.env.reverse();
+        assert!(!means_the_same(&base, &other));
     }
 }

@@ -14,7 +14,8 @@ const PUBLIC: &str = "image replicas mode max_concurrent user group_add working_
     namespace names ordered patient max_surge max_unavailable \
     force_update on_disconnect depends_on networks host_network no_network endpoint_mode ports routes allow_from dns extra_hosts \
     volumes secrets configs cap_add cap_drop no_new_privileges ulimits sysctls oom_score_adj privileged devices \
-    device_cgroup_rules pid ipc uts_of_host cgroups_of_host apparmor unmasked \
+    device_cgroup_rules pid ipc uts_of_host cgroups_of_host apparmor unmasked role main_container share_processes \
+    expand_variables fs_group non_root create_subpaths \
     internal attachable ingress ipv6 subnets gateways ranges template";
 /// Further paths whose values a record shows.
 const PUBLIC_PATHS: [&str; 2] = ["driver", "logging.driver"];
@@ -92,11 +93,15 @@ fn lines_of(mut all: Vec<Difference>) -> Vec<String> {
     // A table has room for the first changes only, and readers look for these.
     all.order_by_key(|change| !matches!(change.path.as_str(), "image" | "replicas"));
     let shown = |Difference { path, old, new }| {
-        let first = path.split(['.', ' ']).next().unwrap_or_default();
+        let of_companion = path
+            .strip_prefix("companions.")
+            .and_then(|rest| rest.split_once('.'));
+        let own = of_companion.map_or(path.as_str(), |(_, own)| own);
+        let first = own.split(['.', ' ']).next().unwrap_or_default();
         let has_secret = |text: &String| SECRET_PARTS.iter().any(|part| text.contains(part));
         let is_listed = PUBLIC.split(' ').any(|name| name == first) || PUBLIC_PATHS.contains(&path.as_str());
         match (old, new) {
-            (old, Some(new)) if path == "image" => {
+            (old, Some(new)) if own == "image" => {
                 let [short, new] = short_images(old.as_ref().unwrap_or(&new), &new);
                 line(&path, old.and(Some(short.as_str())), Some(&new), true)
             }

@@ -32,7 +32,8 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
         all.push(binds::read(text, &json.volume_driver)?);
     }
     let (images, others): (Vec<_>, Vec<_>) = json.mounts.into_iter().partition(MountJson::is_image);
-    for mut mount in mount::mounts(others, &[])? {
+    for json in others {
+        let mut mount = mount::mount(json)?;
         mount.target = target(&mount.target)?;
         all.push(mount);
     }

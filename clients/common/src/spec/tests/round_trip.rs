@@ -6,29 +6,34 @@ use model::{NetworkId, Timestamp};
 use serde_json::{Value, json};
 
 use super::Cluster;
-use super::variants::{DOCKERS, OURS, S, SAME_JSON, base, changed, pairs, with_all, words};
+use super::variants::{DOCKERS, OF_PODS, OURS, S, SAME_JSON, base, changed, pairs, with_all, words};
 use crate::docker;
 use crate::spec::{network, node, service};
 
 /// Reads a spec as a client in Go does: without defaults, the fields that only rswarm has, and null.
 fn through_docker(json: &mut Value) {
     docker::leave_out_defaults(json);
-    const OURS: [&str; 30] = [
+    const OURS: &[&str] = &[
         "Address",
         "Address6",
         "Affinity",
         "AllowFrom",
+        "AssumeHealthy",
         "Autoscale",
         "AvailableAtStart",
         "Canary",
         "CanaryWeight",
+        "Companions",
         "DependsOn",
         "DiskBytes",
+        "FSGroup",
         "HostConfig",
         "HostIP",
         "JudgesCanaries",
         "Logins",
+        "MainContainer",
         "MaxDelay",
+        "NonRoot",
         "OnDisconnect",
         "PostStart",
         "PreStart",
@@ -42,8 +47,13 @@ fn through_docker(json: &mut Value) {
         "ResetAfter",
         "Routes",
         "Schedule",
+        "ScratchOptions",
+        "ShareProcesses",
+        "Startup",
         "StopFirstIsExplicit",
         "Strategy",
+        "Successes",
+        "Variable",
     ];
     match json {
         Value::Object(members) => {
@@ -77,7 +87,7 @@ fn our_own_json_comes_back_as_the_same_spec() {
 #[test]
 fn an_update_by_dockers_command_keeps_what_docker_does_not_have() {
     let cluster = Cluster::new();
-    for (name, change) in DOCKERS.iter().chain(OURS).chain(SAME_JSON) {
+    for (name, change) in DOCKERS.iter().chain(OURS).chain(OF_PODS).chain(SAME_JSON) {
         let spec = changed(*change);
         let mut json = docker::spec(&spec);
         through_docker(&mut json);
@@ -247,7 +257,7 @@ fn a_service_is_shown_as_it_was_sent() {
 #[test]
 fn a_service_without_its_empty_fields_comes_back_as_the_same_spec() {
     let cluster = Cluster::new();
-    for (name, change) in DOCKERS.iter().chain(OURS) {
+    for (name, change) in DOCKERS.iter().chain(OURS).chain(OF_PODS) {
         let spec = changed(*change);
         assert_eq!(
             service(&shown(spec.clone()), None, &cluster.names()),

@@ -396,6 +396,52 @@ pub(crate) const OURS: &[(&str, Change)] = &[
     }),
 ];
 
+/// Settings that the JSON has only if they are set.
+pub(super) const OF_PODS: &[(&str, Change)] = &[("a pod", |s| {
+    let c = &mut s.task.container;
+    let kind = MountKind::Scratch {
+        name: "s".into(),
+        in_memory: true,
+        size: Bytes(9),
+        subpath: "a".into(),
+    };
+    c.mounts.push(Mount {
+        kind,
+        target: "/s".into(),
+        read_only: false,
+    });
+    c.secrets.extend(["A", "", "B"].map(|variable| SecretRef {
+        id: SecretId(3),
+        name: "key".into(),
+        target: file("key", 0o400),
+        variable: variable.into(),
+    }));
+    let check = |net| Healthcheck {
+        net: Some(net),
+        assume_healthy: true,
+        successes: 2,
+        ..Healthcheck::default()
+    };
+    c.healthcheck = Some(check(NetProbe::Grpc {
+        port: 9,
+        service: "a".into(),
+    }));
+    c.startup = Some(check(NetProbe::Http {
+        port: 9,
+        path: "/".into(),
+        status: 200..=204,
+        headers: vec![("Host".into(), "a:1".into())],
+        https: true,
+    }));
+    (c.options.fs_group, c.options.non_root) = (Some(7), true);
+    s.task.companions.push(model::spec::Companion {
+        name: "side".into(),
+        container: c.clone(),
+        ..Default::default()
+    });
+    (s.task.container_name, s.task.share_processes) = ("app".into(), true);
+})];
+
 /// Specs that differ from others only in JSON of the same meaning. They come back if the stored spec is known.
 pub(crate) const SAME_JSON: &[(&str, Change)] = &[
     ("the default grace", |s| {

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::{
-    ConfigRef, ContainerOptions, ContainerSpec, Dependency, EndpointSpec, Healthcheck, Labels, Limits, Mount,
-    NetworkAttachment, NetworkSpec, Placement, PortSpec, Reservations, Resources, RestartPolicy, Route,
-    SecretRef, ServiceSpec, TaskSpec, UpdateConfig,
+    Companion, ConfigRef, ContainerOptions, ContainerSpec, Dependency, EndpointSpec, Healthcheck, Labels,
+    Limits, Mount, NetworkAttachment, NetworkSpec, Placement, PortSpec, Reservations, Resources,
+    RestartPolicy, Route, SecretRef, ServiceSpec, TaskSpec, UpdateConfig,
 };
 use ordered::{MapOf, ToMap};
 
@@ -44,20 +44,22 @@ structs! {
     }
     fn task: TaskSpec {
         container: container, resources: resources, restart: restart, placement: placement, networks: attachments, host_network,
-        no_network, available_at_start, log, force_update, on_disconnect, depends_on: dependencies, priority
+        no_network, available_at_start, log, force_update, on_disconnect, depends_on: dependencies, priority, container_name,
+        companions: companions, share_processes
     }
     fn container: ContainerSpec {
         image, command, no_entrypoint, args, env: variables, hostname, dir, user, groups: words, tty, open_stdin, read_only, init,
         labels: map, mounts: mounts, secrets: secrets, configs: configs, healthcheck: optional_check, readiness: optional_check,
         pre_start, post_start, pre_stop, hosts, dns, stop_signal, stop_grace, cap_add: words, cap_drop: words, no_new_privileges,
-        ulimits, sysctls: map, oom_score_adj, options: options
+        ulimits, sysctls: map, oom_score_adj, options: options, startup: optional_check
     }
     fn options: ContainerOptions {
         privileged, devices, device_rules, pid, ipc, uts_of_host, cgroups_of_host, cgroup_parent, seccomp, apparmor, unmasked,
         domainname, shm_size, cpu_shares, cpuset_cpus, cpuset_mems, memory_reservation, memory_swappiness, oom_kill_disable,
-        disk_weight, disks, mac_address, volumes_from, links, image_mounts
+        disk_weight, disks, mac_address, volumes_from, links, image_mounts, expand_variables, fs_group, non_root, create_subpaths
     }
-    fn check: Healthcheck { test, net, interval, timeout, retries, start_period, start_interval }
+    fn companion: Companion { name, role, container: container, resources: resources }
+    fn check: Healthcheck { test, net, interval, timeout, retries, start_period, start_interval, delay, assume_healthy, successes }
     fn mount: Mount { kind, target, read_only }
     fn resources: Resources { limits: limits, reservations: reservations }
     fn limits: Limits { cpu, memory, pids, disk, swap }
@@ -78,7 +80,8 @@ lists! {
     fn words: String, String::clone, whole;
     fn variables: String, |line| line.split('=').next().unwrap_or_default().to_owned(), whole;
     fn mounts: Mount, |m| m.target.clone(), mount;
-    fn secrets: SecretRef, |s| s.target.name.clone(), whole;
+    fn secrets: SecretRef, |s| if s.variable.is_empty() { s.target.name.clone() } else { format!("{}=", s.variable) }, whole;
+    fn companions: Companion, |c| c.name.clone(), companion;
     fn configs: ConfigRef, |c| c.target.name.trim_start_matches('/').to_owned(), whole;
     fn attachments: NetworkAttachment, |n| n.name.clone(), attachment;
     fn dependencies: Dependency, |d| d.service.clone(), whole;

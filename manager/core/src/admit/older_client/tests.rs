@@ -204,3 +204,38 @@ fn the_survival_of_a_stack_with_volumes_needs_their_homes() {
         assert_eq!(answer.is_err(), is_refused, "{level} {volumes:?}: {answer:?}");
     }
 }
+
+#[test]
+fn an_older_client_keeps_companions_and_scratch_folders() {
+    use model::spec::{Companion, Mount, MountKind, TmpfsMount};
+    let mut read = spec("a", 1);
+    read.task.container.mounts.push(Mount {
+        kind: MountKind::Tmpfs(TmpfsMount::default()),
+        target: "/s".into(),
+        read_only: false,
+    });
+    let mut whole = read.clone();
+    whole.task.container.mounts[0].kind = MountKind::Scratch {
+        name: "s".into(),
+        in_memory: false,
+        size: model::Bytes(0),
+        subpath: String::new(),
+    };
+    whole.task.container.options.non_root = true;
+    whole.task.companions.push(Companion {
+        name: "side".into(),
+        container: whole.task.container.clone(),
+        ..Companion::default()
+    });
+    let mut sim = cluster(6, 6);
+    sim.create(whole.clone());
+    for (client, wanted) in [
+        (None, &whole),
+        (Some(Level::new(5)), &whole),
+        (Some(Level::OURS), &read),
+    ] {
+        let mut sent = read.clone();
+        complete_update(&sim.state, client, "a", &mut sent).unwrap();
+        assert_eq!(sent.task, wanted.task, "{client:?}");
+    }
+}
