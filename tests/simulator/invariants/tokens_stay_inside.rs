@@ -35,7 +35,7 @@ fn way_out(seen: &Seen<'_>, service: &Service, own: &str) -> Option<&'static str
             Some(volume) => stack(seen, &Object::Volume(volume.clone())).as_deref() != Some(own),
             None => !name.starts_with(&format!("{own}_")),
         },
-        MountKind::Tmpfs(_) => false,
+        MountKind::Tmpfs(_) | MountKind::Scratch { .. } => false,
     };
     let ways = [
         (

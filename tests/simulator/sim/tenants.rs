@@ -185,6 +185,7 @@ fn vary(rng: &mut Rng, spec: &mut ServiceSpec, own: &'static str) {
                 mode: 0o400,
             };
             task.container.secrets = vec![SecretRef {
+                variable: String::new(),
                 id: SecretId::NIL,
                 name: format!("{other}_key"),
                 target,

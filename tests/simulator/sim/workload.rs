@@ -836,6 +836,7 @@ fn stack(image: &str, six: Six) -> StackSpec {
                 .then(|| Ipv6Addr::new(0xfd00, 0x77, 0, 0, 0, 0, 0, 0x77)),
         }];
         s.task.container.secrets = vec![SecretRef {
+            variable: String::new(),
             id: SecretId::NIL,
             name: "shop_key".into(),
             target: FileTarget {

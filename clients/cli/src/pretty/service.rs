@@ -237,6 +237,7 @@ fn container(sheet: &mut Sheet, task: &TaskSpec) {
             MountKind::Volume { name, .. } => ("volume", name.as_str()),
             MountKind::Bind { source, .. } => ("bind", source.as_str()),
             MountKind::Tmpfs(_) => ("tmpfs", ""),
+            MountKind::Scratch { name, .. } => ("scratch", name.as_str()),
         };
         sheet.line(" Target", &mount.target);
         sheet.line("  Source", source);
@@ -244,7 +245,20 @@ fn container(sheet: &mut Sheet, task: &TaskSpec) {
         sheet.line("  Type", kind);
     }
     let configs = c.configs.iter().map(|c| (&c.target.name, &c.name)).collect();
-    let secrets = c.secrets.iter().map(|s| (&s.target.name, &s.name)).collect();
+    let secrets = c
+        .secrets
+        .iter()
+        .map(|s| {
+            (
+                if s.variable.is_empty() {
+                    &s.target.name
+                } else {
+                    &s.variable
+                },
+                &s.name,
+            )
+        })
+        .collect();
     for (heading, files) in [("Configs", configs), ("Secrets", secrets)] {
         let files: Vec<(&String, &String)> = files;
         if !files.is_empty() {
@@ -340,6 +354,7 @@ fn check(sheet: &mut Sheet, heading: &str, check: Option<&Healthcheck>) {
     match &check.net {
         Some(NetProbe::Http { port, path, .. }) => sheet.equals(" Test", format!("GET :{port}{path}")),
         Some(NetProbe::Tcp { port }) => sheet.equals(" Test", format!("TCP :{port}")),
+        Some(NetProbe::Grpc { port, service }) => sheet.equals(" Test", format!("gRPC :{port}/{service}")),
         None if check.test.is_empty() => {}
         None => sheet.equals(" Test", check.test.join(" ")),
     }

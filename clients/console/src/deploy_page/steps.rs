@@ -300,7 +300,7 @@ fn refuse_relative_mounts(stack: &StackSpec) -> Result<(), DraftError> {
             let path = match &mount.kind {
                 MountKind::Bind { source, .. } => Some(source),
                 MountKind::Volume { options, .. } => options.get("device"),
-                MountKind::Tmpfs(_) => None,
+                MountKind::Tmpfs(_) | MountKind::Scratch { .. } => None,
             };
             if path.is_some_and(|path| path.starts_with(ROOT)) {
                 return Err(DraftError::Refused(format!(

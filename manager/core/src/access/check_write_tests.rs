@@ -84,6 +84,7 @@ pub(super) fn stack(name: &str) -> StackSpec {
     web.task.container.labels = pairs(&[(STACK_LABEL, name)]);
     web.task.container.mounts = vec![volume(&format!("{name}_data"))];
     web.task.container.secrets = vec![SecretRef {
+        variable: String::new(),
         id: SecretId::NIL,
         name: format!("{name}_key"),
         target: target(),

@@ -122,7 +122,7 @@ const OF_SERVICES: &[Row<ServiceSpec>] = &[
     (|s| s.task.networks = vec![joined("blog_net")], "--network blog_net"),
     (|s| { s.task.networks = vec![joined("blog_net")]; s.task.networks[0].aliases = vec!["db".into(), "shop_a".into()] }, "--network blog_net --alias db"),
     (|s| { s.task.networks = vec![joined("blog_net")]; s.task.container.hostname = "a.test".into() }, "--network blog_net --alias a.test"),
-    (|s| s.task.container.secrets = vec![SecretRef { id: SecretId::NIL, name: "blog_key".into(), target: target() }], "--secret blog_key"),
+    (|s| s.task.container.secrets = vec![SecretRef { variable: String::new(), id: SecretId::NIL, name: "blog_key".into(), target: target() }], "--secret blog_key"),
     (|s| s.task.container.configs = vec![ConfigRef { id: ConfigId::NIL, name: "blog_site".into(), target: target() }], "--config blog_site"),
     (|s| s.task.depends_on = vec![Dependency { service: "later".into(), optional: true, ..Dependency::default() }], "--service later"),
     (|s| s.task.placement.affinity = vec!["service!=blog_web".into()], "--service blog_web"),

@@ -62,7 +62,10 @@ fn container(c: &mut ContainerSpec) {
         match &mut mount.kind {
             MountKind::Volume { driver, .. } if is_local_driver(driver) => driver.clear(),
             MountKind::Bind { propagation, .. } if propagation == "rprivate" => propagation.clear(),
-            MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs(_) => {}
+            MountKind::Volume { .. }
+            | MountKind::Bind { .. }
+            | MountKind::Tmpfs(_)
+            | MountKind::Scratch { .. } => {}
         }
     }
     c.mounts.order_by(|a, b| a.target.cmp(&b.target));

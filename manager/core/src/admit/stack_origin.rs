@@ -437,7 +437,10 @@ fn repository(image: &str) -> &str {
 fn own_volume(mount: &Mount) -> Option<&str> {
     match &mount.kind {
         MountKind::Volume { name, labels, .. } if labels.contains_key(STACK_LABEL) => Some(name),
-        MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs(_) => None,
+        MountKind::Volume { .. }
+        | MountKind::Bind { .. }
+        | MountKind::Tmpfs(_)
+        | MountKind::Scratch { .. } => None,
     }
 }
 

@@ -305,6 +305,7 @@ fn a_simulation_ends_at_its_limit_of_work() {
 fn with_secret(data: &str) -> StackSpec {
     let mut web = service("web", 1, 1);
     web.task.container.secrets.push(SecretRef {
+        variable: String::new(),
         id: SecretId::NIL,
         name: "key".into(),
         target: FileTarget {

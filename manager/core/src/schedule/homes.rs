@@ -338,7 +338,10 @@ fn on_shared_storage(task: &Task) -> impl Iterator<Item = &str> {
             {
                 Some(name.as_str())
             }
-            MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs(_) => None,
+            MountKind::Volume { .. }
+            | MountKind::Bind { .. }
+            | MountKind::Tmpfs(_)
+            | MountKind::Scratch { .. } => None,
         })
 }
 

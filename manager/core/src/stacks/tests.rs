@@ -47,6 +47,7 @@ fn with_site(mut spec: ServiceSpec) -> ServiceSpec {
 fn shop(site: &str, key: &str) -> StackSpec {
     let mut db = service("shop_db");
     db.task.container.secrets = vec![SecretRef {
+        variable: String::new(),
         id: SecretId::NIL,
         name: "shop_key".into(),
         target: target("key"),

@@ -239,7 +239,7 @@ impl OneOffFlags {
                         name.clone_from(full);
                     }
                 }
-                (MountKind::Tmpfs(_), _) => {}
+                (MountKind::Tmpfs(_) | MountKind::Scratch { .. }, _) => {}
             }
             job.task
                 .container

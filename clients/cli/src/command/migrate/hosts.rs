@@ -140,7 +140,7 @@ fn source<'a>(mount: &'a Mount, dump: &SwarmDump) -> Option<(&'a str, String)> {
         MountKind::Volume { name, .. } if name.is_empty() => (&mount.target, "anonymous volume".into()),
         MountKind::Volume { name, .. } => (name, "volume".into()),
         MountKind::Bind { source, .. } => (source, "path of the host".into()),
-        MountKind::Tmpfs(_) => return None,
+        MountKind::Tmpfs(_) | MountKind::Scratch { .. } => return None,
     })
 }
 

@@ -108,7 +108,7 @@ pub(super) fn shown(parts: &Parts) -> MountsJson {
                 binds.contains(&mount.target) || (name.is_empty() && volumes.contains(&mount.target));
             is_short.then(|| driver.clone())
         }
-        MountKind::Bind { .. } | MountKind::Tmpfs(_) => None,
+        MountKind::Bind { .. } | MountKind::Tmpfs(_) | MountKind::Scratch { .. } => None,
     };
     let mounts = &parts.task.container.mounts;
     let has_own_field =

@@ -163,6 +163,7 @@ pub(crate) const DOCKERS: &[(&str, Change)] = &[
     }),
     ("secrets and configs", |s| {
         s.task.container.secrets = vec![SecretRef {
+            variable: String::new(),
             id: SecretId(3),
             name: "key".into(),
             target: file("/etc/key", 0o400),
@@ -182,6 +183,7 @@ pub(crate) const DOCKERS: &[(&str, Change)] = &[
             retries: 4,
             start_period: S * 2,
             start_interval: S / 2,
+            ..Healthcheck::default()
         });
     }),
     ("a health check without settings", |s| {
@@ -355,6 +357,8 @@ pub(crate) const OURS: &[(&str, Change)] = &[
             port: 81,
             path: "/x?y".into(),
             status: 200..=204,
+            headers: Vec::new(),
+            https: false,
         }));
     }),
     ("hooks", |s| {

@@ -26,7 +26,12 @@ fn secret(id: SecretId) -> SecretRef {
         mode: 0o400,
     };
     let name = "shop_key".into();
-    SecretRef { id, name, target }
+    SecretRef {
+        id,
+        name,
+        target,
+        variable: String::new(),
+    }
 }
 
 #[test]

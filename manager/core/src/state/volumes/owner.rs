@@ -101,7 +101,10 @@ fn by_services<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> Opti
     let claim = |service: &'a Service, spec: &'a TaskSpec, written: &str| {
         let labels = spec.container.mounts.iter().find_map(|mount| match &mount.kind {
             MountKind::Volume { name, labels, .. } if !name.is_empty() && name == written => Some(labels),
-            MountKind::Volume { .. } | MountKind::Bind { .. } | MountKind::Tmpfs(_) => None,
+            MountKind::Volume { .. }
+            | MountKind::Bind { .. }
+            | MountKind::Tmpfs(_)
+            | MountKind::Scratch { .. } => None,
         })?;
         let own = stack_of_service(service)
             .filter(is_prefix)

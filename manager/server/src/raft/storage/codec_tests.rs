@@ -328,6 +328,7 @@ fn full_container(t: &mut Texts) -> ContainerSpec {
         labels: t.labels(),
         mounts: vec![mount(volume, t.one("/v")), mount(bind, t.one("/b"))],
         secrets: vec![SecretRef {
+            variable: String::new(),
             id: SecretId(u128::MAX),
             name: t.one("s"),
             target: file(t.one("s")),
@@ -339,6 +340,7 @@ fn full_container(t: &mut Texts) -> ContainerSpec {
         }],
         healthcheck: Some(check(t)),
         readiness: Some(check(t)),
+        startup: None,
         pre_start: vec![hook(t)],
         post_start: Vec::new(),
         pre_stop: Vec::new(),

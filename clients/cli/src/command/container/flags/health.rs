@@ -50,6 +50,7 @@ impl HealthFlags {
             retries: self.health_retries.unwrap_or_default(),
             start_period: self.health_start_period.unwrap_or_default(),
             start_interval: self.health_start_interval.unwrap_or_default(),
+            ..Healthcheck::default()
         };
         *check = (given != Healthcheck::default()).then_some(given);
     }
