@@ -22,3 +22,11 @@ pub fn short_images(old: &str, new: &str) -> [String; 2] {
         }
     })
 }
+
+/// The path of a field without `companions.NAME.`, as the first container has it.
+pub fn within_container(path: &str) -> &str {
+    let of_companion = path
+        .strip_prefix("companions.")
+        .and_then(|rest| rest.split_once('.'));
+    of_companion.map_or(path, |(_, own)| own)
+}

@@ -335,6 +335,7 @@ impl HostContainers {
                     source, propagation, ..
                 } => ("bind", source.clone(), propagation.clone()),
                 MountKind::Tmpfs(_) => ("tmpfs", String::new(), String::new()),
+                MountKind::Scratch { name, .. } => ("scratch", name.clone(), String::new()),
             };
             Some(w::MountPoint {
                 kind: kind.into(),

@@ -93,10 +93,7 @@ fn lines_of(mut all: Vec<Difference>) -> Vec<String> {
     // A table has room for the first changes only, and readers look for these.
     all.order_by_key(|change| !matches!(change.path.as_str(), "image" | "replicas"));
     let shown = |Difference { path, old, new }| {
-        let of_companion = path
-            .strip_prefix("companions.")
-            .and_then(|rest| rest.split_once('.'));
-        let own = of_companion.map_or(path.as_str(), |(_, own)| own);
+        let own = model::fields::within_container(&path);
         let first = own.split(['.', ' ']).next().unwrap_or_default();
         let has_secret = |text: &String| SECRET_PARTS.iter().any(|part| text.contains(part));
         let is_listed = PUBLIC.split(' ').any(|name| name == first) || PUBLIC_PATHS.contains(&path.as_str());

@@ -34,12 +34,13 @@ pub fn summary(changes: &[FieldChange]) -> String {
 
 fn line(change: &FieldChange) -> String {
     let path = &change.path;
+    let key = model::fields::within_container(path);
     let (old, new) = (change.old.as_deref(), change.new.as_deref());
     let (old_text, new_text) = (old.unwrap_or_default(), new.unwrap_or_default());
     // A file has these labels of a mount as keys of its volume.
     let as_keys = |text: &str| text.replace(&format!("labels.{PROTECTION_LABEL_PREFIX}"), "");
-    let [old_text, new_text] = match path.as_str() {
-        _ if path.starts_with("volumes.") => around_difference(&as_keys(old_text), &as_keys(new_text)),
+    let [old_text, new_text] = match key {
+        _ if key.starts_with("volumes.") => around_difference(&as_keys(old_text), &as_keys(new_text)),
         "image" => short_images(old_text, new_text),
         _ => around_difference(old_text, new_text),
     }
