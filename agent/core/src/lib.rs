@@ -40,6 +40,7 @@ pub mod outbox;
 pub mod peer_probes;
 pub mod routes;
 pub mod silent_hosts;
+mod stack_names;
 mod task_names;
 pub mod usage;
 

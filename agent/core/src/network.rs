@@ -11,6 +11,7 @@ use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, TaskId};
 
 use crate::network_access::{NetworkPolicy, canary_shares, first_ipv4, keep_policy, policy};
+use crate::stack_names::StackNames;
 use crate::task_names::{ServiceName, TaskNames, tasks_by_alias};
 
 /// The inner numbers of ports are the upper half of all ports, because the rules of the host treat some lower ones specially.
@@ -25,6 +26,8 @@ pub struct WantedNetwork {
     /// Virtual address of a service → number of its network, and the task addresses that receive the connections. They
     /// are IPv6 addresses if the virtual address is one, and otherwise IPv4 addresses.
     pub vips: BTreeMap<IpAddr, (u32, Vec<IpAddr>)>,
+    /// Ports of virtual addresses, each followed by the other port at which the tasks listen.
+    pub mapped_ports: Vec<(IpAddr, Protocol, u16, u16)>,
     /// Published port → addresses and ports of the tasks that receive the connections.
     pub ports: BTreeMap<(Protocol, u16), Vec<(IpAddr, u16)>>,
     /// Published ports that use the PROXY protocol, which tells a task the address of its client → addresses and ports
@@ -253,11 +256,48 @@ pub fn wanted_network(
                 .map(|(name, addresses)| ((task.id, name), addresses)),
         );
     }
+    add_stack_names(&mut net, set, StackNames::of(set, serving));
     leave_out_ipv6(&mut net);
     add_routed(&mut net, set, node, attached);
     net.policy = policy(set, || owners(&net, set, attached));
     net.canaries = canary_shares(set);
     net
+}
+
+/// Lets each task ask the scopes of its stack before its networks.
+fn add_stack_names(net: &mut WantedNetwork, set: &AssignmentSet, own: StackNames<'_>) {
+    if own.names.is_empty() {
+        return;
+    }
+    // The name server would go on to the next network for a name without addresses, and might find another stack there.
+    let is_contested = |name: &String| {
+        net.network_names
+            .keys()
+            .any(|n| net.names.contains_key(&(*n, name.clone())))
+    };
+    let contested = Vec::from_iter(own.names.iter().filter(|((_, name), _)| is_contested(name)));
+    for (id, (networks, _)) in &mut net.dns_clients {
+        let Some(service) = set.tasks.get(id).and_then(|t| set.services.get(&t.service)) else {
+            continue;
+        };
+        let scopes: Vec<u32> = networks
+            .iter()
+            .filter_map(|n| own.scope(&service.stack, *n))
+            .collect();
+        for scope in scopes.into_iter().rev() {
+            networks.insert(0, scope);
+            for ((_, name), addresses) in contested.iter().copied().filter(|(key, _)| key.0 == scope) {
+                net.names_for_task.insert((*id, name.clone()), addresses.clone());
+            }
+        }
+    }
+    for (address, name) in own.reverse {
+        if let Some((_, known)) = net.reverse.get_mut(&address) {
+            *known = name;
+        }
+    }
+    net.names.extend(own.names);
+    net.srv_records.extend(own.srv_records);
 }
 
 /// Opens the tasks of this host that are behind routes to the proxies of all hosts, and notes the paths that this host's proxy uses.
@@ -357,7 +397,27 @@ fn leave_out_ipv6(net: &mut WantedNetwork) {
 pub fn keep_removed(old: &AssignmentSet, new: &mut AssignmentSet) {
     keep_networks(old, new);
     keep_virtual_addresses(old, new);
+    keep_stack_names(old, new);
     keep_policy(old, new);
+}
+
+/// Lets the tasks of a removed service use the names of their stack while they end, and keeps its own names and ports.
+fn keep_stack_names(old: &AssignmentSet, new: &mut AssignmentSet) {
+    for service in new
+        .services
+        .values_mut()
+        .filter(|s| s.gone && s.access.discovery.is_empty())
+    {
+        if let Some(known) = old
+            .services
+            .get(&service.id)
+            .filter(|s| !s.access.discovery.is_empty())
+        {
+            let kept = Arc::make_mut(service);
+            kept.stack.clone_from(&known.stack);
+            kept.access.discovery.clone_from(&known.access.discovery);
+        }
+    }
 }
 
 /// Keeps the virtual addresses of removed services until the tasks that need them have ended, because clients remember
@@ -727,6 +787,13 @@ fn add_service(
         for vip in vips {
             let servers = behind.iter().copied().filter(|a| a.is_ipv4() == vip.is_ipv4());
             net.vips.insert(*vip, (here, servers.collect()));
+            let mapped = service
+                .access
+                .discovery
+                .virtual_ports()
+                .filter(|p| p.port != p.target);
+            net.mapped_ports
+                .extend(mapped.map(|p| (*vip, p.protocol, p.port, p.target)));
             net.reverse.insert(*vip, (here, service.name.clone()));
         }
         // The service has joined this network, but none of its tasks has. Clients that share another network with them

@@ -178,3 +178,52 @@ fn only_canaries_with_a_weight_get_a_share() {
         assert_eq!(Vec::from_iter(network(&set).canaries), want);
     }
 }
+
+#[test]
+fn names_of_a_stack_follow_their_modes_and_stay_inside_it() {
+    use model::spec::{DiscoveryName, DiscoveryPort, NameMode};
+    let named = |name: &str, mode| DiscoveryName {
+        name: name.into(),
+        mode,
+        task_names: mode == NameMode::All,
+        ports: vec![DiscoveryPort {
+            name: "www".into(),
+            protocol: Protocol::Tcp,
+            port: 80,
+            target: 8080,
+        }],
+    };
+    let (mut set, vip, member) = (assignments(), ip("10.0.0.9"), ip("10.0.0.3"));
+    let api = edit(&mut set, API);
+    (api.mode, api.networks[0].vips) = (EndpointMode::Vip, vec![vip]);
+    (api.stack, api.access.discovery.namespace) = ("shop".into(), "ns".into());
+    api.access.discovery.names = vec![
+        named("api", NameMode::Virtual),
+        named("peers", NameMode::All),
+        named("s3", NameMode::Ready),
+    ];
+    let foreign = network(&set);
+    assert_eq!(foreign.dns_clients[&TaskId(1)].0, [7]);
+    assert_eq!(foreign.names[&(7, "s3".to_owned())], [ip("10.0.0.4")]);
+    assert_eq!(foreign.mapped_ports, [(vip, Protocol::Tcp, 80, 8080)]);
+
+    edit(&mut set, DB).stack = "shop".into();
+    let net = network(&set);
+    let key = |name: &str| (net.dns_clients[&TaskId(1)].0[0], name.to_owned());
+    assert_eq!(net.names[&key("api.ns.svc")], [vip]);
+    assert_eq!(net.names[&key("node-3.peers")], [member]);
+    let full = "node-3.peers.ns.svc.cluster.local";
+    assert_eq!(net.reverse[&member].1, full);
+    assert_eq!(
+        net.srv_records[&key("_www._tcp.peers")],
+        [(full.to_owned(), 8080)]
+    );
+    assert_eq!(net.srv_records[&key("_www._tcp.api")][0].1, 80);
+    assert!(
+        net.names_for_task[&(TaskId(1), "s3".to_owned())].is_empty(),
+        "not the service of another stack"
+    );
+
+    edit(&mut set, API).access.prepared = vec![TaskId(3)];
+    assert!(network(&set).names[&key("peers")].is_empty());
+}

@@ -55,7 +55,8 @@ impl<'a> TaskNames<'a> {
             if !service.stack.is_empty() {
                 near.stacks.entry(&service.stack).or_default();
             }
-            if service.is_single {
+            // Its own address would skip the mapped ports.
+            if service.is_single && service.access.discovery.virtual_ports().next().is_none() {
                 near.alone.entry(service.id).or_default();
             }
         }

@@ -714,3 +714,20 @@ services:
     routes:
       - {host: a.test, task_tls: {ca: ""}, rate_limit: null, headers: {request: {X-A: a, x-a: b}}}
       - {host: b.test, error_pages: [{status: 404}], maintenance: {html: a, file: b}}
+--- # right: names and slots
+services:
+  a:
+    image: x
+    namespace: shop
+    names:
+      - {name: db, ports: [{name: sql, port: 80, target: 5432, protocol: tcp}]}
+      - {name: peers, mode: all, task_names: true}
+    deploy: {ordered: all, patient: true, max_surge: 0, max_unavailable: 25%}
+--- # wrong: names and slots
+services:
+  a: {namespace: [x], names: x}
+  b:
+    names:
+      - {name: [x], mode: x, task_names: x, ports: x}
+      - {ports: [{name: [x], port: 0, target: x, protocol: sctp}]}
+    deploy: {ordered: x, patient: x, max_surge: [1], max_unavailable: [1]}

@@ -13,7 +13,7 @@ use model::assignment::{
     ServiceNetwork,
 };
 use model::object::{AccessEntry, Key, Node, NodeState, Object, Service, Task};
-use model::spec::{EndpointMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode, TaskPort};
+use model::spec::{EndpointMode, NameMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode, TaskPort};
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
 
@@ -600,7 +600,14 @@ pub fn affected(state: &State, changes: &Changes) -> Affected {
             }
         }
         affected.everyone |= match (&change.before, &change.after) {
-            (Some(Object::Task(before)), Some(Object::Task(after))) => seen(before) != seen(after),
+            (Some(Object::Task(before)), Some(Object::Task(after))) => {
+                let names_all = || {
+                    state
+                        .service(after.service)
+                        .is_some_and(|s| s.spec.discovery.has(NameMode::All))
+                };
+                seen(before) != seen(after) || (before.desired != after.desired && names_all())
+            }
             (Some(Object::Node(before)), Some(Object::Node(after))) => {
                 // The node may begin or cease to satisfy the constraints for routes.
                 if (&before.spec, &before.description) != (&after.spec, &after.description) {

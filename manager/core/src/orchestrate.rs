@@ -16,6 +16,7 @@ pub(crate) mod revision;
 mod route_handover;
 pub mod shortfall;
 pub(crate) mod sleep;
+mod slot_order;
 mod slots;
 mod update;
 
@@ -24,7 +25,7 @@ use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{Meta, Object, Service, SlotKey, Task, TaskStatus};
-use model::spec::{ServiceMode, ServiceSpec, TaskSpec};
+use model::spec::{ServiceMode, ServiceSpec, SlotOrder, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
 
@@ -77,9 +78,9 @@ pub(crate) fn reconcile(
         return wake.at;
     }
     let wanted = wanted_slots(scratch, &service);
-    close_slots(scratch, &service, &wanted);
+    let are_closed = close_slots(scratch, &service, &wanted);
     // The end of the handover resumes the rollout.
-    if !is_shut_out && scratch.has_room(id) {
+    if are_closed && !is_shut_out && scratch.has_room(id) {
         update::drive(scratch, id, &wanted, now, ids, &mut wake);
     }
     // The rollout may have changed the spec back to the earlier one.
@@ -189,13 +190,16 @@ pub(crate) fn wanted_slots(state: &State, service: &Service) -> Vec<SlotKey> {
 }
 
 /// Ends the tasks of slots that the service does not need any more. For a replicated service, the history of these
-/// slots is deleted, too.
-fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) {
+/// slots is deleted, too. Returns false while an ordered slot waits for the end of a higher one.
+fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) -> bool {
     let replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
     let wanted: BTreeSet<SlotKey> = wanted.iter().copied().collect();
-    for (slot, tasks) in by_slot(scratch, service.id) {
+    for (slot, tasks) in by_slot(scratch, service.id).into_iter().rev() {
         if wanted.contains(&slot) || !scratch.has_room(service.id) {
             continue;
+        }
+        if service.spec.slots.ordered == SlotOrder::All && leaving(scratch, service.id).last() > Some(&slot) {
+            return false;
         }
         // A global service keeps its task on a paused node. Tasks that ended on a removed node are history.
         // While a slot keeps a live task, a rollout would create the waiting successor again.
@@ -213,6 +217,7 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) {
             }
         }
     }
+    true
 }
 
 /// Creates a task for a slot without a live task, if the restart policy allows it.
@@ -248,7 +253,7 @@ fn fill_slot(
         wake.at(run_at);
     }
     let held = dependencies::task_is_blocked(scratch, service.id, &spec);
-    let desired = if run_at > now || busy || held {
+    let desired = if run_at > now || busy || held || slot_order::takes_turns(service, tasks) {
         DesiredState::Ready
     } else {
         DesiredState::Running
@@ -352,6 +357,7 @@ fn start_prepared(
     now: Timestamp,
     wake: &mut Wake,
 ) {
+    let awaited = slot_order::awaited(&slots);
     for (slot, tasks) in slots {
         let Some(waiting) = tasks
             .iter()
@@ -364,6 +370,9 @@ fn start_prepared(
             .iter()
             .any(|t| t.id != waiting.id && may_have_process(scratch, t));
         if others_live || others_hold || leaving.contains(&slot) {
+            continue;
+        }
+        if awaited.is_some_and(|lower| lower < slot) && slot_order::takes_turns(service, &tasks) {
             continue;
         }
         if waiting.run_at > now {
@@ -499,5 +508,7 @@ fn refill_for_routes(
 
 #[cfg(test)]
 mod readiness_tests;
+#[cfg(test)]
+mod slot_rules_tests;
 #[cfg(test)]
 pub(crate) mod tests;

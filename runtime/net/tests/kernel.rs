@@ -152,6 +152,7 @@ fn wanted(port: u16) -> Wanted {
             (ip(4), endpoint(2, true)),
         ]),
         vips: BTreeMap::from([(ip(100), (1, vec![ip(2), ip(3)])), (ip(101), (1, vec![]))]),
+        mapped_ports: [100, 101].map(|vip| (ip(vip), Protocol::Tcp, 88, 8080)).into(),
         ports: BTreeMap::from([((Protocol::Tcp, port), vec![(ip(2), 8080), (ip(3), 8080)])]),
         zone: Zone {
             containers: BTreeMap::from([("a".into(), asker(&[1], false)), ("c".into(), asker(&[2], true))]),
@@ -205,6 +206,15 @@ async fn containers_of_a_network_reach_each_other_by_address_name_and_port_and_n
         seen,
         BTreeSet::from(["a 10.99.0.3".to_owned(), "b 169.254.1.1".to_owned()])
     );
+
+    let mapped = (0..40).map(|_| ask_from(&b, (ip(100), 88)).expect("mapped port"));
+    assert_eq!(BTreeSet::from_iter(mapped), seen);
+    assert!(
+        ask_from(&c, (ip(100), 88)).is_err(),
+        "a mapped port of another network"
+    );
+    let refused = ask_from(&a, (ip(101), 88)).expect_err("a mapped port without a backend");
+    assert_eq!(refused.kind(), std::io::ErrorKind::ConnectionRefused);
 
     // Clients are refused at once, and do not wait for a timeout.
     let refused = ask_from(&a, (ip(101), 8080)).expect_err("a virtual address without a backend");

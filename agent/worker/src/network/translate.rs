@@ -86,6 +86,11 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
             })
             .collect(),
         vips: net.vips,
+        mapped_ports: net
+            .mapped_ports
+            .into_iter()
+            .filter_map(|(vip, p, port, target)| Some((vip, protocol(p)?, port, target)))
+            .collect(),
         ports: net
             .ports
             .into_iter()

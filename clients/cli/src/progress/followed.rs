@@ -109,10 +109,11 @@ impl Followed {
         let is_repeated = task.status.state == TaskState::Complete && !task.is_done();
         if was_alive && (has_failed(&task) || is_repeated) && self.service.is_current(&task) {
             let ends = self.crashes.entry(task.slot).or_default();
-            ends.insert((task.over_at(), task.id));
-            if ends.len() > CRASHES_MAX {
-                ends.pop_first();
+            // The first crash stays, because the patience counts from it.
+            if ends.len() == CRASHES_MAX {
+                ends.pop_last();
             }
+            ends.insert((task.over_at(), task.id));
         }
         self.tasks.insert(task.id, task);
     }
@@ -130,6 +131,9 @@ impl Followed {
                 .first()
                 .zip(ends.last())
                 .map(|(first, last)| last.0.since(first.0));
+            if self.service.spec.is_patient(&self.service.spec.update) {
+                return span >= Some(deadline);
+            }
             ends.len() >= CRASHES_MAX || span >= Some(limit)
         };
         let runs = |slot: SlotKey| {

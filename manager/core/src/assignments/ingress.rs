@@ -172,6 +172,11 @@ impl Routing {
                 auth.clone_from(defined);
             }
         }
+        let names_all = service.spec.discovery.has(model::spec::NameMode::All);
+        let prepared = placed
+            .iter()
+            .filter(|t| names_all && t.desired == DesiredState::Ready);
+        let prepared: BTreeSet<_> = prepared.map(|t| t.id).collect();
         let mut access = ServiceAccess {
             is_guest: routes.iter().any(|route| {
                 let (stack, owner) = (stack_of_service(service), self.host_owners.get(&route.host));
@@ -186,6 +191,8 @@ impl Routing {
             allow_from: service.spec.allow_from.as_ref().map(ids),
             is_asleep: service.is_asleep,
             is_stopped: service.is_stopped,
+            discovery: service.spec.discovery.clone(),
+            prepared: prepared.into_iter().collect(),
             canary_weight: service.canary_split().and_then(|split| split.weight),
             canaries: canaries.collect(),
             serves_other_routes: self.serves_others(service.id),

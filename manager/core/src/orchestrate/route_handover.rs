@@ -188,6 +188,7 @@ pub(super) fn keeps_only_task(state: &State, service: &Service) -> bool {
         && spec.has_routes()
         && matches!(spec.mode, ServiceMode::Replicated { replicas: 1 })
         && !spec.update.is_stop_first_explicit
+        && !spec.slots.is_ordered()
         && fits_twice(&spec.task)
         && (state.tasks_of_service(service.id)).all(|task| task.status.state.is_terminal() || allows_it(task))
 }

@@ -9,7 +9,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 
 use super::restart::{Restart, ended_by_itself, restart_after};
-use super::{by_slot, lost, node};
+use super::{by_slot, lost, node, slot_order};
 use crate::schedule::explain::TASKS_MAX;
 use crate::state::State;
 use crate::state::volumes::{host_name, node_argument};
@@ -132,6 +132,11 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
     } else if live.desired == DesiredState::Ready && live.run_at > live.meta.created_at {
         let delay = format_duration(live.run_at.since(live.meta.created_at));
         format!("the new task on {host} starts after a restart delay of {delay}")
+    } else if live.desired == DesiredState::Ready
+        && slot_order::takes_turns(service, tasks)
+        && slot_order::awaited(&by_slot(state, service.id)) < Some(live.slot)
+    {
+        format!("the task on {host} starts when all lower slots are ready")
     } else {
         format!(
             "the task on {host} is {}: {}",

@@ -17,9 +17,10 @@ use super::begun::{begun, is_attempt, of_rollout};
 use super::kept_files::only_restarts;
 use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
-use super::restart::{ended_by_itself, wait_after};
+use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::revision::{self, roll_back};
 use super::route_handover::{has_failed_all_routes, keeps_only_task};
+use super::slot_order::{self, is_available};
 use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process};
 use crate::state::{Scratch, State};
 
@@ -40,7 +41,7 @@ pub(super) fn drive(
     let Some(status) = service.update.clone().filter(watches) else {
         return;
     };
-    let config = config_of(scratch, &service, &status);
+    let config = config_of(scratch, &service, &status, wanted.len());
     let mut slots = slots_of(scratch, id, wanted);
     let status = count_failures(&service, status, &config, &slots, now);
     let deadlines = slots
@@ -69,7 +70,17 @@ pub(super) fn drive(
             if is_given_up(&service, &status, &config, *slot, tasks, now) {
                 return (*slot, SlotProgress::GivenUp);
             }
-            (*slot, progress_of(&service, tasks, &config, now))
+            let progress = progress_of(&service, tasks, &config, now);
+            let has_crashed = || {
+                tasks
+                    .last()
+                    .is_some_and(|t| ended_in_rollout(&service, &status, t))
+            };
+            if progress == SlotProgress::Empty && is_patient(&service, &status, &config) && has_crashed() {
+                // The slot is about to get its next attempt.
+                return (*slot, SlotProgress::Changing);
+            }
+            (*slot, progress)
         })
         .collect();
     for (slot, _) in progress.iter().filter(|(_, p)| **p == SlotProgress::GivenUp) {
@@ -77,6 +88,7 @@ pub(super) fn drive(
         drop_prepared_of(scratch, &service, &slots[slot]);
     }
     hand_over(scratch, &service, &slots, &config);
+    make_room(scratch, &service, &slots, &config);
     let begun = begun(&service, &slots);
     if canaries_are_waiting(&status, &config, begun, &progress) {
         wait_for_promotion(scratch, id, &status, &config);
@@ -133,6 +145,11 @@ fn canaries(status: &UpdateStatus, config: &UpdateConfig) -> Option<usize> {
     let forward = matches!(status.state, UpdateState::Updating | UpdateState::Canary);
     let asks = forward && config.canary > 0 && !status.promoted;
     asks.then_some(config.canary as usize)
+}
+
+/// Whether a crash of a new task counts only at the deadline of its slot. That of a canary always counts at once.
+fn is_patient(service: &Service, status: &UpdateStatus, config: &UpdateConfig) -> bool {
+    service.spec.is_patient(config) && canaries(status, config).is_none()
 }
 
 /// Whether all canaries run, and other slots wait for the decision of an operator.
@@ -205,7 +222,7 @@ pub(super) fn replaces_healthy(state: &State, service: &Service, slot: SlotKey) 
         .is_some_and(|t| t.running_at.is_none() || t.check_standing() == CheckStanding::Passed)
 }
 
-fn config_of(state: &State, service: &Service, status: &UpdateStatus) -> UpdateConfig {
+fn config_of(state: &State, service: &Service, status: &UpdateStatus, slots: usize) -> UpdateConfig {
     let mut config = match status.state {
         UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted => {
             service.spec.rollback.clone()
@@ -223,6 +240,7 @@ fn config_of(state: &State, service: &Service, status: &UpdateStatus) -> UpdateC
     if may_end_routes && keeps_only_task(state, service) {
         config.order = UpdateOrder::StartFirst;
     }
+    config = service.spec.slots.applied_to(&config, slots as u64);
     if config.failure_action == FailureAction::Rollback && only_restarts(service) {
         // A rollback would run the same containers without their files.
         config.failure_action = FailureAction::Pause;
@@ -245,7 +263,12 @@ fn count_failures(
     now: Timestamp,
 ) -> UpdateStatus {
     for (slot, tasks) in slots {
-        let failed = (tasks.iter()).any(|t| failed_in_rollout(service, &status, config, t))
+        let crashes_count =
+            !is_patient(service, &status, config) || is_late(service, &status, config, tasks, now);
+        let failed = (crashes_count
+            && tasks
+                .iter()
+                .any(|t| failed_in_rollout(service, &status, config, t)))
             || (is_overdue(service, &status, config, tasks, now) && !had_no_place(service, tasks));
         if failed && !status.failed_slots.contains(slot) {
             status.failed_slots.push(*slot);
@@ -259,11 +282,12 @@ fn count_failures(
 
 /// Whether the scheduler found no node for any live task of a slot.
 fn has_no_place(tasks: &SlotTasks) -> bool {
-    let waits = |t: &Arc<Task>| {
-        t.node.is_none() && t.status.state == TaskState::Pending && !t.status.error.is_empty()
-    };
     let mut live = tasks.iter().filter(|t| t.is_live()).peekable();
-    live.peek().is_some() && live.all(waits)
+    live.peek().is_some() && live.all(|t| lacks_node(t))
+}
+
+fn lacks_node(task: &Task) -> bool {
+    task.node.is_none() && task.status.state == TaskState::Pending && !task.status.error.is_empty()
 }
 
 /// Whether the scheduler found no node for the new task of a slot, and none for the old one either. Then the new spec
@@ -631,6 +655,34 @@ fn hand_over(
     }
 }
 
+/// Stops old tasks whose successors find no node beside them, as far as `max_unavailable` allows it.
+fn make_room(
+    scratch: &mut Scratch,
+    service: &Service,
+    slots: &BTreeMap<SlotKey, SlotTasks>,
+    config: &UpdateConfig,
+) {
+    let allowed = service.spec.slots.unavailable(slots.len() as u64);
+    if allowed == 0 || config.order == UpdateOrder::StopFirst {
+        return;
+    }
+    let mut missing = slots.values().filter(|tasks| !is_available(tasks)).count() as u64;
+    for tasks in slots.values() {
+        let live = || tasks.iter().filter(|t| t.is_live());
+        // The rollout may just have given up on the new task.
+        let is_wanted = |t: &Task| scratch.task(t.id).is_some_and(|t| t.is_live());
+        let is_stuck = live().any(|t| service.is_current(t) && lacks_node(t) && is_wanted(t));
+        let costs = is_available(tasks);
+        if !is_stuck || (costs && missing >= allowed) || !scratch.has_room(service.id) {
+            continue;
+        }
+        missing += u64::from(costs);
+        for old in live().filter(|t| !service.is_current(t)) {
+            scratch.edit_task(old.id, |t| t.desired = DesiredState::Shutdown);
+        }
+    }
+}
+
 /// Creates new tasks in as many slots as the settings `parallelism`, `delay` and `monitor` allow.
 #[expect(clippy::too_many_arguments, reason = "the rollout's whole view")]
 fn begin(
@@ -647,7 +699,7 @@ fn begin(
     let old = progress.iter().filter(|(_, p)| **p == SlotProgress::Old);
     // A task without a node serves no clients, so its slot changes at once. Otherwise the old spec could take free room
     // from the new one.
-    let (without, waiting): (Vec<SlotKey>, Vec<SlotKey>) =
+    let (without, mut waiting): (Vec<SlotKey>, Vec<SlotKey>) =
         (old.map(|(slot, _)| *slot)).partition(|slot| canaries.is_none() && has_no_place(&slots[slot]));
     for slot in without {
         if !scratch.has_room(service.id) {
@@ -658,7 +710,8 @@ fn begin(
         }
         // An earlier task of the slot may still be stopping on a drained node.
         let is_busy = slots[&slot].iter().any(|t| may_have_process(scratch, t));
-        let desired = if config.order == UpdateOrder::StopFirst && is_busy {
+        let takes_turns = slot_order::takes_turns(service, &slots[&slot]);
+        let desired = if config.order == UpdateOrder::StopFirst && (is_busy || takes_turns) {
             DesiredState::Ready
         } else {
             DesiredState::Running
@@ -677,12 +730,25 @@ fn begin(
         return;
     }
     let most = canaries.map_or(usize::MAX, |most| most.saturating_sub(begun));
+    if service.spec.slots.is_ordered() {
+        waiting = slot_order::for_rollout(waiting, slots);
+    }
+    let retries = service
+        .update
+        .as_ref()
+        .is_some_and(|u| is_patient(service, u, config));
+    let mut pause = config.monitor_or_default();
+    if retries {
+        // A crash is no failure yet, so its slot keeps its turn.
+        waiting.truncate(pace.slots);
+        pause = pause.max(PREPARE_PAUSE);
+    }
     // A slot whose new task failed is tried again after its restart delay. Other slots do not wait for it.
     let may_begin = |slot: &SlotKey| {
         let last = (slots[slot].iter().rev()).find(|t| ended_by_itself(t) && service.is_current(t));
         let retry_at = last
-            .filter(|_| failed.contains(slot))
-            .map(|t| t.over_at() + wait_after(&slots[slot], t).max(config.monitor_or_default()));
+            .filter(|_| retries || failed.contains(slot))
+            .map(|t| t.over_at() + wait_after(&slots[slot], t).max(pause));
         match retry_at {
             Some(at) if at > now => {
                 wake.at(at);

@@ -12,6 +12,8 @@ use crate::wanted::Zone;
 const TTL: u32 = 5;
 /// How long containers may cache an answer with several addresses, in seconds.
 const TTL_LIST: u32 = 1;
+/// If a network of a container has this name, no upstream server is asked for names below it.
+const CLUSTER_DOMAIN: &str = "cluster.local";
 
 /// What the name server does with a DNS query.
 pub(crate) enum Verdict {
@@ -84,7 +86,13 @@ pub(crate) fn decide(query: &Message, container: &str, zone: &Zone, turn: usize)
         }
         return Verdict::Answer(reply);
     }
-    if *internal {
+    let is_ours = text
+        .strip_suffix(CLUSTER_DOMAIN)
+        .is_some_and(|rest| rest.ends_with('.'))
+        && networks
+            .iter()
+            .any(|n| zone.names.contains_key(&(*n, CLUSTER_DOMAIN.to_owned())));
+    if *internal || is_ours {
         reply.metadata.response_code = ResponseCode::NXDomain;
         return Verdict::Answer(reply);
     }
@@ -250,6 +258,7 @@ mod tests {
                 ((1, "both".into()), vec![ip(31)]),
                 ((2, "both".into()), vec![ip(32)]),
                 ((1, "joins".into()), vec![]),
+                ((2, "cluster.local".into()), vec![]),
                 ((1, "later".into()), vec![ip(34)]),
                 ((2, "later".into()), vec![ip(35), six(0x34)]),
                 ((2, "joins".into()), vec![ip(33)]),
@@ -318,6 +327,8 @@ mod tests {
             ),
             ("a", "_http._tcp.web.", A, Some((NoError, &[]))),
             ("a", "db.", A, None),
+            ("a", "db.svc.cluster.local.", A, Some((NXDomain, &[]))),
+            ("a", "mycluster.local.", A, None),
             ("b", "db.", A, Some((NoError, &[]))),
             ("b", "_http._tcp.web.", SRV, Some((NXDomain, &[]))),
             ("nobody", "web.", A, Some((ServFail, &[]))),

@@ -15,8 +15,8 @@ use super::expressions::{
 };
 use super::policy_rules;
 use super::sets::{
-    self, CHOSEN_PORT, ENDPOINTS, FACE, INTERNAL, MEMBERS, NETS, OPEN, PORTS, PROXY_HOSTS, PUBLISHED, ROUTED,
-    SECRET, SELVES, SUBNETS, UNMASQUERADED, VIPS,
+    self, CHOSEN_PORT, ENDPOINTS, FACE, INTERNAL, MAPPED, MEMBERS, NETS, OPEN, PORTS, PROXY_HOSTS, PUBLISHED,
+    ROUTED, SECRET, SELVES, SUBNETS, UNMASQUERADED, VIPS,
 };
 use super::slots::{SINGLE_MAX, SLOTS_MAX};
 use crate::cloud_metadata::METADATA_ADDRESSES;
@@ -40,6 +40,8 @@ const OWN_ADDRESS: &str = "own-address";
 const CHOOSE_SLOT: &str = "slot";
 /// Chain for new connections to virtual addresses.
 const TO_VIP: &str = "vip";
+/// Chain for those of them whose port changes too.
+const TO_MAPPED: &str = "vip-port";
 /// Chain for new connections to published ports.
 const TO_PORT: &str = "published";
 /// Chain for packets of connections whose other end cannot be reached any more.
@@ -252,9 +254,38 @@ fn balance_addresses(b: &mut Batch, family: Family) {
             port: None,
         },
     ];
+    balance_mapped_ports(b, family);
     lead_to_slot(b, TO_VIP, after_address(family, W0), &to_backend);
     b.rule(TO_VIP, &[&has_protocol(TCP)[..], &[reset()]].concat());
     b.rule(TO_VIP, &[refuse(family, Refusal::NoPort)]);
+}
+
+/// Adds the rules for the ports of virtual addresses whose backends listen at another port. Without a backend, the packet returns
+/// to [`TO_VIP`], which refuses it.
+fn balance_mapped_ports(b: &mut Batch, family: Family) {
+    // The backend and its port stand behind the longest key, which has six words.
+    let (second, backend) = (after_address(family, W0), W0 + 8);
+    let port = after_address(family, backend);
+    let find_port = [
+        destination(family, W0),
+        protocol(second),
+        destination_port(second + 1),
+        look_up(MAPPED, W0, port),
+    ];
+    b.chain(TO_MAPPED);
+    b.rule(TO_VIP, &[&find_port[..], &[Expression::Jump(TO_MAPPED)]].concat());
+    let find_backend = [destination(family, W0), look_up(ENDPOINTS, W0, backend)];
+    let rewrite = Expression::DestinationNat {
+        family,
+        address: backend,
+        port: Some(port),
+    };
+    lead_to_slot(
+        b,
+        TO_MAPPED,
+        second,
+        &[&find_backend[..], &find_port, &[rewrite]].concat(),
+    );
 }
 
 /// Adds the rules that send new connections to published ports to their backends. The host has sent them to the

@@ -9,7 +9,7 @@ use ordered::ToMap;
 
 use super::sets::{
     CHOSEN_PORT, ENDPOINTS, Elements, FACE, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS,
-    INTERNAL, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS, Set, SetElements,
+    INTERNAL, MAPPED, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS, Set, SetElements,
     UNMASQUERADED, VIPS, address_of, host_sets, port_key, port_of, port_word, ranges, word,
 };
 use super::{access, slots};
@@ -64,6 +64,10 @@ pub(crate) fn wanted_elements(wanted: &Wanted, now: &Elements) -> Elements {
         for (key, value) in slots {
             put((family, ENDPOINTS), key, Some(value));
         }
+    }
+    for (vip, protocol, port, target) in &wanted.mapped_ports {
+        let key = [octets(*vip), port_key(*protocol, *port)].concat();
+        put((Family::of(*vip), MAPPED), key, Some(port_word(*target).to_vec()));
     }
     for (ip, protocol, port) in &wanted.published {
         let key = [octets(*ip), port_key(*protocol, *port)].concat();
@@ -278,6 +282,11 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
     let part = |of: &Wanted, other: &Wanted| Wanted {
         endpoints: select(&of.endpoints, &addresses),
         vips: select(&of.vips, &vips),
+        mapped_ports: if old.mapped_ports == new.mapped_ports {
+            Vec::new()
+        } else {
+            of.mapped_ports.clone()
+        },
         ports: select(&of.ports, &ports),
         published: of.published.difference(&other.published).copied().collect(),
         proxied: of.proxied.clone(),
@@ -676,6 +685,12 @@ mod tests {
             }),
             ("a backend goes", |w, ip| {
                 drop(w.vips.insert(ip(9), (1, vec![ip(2)])))
+            }),
+            ("a port is mapped", |w, ip| {
+                w.mapped_ports = vec![(ip(9), Protocol::Tcp, 80, 8080)]
+            }),
+            ("it gets another target", |w, ip| {
+                w.mapped_ports = vec![(ip(9), Protocol::Tcp, 80, 81)]
             }),
             ("a virtual address goes", |w, ip| drop(w.vips.remove(&ip(9)))),
             ("a port comes", |w, ip| {

@@ -23,6 +23,8 @@ pub(crate) type Layout = (u32, u32);
 pub(crate) const VIPS: &str = "vips";
 /// The backend behind each slot of a virtual address.
 pub(crate) const ENDPOINTS: &str = "eps";
+/// The port of the backends for a port of a virtual address, if the two differ.
+pub(crate) const MAPPED: &str = "mapped";
 /// The number of slots of each published port.
 pub(crate) const OPEN: &str = "open";
 /// The backend behind each slot of a published port.
@@ -71,6 +73,7 @@ pub(super) const GROUP_BYTES: u32 = u128::BITS / 8;
 pub(crate) const SETS: &[(&str, Layout, Option<Layout>)] = &[
     (VIPS, (1, 0), Some((0, 4))),
     (ENDPOINTS, (1, 4), Some((1, 0))),
+    (MAPPED, (1, 8), Some((0, 4))),
     (OPEN, (0, 8), Some((0, 4))),
     (PORTS, (0, 12), Some((1, 4))),
     (NETS, (1, 0), Some((0, 4))),

@@ -182,7 +182,7 @@ fn surge(spec: &ServiceSpec, slots: u64) -> u64 {
         && spec.has_routes()
         && !spec.leaves_first(&spec.task)
         && spec.task.resources.reservations == Reservations::default();
-    of(&spec.update)
-        .max(of(&spec.rollback))
+    of(&spec.slots.applied_to(&spec.update, slots))
+        .max(of(&spec.slots.applied_to(&spec.rollback, slots)))
         .max(u64::from(keeps_only_task))
 }

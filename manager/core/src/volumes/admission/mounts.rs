@@ -124,7 +124,8 @@ pub(crate) fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>
         };
         let name = volume.name;
         let is_own = volume.is_named_by_slot() || (!is_many && !volume.is_named_by_node_or_task());
-        let orders = [("update", spec.update.order), ("rollback", spec.rollback.order)];
+        let orders = [("update", &spec.update), ("rollback", &spec.rollback)]
+            .map(|(kind, config)| (kind, spec.slots.applied_to(config, 1).order));
         let overlaps = orders
             .into_iter()
             .find(|(_, order)| *order == UpdateOrder::StartFirst);

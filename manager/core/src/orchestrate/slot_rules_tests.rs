@@ -1,0 +1,84 @@
+//! Ordered slots, patience with crashes, and the amounts of a rollout.
+
+use model::Bytes;
+use model::object::{SlotKey, UpdateState};
+use model::spec::{SlotOrder, UpdateOrder};
+use model::task_state::DesiredState;
+
+use crate::orchestrate::tests::{Sim, image, spec};
+
+fn ordered(first_image: &str, order: SlotOrder) -> Sim {
+    let mut sim = Sim::new(2);
+    let mut spec = spec(first_image, 3);
+    spec.slots.ordered = order;
+    sim.create(spec);
+    sim
+}
+
+#[test]
+fn a_new_slot_waits_for_the_lower_ones_and_an_update_ends_the_wait() {
+    for (order, running) in [(SlotOrder::All, 1), (SlotOrder::Updates, 2)] {
+        let mut sim = ordered("fates:aua", order);
+        assert_eq!(sim.running().len(), running, "{order:?}");
+        sim.update(image("b"));
+        sim.run(60);
+        assert_eq!(sim.images(), ["b"; 3], "{order:?}");
+    }
+}
+
+#[test]
+fn ordered_slots_change_and_close_from_the_highest() {
+    let mut sim = ordered("a", SlotOrder::All);
+    sim.update(image("b"));
+    sim.run(4);
+    assert_eq!(sim.images(), ["a", "a", "b"]);
+    sim.run(60);
+    assert_eq!((sim.images(), sim.most), (vec!["b"; 3], 3));
+    sim.scale(1);
+    sim.settle();
+    let closing = sim
+        .tasks("web")
+        .into_iter()
+        .filter(|t| t.desired == DesiredState::Remove);
+    assert_eq!(Vec::from_iter(closing.map(|t| t.slot)), [SlotKey::Replica(3)]);
+    sim.run(5);
+    assert_eq!(sim.images(), ["b"]);
+}
+
+#[test]
+fn a_patient_rollout_stays_at_a_crashing_slot_until_the_deadline() {
+    for order in [UpdateOrder::StopFirst, UpdateOrder::StartFirst] {
+        for bad in ["crash", "missing"] {
+            let mut sim = Sim::new(2);
+            let mut spec = spec("a", 3);
+            (spec.slots.patient, spec.update.order) = (true, order);
+            spec.update.progress_deadline = std::time::Duration::from_secs(60);
+            sim.create(spec);
+            sim.update(image(bad));
+            sim.run(50);
+            assert_eq!(sim.rollout(), Some(UpdateState::Updating), "{order:?} {bad}");
+            sim.run(30);
+            assert_eq!(sim.rollout(), Some(UpdateState::Paused), "{order:?} {bad}");
+            assert!(sim.images().ends_with(&["a", "a"]), "{order:?} {bad}");
+        }
+    }
+}
+
+#[test]
+fn old_tasks_make_room_only_within_max_unavailable() {
+    for (unavailable, want, fewest) in [("0", "a", 2), ("50%", "b", 1)] {
+        let mut sim = Sim::new(2);
+        let mut spec = spec("a", 2);
+        spec.task.resources.reservations.memory = Bytes(6 << 30);
+        (spec.slots.max_surge, spec.slots.max_unavailable) = ("1".into(), unavailable.into());
+        sim.create(spec);
+        sim.watch();
+        sim.update(image("b"));
+        sim.run(60);
+        assert_eq!(
+            (sim.images(), sim.fewest),
+            (vec![want; 2], fewest),
+            "{unavailable}"
+        );
+    }
+}
