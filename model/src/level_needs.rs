@@ -410,7 +410,7 @@ mod tests {
     #[test]
     fn a_client_finds_each_setting_that_a_release_would_lose() {
         type Row = (&'static str, fn(&mut ServiceSpec), Option<u32>);
-        let rows: [Row; 9] = [
+        let rows: [Row; 11] = [
             ("nothing", |_| {}, None),
             (
                 "a companion",

@@ -31,6 +31,7 @@ fn closed(host: u8, clients: &[u8]) -> Wanted {
     let (servers, allowed, others) = (1, 2, 2 | 1 << 127);
     for (ip, _) in FAMILIES {
         wanted.vips.insert(ip(100), (1, vec![ip(3)]));
+        wanted.mapped_ports.push((ip(100), Protocol::Tcp, 88, PORT));
         wanted.access.closed.insert(ip(3));
         wanted.access.groups.extend([(ip(3), servers), (ip(5), others)]);
         (wanted.access.groups).extend(clients.iter().map(|client| (ip(*client), allowed)));
@@ -80,6 +81,11 @@ fn a_closed_container_takes_only_allowed_clients() {
     bed.apply(2, &closed(2, &[2, 4]));
     for (ip, host_ip) in FAMILIES {
         for (client, is_allowed) in [(2, true), (4, true), (5, false), (6, false)] {
+            assert_eq!(
+                ask(&space(client), ip(100), 88).is_ok(),
+                is_allowed,
+                "a mapped port"
+            );
             let answered = inside(&space(client), || {
                 let socket = udp_to(ip(3), if is_allowed { PATIENCE } else { SILENCE }).unwrap();
                 socket.send_to(b"who", (ip(100), PORT)).unwrap();

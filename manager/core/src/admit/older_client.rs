@@ -4,9 +4,9 @@
 //! levels 4 and 5 do not, and a missing route may mean either "unknown" or "removed". So the spec that such a client reads gets a **mark**
 //! in a field of level 5 that has no effect. A client of level 5 sends the mark back, and a client of level 4 drops it.
 
-mod logins;
 mod pods;
 mod route_keys;
+mod service_keys;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -107,9 +107,9 @@ pub fn complete_update(
     let whole = at_risk.and_then(|old| pods::completed(spec, old));
     let of_service = of_service.or(whole.map(|whole| replace(spec, whole)));
     let of_routes = route_keys::keep(state, client, reference, spec)?;
-    let whole = logins::completed(state, client, state.find(Kind::Service, reference).ok(), spec);
-    let of_logins = whole.map(|whole| replace(spec, whole));
-    Ok(of_service.or(of_routes).or(of_logins))
+    let whole = service_keys::completed(state, client, state.find(Kind::Service, reference).ok(), spec);
+    let of_keys = whole.map(|whole| replace(spec, whole));
+    Ok(of_service.or(of_routes).or(of_keys))
 }
 
 fn keep_newer_fields(

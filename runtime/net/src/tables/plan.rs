@@ -657,7 +657,7 @@ mod tests {
             encrypted: false,
         };
         type Edit = fn(&mut Wanted, &dyn Fn(u8) -> IpAddr);
-        let edits: [(&str, Edit); 23] = [
+        let edits: [(&str, Edit); 25] = [
             ("a backend is a canary", |w, ip| w.canaries.extend([(ip(3), 10)])),
             ("canaries get another share", |w, ip| {
                 w.ports

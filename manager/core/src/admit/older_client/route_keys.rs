@@ -4,7 +4,7 @@ use model::Level;
 use model::object::Key;
 use model::spec::{Route, ServiceSpec, StackSpec};
 
-use super::{logins, pods, refusal, replace};
+use super::{pods, refusal, replace, service_keys};
 use crate::admit::{Refusal, owner};
 use crate::state::{Kind, State};
 
@@ -46,14 +46,14 @@ pub(super) fn keep(
     Ok(Some(replace(spec, whole)))
 }
 
-/// Refuses a deploy that would lose such keys, logins or the settings of pods.
+/// Refuses a deploy that would lose such keys, those of the service or the settings of pods.
 pub(super) fn check_deploy(state: &State, client: Option<Level>, stack: &StackSpec) -> Result<(), Refusal> {
     for spec in &stack.services {
         let stored = state.named(Kind::Service, &spec.name);
         let stored = stored.filter(|key| owner::belongs(state, *key, &stack.namespace));
         let whole = with_stored_routes(state, client, stored, spec);
         let whole = whole.or_else(|| pods::completed(spec, pods::at_risk(state, client, stored, spec)?));
-        if let Some(whole) = whole.or_else(|| logins::completed(state, client, stored, spec)) {
+        if let Some(whole) = whole.or_else(|| service_keys::completed(state, client, stored, spec)) {
             return Err(refusal(spec, &whole));
         }
     }

@@ -239,3 +239,16 @@ fn an_older_client_keeps_companions_and_scratch_folders() {
         assert_eq!(sent.task, wanted.task, "{client:?}");
     }
 }
+
+#[test]
+fn an_older_client_keeps_names_and_rules_for_slots() {
+    let mut whole = spec("a", 1);
+    (whole.discovery.namespace, whole.slots.patient) = ("shop".into(), true);
+    let mut sim = cluster(6, 6);
+    sim.create(whole);
+    for (client, is_kept) in [(None, true), (Some(Level::OURS), false)] {
+        let mut sent = spec("a", 1);
+        complete_update(&sim.state, client, "web", &mut sent).unwrap();
+        assert_eq!([sent.slots.patient, !sent.discovery.is_empty()], [is_kept; 2]);
+    }
+}
