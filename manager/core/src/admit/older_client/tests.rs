@@ -235,7 +235,7 @@ fn an_older_client_keeps_companions_and_scratch_folders() {
         (Some(Level::OURS), &read),
     ] {
         let mut sent = read.clone();
-        complete_update(&sim.state, client, "a", &mut sent).unwrap();
+        complete_update(&sim.state, client, "web", &mut sent).unwrap();
         assert_eq!(sent.task, wanted.task, "{client:?}");
     }
 }
