@@ -1,7 +1,7 @@
 //! Applies the rules of the manager ([`model::check`]) to a converted stack, and finds the key in the files for each problem.
 
 use model::check::{self, SpecPart, SpecProblem, StackObject};
-use model::spec::StackSpec;
+use model::spec::{Reading, SECRET_MAX, StackSpec};
 use ordered::OrderBy;
 
 use crate::compose::read_route;
@@ -47,6 +47,25 @@ pub(crate) fn validate(tree: &YamlNode, stack: &StackSpec, report: &mut Report) 
         };
         if !report.problems.iter().any(is_repeat) {
             found.push((key, problem.message));
+        }
+    }
+    // An empty file or variable mostly means that a step before the deploy has failed.
+    for secret in stack.secrets.iter().filter(|secret| secret.is_empty_secret()) {
+        let owner = object_key(tree, stack, StackObject::Secret(&secret.name));
+        if report.reading == Reading::Swarm
+            && let Some(key) = owner.child("file").or_else(|| owner.child("environment"))
+            && !report
+                .problems
+                .iter()
+                .any(|known| is_within(&known.path, &owner.path))
+        {
+            found.push((
+                key,
+                format!(
+                    "secret {} has 0 bytes: it must have at least 1 and at most {SECRET_MAX}",
+                    secret.name
+                ),
+            ));
         }
     }
     found.order_by_key(|(key, _)| key.at);

@@ -117,7 +117,12 @@ impl StackDraft<'_> {
         let is_of_helm = ["app.kubernetes.io/managed-by", "heritage"]
             .into_iter()
             .any(|label| labels.get(label).text() == Some("Helm"));
-        declared.put("file", at, &format!("./{section}/{key}"));
+        // A stack refuses a secret from an empty file.
+        if data.is_empty() {
+            declared.put("content", at, "");
+        } else {
+            declared.put("file", at, &format!("./{section}/{key}"));
+        }
         if is_of_helm && self.options.keeps_secrets && section == "secrets" {
             declared.put("generated", at, "true");
         }
