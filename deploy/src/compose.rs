@@ -28,6 +28,7 @@ pub(crate) use route::read_route;
 pub(crate) use route_rules::PageFiles;
 pub(crate) use service::{
     ComposeDependency, ComposeFileRef, ComposeHook, ComposeService, ComposeVariable, NetworkMode,
+    WAS_SERVICE, companion_key,
 };
 
 use crate::node::YamlNode;
@@ -35,6 +36,7 @@ use crate::node::YamlNode;
 /// The merged files.
 #[derive(Debug)]
 pub(crate) struct ComposeFile {
+    /// The key of a service that has become a sidecar finds the service that it has joined.
     pub services: Keyed<ComposeService>,
     pub networks: Keyed<ComposeNetwork>,
     pub volumes: Keyed<ComposeVolume>,
@@ -43,10 +45,22 @@ pub(crate) struct ComposeFile {
 }
 
 impl ComposeFile {
+    /// The containers of all services.
+    pub(crate) fn containers(&self) -> impl Iterator<Item = &ComposeService> {
+        self.services.iter().flat_map(ComposeService::containers)
+    }
+
+    /// The container that the file describes as the service with this key.
+    pub(crate) fn container_of(&self, key: &str) -> Option<&ComposeService> {
+        self.services.by_key(key)?.containers().find(|own| own.key == key)
+    }
+
     /// Reads the long form of the merged files. It must have passed the schema.
     pub(crate) fn read(tree: &YamlNode) -> Self {
+        let mut services = Keyed::read(tree, "services", ComposeService::read);
+        services.add_keys(|service| service.former_services().map(|own| own.key.clone()).collect());
         Self {
-            services: Keyed::read(tree, "services", ComposeService::read),
+            services,
             networks: Keyed::read(tree, "networks", ComposeNetwork::read),
             volumes: Keyed::read(tree, "volumes", ComposeVolume::read),
             secrets: Keyed::read(tree, "secrets", ComposeData::read),

@@ -65,7 +65,7 @@ pub(crate) fn convert(
     report: &mut Report,
 ) -> Converted {
     let reading = report.reading;
-    let borrowed = file.services.iter().flat_map(|service| &service.volumes_from);
+    let borrowed = file.containers().flat_map(|service| &service.volumes_from);
     let mut stack = StackContext {
         file,
         namespace,
@@ -106,11 +106,14 @@ pub(crate) fn convert(
     let mut path_nodes = BTreeMap::new();
     if reading == Reading::Compose {
         let services = file.services.iter().zip(&spec.services);
-        image_mounts.extend(services.map(|(service, spec)| ImageMounts::new(namespace, &service.key, spec)));
+        image_mounts
+            .extend(services.map(|(service, spec)| ImageMounts::of_service(namespace, service, spec)));
         aliases::add(&mut spec.services, &mut stack);
         data::replace_empty_secrets(&mut spec, &stack);
         path_nodes = project_paths::settle(&mut spec, &mut stack);
-        (spec.services.iter_mut()).for_each(|service| literal::protect(&mut service.task.container));
+        (spec.services.iter_mut())
+            .flat_map(|service| service.task.containers_mut())
+            .for_each(literal::protect);
     }
     Converted {
         stack: spec,

@@ -386,6 +386,7 @@ pub fn parse_secret(text: &str) -> Result<SecretRef, InvalidValue> {
         id: SecretId::NIL,
         name,
         target,
+        variable: String::new(),
     })
 }
 

@@ -15,6 +15,8 @@ pub fn parse_http(text: &str) -> Result<NetProbe, InvalidValue> {
         port: parse_port(port).map_err(|e| format!("{text}: {e}: write PORT[/PATH]"))?,
         path: path.to_owned(),
         status: NetProbe::STATUS,
+        headers: Vec::new(),
+        https: false,
     })
 }
 
@@ -57,6 +59,8 @@ mod tests {
             port,
             path: path.into(),
             status: 200..=399,
+            headers: Vec::new(),
+            https: false,
         };
         for (text, want) in [
             ("8080", Some(http(8080, "/"))),

@@ -6,6 +6,7 @@ mod from_traefik;
 mod include;
 mod manifests;
 mod profiles;
+mod sidecars;
 
 pub use manifests::load_manifests;
 pub use profiles::PROFILES_OF;
@@ -76,6 +77,7 @@ pub struct Compose {
     /// The secrets of the files, also those that no active service uses.
     declared_secrets: Vec<YamlNode>,
     manifest_files: Vec<ManifestFile>,
+    has_inline_secrets: bool,
     profiles: profiles::ServiceProfiles,
     warnings: Vec<Problem>,
 }
@@ -91,6 +93,8 @@ struct ProjectLoader<'a> {
     including: Vec<String>,
     /// Names of the services that others extend.
     bases: BTreeSet<String>,
+    /// See [`Compose::has_inline_secrets`].
+    has_inline_secrets: bool,
     /// Variables from the env files of included projects that are the content of their secrets and configs.
     data_variables: BTreeMap<String, String>,
 }
@@ -145,6 +149,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
         new_secrets: Vec::new(),
         declared_secrets,
         manifest_files: Vec::new(),
+        has_inline_secrets: loader.has_inline_secrets,
         profiles,
         warnings: loader.report.finish()?,
     })
@@ -179,6 +184,7 @@ impl<'a> ProjectLoader<'a> {
             text: 0,
             including: Vec::new(),
             bases: BTreeSet::new(),
+            has_inline_secrets: false,
             data_variables: BTreeMap::new(),
         }
     }
@@ -230,6 +236,16 @@ impl<'a> ProjectLoader<'a> {
             );
         }
         documents.retain(|document| self.count(document.tree.size()));
+        let mut secrets = documents
+            .iter()
+            .flat_map(|document| document.tree.entries_of("secrets"));
+        self.has_inline_secrets |= secrets.any(|secret| {
+            secret
+                .node
+                .get("content")
+                .or(secret.node.get("content_base64"))
+                .is_some()
+        });
         documents
     }
 
@@ -309,11 +325,17 @@ impl Compose {
         self.profiles.inactive(profiles)
     }
 
-    /// The keys of the services of the active profiles.
+    /// Whether a file has the value of a secret in its text. Neither the files nor their variables may be stored then.
+    pub fn has_inline_secrets(&self) -> bool {
+        self.has_inline_secrets
+    }
+
+    /// The keys of the services of the active profiles, without those that become sidecars.
     pub fn service_names(&self) -> Vec<String> {
         self.tree
             .entries_of("services")
             .iter()
+            .filter(|service| sidecars::joined(&service.node, "network_mode").is_none())
             .map(|service| service.key.clone())
             .collect()
     }
@@ -396,7 +418,8 @@ impl Compose {
         };
         let from = StackEnvironment { vars: &vars, ..*from };
         let mut report = Report::new(self.files.clone(), self.reading);
-        let mut file = ComposeFile::read(&self.tree);
+        let tree = sidecars::fold(&self.tree, &mut report);
+        let mut file = ComposeFile::read(&tree);
         for secret in &self.new_secrets {
             if let Some(secret) = file.secrets.by_key_mut(secret) {
                 secret.object.external = true;
@@ -413,7 +436,7 @@ impl Compose {
             }
         }
         let stack = convert(&file, namespace, &from, &mut report);
-        validate(&self.tree, &stack.stack, &mut report);
+        validate(&tree, &stack.stack, &mut report);
         self.warnings.append(&mut report.warnings);
         report.finish().map(|_| stack)
     }

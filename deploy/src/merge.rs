@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::spec::Reading;
+use model::spec::{COMPANIONS_MAX, Reading};
 use ordered::ToMap;
 
 use crate::compose::read_route;
@@ -22,18 +22,26 @@ enum MergeRule {
     PublishedPorts,
     /// Options belong to their driver.
     Logging,
+    /// Items with the same name are merged as services are.
+    Companions,
 }
 
 fn rule(path: &[&str], reading: Reading) -> MergeRule {
     match (path, reading) {
         (
             ["services", _, "command" | "entrypoint"]
-            | ["services", _, "healthcheck" | "readiness", "test" | "http"]
+            | [
+                "services",
+                _,
+                "healthcheck" | "readiness" | "startup",
+                "test" | "http" | "grpc",
+            ]
             | ["services", _, "deploy", "schedule" | "on_disconnect"]
             | ["services", _, "ulimits" | "logins", _],
             _,
         )
         | (["services", _, "networks" | "depends_on", _], Reading::Swarm) => MergeRule::Replace,
+        (["services", _, "companions"], _) => MergeRule::Companions,
         (["services", _, "logging"], _) => MergeRule::Logging,
         (["services", _, "volumes"], _) => MergeRule::By(|n| key(n, "target")),
         (["services", _, "routes"], _) => MergeRule::By(|n| Some(read_route(n).value.name())),
@@ -41,8 +49,12 @@ fn rule(path: &[&str], reading: Reading) -> MergeRule {
         (["services", _, "env_file"], _) => MergeRule::By(|n| key(n, "path")),
         (["services", _, "ports"], Reading::Swarm) => MergeRule::PublishedPorts,
         (["services", _, "ports"], Reading::Compose) => MergeRule::By(whole_port),
-        (["services", _, "secrets" | "configs"], Reading::Swarm) => MergeRule::By(|n| key(n, "source")),
-        (["services", _, "secrets"], Reading::Compose) => MergeRule::By(|n| file_target(n, "/run/secrets/")),
+        (["services", _, "secrets" | "configs"], Reading::Swarm) => {
+            MergeRule::By(|n| variable(n).or_else(|| key(n, "source")))
+        }
+        (["services", _, "secrets"], Reading::Compose) => {
+            MergeRule::By(|n| variable(n).or_else(|| file_target(n, "/run/secrets/")))
+        }
         (["services", _, "configs"], Reading::Compose) => MergeRule::By(|n| file_target(n, "/")),
         (["services", _, "devices"], Reading::Compose) => MergeRule::By(device_target),
         (["networks", _, "ipam", "config"], Reading::Compose) => MergeRule::By(|n| key(n, "subnet")),
@@ -52,6 +64,11 @@ fn rule(path: &[&str], reading: Reading) -> MergeRule {
 
 fn key(node: &YamlNode, key: &str) -> Option<String> {
     node.text_of(key).map(str::to_owned)
+}
+
+/// The variable of a secret, in a form that differs from the names of secrets.
+fn variable(secret: &YamlNode) -> Option<String> {
+    Some(format!("={}", secret.text_of("variable")?))
 }
 
 fn whole_port(port: &YamlNode) -> Option<String> {
@@ -105,6 +122,16 @@ pub(crate) fn merge(base: &mut YamlNode, over: YamlNode, path: &[&str], reading:
         (MergeRule::By(key), YamlValue::List(all), YamlValue::List(more)) => lists(all, more, key),
         (MergeRule::PublishedPorts, YamlValue::List(all), YamlValue::List(more)) => {
             published_ports(all, more)
+        }
+        (MergeRule::Companions, YamlValue::List(all), YamlValue::List(more)) => {
+            for item in more {
+                // The conversion refuses a longer list.
+                let mut known = all.iter_mut().take(COMPANIONS_MAX);
+                match known.find(|old| old.text_of("name") == item.text_of("name")) {
+                    Some(old) => merge(old, item, &path[..2], reading),
+                    None => all.push(item),
+                }
+            }
         }
         (_, _, value) => *base = YamlNode::new(over.at, value),
     }

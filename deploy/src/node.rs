@@ -169,6 +169,20 @@ impl YamlNode {
         Some(all.remove(index).node)
     }
 
+    /// Removes some keys from a mapping, and returns their entries.
+    pub(crate) fn take_all(&mut self, is_taken: &dyn Fn(&str) -> bool) -> Vec<YamlEntry> {
+        let YamlValue::Map(all) = &mut self.value else {
+            return Vec::new();
+        };
+        all.extract_if(.., |entry| is_taken(&entry.key)).collect()
+    }
+
+    /// Changes a service, and then each of its companions.
+    pub(crate) fn edit_containers(&mut self, change: &mut dyn FnMut(&mut YamlNode)) {
+        change(self);
+        self.edit(&["companions", "*"], change);
+    }
+
     /// Gives a mapping a key with a text, unless it has the key.
     pub(crate) fn set_default(&mut self, key: &str, text: &str) {
         if let (None, YamlValue::Map(all)) = (self.get(key).map(drop), &mut self.value) {

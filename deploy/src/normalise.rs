@@ -2,6 +2,7 @@
 
 mod collections;
 mod commands;
+mod companions;
 mod mounts;
 mod ports;
 mod route_rules;
@@ -83,6 +84,7 @@ fn long_form(node: &YamlNode, shape: &Shape, path: &KeyTrail<'_>, report: &mut R
         Shape::DependsOn => collections::depends_on(node, path, report),
         Shape::Ports => list(node, path, report, ports::port),
         Shape::Mounts => list(node, path, report, mounts::mount),
+        Shape::Companions => list(node, path, report, companions::companion),
         Shape::Devices => list(node, path, report, mounts::device),
         Shape::Ulimits => named(node, path, report, ulimit),
         Shape::External if is_map => long_form(node, &EXTERNAL, path, report),

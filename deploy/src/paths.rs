@@ -70,6 +70,9 @@ pub(crate) fn change_in_file(tree: &mut YamlNode, change: &dyn Fn(&str) -> Strin
 
 /// Changes all paths of a service in long form.
 pub(crate) fn change_in_service(service: &mut YamlNode, change: &dyn Fn(&str) -> String) {
+    service.edit(&["companions", "*"], &mut |other| {
+        change_in_service(other, change)
+    });
     let mut path = |node: &mut YamlNode| change_text(node, change);
     service.edit(&["env_file", "*", "path"], &mut path);
     service.edit(&["build", "ssh", "*"], &mut path);

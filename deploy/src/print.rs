@@ -48,6 +48,15 @@ pub(crate) fn tree_to_yaml(tree: &YamlNode, dollars: bool) -> String {
     to_yaml(&Printed(tree, dollars))
 }
 
+/// Variables as a list, whose order no reader of YAML or JSON changes.
+fn as_list(variables: &YamlNode) -> YamlNode {
+    let lines = variables.entries().iter().map(|entry| match entry.node.scalar() {
+        Some(value) => YamlNode::text(entry.at, format!("{}={value}", entry.key)),
+        None => YamlNode::text(entry.at, entry.key.clone()),
+    });
+    YamlNode::new(variables.at, YamlValue::List(lines.collect()))
+}
+
 /// A tree with sorted keys, and whether each `$` is doubled.
 pub(crate) struct Printed<'a>(pub(crate) &'a YamlNode, pub(crate) bool);
 
@@ -74,8 +83,13 @@ impl Serialize for Printed<'_> {
                 let mut sorted: Vec<_> = entries.iter().collect();
                 sorted.order_by(|a, b| a.key.cmp(&b.key));
                 let mut map = to.serialize_map(Some(sorted.len()))?;
+                let keeps_order = self
+                    .0
+                    .get("expand_variables")
+                    .is_some_and(|flag| flag.value == YamlValue::Bool(true));
                 for e in sorted {
-                    map.serialize_entry(&e.key, &Printed(&e.node, self.1))?;
+                    let list = (keeps_order && e.key == "environment").then(|| as_list(&e.node));
+                    map.serialize_entry(&e.key, &Printed(list.as_ref().unwrap_or(&e.node), self.1))?;
                 }
                 map.end()
             }

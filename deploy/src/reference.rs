@@ -59,6 +59,13 @@ fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
             value(shape).1,
         ),
         Shape::Only(words, _) => text(&format!("only {}", value(&Shape::Word(words)).0)),
+        Shape::Companions => (
+            format!(
+                "list of mappings with the keys below, and with these keys of a service: `{}.resources`",
+                schema::CONTAINER_KEYS.replace(' ', "`, `")
+            ),
+            keys(&schema::COMPANION),
+        ),
         Shape::Devices => (
             "list of `PATH[:PATH][:rwm]` or mappings".into(),
             keys(&schema::DEVICE),

@@ -5,19 +5,26 @@
 //! reading is the same, but for the keys that `docker stack deploy` drops.
 
 mod build;
+mod companion;
 mod deploy;
 mod entries;
 mod objects;
 mod route_rules;
 mod service;
 
+#[cfg(test)]
+pub(crate) use companion::CONTAINER_KEYS;
+pub(crate) use companion::{COMPANION, is_task_key};
 pub(crate) use deploy::{ON_DISCONNECT, SCHEDULE};
 pub(crate) use entries::{
     ATTACHMENT, DEPENDENCY, DEVICE, FILE_REF, LOGIN, MOUNT, PORT, PROPAGATION, ROUTE, ROUTE_TLS, ULIMIT,
 };
 pub(crate) use objects::{EXTERNAL, FILE};
 pub(crate) use route_rules::{CORS, RATE_LIMIT};
-pub(crate) use service::HTTP;
+pub(crate) use service::{HTTP, SERVICE};
+
+/// Among the words of [`Shape::Only`], this one stands for every text that begins with `service:`.
+pub(crate) const ANY_SERVICE: &str = "service:NAME";
 
 /// The type of a value.
 #[derive(Debug)]
@@ -60,6 +67,8 @@ pub(crate) enum Shape {
     Or(&'static [&'static str], &'static Shape),
     /// A value of which only these words are supported, and the way out for all others. An empty text means no value.
     Only(&'static [&'static str], &'static str),
+    /// Further containers of a task.
+    Companions,
     /// Devices in short or long form.
     Devices,
     /// A list of texts.

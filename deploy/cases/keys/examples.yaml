@@ -190,7 +190,7 @@ services: {a: {image: x, security_opt: [unknown, "seccomp=missing.json", "seccom
 --- # refused: namespaces of other containers
 services:
   a: {image: x}
-  b: {image: x, network_mode: "service:a", pid: "service:a", ipc: "service:a"}
+  b: {image: x, network_mode: "container:a", pid: "service:a", ipc: "service:a"}
   c: {image: x, runtime: nvidia, userns_mode: keep-id, use_api_socket: true}
 --- # right: resources
 services:
@@ -731,3 +731,55 @@ services:
       - {name: [x], mode: x, task_names: x, ports: x}
       - {ports: [{name: [x], port: 0, target: x, protocol: sctp}]}
     deploy: {ordered: x, patient: x, max_surge: [1], max_unavailable: [1]}
+--- # right: rswarm's own keys for several containers
+services:
+  a:
+    image: x
+    main_container: app
+    share_processes: true
+    expand_variables: true
+    fs_group: 2000
+    non_root: true
+    create_subpaths: true
+    companions: [{name: b, role: init, image: x}]
+    secrets: [{source: s, variable: S}, t]
+    configs: [c]
+    volumes: [{type: scratch, source: w, target: /w, scratch: {memory: true, size: 1m, subpath: a}}]
+    healthcheck: {grpc: &grpc {port: 80, service: a}, delay: 1s, successes: 1, assume_healthy: true}
+    readiness: {grpc: *grpc, delay: 1s, successes: 2}
+    startup: {grpc: *grpc, delay: 1s, successes: 1, interval: 1s, timeout: 1s, retries: 9, start_interval: 1s}
+  b:
+    image: x
+    healthcheck: &http {http: {port: 80, path: /, status: 200, scheme: https, headers: [{name: Host, value: a}]}}
+    readiness: *http
+    startup: *http
+  c: {image: x, startup: {tcp: 80}}
+  d: {image: x, startup: {test: "true"}}
+secrets: {s: {content: a}, t: {content_base64: AAEC}}
+configs: {c: {content_base64: ""}}
+--- # wrong: keys for several containers
+services:
+  a:
+    image: x
+    main_container: [a]
+    share_processes: maybe
+    expand_variables: maybe
+    fs_group: staff
+    non_root: maybe
+    create_subpaths: maybe
+    companions: [{name: [b], role: late}, {imag: x, ports: [80], deploy: {replicas: 2}}, b]
+    secrets: [{source: s, variable: [S]}]
+    volumes:
+      - {type: scratch, source: w, target: /w, scratch: {memory: maybe, size: big, subpath: [a]}}
+      - {type: scratch, target: /x, scratch: a}
+    healthcheck: {grpc: &grpc {port: 0, service: [a]}, delay: soon, successes: -1, assume_healthy: maybe}
+    readiness: {grpc: *grpc, delay: soon, successes: -1}
+    startup: {grpc: *grpc, delay: soon, successes: -1, interval: a, timeout: a, retries: a, start_interval: a}
+  b:
+    healthcheck: &http {grpc: [a], http: {port: 80, headers: [a, {name: [a], value: [a]}]}}
+    readiness: *http
+    startup: *http
+  c: {startup: {tcp: 0, test: {a: b}, http: {port: 0, path: [a], status: fine, scheme: ftp}}}
+  d: {startup: a}
+secrets: {s: {content: [a]}, t: {content_base64: [a]}}
+configs: {c: {content_base64: [a]}}

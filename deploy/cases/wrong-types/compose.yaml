@@ -7,7 +7,7 @@ services:
     ports: ["x", "80/xyz", 70000, {published: 80}, {target: 80, published: 8001-8000}, "8000-8002:80-81", "target=80"]
     volumes: ["a:b:c:d", ":/x:ro", "data:/data:what", {type: bind, target: /x}, {type: npipe, source: a, target: b}, {type: volume, tmpfs: {size: 1}}, {target: /x}]
     healthcheck: {test: [curl], interval: 10, retries: many, timeout: -1s}
-    readiness: {tcp: 70000, http: {path: x, status: 2xx, scheme: https}, start_period: 1s}
+    readiness: {tcp: 70000, http: {path: x, status: 2xx, scheme: ftp}, start_period: 1s}
     deploy:
       replicas: -1
       mode: other

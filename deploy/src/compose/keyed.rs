@@ -24,6 +24,13 @@ impl<T> Keyed<T> {
         }
     }
 
+    /// Lets further keys find each item.
+    pub(super) fn add_keys(&mut self, keys: fn(&T) -> Vec<String>) {
+        for (place, item) in self.items.iter().enumerate() {
+            self.places.extend(keys(item).into_iter().map(|key| (key, place)));
+        }
+    }
+
     /// The index of the item with this key.
     pub(crate) fn place(&self, key: &str) -> Option<usize> {
         self.places.get(key).copied()

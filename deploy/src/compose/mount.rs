@@ -33,6 +33,11 @@ pub(crate) enum ComposeMountKind {
         /// Permission bits.
         mode: Option<u32>,
     },
+    Scratch {
+        memory: bool,
+        size: Bytes,
+        subpath: String,
+    },
 }
 
 /// The key `volume` of a mount.
@@ -70,6 +75,11 @@ impl ComposeMountKind {
             "tmpfs" => Self::Tmpfs {
                 size: parsed(options, "size"),
                 mode: octal(options, "mode"),
+            },
+            "scratch" => Self::Scratch {
+                memory: flag(options, "memory"),
+                size: parsed(options, "size").unwrap_or_default(),
+                subpath: text(options, "subpath"),
             },
             _ => Self::Volume(ComposeVolumeOptions {
                 nocopy: flag(options, "nocopy"),

@@ -171,6 +171,8 @@ pub(crate) enum DataSource {
     Environment(String),
     /// The data itself.
     Content(Vec<u8>),
+    /// The data in Base64.
+    Base64(String),
 }
 
 impl ComposeData {
@@ -183,6 +185,7 @@ impl ComposeData {
             source("file", DataSource::File),
             source("environment", DataSource::Environment),
             source("content", |text| DataSource::Content(text.into_bytes())),
+            source("content_base64", DataSource::Base64),
         ];
         Self {
             object: ComposeObject::read(entry),

@@ -28,6 +28,10 @@ pub(super) fn read(node: &YamlNode) -> ContainerOptions {
         oom_kill_disable: flag(node, "oom_kill_disable"),
         disk_weight: disks.and_then(|disks| parsed(disks, "weight")).unwrap_or(0),
         disks: disks.map(disk_limits).unwrap_or_default(),
+        expand_variables: flag(node, "expand_variables"),
+        fs_group: parsed(node, "fs_group"),
+        non_root: flag(node, "non_root"),
+        create_subpaths: flag(node, "create_subpaths"),
         ..ContainerOptions::default()
     }
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use model::Bytes;
 use model::spec::{
-    ContainerOptions, DependencyCondition, Labels, LogDriver, PortSpec, Protocol, PublishMode, RestartPolicy,
-    Route, RouteAuth, Ulimit,
+    CompanionRole, ContainerOptions, DependencyCondition, Labels, LogDriver, PortSpec, Protocol, PublishMode,
+    RestartPolicy, Route, RouteAuth, Ulimit,
 };
 
 use super::build::ComposeImage;
@@ -23,11 +23,37 @@ use super::route_rules::{PageFiles, read_page_files};
 use crate::grammar::parse_restart;
 use crate::node::{Position, Positioned, YamlEntry, YamlNode};
 
-/// A service.
+/// Marks a companion that the file describes as a service. The long form of a file has no such key.
+pub(crate) const WAS_SERVICE: &str = "x-was-service";
+
+/// The [`ComposeService::key`] of a companion.
+pub(crate) fn companion_key(service: &str, companion: &YamlNode) -> String {
+    let name = text(companion, "name");
+    if flag(companion, WAS_SERVICE) {
+        return name;
+    }
+    format!("{service}.companions.{name}")
+}
+
+/// An entry of `companions`.
+#[derive(Debug)]
+pub(crate) struct ComposeCompanion {
+    pub name: String,
+    pub role: CompanionRole,
+    /// It has only the keys of a container.
+    pub settings: ComposeService,
+}
+
+/// A service, or the container of a companion.
 #[derive(Debug)]
 pub(crate) struct ComposeService {
-    /// Key of the service.
+    /// The keys that lead to it from `services`. Messages, built images and anonymous volumes are named after it.
     pub key: String,
+    /// Key of the service whose tasks have the container.
+    pub task: String,
+    pub companions: Vec<ComposeCompanion>,
+    pub main_container: String,
+    pub share_processes: bool,
     pub at: Position,
     pub image: String,
     pub source: ComposeImage,
@@ -46,6 +72,7 @@ pub(crate) struct ComposeService {
     pub dns_opt: Vec<String>,
     pub healthcheck: Option<ComposeCheck>,
     pub readiness: Option<ComposeCheck>,
+    pub startup: Option<ComposeCheck>,
     pub labels: Labels,
     pub label_file: Vec<Positioned<String>>,
     pub logging: Option<Positioned<LogDriver>>,
@@ -103,8 +130,37 @@ pub(crate) struct ComposeService {
 }
 
 impl ComposeService {
+    /// The service itself, and then its companions.
+    pub(crate) fn containers(&self) -> impl Iterator<Item = &Self> {
+        [self]
+            .into_iter()
+            .chain(self.companions.iter().map(|other| &other.settings))
+    }
+
+    /// The companions that the file describes as services.
+    pub(crate) fn former_services(&self) -> impl Iterator<Item = &Self> {
+        let former = self
+            .companions
+            .iter()
+            .filter(|other| other.name == other.settings.key);
+        former.map(|other| &other.settings)
+    }
+
     pub(super) fn read(entry: &YamlEntry) -> Self {
-        let node = &entry.node;
+        Self::read_node(&entry.node, entry.key.clone(), entry.at, &entry.key)
+    }
+
+    fn read_node(node: &YamlNode, key: String, at: Position, task: &str) -> Self {
+        let companion = |node: &YamlNode| ComposeCompanion {
+            name: text(node, "name"),
+            role: word(
+                node,
+                "role",
+                &CompanionRole::ALL.map(|role| (role.as_str(), role)),
+            )
+            .unwrap_or_default(),
+            settings: Self::read_node(node, companion_key(task, node), node.at, task),
+        };
         // The long form of a host is `NAME:ADDRESS`.
         let host = |text: &String| {
             text.split_once(':')
@@ -122,8 +178,12 @@ impl ComposeService {
                 .collect()
         };
         Self {
-            key: entry.key.clone(),
-            at: entry.at,
+            key,
+            at,
+            task: task.to_owned(),
+            companions: items(node, "companions", companion),
+            main_container: text(node, "main_container"),
+            share_processes: flag(node, "share_processes"),
             image: text(node, "image"),
             source: ComposeImage::read(node),
             platform: filled("platform"),
@@ -139,6 +199,7 @@ impl ComposeService {
             dns_opt: filled_texts("dns_opt"),
             healthcheck: node.get("healthcheck").map(ComposeCheck::read),
             readiness: node.get("readiness").map(ComposeCheck::read),
+            startup: node.get("startup").map(ComposeCheck::read),
             labels: pairs(node, "labels"),
             label_file: positioned_texts(node, "label_file"),
             logging: node.get("logging").map(logging),
@@ -328,6 +389,8 @@ pub(crate) struct ComposeFileRef {
     /// Key of the secret or config.
     pub source: String,
     pub target: String,
+    /// The variable that gets the value instead of a file; empty: none.
+    pub variable: String,
     pub uid: Option<u32>,
     pub gid: Option<u32>,
     /// Permission bits.
@@ -340,6 +403,7 @@ impl ComposeFileRef {
             at: node.at,
             source: text(node, "source"),
             target: text(node, "target"),
+            variable: text(node, "variable"),
             uid: parsed(node, "uid"),
             gid: parsed(node, "gid"),
             mode: octal(node, "mode"),

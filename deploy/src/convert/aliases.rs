@@ -24,6 +24,13 @@ pub(super) fn add(specs: &mut [ServiceSpec], stack: &mut StackContext<'_>) {
         let hostname = Some(&service.hostname).filter(|name| !name.is_empty() && !name.contains("{{"));
         for joined in &mut spec.task.networks {
             (name.map(|name| &name.value).into_iter().chain(hostname)).for_each(|name| alias(joined, name));
+            for sidecar in service.former_services() {
+                alias(joined, &sidecar.key);
+                sidecar
+                    .container_name
+                    .iter()
+                    .for_each(|name| alias(joined, &name.value));
+            }
         }
     }
     if services.iter().all(|service| service.links.is_empty()) {

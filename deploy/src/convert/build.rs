@@ -33,6 +33,8 @@ pub struct ServiceImage {
     pub pull: Option<PullPolicy>,
     /// How and when the deploy builds the image.
     pub build: Option<ServiceBuild>,
+    /// The same for each companion, in the order of the spec.
+    pub companions: Vec<ServiceImage>,
 }
 
 /// When a deploy asks the registry of an image.
@@ -165,9 +167,14 @@ pub(super) fn service_image(service: &ComposeService, stack: &mut StackContext<'
         stack.report.problems.extend_from_slice(&build.problems);
     }
     ServiceImage {
-        service: stack.scoped(&service.key),
+        service: stack.scoped(&service.task),
         pull,
         build,
+        companions: service
+            .companions
+            .iter()
+            .map(|other| service_image(&other.settings, stack))
+            .collect(),
     }
 }
 
@@ -314,7 +321,7 @@ impl BuildReader<'_, '_> {
             let context = if let Some(image) = source.strip_prefix("docker-image://") {
                 Some(BuildContext::Image(image.to_owned()))
             } else if let Some(other) = source.strip_prefix("service:") {
-                let service = self.stack.file.services.by_key(other);
+                let service = self.stack.file.container_of(other);
                 if service.is_none() {
                     let message = format!("undefined service \"{other}\": add it, or enable its profile");
                     self.problem(entry.at, &key, message);

@@ -1,4 +1,4 @@
-//! Converts health and readiness checks.
+//! Converts health, readiness and startup checks.
 
 use model::spec::Healthcheck;
 
@@ -18,7 +18,7 @@ pub(super) fn check(
         });
     }
     if let Some(second) = check.probes.get(1) {
-        let message = "has several probes: use only one of test, http and tcp";
+        let message = "has several probes: use only one of test, http, tcp and grpc";
         stack.report.problem(second.at, path, message);
     }
     let (test, net) = match check.probes.first().map(|probe| &probe.value) {
@@ -34,5 +34,8 @@ pub(super) fn check(
         retries: check.retries.unwrap_or(0),
         start_period: check.start_period.unwrap_or_default(),
         start_interval: check.start_interval.unwrap_or_default(),
+        delay: check.delay.unwrap_or_default(),
+        assume_healthy: check.assume_healthy,
+        successes: check.successes.unwrap_or(0),
     })
 }

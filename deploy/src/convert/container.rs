@@ -57,6 +57,7 @@ pub(super) fn container<'a>(
             stack,
         ),
         readiness: check(service.readiness.as_ref(), &format!("{path}.readiness"), stack),
+        startup: check(service.startup.as_ref(), &format!("{path}.startup"), stack),
         pre_start: hooks(&service.pre_start, &format!("{path}.pre_start"), stack),
         post_start: hooks(&service.post_start, &format!("{path}.post_start"), stack),
         pre_stop: hooks(&service.pre_stop, &format!("{path}.pre_stop"), stack),

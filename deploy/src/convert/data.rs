@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use base64::Engine;
 use model::spec::{
     CONFIG_MAX, ConfigRef, FileSpec, FileTarget, Reading, SECRET_MAX, SecretDriver, SecretRef, StackSpec,
 };
@@ -21,14 +22,16 @@ pub(super) fn objects<const IS_SECRET: bool>(
     } else {
         ("config", &file.configs, CONFIG_MAX)
     };
-    let refs = (file.services.iter()).flat_map(|s| if IS_SECRET { &s.secrets } else { &s.configs });
+    let refs = file
+        .containers()
+        .flat_map(|s| if IS_SECRET { &s.secrets } else { &s.configs });
     let mut used: BTreeSet<&str> = refs.map(|file| file.source.as_str()).collect();
     if IS_SECRET {
         let routes = file.services.iter().flat_map(|service| &service.routes);
         used.extend(routes.flat_map(|route| route.value.secrets()));
         let logins = file.services.iter().flat_map(|service| &service.logins);
         used.extend(logins.filter_map(|login| login.value.1.secret()));
-        let mounts = file.services.iter().flat_map(|service| &service.volumes);
+        let mounts = file.containers().flat_map(|service| &service.volumes);
         used.extend(mounts.filter_map(|mount| file.volumes.by_key(&mount.source)?.backup_secret()));
     }
     let (mut new, mut external) = (Vec::new(), Vec::new());
@@ -70,14 +73,34 @@ pub(super) fn objects<const IS_SECRET: bool>(
     (new, external)
 }
 
-/// Turns empty secrets into configs. Compose gives a container an empty file, and a cluster stores no empty secret.
+/// Turns empty secrets into configs. Compose gives a container an empty file, and a cluster below level 6 stores no empty secret.
+/// Secrets with their content in the file, and those for variables, stay secrets.
 pub(super) fn replace_empty_secrets(spec: &mut StackSpec, stack: &StackContext<'_>) {
     let config_name = |secret: &str| stack.derived_name(&format!("empty secret {secret}"));
+    let refs = spec
+        .services
+        .iter()
+        .flat_map(|service| service.task.containers())
+        .flat_map(|own| &own.secrets);
+    let mut kept = BTreeSet::new();
+    kept.extend(
+        refs.filter(|secret| !secret.variable.is_empty())
+            .map(|secret| secret.name.clone()),
+    );
+    let is_inline =
+        |data: &&ComposeData| matches!(data.sources[..], [DataSource::Content(_) | DataSource::Base64(_)]);
+    kept.extend(
+        stack
+            .file
+            .secrets
+            .iter()
+            .filter(is_inline)
+            .map(|data| stack.name(&data.object)),
+    );
     let mut empty = BTreeSet::new();
-    for secret in spec
-        .secrets
-        .extract_if(.., |s| s.data.is_empty() && s.driver.is_none())
-    {
+    for secret in spec.secrets.extract_if(.., |s| {
+        s.data.is_empty() && s.driver.is_none() && !kept.contains(&s.name)
+    }) {
         spec.configs.push(FileSpec {
             name: config_name(&secret.name),
             labels: secret.labels,
@@ -88,7 +111,7 @@ pub(super) fn replace_empty_secrets(spec: &mut StackSpec, stack: &StackContext<'
     for container in spec
         .services
         .iter_mut()
-        .map(|service| &mut service.task.container)
+        .flat_map(|service| service.task.containers_mut())
     {
         for SecretRef { name, mut target, .. } in
             container.secrets.extract_if(.., |s| empty.contains(&s.name))
@@ -113,7 +136,7 @@ pub(super) fn read(
     stack: &StackContext<'_>,
 ) -> Result<Vec<u8>, String> {
     let [source] = sources else {
-        return Err("needs exactly one of file, environment, content (configs only) or external".to_owned());
+        return Err("needs exactly one of file, environment, content, content_base64 or external".to_owned());
     };
     let data = match source {
         DataSource::File(path) => {
@@ -129,6 +152,12 @@ pub(super) fn read(
             .ok_or_else(|| format!("the variable {name} is not set"))?
             .into_bytes(),
         DataSource::Content(data) => data.clone(),
+        DataSource::Base64(text) => {
+            let digits: String = text.split_whitespace().collect();
+            // The decoder's error would show a part of the value.
+            let data = base64::engine::general_purpose::STANDARD.decode(digits);
+            data.map_err(|_| "content_base64 is not Base64: encode the value, or write it as content")?
+        }
     };
     if data.len() > max {
         let size = data.len();
@@ -143,10 +172,11 @@ pub(super) fn secret_refs(service: &ComposeService, stack: &mut StackContext<'_>
     let secrets = &stack.file.secrets;
     file_refs("secret", &service.secrets, secrets, &service.key, stack)
         .into_iter()
-        .map(|(name, target)| SecretRef {
+        .map(|(name, target, variable)| SecretRef {
             id: SecretId::NIL,
             name,
             target,
+            variable,
         })
         .collect()
 }
@@ -155,7 +185,7 @@ pub(super) fn config_refs(service: &ComposeService, stack: &mut StackContext<'_>
     let configs = &stack.file.configs;
     file_refs("config", &service.configs, configs, &service.key, stack)
         .into_iter()
-        .map(|(name, target)| ConfigRef {
+        .map(|(name, target, _)| ConfigRef {
             id: ConfigId::NIL,
             name,
             target,
@@ -163,14 +193,14 @@ pub(super) fn config_refs(service: &ComposeService, stack: &mut StackContext<'_>
         .collect()
 }
 
-/// The secrets or configs of a service: name in the cluster, and file in the container.
+/// The secrets or configs of a service: name in the cluster, file in the container, and variable.
 fn file_refs(
     kind: &str,
     refs: &[ComposeFileRef],
     declared: &Keyed<ComposeData>,
     service: &str,
     stack: &mut StackContext<'_>,
-) -> Vec<(String, FileTarget)> {
+) -> Vec<(String, FileTarget, String)> {
     let mut all = Vec::new();
     for (i, file) in refs.iter().enumerate() {
         let source = &file.source;
@@ -181,6 +211,26 @@ fn file_refs(
             continue;
         };
         let is_plain = (file.uid, file.gid, file.mode) == (None, None, None);
+        if !file.variable.is_empty() {
+            if !is_plain || !file.target.is_empty() {
+                let message =
+                    "a variable is no file: remove target, uid, gid and mode, or list the secret twice";
+                stack
+                    .report
+                    .problem(file.at, &format!("services.{service}.{kind}s[{i}]"), message);
+            }
+            all.push((
+                stack.name(&data.object),
+                FileTarget {
+                    name: String::new(),
+                    uid: 0,
+                    gid: 0,
+                    mode: 0o444,
+                },
+                file.variable.clone(),
+            ));
+            continue;
+        }
         let original = is_plain.then(|| original(data, stack)).flatten();
         let (uid, gid, mode) = original.map_or((0, 0, 0o444), |file| (file.uid, file.gid, file.mode));
         let target = FileTarget {
@@ -193,7 +243,7 @@ fn file_refs(
             gid: file.gid.unwrap_or(gid),
             mode: file.mode.unwrap_or(mode),
         };
-        all.push((stack.name(&data.object), target));
+        all.push((stack.name(&data.object), target, String::new()));
     }
     all
 }

@@ -8,7 +8,7 @@ use model::spec::{DEPENDENCIES_MAX, Dependency, DependencyCondition, Reading, Se
 use ordered::ToMap;
 
 use super::context::StackContext;
-use crate::compose::{ComposeDependency, ComposeService};
+use crate::compose::{ComposeDependency, ComposeService, Keyed};
 use crate::node::Position;
 use crate::problem::Report;
 
@@ -47,20 +47,28 @@ struct Implied<'a> {
 }
 
 /// Compose starts a service after those that its `links` and `volumes_from` name, and restarts it after the linked ones.
-fn implied(service: &ComposeService, reading: Reading) -> Vec<Implied<'_>> {
+fn implied<'a>(
+    service: &'a ComposeService,
+    services: &'a Keyed<ComposeService>,
+    reading: Reading,
+) -> Vec<Implied<'a>> {
     if reading == Reading::Swarm {
         return Vec::new();
     }
     let links = service.links.iter().map(|entry| (entry, true));
     let volumes = service
-        .volumes_from
-        .iter()
+        .containers()
+        .flat_map(|own| &own.volumes_from)
         .filter(|entry| !entry.value.starts_with("container:"));
     let all = links.chain(volumes.map(|entry| (entry, false)));
-    let all = all.map(|(entry, restart)| Implied {
-        service: entry.value.split(':').next().unwrap_or_default(),
-        at: entry.at,
-        restart,
+    let all = all.filter_map(|(entry, restart)| {
+        let other = services.by_key(entry.value.split(':').next()?)?;
+        let is_same_task = other.key == service.key && !service.companions.is_empty();
+        (!is_same_task).then_some(Implied {
+            service: &other.key,
+            at: entry.at,
+            restart,
+        })
     });
     let mut known: BTreeSet<&str> = service.depends_on.iter().map(|d| d.service.as_str()).collect();
     all.filter(|entry| known.insert(entry.service)).collect()
@@ -104,7 +112,7 @@ pub(super) fn dependencies(service: &ComposeService, stack: &mut StackContext<'_
             .by_key(entry.service)
             .is_some_and(|other| !is_off(other))
     };
-    for entry in implied(service, reading).into_iter().filter(runs) {
+    for entry in implied(service, &file.services, reading).into_iter().filter(runs) {
         let dependency = Dependency {
             service: stack.scoped(entry.service),
             restart: entry.restart,
@@ -121,14 +129,16 @@ pub(super) fn dependencies(service: &ComposeService, stack: &mut StackContext<'_
 
 /// Reports dependencies that can never be satisfied: circles, and waiting for the end of a service that never ends. The
 /// specs have the order of the services.
-pub(super) fn check(services: &[ComposeService], specs: &[ServiceSpec], report: &mut Report) {
+pub(super) fn check(services: &Keyed<ComposeService>, specs: &[ServiceSpec], report: &mut Report) {
     let spec_of: BTreeMap<&str, &ServiceSpec> = services.iter().map(|s| s.key.as_str()).zip(specs).to_map();
     let path = |service: &ComposeService| format!("services.{}.depends_on", service.key);
     let reading = report.reading;
     let mut needs = Needs::new();
     for service in services {
         let written = service.depends_on.iter().map(|d| d.service.as_str());
-        let implied = implied(service, reading).into_iter().map(|entry| entry.service);
+        let implied = implied(service, services, reading)
+            .into_iter()
+            .map(|entry| entry.service);
         needs.insert(&service.key, written.chain(implied).collect());
     }
     remove_startable(&mut needs);
@@ -158,12 +168,11 @@ pub(super) fn check(services: &[ComposeService], specs: &[ServiceSpec], report: 
 
 /// Why a service with this spec can never satisfy a dependency. Only the nodes know whether its image has a health check.
 fn never(entry: &ComposeDependency, spec: &ServiceSpec, reading: Reading) -> Option<&'static str> {
-    let container = &spec.task.container;
-    let is_unchecked = container
-        .healthcheck
-        .as_ref()
-        .is_some_and(|check| check.is_none())
-        && container.readiness.is_none();
+    let is_unchecked = spec.task.containers().all(|own| {
+        own.healthcheck.as_ref().is_some_and(|check| check.is_none())
+            && own.readiness.is_none()
+            && own.startup.is_none()
+    });
     let needs_check =
         reading == Reading::Compose && entry.required && entry.condition == DependencyCondition::Healthy;
     let unchecked = "has its health check turned off, so it never becomes healthy: give it a healthcheck, or use service_started";

@@ -20,7 +20,7 @@ pub(super) fn protect(container: &mut ContainerSpec) {
             MountKind::Volume { options, labels, .. } => {
                 options.values_mut().chain(labels.values_mut()).for_each(quote)
             }
-            MountKind::Tmpfs(_) => {}
+            MountKind::Tmpfs(_) | MountKind::Scratch { .. } => {}
         }
     }
 }

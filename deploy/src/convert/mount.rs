@@ -33,6 +33,16 @@ pub(super) fn mounts<'a>(service: &'a ComposeService, stack: &mut StackContext<'
                 mode: *mode,
                 ..TmpfsMount::default()
             }),
+            ComposeMountKind::Scratch {
+                memory,
+                size,
+                subpath,
+            } => MountKind::Scratch {
+                name: mount.source.clone(),
+                in_memory: *memory,
+                size: *size,
+                subpath: subpath.clone(),
+            },
         };
         all.push(Mount {
             kind,
@@ -106,8 +116,9 @@ fn volume(
 /// The name of a volume without one. With it, a slot keeps its data from one task to the next, as a container does in Compose.
 fn anonymous_name(service: &ComposeService, entry: Mounted<'_>, stack: &StackContext<'_>) -> String {
     let owner = entry.owner;
-    let slot = match owner.deploy.mode {
-        _ if owner.key == service.key => OWN_SLOT,
+    let of_owner = stack.file.services.by_key(&owner.task).unwrap_or(owner);
+    let slot = match of_owner.deploy.mode {
+        _ if owner.task == service.task => OWN_SLOT,
         // `volumes_from` means the first task of the other service, or its task on the same node.
         ComposeMode::Replicated | ComposeMode::ReplicatedJob => "1",
         ComposeMode::Global | ComposeMode::GlobalJob => "{{.Node.ID}}",

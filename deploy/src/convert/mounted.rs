@@ -44,7 +44,11 @@ pub(super) fn of_service<'a>(service: &'a ComposeService, stack: &mut StackConte
         &mut all,
         stack,
     );
-    all.retain(|m| m.owner.key == service.key || !matches!(m.mount.kind, ComposeMountKind::Tmpfs { .. }));
+    all.retain(|m| match m.mount.kind {
+        ComposeMountKind::Tmpfs { .. } => m.owner.key == service.key,
+        ComposeMountKind::Scratch { .. } => m.owner.task == service.task,
+        ComposeMountKind::Volume(_) | ComposeMountKind::Bind { .. } => true,
+    });
     if stack.report.reading == Reading::Compose || !service.volumes_from.is_empty() {
         // The last mount at a target counts.
         let target = |m: &Mounted<'a>| m.mount.target.trim_end_matches('/');
@@ -64,7 +68,7 @@ fn collect<'a>(
 ) {
     for (i, entry) in service.volumes_from.iter().enumerate() {
         let (key, mode) = source_and_mode(&entry.value);
-        let why = match stack.file.services.by_key(key) {
+        let why = match stack.file.container_of(key) {
             None if key == "container" => {
                 "cannot take the mounts of a container outside the project: declare its volumes with external: true".to_owned()
             }

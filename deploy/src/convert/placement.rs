@@ -23,13 +23,11 @@ pub(super) fn placement(service: &ComposeService, stack: &mut StackContext<'_>) 
 
 /// An affinity rule. The name of a service of this file gets the prefix of the stack.
 fn affinity(rule: &str, stack: &StackContext<'_>) -> String {
-    let is_own = |name: &str| stack.file.services.by_key(name).is_some();
-    match rule.rsplit_once('=') {
-        Some((operator, name)) if is_own(name.trim()) => {
-            format!("{operator}={}", stack.scoped(name.trim()))
-        }
-        Some(_) | None => rule.to_owned(),
-    }
+    let own = rule.rsplit_once('=').and_then(|(operator, name)| {
+        let service = stack.file.services.by_key(name.trim())?;
+        Some(format!("{operator}={}", stack.scoped(&service.key)))
+    });
+    own.unwrap_or_else(|| rule.to_owned())
 }
 
 /// Reads `OS[/ARCHITECTURE[/VARIANT]]`, or an architecture alone. Nodes do not report variants.

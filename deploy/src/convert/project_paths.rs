@@ -19,10 +19,7 @@ use crate::compose::{ComposeMountKind, ComposeService};
 /// Replaces the mounts that travel, and binds the other users of the project's paths to its node. Returns
 /// [`super::Converted::path_nodes`].
 pub(super) fn settle(spec: &mut StackSpec, stack: &mut StackContext<'_>) -> BTreeMap<String, Option<NodeId>> {
-    let mounts = spec
-        .services
-        .iter()
-        .flat_map(|service| &service.task.container.mounts);
+    let mounts = spec.services.iter().flat_map(|service| service.task.mounts());
     let mut paths = ProjectPaths {
         written: mounts
             .filter(|mount| !mount.read_only)
@@ -55,9 +52,52 @@ impl ProjectPaths {
         stack: &mut StackContext<'a>,
     ) {
         let is_placed = spec.mode.is_global() || !spec.task.placement.constraints.is_empty();
-        let container = &mut spec.task.container;
         // A device such as /dev/ttyUSB0 is one of the user's machine, too.
-        let has_devices = !container.options.devices.is_empty();
+        let has_devices = spec.task.containers().any(|own| !own.options.devices.is_empty());
+        let mut stays = false;
+        for (own, container) in service.containers().zip(spec.task.containers_mut()) {
+            stays |= self.of_container(own, container, is_placed, stack);
+        }
+        if is_placed {
+            return;
+        }
+        let here = match stack.environment.node {
+            ProjectNode::Local(node) => Some(node),
+            ProjectNode::Unknown | ProjectNode::Remote | ProjectNode::Repository => None,
+        };
+        let paths = Vec::from_iter(spec.task.containers().flat_map(ContainerSpec::host_paths));
+        let placement = &mut spec.task.placement;
+        if let Some(node) = here.filter(|_| stays || has_devices) {
+            placement.constraints.push(format!("node.id=={node}"));
+        }
+        let is_for_one_node =
+            has_devices || (placement.spread.is_empty() && placement.max_replicas_per_node == 0);
+        if is_for_one_node && !stays && !paths.is_empty() {
+            let is_made = |m: &Mount| {
+                matches!(
+                    m.kind,
+                    MountKind::Bind {
+                        create_source: true,
+                        ..
+                    }
+                )
+            };
+            let is_here = has_devices
+                || spec.task.mounts().any(is_made)
+                || !paths.iter().all(|path| is_missing(path, stack));
+            self.path_nodes
+                .insert(spec.name.clone(), here.filter(|_| is_here));
+        }
+    }
+
+    /// Replaces the mounts that travel. Returns whether one stays on the project's node.
+    fn of_container<'a>(
+        &mut self,
+        service: &'a ComposeService,
+        container: &mut ContainerSpec,
+        is_placed: bool,
+        stack: &mut StackContext<'a>,
+    ) -> bool {
         let mut stays = false;
         let targets = targets(container);
         // The mounts of the key `tmpfs` come last, and have no entry in `volumes`.
@@ -69,7 +109,7 @@ impl ProjectPaths {
             };
             let is_of_project = match mount.kind {
                 MountKind::Bind { .. } => !entry.mount.source.starts_with('/'),
-                MountKind::Volume { .. } | MountKind::Tmpfs(_) => {
+                MountKind::Volume { .. } | MountKind::Tmpfs(_) | MountKind::Scratch { .. } => {
                     (stack.file.volumes.by_key(&entry.mount.source))
                         .is_some_and(|v| project_device(v).is_some())
                 }
@@ -103,35 +143,7 @@ impl ProjectPaths {
                 }
             }
         }
-        if is_placed {
-            return;
-        }
-        let here = match stack.environment.node {
-            ProjectNode::Local(node) => Some(node),
-            ProjectNode::Unknown | ProjectNode::Remote | ProjectNode::Repository => None,
-        };
-        let (placement, paths) = (&mut spec.task.placement, container.host_paths());
-        if let Some(node) = here.filter(|_| stays || has_devices) {
-            placement.constraints.push(format!("node.id=={node}"));
-        }
-        let is_for_one_node =
-            has_devices || (placement.spread.is_empty() && placement.max_replicas_per_node == 0);
-        if is_for_one_node && !stays && !paths.is_empty() {
-            let is_made = |m: &Mount| {
-                matches!(
-                    m.kind,
-                    MountKind::Bind {
-                        create_source: true,
-                        ..
-                    }
-                )
-            };
-            let is_here = has_devices
-                || container.mounts.iter().any(is_made)
-                || !paths.iter().all(|path| is_missing(path, stack));
-            self.path_nodes
-                .insert(spec.name.clone(), here.filter(|_| is_here));
-        }
+        stays
     }
 
     /// The files that take the place of a mount. The error says why the mount must stay.
@@ -157,7 +169,9 @@ impl ProjectPaths {
             MountKind::Bind { propagation, .. } if !propagation.is_empty() => {
                 Err("it has a propagation".into())
             }
-            MountKind::Volume { .. } | MountKind::Tmpfs(_) => Err("it is a volume".into()),
+            MountKind::Volume { .. } | MountKind::Tmpfs(_) | MountKind::Scratch { .. } => {
+                Err("it is a volume".into())
+            }
             MountKind::Bind { .. } => match inside {
                 Some(other) => Err(format!("{other} is mounted inside it")),
                 None => self.luggage.pack(source, stack),
@@ -208,7 +222,10 @@ fn check_on_project_node(mount: &Mount, why: &str, entry: Mounted<'_>, stack: &m
         } if is_missing(source, stack) => {
             format!("{source} does not exist: create it, or remove create_host_path: false")
         }
-        MountKind::Bind { .. } | MountKind::Volume { .. } | MountKind::Tmpfs(_) => return,
+        MountKind::Bind { .. }
+        | MountKind::Volume { .. }
+        | MountKind::Tmpfs(_)
+        | MountKind::Scratch { .. } => return,
     };
     stack.report.problem(entry.mount.at, &entry.path(), message);
 }
@@ -222,7 +239,9 @@ fn is_missing(path: &str, stack: &StackContext<'_>) -> bool {
 /// The paths in a container at which it has mounts, secrets and configs.
 fn targets(container: &ContainerSpec) -> Vec<String> {
     let within = |folder: &str, name: &str| Path::new(folder).join(name).to_string_lossy().into_owned();
-    let secrets = (container.secrets.iter()).map(|secret| within("/run/secrets", &secret.target.name));
+    let secrets = (container.secrets.iter())
+        .filter(|secret| secret.variable.is_empty())
+        .map(|secret| within("/run/secrets", &secret.target.name));
     let configs = (container.configs.iter()).map(|config| within("/", &config.target.name));
     let mounts = container.mounts.iter().map(|mount| mount.target.clone());
     mounts.chain(secrets).chain(configs).collect()

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::spec::{IMAGE_VOLUME_LABEL, Labels, Mount, MountKind, STACK_LABEL, ServiceSpec};
+use model::spec::{ContainerSpec, IMAGE_VOLUME_LABEL, Labels, Mount, MountKind, STACK_LABEL, ServiceSpec};
 
 use super::literal::quote;
 use super::mount::{OWN_SLOT, slot_volume};
-use crate::compose::{ComposeFile, ComposeMountKind};
+use crate::compose::{ComposeFile, ComposeMountKind, ComposeService};
 
 /// Makes the mounts that keep the volumes of a service's image, like anonymous volumes of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub struct ImageMounts {
     key: String,
     /// The paths that the file mounts, also those whose files travel as configs.
     taken: BTreeSet<String>,
+    /// The same for each companion, in the order of the spec.
+    pub companions: Vec<ImageMounts>,
 }
 
 /// A path of a container from its root. Published images also declare relative paths.
@@ -24,8 +26,15 @@ fn from_root(path: &str) -> String {
 }
 
 impl ImageMounts {
-    pub(super) fn new(namespace: &str, key: &str, service: &ServiceSpec) -> Self {
-        let container = &service.task.container;
+    pub(super) fn of_service(namespace: &str, service: &ComposeService, spec: &ServiceSpec) -> Self {
+        let pairs = service.containers().zip(spec.task.containers());
+        let mut companions =
+            Vec::from_iter(pairs.map(|(own, container)| Self::new(namespace, &own.key, container)));
+        let first = companions.remove(0);
+        Self { companions, ..first }
+    }
+
+    fn new(namespace: &str, key: &str, container: &ContainerSpec) -> Self {
         let secrets = container.secrets.iter().map(|secret| &secret.target.name);
         let files = secrets.chain(container.configs.iter().map(|config| &config.target.name));
         let mounts = container.mounts.iter().map(|mount| &mount.target);
@@ -34,6 +43,7 @@ impl ImageMounts {
             namespace: namespace.to_owned(),
             key: key.to_owned(),
             taken: taken.map(|path| from_root(path)).collect(),
+            companions: Vec::new(),
         }
     }
 
@@ -78,14 +88,14 @@ impl ProjectVolumes {
         let objects = file.volumes.iter().map(|volume| &volume.object);
         let named = (objects.filter(|object| !object.external))
             .map(|object| (object.name.clone()).unwrap_or_else(|| format!("{namespace}_{}", object.key)));
-        let anonymous = file.services.iter().flat_map(|service| {
+        let anonymous = file.containers().flat_map(|service| {
             let mounts = service.volumes.iter();
             let own = mounts.filter(|m| m.source.is_empty() && matches!(m.kind, ComposeMountKind::Volume(_)));
             own.map(|mount| slot_volume(namespace, &service.key, &mount.target, OWN_SLOT))
         });
         Self {
             names: named.chain(anonymous).collect(),
-            services: file.services.iter().map(|service| service.key.clone()).collect(),
+            services: file.containers().map(|service| service.key.clone()).collect(),
         }
     }
 
@@ -119,7 +129,7 @@ mod tests {
             read_only: false,
         });
         let paths = ["/tmp", "db/", "/db", "/{{x}}"].map(String::from);
-        let mounts = ImageMounts::new("shop", "pg", &service).of(&paths);
+        let mounts = ImageMounts::new("shop", "pg", &service.task.container).of(&paths);
         let targets = Vec::from_iter(mounts.iter().map(|mount| mount.target.as_str()));
         assert_eq!(targets, ["/db", "/{{\"{{\"}}x}}"]);
         let name = mounts[0].disk_volume().unwrap().name;

@@ -55,7 +55,7 @@ fn volume_name(spec: &ServiceSpec, mount: &Mount) -> Option<String> {
 pub(super) fn fence(services: &[ComposeService], specs: &mut [ServiceSpec], stack: &mut StackContext<'_>) {
     let (mut users, mut auto) = (Vec::<Vec<String>>::new(), Vec::new());
     for spec in specs.iter() {
-        let mounts = spec.task.container.mounts.iter();
+        let mounts = spec.task.mounts();
         users.push(mounts.clone().filter_map(|m| volume_name(spec, m)).collect());
         let failing_over = mounts.filter(|m| m.protection().is_some_and(|own| own.fails_over()));
         auto.extend(failing_over.filter_map(|m| volume_name(spec, m)));

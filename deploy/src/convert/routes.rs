@@ -113,7 +113,7 @@ fn name_login_service(url: &mut String, stack: &StackContext<'_>) -> Result<(), 
 /// The name of a service of the file, or of another stack. Only the manager knows whether the latter exists.
 fn service_name(key: &str, stack: &StackContext<'_>) -> Result<String, String> {
     match stack.file.services.by_key(key) {
-        Some(_) => Ok(stack.scoped(key)),
+        Some(service) => Ok(stack.scoped(&service.key)),
         None if key.contains('_') => Ok(key.to_owned()),
         None => Err(format!(
             "undefined service \"{key}\": name a service of this file, or one of another stack as STACK_SERVICE"

@@ -1,6 +1,9 @@
 //! Converts a service.
 
-use model::spec::{Autoscale, EndpointSpec, LogDriver, Reading, SCALE_DOWN_AFTER, ServiceSpec, TaskSpec};
+use model::spec::{
+    Autoscale, Companion, ContainerSpec, EndpointSpec, LogDriver, Reading, Resources, SCALE_DOWN_AFTER,
+    ServiceSpec, TaskSpec,
+};
 
 use super::context::StackContext;
 use super::{build, container, dependencies, job, network, placement, ports, resources, routes, update};
@@ -22,9 +25,18 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
     }
     let mode = job::mode(deploy, &path, stack.report);
     let depends_on = dependencies::dependencies(service, stack);
-    let mut container = container::container(service, image, stack);
-    let (resources, gpus) = resources::resources(service, stack.report);
-    container.options.devices.extend(gpus);
+    let (container, resources) = with_resources(service, image, stack);
+    let companions = service.companions.iter().map(|other| {
+        let image = build::image_name(&other.settings, stack);
+        let (container, resources) = with_resources(&other.settings, image, stack);
+        Companion {
+            name: other.name.clone(),
+            role: other.role,
+            container,
+            resources,
+        }
+    });
+    let companions = companions.collect();
     let network_mode = service.network_mode.map(|mode| mode.value);
     ServiceSpec {
         name,
@@ -36,6 +48,9 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
             available_at_start: stack.report.reading == Reading::Compose,
             container,
             resources,
+            container_name: service.main_container.clone(),
+            companions,
+            share_processes: service.share_processes,
             restart: job::restart_policy(service, &mode),
             placement: placement::placement(service, stack),
             networks: network::attachments(service, stack),
@@ -61,6 +76,17 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
         discovery: service.discovery.clone(),
         slots: deploy.slots.clone(),
     }
+}
+
+fn with_resources<'a>(
+    service: &'a ComposeService,
+    image: String,
+    stack: &mut StackContext<'a>,
+) -> (ContainerSpec, Resources) {
+    let mut container = container::container(service, image, stack);
+    let (resources, gpus) = resources::resources(service, stack.report);
+    container.options.devices.extend(gpus);
+    (container, resources)
 }
 
 fn log(service: &ComposeService, stack: &mut StackContext<'_>) -> LogDriver {

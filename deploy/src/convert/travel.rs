@@ -179,6 +179,7 @@ impl Parcel {
                     id: SecretId::NIL,
                     name,
                     target,
+                    variable: String::new(),
                 });
             } else {
                 container.configs.push(ConfigRef {

@@ -4,7 +4,7 @@ use model::check::{self, SpecPart, SpecProblem, StackObject};
 use model::spec::{Reading, SECRET_MAX, StackSpec};
 use ordered::OrderBy;
 
-use crate::compose::read_route;
+use crate::compose::{companion_key, read_route};
 use crate::node::{Position, YamlNode};
 use crate::problem::{PROBLEMS_MAX, Problem, Report};
 
@@ -21,13 +21,17 @@ pub(crate) fn validate(tree: &YamlNode, stack: &StackSpec, report: &mut Report) 
             break;
         }
         let mut owner = object_key(tree, stack, object);
-        if !problem.companion.is_empty() {
-            // A service with `network_mode: service:NAME` is a companion too.
-            let listed = owner
-                .child("companions")
-                .and_then(|all| all.entry(&problem.companion));
-            owner =
-                listed.unwrap_or_else(|| object_key(tree, stack, StackObject::Service(&problem.companion)));
+        let mut companions = owner.node.items_of("companions").iter();
+        if let Some(node) = companions
+            .rfind(|node| !problem.companion.is_empty() && node.text_of("name") == Some(&problem.companion))
+        {
+            let service = owner.path.strip_prefix("services.").unwrap_or_default();
+            let path = format!("services.{}", companion_key(service, node));
+            owner = FoundKey {
+                at: node.at,
+                path,
+                node,
+            };
         }
         let key = part_key(&owner, &stack.namespace, &problem);
         // The conversion has its own words for some rules, and goes on with empty values after a problem.

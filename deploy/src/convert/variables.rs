@@ -1,6 +1,6 @@
 //! Converts the environment variables of containers and hooks, and the labels of containers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::{Labels, Reading};
 use ordered::ToMap;
@@ -14,10 +14,12 @@ use crate::files::{ReadError, read_source};
 type Variables = BTreeMap<String, Option<String>>;
 
 /// The variables of a service: first those of the files, then those of `environment`. They are sorted by name, so that a
-/// changed order alone changes nothing.
+/// changed order alone changes nothing. With `expand_variables`, those of `environment` come last, in their order.
 pub(super) fn of_service(service: &ComposeService, stack: &mut StackContext<'_>) -> Vec<String> {
     let path = format!("services.{}", service.key);
-    let mut all = written(&service.environment, &path, stack);
+    let mut of_secrets = BTreeSet::new();
+    of_secrets.extend(service.secrets.iter().map(|secret| secret.variable.as_str()));
+    let mut all = written(&service.environment, &of_secrets, &path, stack);
     let mut from_files = BTreeMap::new();
     let vars = stack.environment.vars;
     let with_own = |name: &str| vars(name).or_else(|| all.get(name).cloned().flatten());
@@ -37,14 +39,27 @@ pub(super) fn of_service(service: &ComposeService, stack: &mut StackContext<'_>)
         }
     }
     for (name, value) in from_files {
-        all.entry(name).or_insert(Some(value));
+        if !of_secrets.contains(name.as_str()) {
+            all.entry(name).or_insert(Some(value));
+        }
     }
-    lines(all)
+    let in_order = service
+        .environment
+        .iter()
+        .filter(|_| service.options.expand_variables);
+    let last: Vec<String> = in_order
+        .filter_map(|variable| all.remove_entry(&variable.name))
+        .map(line)
+        .collect();
+    all.into_iter().map(line).chain(last).collect()
 }
 
 /// The variables of a hook.
 pub(super) fn of_hook(hook: &ComposeHook, path: &str, stack: &mut StackContext<'_>) -> Vec<String> {
-    lines(written(&hook.environment, path, stack))
+    written(&hook.environment, &BTreeSet::new(), path, stack)
+        .into_iter()
+        .map(line)
+        .collect()
 }
 
 /// The labels of a service's containers: first those of the files, then those of `labels`.
@@ -65,10 +80,18 @@ pub(super) fn labels(service: &ComposeService, stack: &mut StackContext<'_>) -> 
     all
 }
 
-/// The variables of `environment`. A variable without a value gets that of the user's environment.
-fn written(variables: &[ComposeVariable], path: &str, stack: &mut StackContext<'_>) -> Variables {
+/// The variables of `environment`. A variable without a value gets that of the user's environment, unless a secret fills it.
+fn written(
+    variables: &[ComposeVariable],
+    of_secrets: &BTreeSet<&str>,
+    path: &str,
+    stack: &mut StackContext<'_>,
+) -> Variables {
     let entry = |variable: &ComposeVariable| {
         let name = &variable.name;
+        if of_secrets.contains(name.as_str()) {
+            return (name.clone(), variable.value.clone());
+        }
         let value = (variable.value.clone()).or_else(|| (stack.environment.vars)(name));
         // Compose projects list their optional settings in this way.
         if value.is_none() && stack.report.reading == Reading::Swarm {
@@ -81,12 +104,10 @@ fn written(variables: &[ComposeVariable], path: &str, stack: &mut StackContext<'
     variables.iter().map(entry).to_map()
 }
 
-/// Entries `NAME=VALUE`, or the name alone for a variable that the container must not have.
-fn lines(all: Variables) -> Vec<String> {
-    all.into_iter()
-        .map(|(name, value)| match value {
-            Some(value) => [name, value].join("="),
-            None => name,
-        })
-        .collect()
+/// `NAME=VALUE`, or the name alone for a variable that a secret fills, or that the container must not have.
+fn line((name, value): (String, Option<String>)) -> String {
+    match value {
+        Some(value) => [name, value].join("="),
+        None => name,
+    }
 }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::NetworkId;
 use model::spec::{
-    ConfigSpec, Labels, MountKind, NetworkAttachment, NetworkSpec, STACK_LABEL, SecretSpec, ServiceSpec,
-    StackSpec, check_name,
+    ConfigSpec, ContainerSpec, Labels, MountKind, NetworkAttachment, NetworkSpec, STACK_LABEL, SecretSpec,
+    ServiceSpec, StackSpec, check_name,
 };
 use ordered::OrderBy;
 
@@ -101,11 +101,9 @@ fn free_name(wanted: &str, is_taken: impl Fn(&str) -> bool) -> String {
 /// The spec for the file. Its mounts keep their labels, which tell the volumes of the stack from external ones.
 fn exported(given: &ServiceSpec) -> ServiceSpec {
     let mut service = comparable(given);
-    service
-        .task
-        .container
-        .mounts
-        .clone_from(&given.task.container.mounts);
+    for (own, given) in service.task.containers_mut().zip(given.task.containers()) {
+        own.mounts.clone_from(&given.mounts);
+    }
     service
 }
 
@@ -136,7 +134,14 @@ fn rename(service: &mut ServiceSpec, name: String, namespace: &str) {
         joined.aliases.order();
         joined.aliases.dedup();
     }
-    let container = &mut service.task.container;
+    service
+        .task
+        .containers_mut()
+        .for_each(|container| keep_name(container, &old));
+}
+
+/// Replaces the template for the name of the service by its old name.
+fn keep_name(container: &mut ContainerSpec, old: &str) {
     let mut texts: Vec<&mut String> = container
         .env
         .iter_mut()
@@ -146,12 +151,12 @@ fn rename(service: &mut ServiceSpec, name: String, namespace: &str) {
         match &mut mount.kind {
             MountKind::Volume { name, options, .. } => texts.extend(options.values_mut().chain([name])),
             MountKind::Bind { source, .. } => texts.push(source),
-            MountKind::Tmpfs(_) => {}
+            MountKind::Tmpfs(_) | MountKind::Scratch { .. } => {}
         }
     }
     for text in texts {
         for template in ["{{.Service.Name}}", "{{ .Service.Name }}"] {
-            *text = text.replace(template, &old);
+            *text = text.replace(template, old);
         }
     }
 }
@@ -187,7 +192,12 @@ fn assign_objects(swarm: &SwarmSpecs, division: &mut Division) {
         .push(network.clone());
     }
     for secret in &swarm.secrets {
-        let uses = |s: &ServiceSpec| s.task.container.secrets.iter().any(|r| r.name == secret.name);
+        let uses = |s: &ServiceSpec| {
+            s.task
+                .containers()
+                .flat_map(|c| &c.secrets)
+                .any(|r| r.name == secret.name)
+        };
         match destination(&mut division.stacks, &secret.labels, uses) {
             Destination::Stack(stack) => &mut stack.secrets,
             Destination::External => &mut division.external.secrets,
@@ -196,7 +206,12 @@ fn assign_objects(swarm: &SwarmSpecs, division: &mut Division) {
         .push(secret.clone());
     }
     for config in &swarm.configs {
-        let uses = |s: &ServiceSpec| s.task.container.configs.iter().any(|r| r.name == config.name);
+        let uses = |s: &ServiceSpec| {
+            s.task
+                .containers()
+                .flat_map(|c| &c.configs)
+                .any(|r| r.name == config.name)
+        };
         match destination(&mut division.stacks, &config.labels, uses) {
             Destination::Stack(stack) => &mut stack.configs,
             Destination::External => &mut division.external.configs,

@@ -33,24 +33,26 @@ pub fn comparable(spec: &ServiceSpec) -> ServiceSpec {
             task.restart.condition = RestartCondition::OnFailure;
         }
     }
-    container(&mut task.container);
+    task.containers_mut().for_each(container);
     spec
 }
 
 fn container(container: &mut ContainerSpec) {
     container.labels.remove(STACK_LABEL);
-    // The last value of a variable wins.
-    let name = |line: &String| line.split('=').next().unwrap_or_default().to_owned();
-    let variables: BTreeMap<String, String> =
-        container.env.drain(..).map(|line| (name(&line), line)).to_map();
-    container.env = variables.into_values().collect();
+    if !container.options.expand_variables {
+        // The last value of a variable wins.
+        let name = |line: &String| line.split('=').next().unwrap_or_default().to_owned();
+        let variables: BTreeMap<String, String> =
+            container.env.drain(..).map(|line| (name(&line), line)).to_map();
+        container.env = variables.into_values().collect();
+    }
     container.ulimits.order_by(|a, b| a.name.cmp(&b.name));
     container.mounts.order_by(|a, b| a.target.cmp(&b.target));
     for mount in &mut container.mounts {
         match &mut mount.kind {
             MountKind::Volume { labels, .. } => drop(labels.remove(STACK_LABEL)),
             MountKind::Bind { source, .. } if source.starts_with('/') => *source = absolute(source, "", ""),
-            MountKind::Bind { .. } | MountKind::Tmpfs(_) => {}
+            MountKind::Bind { .. } | MountKind::Tmpfs(_) | MountKind::Scratch { .. } => {}
         }
     }
     for config in &mut container.configs {

@@ -50,6 +50,18 @@ pub(super) fn mounts(all: &[Mount], declarations: &mut Declarations<'_>) -> Yaml
                     .with("create_host_path", *create_source);
                 volumes.push(entry(mount, "bind", source, of_mount));
             }
+            MountKind::Scratch {
+                name,
+                in_memory,
+                size: bytes,
+                subpath,
+            } => {
+                let of_mount = YamlMapping::default()
+                    .with("memory", *in_memory)
+                    .with("size", size(*bytes))
+                    .with("subpath", subpath.as_str());
+                volumes.push(entry(mount, "scratch", name, of_mount));
+            }
             MountKind::Tmpfs(tmpfs) => memory.push(tmpfs_entry(mount, tmpfs)),
         }
     }
@@ -61,7 +73,7 @@ pub(super) fn mounts(all: &[Mount], declarations: &mut Declarations<'_>) -> Yaml
 /// An entry of `volumes`, in short form if that can express it.
 fn entry(mount: &Mount, kind: &str, source: &str, options: YamlMapping) -> Value {
     let target = mount.target.as_str();
-    let is_plain = !source.is_empty() && !source.contains(':') && !target.contains(':');
+    let is_plain = kind != "scratch" && !source.is_empty() && !source.contains(':') && !target.contains(':');
     if options.is_empty() && is_plain && source.starts_with('/') == (kind == "bind") {
         return format!("{source}:{target}{}", if mount.read_only { ":ro" } else { "" }).into();
     }

@@ -39,7 +39,7 @@ fn placement(rules: &Placement) -> YamlMapping {
         .with("max_replicas_per_node", rules.max_replicas_per_node)
 }
 
-fn resources(Resources { limits, reservations }: &Resources) -> YamlMapping {
+pub(super) fn resources(Resources { limits, reservations }: &Resources) -> YamlMapping {
     let amounts = |cpu: NanoCpus, memory| {
         YamlMapping::default()
             .maybe("cpus", (cpu.0 != 0).then(|| cpu.to_string()))

@@ -1,7 +1,8 @@
 //! Writes a service of a stack file.
 
 use model::spec::{
-    ContainerSpec, HOST_NETWORK, Healthcheck, PortSpec, Protocol, PublishMode, ServiceSpec, TaskSpec,
+    Companion, ContainerSpec, HOST_NETWORK, Healthcheck, NetProbe, PortSpec, Protocol, PublishMode,
+    ServiceSpec, TaskSpec,
 };
 use serde_yaml::Value;
 
@@ -11,16 +12,13 @@ use super::{mounts, rollout, routes};
 
 pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarations<'_>) -> YamlMapping {
     let container = &spec.task.container;
-    let secrets = container.secrets.iter().map(|secret| {
-        let key = declarations.secret(&secret.name);
-        mounts::file(&key, &key, &secret.target)
-    });
-    let secrets: Vec<Value> = secrets.collect();
-    let configs = container.configs.iter().map(|config| {
-        let key = declarations.config(&config.name);
-        mounts::file(&key, &format!("/{key}"), &config.target)
-    });
-    let configs: Vec<Value> = configs.collect();
+    let contents = contents(container, declarations);
+    let companions = Vec::from_iter(
+        spec.task
+            .companions
+            .iter()
+            .map(|other| companion(other, declarations)),
+    );
     let hosts = (container.hosts.iter()).map(|(name, address)| format!("{name}:{address}"));
     let logging = YamlMapping::default()
         .with("driver", spec.task.log.name.as_str())
@@ -36,14 +34,60 @@ pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarat
         .with("dns", container.dns.servers.clone())
         .with("dns_search", container.dns.search.clone())
         .with("dns_opt", container.dns.options.clone())
-        .and(mounts::mounts(&container.mounts, declarations))
-        .with("secrets", secrets)
-        .with("configs", configs)
-        .maybe("healthcheck", container.healthcheck.as_ref().map(healthcheck))
-        .and(privileges(container))
+        .and(contents)
         .with("logging", logging)
         .with("labels", labels(&container.labels))
         .with("deploy", rollout::deploy(spec))
+        .with("main_container", spec.task.container_name.as_str())
+        .with("share_processes", spec.task.share_processes)
+        .with("companions", companions)
+}
+
+fn companion(other: &Companion, declarations: &mut Declarations<'_>) -> YamlMapping {
+    let Companion {
+        name,
+        role,
+        container,
+        resources,
+    } = other;
+    YamlMapping::default()
+        .with("name", name.as_str())
+        .with("role", role.as_str())
+        .and(process(container))
+        .and(contents(container, declarations))
+        .with("labels", labels(&container.labels))
+        .with(
+            "deploy",
+            YamlMapping::default().with("resources", rollout::resources(resources)),
+        )
+}
+
+/// The files, checks and privileges of a container.
+fn contents(container: &ContainerSpec, declarations: &mut Declarations<'_>) -> YamlMapping {
+    let secrets = container.secrets.iter().map(|secret| {
+        let key = declarations.secret(&secret.name);
+        match secret.variable.as_str() {
+            "" => mounts::file(&key, &key, &secret.target),
+            variable => YamlMapping::default()
+                .with("source", key)
+                .with("variable", variable)
+                .into(),
+        }
+    });
+    let secrets: Vec<Value> = secrets.collect();
+    let configs = container.configs.iter().map(|config| {
+        let key = declarations.config(&config.name);
+        mounts::file(&key, &format!("/{key}"), &config.target)
+    });
+    let configs: Vec<Value> = configs.collect();
+    mounts::mounts(&container.mounts, declarations)
+        .with("create_subpaths", container.options.create_subpaths)
+        .with("secrets", secrets)
+        .with("configs", configs)
+        .maybe("healthcheck", container.healthcheck.as_ref().map(healthcheck))
+        .maybe("readiness", container.readiness.as_ref().map(healthcheck))
+        .maybe("startup", container.startup.as_ref().map(healthcheck))
+        .and(privileges(container))
 }
 
 fn process(container: &ContainerSpec) -> YamlMapping {
@@ -59,9 +103,12 @@ fn process(container: &ContainerSpec) -> YamlMapping {
         .with("entrypoint", container.command.clone())
         .with("command", container.args.clone())
         .with("environment", environment)
+        .with("expand_variables", container.options.expand_variables)
         .with("working_dir", container.dir.as_str())
         .with("user", container.user.as_str())
         .with("group_add", container.groups.clone())
+        .maybe("fs_group", container.options.fs_group)
+        .with("non_root", container.options.non_root)
         .maybe("init", container.init)
         .with("tty", container.tty)
         .with("stdin_open", container.open_stdin)
@@ -98,11 +145,46 @@ fn privileges(container: &ContainerSpec) -> YamlMapping {
 fn healthcheck(check: &Healthcheck) -> YamlMapping {
     YamlMapping::default()
         .with("test", check.test.clone())
+        .and(check.net.as_ref().map(probe).unwrap_or_default())
         .duration("interval", check.interval)
         .duration("timeout", check.timeout)
         .with("retries", check.retries)
         .duration("start_period", check.start_period)
         .duration("start_interval", check.start_interval)
+        .duration("delay", check.delay)
+        .with("successes", check.successes)
+        .with("assume_healthy", check.assume_healthy)
+}
+
+fn probe(probe: &NetProbe) -> YamlMapping {
+    let new = YamlMapping::default;
+    match probe {
+        NetProbe::Tcp { port } => new().with("tcp", *port),
+        NetProbe::Grpc { port, service } => new().with(
+            "grpc",
+            new().with("port", *port).with("service", service.as_str()),
+        ),
+        NetProbe::Http {
+            port,
+            path,
+            status,
+            headers,
+            https,
+        } => {
+            let headers = headers
+                .iter()
+                .map(|(name, value)| new().with("name", name.as_str()).with("value", value.as_str()));
+            let status =
+                (*status != NetProbe::STATUS).then(|| format!("{}-{}", status.start(), status.end()));
+            let http = new()
+                .with("port", *port)
+                .with("path", path.as_str())
+                .maybe("status", status)
+                .maybe("scheme", https.then_some("https"))
+                .with("headers", Vec::from_iter(headers));
+            new().with("http", http)
+        }
+    }
 }
 
 fn port(port: &PortSpec) -> Value {

@@ -29,8 +29,13 @@ impl ProjectLoader<'_> {
                         self.count((0, filled.len()));
                         *text = filled;
                     }
-                    Err(message) => {
-                        self.report.unfilled(node.at, &text_of(path), message);
+                    Err(mut message) => {
+                        let path = text_of(path);
+                        if path.starts_with("secrets.") && path.contains(".content") {
+                            // The message may quote the value.
+                            message = "has a variable that cannot be filled in: set it, or write $$ for a dollar sign".to_owned();
+                        }
+                        self.report.unfilled(node.at, &path, message);
                         node.value = YamlValue::Null;
                     }
                 }

@@ -99,8 +99,10 @@ impl ProjectLoader<'_> {
         if self.project.interpolate {
             self.keep_variables(&mut tree, &|name| own.get(name).and_then(|_| vars(name)));
         }
-        tree.edit(&["services", "*", "build"], &mut |build| {
-            build.set_default("context", ".")
+        tree.edit(&["services", "*"], &mut |service| {
+            service.edit_containers(&mut |container| {
+                container.edit(&["build"], &mut |build| build.set_default("context", "."))
+            });
         });
         change_in_file(&mut tree, &|own| rebased(own, &folder, outer.folder));
         Some(tree)
@@ -150,18 +152,31 @@ impl ProjectLoader<'_> {
 
     /// Looks up the variables that the conversion would look up. It knows only those of the outermost project.
     fn keep_variables(&mut self, tree: &mut YamlNode, own: Vars<'_>) {
-        tree.edit(&["services", "*", "environment"], &mut |environment| {
-            let YamlValue::Map(entries) = &mut environment.value else {
-                return;
+        let mut fill = |container: &mut YamlNode| {
+            let secrets = container.items_of("secrets").to_vec();
+            let is_of_secret = |name: &str| {
+                secrets
+                    .iter()
+                    .any(|secret| secret.text_of("variable") == Some(name))
             };
-            for entry in entries
-                .iter_mut()
-                .filter(|entry| entry.node.value == YamlValue::Null)
-            {
-                if let Some(value) = own(&entry.key).filter(|value| self.count((0, value.len()))) {
-                    entry.node.value = YamlValue::Text(value);
+            container.edit(&["environment"], &mut |environment| {
+                let YamlValue::Map(entries) = &mut environment.value else {
+                    return;
+                };
+                for entry in entries
+                    .iter_mut()
+                    .filter(|entry| entry.node.value == YamlValue::Null)
+                {
+                    if let Some(value) = own(&entry.key)
+                        .filter(|value| !is_of_secret(&entry.key) && self.count((0, value.len())))
+                    {
+                        entry.node.value = YamlValue::Text(value);
+                    }
                 }
-            }
+            });
+        };
+        tree.edit(&["services", "*"], &mut |service| {
+            service.edit_containers(&mut fill)
         });
         for object in ["secrets", "configs"]
             .into_iter()

@@ -31,6 +31,7 @@ pub fn load_manifests(sources: &[Source], options: &ManifestOptions<'_>) -> Resu
         data_variables: BTreeMap::new(),
         new_secrets: Vec::new(),
         declared_secrets: Vec::new(),
+        has_inline_secrets: false,
         manifest_files: rewritten.files,
         warnings: report.finish()?,
     })

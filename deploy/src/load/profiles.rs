@@ -160,11 +160,18 @@ fn used<'a>(tree: &'a YamlNode, services: &'a [YamlEntry], kind: &str) -> BTreeS
         for login in service.entries_of("logins").iter().filter(|_| kind == "secrets") {
             all.extend(login.node.text_of("basic"));
         }
-        for mount in service.items_of("volumes").iter().filter(|_| kind == "secrets") {
+        let containers = || [service].into_iter().chain(service.items_of("companions"));
+        for mount in containers()
+            .flat_map(|own| own.items_of("volumes"))
+            .filter(|_| kind == "secrets")
+        {
             let secret = |key| tree.get("volumes")?.get(key)?.get("backup")?.text_of("secret");
             all.extend(mount.text_of("source").and_then(secret));
         }
-        for user in [Some(service), service.get("build")].into_iter().flatten() {
+        for user in containers()
+            .flat_map(|own| [Some(own), own.get("build")])
+            .flatten()
+        {
             all.extend(user.entries_of(kind).iter().map(|entry| entry.key.as_str()));
             all.extend(
                 user.items_of(kind)

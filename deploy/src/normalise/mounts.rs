@@ -44,6 +44,13 @@ pub(super) fn mount(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -
             "source is missing: a bind needs a path of the node",
         );
     }
+    if kind == "scratch" && long.get("source").is_none() {
+        report.problem(
+            node.at,
+            &path.to_string(),
+            "source is missing: give the folder a name",
+        );
+    }
     if matches!(kind.as_str(), "npipe" | "cluster" | "image") {
         report.problem(
             node.at,
@@ -53,7 +60,7 @@ pub(super) fn mount(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -
     }
     if let YamlValue::Map(entries) = &mut long.value {
         entries.retain(|e| {
-            let foreign = matches!(e.key.as_str(), "bind" | "volume" | "tmpfs") && e.key != kind;
+            let foreign = matches!(e.key.as_str(), "bind" | "volume" | "tmpfs" | "scratch") && e.key != kind;
             if foreign {
                 let message = format!("does not fit type {kind}");
                 report.problem(e.at, &KeyTrail::Key(path, &e.key).to_string(), message);

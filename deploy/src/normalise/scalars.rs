@@ -34,9 +34,10 @@ pub(super) fn word(node: &YamlNode, words: &[&str]) -> Checked {
 /// One of the supported words. `true` and `false` have all their spellings.
 pub(super) fn only(node: &YamlNode, words: &[&str], way_out: &str) -> Checked {
     let t = written(node, "a single value")?;
+    let is_service = t.starts_with("service:") && words.contains(&crate::schema::ANY_SERVICE);
     match truth(t) {
         Some(b) if words.contains(&b.to_string().as_str()) => Ok(YamlValue::Bool(b)),
-        _ if t.is_empty() || words.contains(&t) => Ok(YamlValue::Text(t.to_owned())),
+        _ if t.is_empty() || words.contains(&t) || is_service => Ok(YamlValue::Text(t.to_owned())),
         _ => Err(format!("\"{t}\" is not supported: {way_out}")),
     }
 }

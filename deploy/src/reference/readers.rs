@@ -35,9 +35,6 @@ const NOT_READ: Exceptions = &[
         "privileged entitlements no_cache_filter shm_size ulimits",
     ),
     (".services.build.ulimits", "soft hard"),
-    // These have only one valid value.
-    (".services.healthcheck.http", "scheme"),
-    (".services.readiness.http", "scheme"),
     // All versions of the format are read alike.
     ("", "version"),
 ];
@@ -45,7 +42,7 @@ const NOT_READ: Exceptions = &[
 /// Keys that no file can set here. The reader also serves another mapping, which has them.
 const NOT_DECLARED: Exceptions = &[
     (".configs", "driver driver_opts"),
-    (".secrets", "content"),
+    (".services.configs", "variable"),
     (
         ".services.deploy.rollback_config",
         "canary canary_weight canary_judge",
@@ -53,7 +50,8 @@ const NOT_DECLARED: Exceptions = &[
     (".services.logins", "use"),
     (".services.post_start", "image"),
     (".services.pre_stop", "image"),
-    (".services.readiness", "disable start_period"),
+    (".services.readiness", "disable start_period assume_healthy"),
+    (".services.startup", "disable start_period assume_healthy"),
 ];
 
 /// Paths of keys, without names and indexes.
@@ -113,6 +111,10 @@ fn every_used_key_is_read_and_every_read_key_is_used() {
         ComposeFile::read(&tree);
         paths.add(&tree, &FILE, "", &LOOKUPS.take().unwrap());
     }
+    // The code of services reads the other keys of a companion.
+    paths
+        .read
+        .retain(|path| !path.starts_with(".services.companions.") || paths.declared.contains(path));
     let KeyPaths { declared, read } = &paths;
     let unread = mismatches(
         declared - read,

@@ -34,7 +34,7 @@ pub(crate) const PORT: Shape = Shape::Object(&[
 pub(crate) const MOUNT: Shape = Shape::Object(&[
     used(
         "type",
-        Shape::Word(&["volume", "bind", "tmpfs", "npipe", "cluster", "image"]),
+        Shape::Word(&["volume", "bind", "tmpfs", "scratch", "npipe", "cluster", "image"]),
     ),
     used("source", Shape::Text),
     used("target", Shape::Text),
@@ -71,6 +71,14 @@ pub(crate) const MOUNT: Shape = Shape::Object(&[
         "tmpfs",
         Shape::Object(&[used("size", Shape::Size), used("mode", Shape::Mode)]),
     ),
+    used(
+        "scratch",
+        Shape::Object(&[
+            used("memory", Shape::Bool),
+            used("size", Shape::Size),
+            used("subpath", Shape::Text),
+        ]),
+    ),
     refused(
         "image",
         "is not supported: copy the files into the image of the service",
@@ -85,6 +93,15 @@ pub(crate) const FILE_REF: Shape = Shape::Object(&[
     used("uid", Shape::Id),
     used("gid", Shape::Id),
     used("mode", Shape::Mode),
+]);
+
+pub(super) const SECRET_REF: Shape = Shape::Object(&[
+    used("source", Shape::Text),
+    used("target", Shape::Text),
+    used("uid", Shape::Id),
+    used("gid", Shape::Id),
+    used("mode", Shape::Mode),
+    used("variable", Shape::Text),
 ]);
 
 pub(crate) const ATTACHMENT: Shape = Shape::Object(&[

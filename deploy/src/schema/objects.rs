@@ -116,6 +116,8 @@ const SECRET: Shape = Shape::Object(&[
     used("external", Shape::External),
     used("file", Shape::Text),
     used("environment", Shape::Text),
+    used("content", Shape::Text),
+    used("content_base64", Shape::Text),
     used("labels", Shape::Pairs(false)),
     used("driver", Shape::Text),
     used("driver_opts", Shape::Pairs(false)),
@@ -128,6 +130,7 @@ const CONFIG: Shape = Shape::Object(&[
     used("file", Shape::Text),
     used("environment", Shape::Text),
     used("content", Shape::Text),
+    used("content_base64", Shape::Text),
     used("labels", Shape::Pairs(false)),
     used("template_driver", Shape::Word(&["golang"])),
 ]);

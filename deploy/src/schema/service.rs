@@ -2,12 +2,15 @@
 
 use super::build::BUILD;
 use super::deploy::{DEPLOY, DEVICE_REQUESTS, PIDS, REPLICAS};
+use super::entries::SECRET_REF;
 use super::{
-    NO_MAC, NO_MODELS, OTHER_SYSTEMS, SchemaKey, Shape, SwarmRule, U32, ignored, of_compose, refused,
-    unneeded, used,
+    ANY_SERVICE, NO_MAC, NO_MODELS, OTHER_SYSTEMS, SchemaKey, Shape, SwarmRule, U32, ignored, of_compose,
+    refused, unneeded, used,
 };
 
-pub(super) const SERVICE: Shape = Shape::Object(&[
+pub(crate) const SERVICE: Shape = Shape::Object(SERVICE_KEYS);
+
+pub(super) const SERVICE_KEYS: &[SchemaKey] = &[
     used("image", Shape::Text),
     used("build", Shape::Short("context", &BUILD)).in_swarm(SwarmRule::Lenient),
     used("pull_policy", Shape::Text),
@@ -25,6 +28,14 @@ pub(super) const SERVICE: Shape = Shape::Object(&[
     used("dns_opt", Shape::TextOrTexts),
     used("healthcheck", HEALTHCHECK),
     used("readiness", READINESS),
+    used("startup", STARTUP),
+    used("companions", Shape::Companions),
+    used("main_container", Shape::Text),
+    used("share_processes", Shape::Bool),
+    used("expand_variables", Shape::Bool),
+    used("fs_group", Shape::Id),
+    used("non_root", Shape::Bool),
+    used("create_subpaths", Shape::Bool),
     used("labels", Shape::Pairs(false)),
     used("label_file", Shape::TextOrTexts),
     used("logging", LOGGING),
@@ -38,7 +49,7 @@ pub(super) const SERVICE: Shape = Shape::Object(&[
     used("volumes", Shape::Mounts),
     used("volumes_from", Shape::Texts),
     used("tmpfs", Shape::TextOrTexts),
-    used("secrets", Shape::Files),
+    used("secrets", Shape::List(&Shape::Short("source", &SECRET_REF))),
     used("configs", Shape::Files),
     used("user", Shape::Text),
     used("group_add", Shape::Texts),
@@ -85,16 +96,19 @@ pub(super) const SERVICE: Shape = Shape::Object(&[
     of_compose(
         "network_mode",
         Shape::Only(
-            &["host", "none", "bridge", "default"],
-            "write host, none or bridge, or join a network with the key networks; each task has its own addresses, so reach another service by its name",
+            &["host", "none", "bridge", "default", ANY_SERVICE],
+            "write host, none, bridge or service:NAME, or join a network with the key networks",
         ),
     ),
     of_compose("privileged", Shape::Bool),
     of_compose("devices", Shape::Devices),
     of_compose("shm_size", Shape::Size),
     of_compose("cgroup_parent", Shape::Text),
-    of_compose("pid", Shape::Only(&["host", "private"], NOT_SHARED)),
-    of_compose("ipc", Shape::Only(&["host", "private", "shareable"], NOT_SHARED)),
+    of_compose("pid", Shape::Only(&["host", "private", ANY_SERVICE], NOT_SHARED)),
+    of_compose(
+        "ipc",
+        Shape::Only(&["host", "private", "shareable", ANY_SERVICE], NOT_SHARED),
+    ),
     unneeded("expose", Shape::Texts, "services of one network reach every port").in_swarm(SwarmRule::Lenient),
     unneeded(
         "attach",
@@ -165,10 +179,10 @@ pub(super) const SERVICE: Shape = Shape::Object(&[
         "volume_driver",
         "was removed: name the driver in the top-level volumes",
     ),
-]);
+];
 
 const NOT_SHARED: &str =
-    "the tasks of a service cannot join another container: write host in both services, or remove the key";
+    "a task cannot join a single container: write host or service:NAME, or remove the key";
 const NO_REAL_TIME: &str =
     "is not supported: remove it, and give the service its share with cpus or cpu_shares";
 
@@ -230,6 +244,10 @@ const HEALTHCHECK: Shape = Shape::Object(&[
     used("disable", Shape::Bool),
     used("http", Shape::Http),
     used("tcp", Shape::Int(1, 65_535)),
+    used("grpc", GRPC),
+    used("delay", Shape::Duration),
+    used("successes", Shape::Int(0, U32)),
+    used("assume_healthy", Shape::Bool),
 ]);
 
 const HOOK_PRIVILEGES: SchemaKey = unneeded(
@@ -270,6 +288,9 @@ const READINESS: Shape = Shape::Object(&[
     used("test", Shape::Test),
     used("http", Shape::Http),
     used("tcp", Shape::Int(1, 65_535)),
+    used("grpc", GRPC),
+    used("delay", Shape::Duration),
+    used("successes", Shape::Int(0, U32)),
     used("interval", Shape::Duration),
     used("timeout", Shape::Duration),
     used("retries", Shape::Int(0, U32)),
@@ -281,11 +302,36 @@ const READINESS: Shape = Shape::Object(&[
     refused("disable", "is not needed: remove readiness"),
 ]);
 
+const STARTUP: Shape = Shape::Object(&[
+    used("test", Shape::Test),
+    used("http", Shape::Http),
+    used("tcp", Shape::Int(1, 65_535)),
+    used("grpc", GRPC),
+    used("delay", Shape::Duration),
+    used("successes", Shape::Int(0, U32)),
+    used("interval", Shape::Duration),
+    used("timeout", Shape::Duration),
+    used("retries", Shape::Int(0, U32)),
+    used("start_interval", Shape::Duration),
+]);
+
+const GRPC: Shape = Shape::Short(
+    "port",
+    &Shape::Object(&[used("port", Shape::Int(1, 65_535)), used("service", Shape::Text)]),
+);
+
 pub(crate) const HTTP: Shape = Shape::Object(&[
     used("port", Shape::Int(1, 65_535)),
     used("path", Shape::Text),
     used("status", Shape::Statuses),
-    used("scheme", Shape::Word(&["http"])),
+    used("scheme", Shape::Word(&["http", "https"])),
+    used(
+        "headers",
+        Shape::List(&Shape::Object(&[
+            used("name", Shape::Text),
+            used("value", Shape::Text),
+        ])),
+    ),
 ]);
 
 const LOGGING: Shape = Shape::Object(&[used("driver", Shape::Text), used("options", Shape::Pairs(false))]);

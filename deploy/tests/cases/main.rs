@@ -14,6 +14,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod case;
+mod companions;
 mod limits;
 mod real_compose;
 mod route_keys;

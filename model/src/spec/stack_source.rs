@@ -130,7 +130,7 @@ impl StackSource {
         }
     }
 
-    /// What is kept of a source that is too large: its origin and its folder.
+    /// What is kept of a source that is too large or contains a secret: its origin and its folder.
     #[must_use]
     pub fn without_texts(&self) -> Self {
         Self {

@@ -404,6 +404,7 @@ mod tests {
                 service: "web".into(),
                 pull: of_file,
                 build: when.map(build),
+                companions: Vec::new(),
             };
             assert_eq!(options.policy(&image, reading, is_same), wanted, "{row:?}");
         }

@@ -438,6 +438,9 @@ impl LoadedProject<'_> {
         };
         let secrets = self.compose.secret_inputs(&found.folder, &found.machine.home);
         let mut source = found.recorder.complete(chosen, &secrets);
+        if self.compose.has_inline_secrets() {
+            source = source.without_texts();
+        }
         if let (StackOrigin::Outside { .. }, ProjectNode::Local(id)) = (&source.origin, node) {
             source.origin = StackOrigin::Node {
                 id,

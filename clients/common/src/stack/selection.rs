@@ -59,15 +59,44 @@ impl ServiceSelection {
         (start, is_forced): (Start, bool),
     ) -> Result<Vec<ServiceSpec>, StackError> {
         let services = &mut converted.stack.services;
+        let position = |key: &String| keys.iter().position(|known| known == key);
+        // A service with `network_mode: service:NAME` is a container of that service.
+        let has_sidecar =
+            |key: &String, spec: &ServiceSpec| spec.task.companions.iter().any(|other| other.name == *key);
+        for key in self
+            .scale
+            .iter()
+            .map(|(key, _)| key)
+            .chain(&self.job)
+            .filter(|key| position(key).is_none())
+        {
+            if let Some((host, _)) = keys
+                .iter()
+                .zip(&*services)
+                .find(|(_, spec)| has_sidecar(key, spec))
+            {
+                return Err(StackError::Refused(format!(
+                    "{key} is a container of the service {host}, and cannot run by itself: name {host}"
+                )));
+            }
+        }
         let number = |key: &String| {
-            keys.iter().position(|known| known == key).ok_or_else(|| {
+            position(key).ok_or_else(|| {
                 StackError::Refused(format!(
                     "the files have no service {key}: choose from {}",
                     keys.join(", ")
                 ))
             })
         };
-        let named = self.keys.iter().map(number).collect::<Result<BTreeSet<_>, _>>()?;
+        let named = self.keys.iter().map(|key| {
+            number(key).or_else(|error| {
+                services
+                    .iter()
+                    .position(|spec| has_sidecar(key, spec))
+                    .ok_or(error)
+            })
+        });
+        let named = named.collect::<Result<BTreeSet<_>, _>>()?;
         let mut scaled = BTreeSet::new();
         for (key, wanted) in &self.scale {
             let at = number(key)?;
@@ -214,7 +243,7 @@ fn keep<T>(list: &mut Vec<T>, is_kept: &[bool]) {
 
 #[cfg(test)]
 mod tests {
-    use model::spec::{Dependency, Route, StackSpec};
+    use model::spec::{Companion, Dependency, Route, StackSpec};
 
     use super::*;
 
@@ -260,6 +289,10 @@ mod tests {
             service: "b".into(),
             ..Dependency::default()
         });
+        services[2].task.companions.push(Companion {
+            name: "s".into(),
+            ..Companion::default()
+        });
         let stored = [Arc::new(services[1].clone())];
         // The result has the services that are sent, kept and started.
         for row @ (named, no_deps, no_recreate, wanted) in [
@@ -268,6 +301,7 @@ mod tests {
             ("a", true, false, Some("a/bc/a")),
             ("a", false, true, Some("a/bc/ab")),
             ("b", false, true, Some("b/ac/b")),
+            ("s", false, false, Some("c/ab/c")),
             ("x", false, false, None),
         ] {
             let selection = ServiceSelection {

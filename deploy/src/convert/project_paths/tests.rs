@@ -140,6 +140,7 @@ fn summary(stack: &StackSpec) -> String {
         .map(|c| if *c == pin { "here" } else { c }.to_owned())
         .collect();
     words.extend(task.container.mounts.iter().map(|mount| match &mount.kind {
+        MountKind::Scratch { name, .. } => format!("scratch {name}"),
         MountKind::Bind {
             source,
             create_source: true,

@@ -208,6 +208,20 @@ impl Deployed {
     pub(super) fn choose(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
         let is_known = |key: &String| self.keys.contains(key) || self.members.iter().any(|m| m.key == *key);
         if let Some(key) = keys.iter().find(|key| !is_known(key)) {
+            let has_sidecar = |m: &&Member| {
+                m.service
+                    .spec
+                    .task
+                    .companions
+                    .iter()
+                    .any(|other| other.name == *key)
+            };
+            if let Some(host) = self.members.iter().find(has_sidecar) {
+                return Err(Fail::new(format!(
+                    "{key} is a container of the service {0}: name {0}; logs, exec and cp choose it with --container {key}",
+                    host.key
+                )));
+            }
             return Err(Fail::new(format!(
                 "no such service: {key}: `rswarm compose config --services` lists those of project {}",
                 self.name

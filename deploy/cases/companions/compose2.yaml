@@ -1,0 +1,6 @@
+services:
+  web:
+    companions:
+      - name: side
+        image: new
+        secrets: [{source: empty, variable: OTHER}]

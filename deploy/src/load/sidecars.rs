@@ -1,0 +1,218 @@
+//! Turns each service with `network_mode: service:NAME` into a sidecar of that service.
+//!
+//! Only the conversion sees the result. The long form keeps both services, so that Compose can read it.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use crate::compose::WAS_SERVICE;
+use crate::node::{YamlEntry, YamlNode, YamlValue};
+use crate::problem::Report;
+use crate::schema::is_task_key;
+
+/// The conditions of `depends_on`, from the one that holds first.
+const CONDITIONS: [&str; 3] = [STARTED, "service_healthy", COMPLETED];
+const STARTED: &str = "service_started";
+const COMPLETED: &str = "service_completed_successfully";
+
+/// The key of each service that becomes a sidecar, with that of the service that it joins.
+type JoinedServices<'a> = BTreeMap<&'a str, &'a str>;
+
+/// The service that the value `service:NAME` of a key names.
+pub(super) fn joined<'a>(service: &'a YamlNode, key: &str) -> Option<&'a str> {
+    service.text_of(key)?.strip_prefix("service:")
+}
+
+/// The tree with one service for each kind of task.
+pub(super) fn fold<'a>(tree: &'a YamlNode, report: &mut Report) -> Cow<'a, YamlNode> {
+    let services = tree.entries_of("services");
+    let mut hosts = JoinedServices::new();
+    for service in services {
+        hosts.extend(joined(&service.node, "network_mode").map(|host| (service.key.as_str(), host)));
+        check_namespaces(&service.node, &format!("services.{}", service.key), report);
+    }
+    if hosts.is_empty() {
+        return Cow::Borrowed(tree);
+    }
+    let (guests, own): (Vec<_>, Vec<_>) = (services.iter()).partition(|s| hosts.contains_key(s.key.as_str()));
+    let mut places = BTreeMap::new();
+    places.extend(own.iter().map(|service| service.key.as_str()).zip(0_usize..));
+    let mut members = vec![Vec::new(); own.len()];
+    for guest in guests {
+        let host = hosts[guest.key.as_str()];
+        if let Some(place) = places.get(host) {
+            members[*place].push(guest);
+            continue;
+        }
+        let message = if hosts.contains_key(host) {
+            format!("{host} joins a service itself: name the service that has the network")
+        } else {
+            format!("undefined service \"{host}\": add it, or enable its profile")
+        };
+        let at = guest.node.get("network_mode").map_or(guest.at, |mode| mode.at);
+        report.problem(at, &format!("services.{}.network_mode", guest.key), message);
+    }
+    let tasks = own
+        .into_iter()
+        .zip(members)
+        .map(|(host, guests)| task(host, &guests, &hosts, report));
+    let mut folded = tree.clone();
+    set(&mut folded, "services", YamlValue::Map(tasks.collect()));
+    Cow::Owned(folded)
+}
+
+/// Gives a key of a mapping a value, and keeps its position.
+fn set(node: &mut YamlNode, key: &str, mut value: YamlValue) {
+    node.set_default(key, "");
+    node.edit(&[key], &mut |old| std::mem::swap(&mut old.value, &mut value));
+}
+
+/// Reports namespaces of containers in other tasks.
+fn check_namespaces(service: &YamlNode, path: &str, report: &mut Report) {
+    for key in ["pid", "ipc"] {
+        if let (Some(other), Some(value)) = (joined(service, key), service.get(key))
+            && joined(service, "network_mode") != Some(other)
+        {
+            let message = format!(
+                "only the containers of one task share this: write network_mode: service:{other} too, or use companions and share_processes"
+            );
+            report.problem(value.at, &format!("{path}.{key}"), message);
+        }
+    }
+    for (i, companion) in service.items_of("companions").iter().enumerate() {
+        check_namespaces(companion, &format!("{path}.companions[{i}]"), report);
+    }
+}
+
+/// A service with the services that join it.
+fn task(
+    host: &YamlEntry,
+    guests: &[&YamlEntry],
+    hosts: &JoinedServices<'_>,
+    report: &mut Report,
+) -> YamlEntry {
+    let mut node = host.node.clone();
+    let mut needs = Vec::new();
+    for member in [host].iter().chain(guests) {
+        add_dependencies(member, &host.key, hosts, &mut needs, report);
+    }
+    set(&mut node, "depends_on", YamlValue::Map(needs));
+    if guests.is_empty() {
+        return host.with(node);
+    }
+    let mut companions = node.items_of("companions").to_vec();
+    let shares = |guest: &&&YamlEntry| joined(&guest.node, "pid").is_some();
+    if let Some(first) = guests
+        .iter()
+        .find(shares)
+        .filter(|_| node.text_of("share_processes") != Some("true"))
+    {
+        if !companions.is_empty() || guests.iter().any(|guest| !shares(&guest)) {
+            let message = format!(
+                "all containers of {0} would see each other's processes: write share_processes: true in {0}, or remove the key",
+                host.key
+            );
+            report.problem(first.at, &format!("services.{}.pid", first.key), message);
+        }
+        set(&mut node, "share_processes", YamlValue::Bool(true));
+    }
+    companions.extend(guests.iter().map(|guest| sidecar(guest, host, report)));
+    set(&mut node, "companions", YamlValue::List(companions));
+    node.set_default("main_container", &host.key);
+    host.with(node)
+}
+
+/// Adds the `depends_on` of one member of the service `own` to those of its task.
+fn add_dependencies(
+    member: &YamlEntry,
+    own: &str,
+    hosts: &JoinedServices<'_>,
+    all: &mut Vec<YamlEntry>,
+    report: &mut Report,
+) {
+    for entry in member.node.entries_of("depends_on") {
+        let name = entry.key.as_str();
+        let task = hosts.get(name).copied().unwrap_or(name);
+        let condition = entry.node.text_of("condition").unwrap_or(STARTED);
+        let path = format!("services.{}.depends_on.{name}", member.key);
+        if task == own && name != member.key {
+            if condition != STARTED {
+                let message = format!(
+                    "{} and {name} are containers of one task, and start together: write {STARTED}, or make {name} a companion with the role early or init",
+                    member.key
+                );
+                report.problem(entry.at, &path, message);
+            }
+        } else if task != name && condition == COMPLETED {
+            let message = format!(
+                "{name} is a sidecar of {task}, and nothing can wait for its end: remove its network_mode"
+            );
+            report.problem(entry.at, &path, message);
+        } else if let Some(known) = all.iter_mut().find(|known| known.key == task) {
+            tighten(&mut known.node, &entry.node);
+        } else {
+            all.push(YamlEntry {
+                key: task.to_owned(),
+                ..entry.clone()
+            });
+        }
+    }
+}
+
+/// Makes a dependency as strict as another one on the same service.
+fn tighten(known: &mut YamlNode, other: &YamlNode) {
+    let rank = |node: &YamlNode| {
+        CONDITIONS
+            .iter()
+            .position(|word| node.text_of("condition") == Some(word))
+    };
+    let latest = rank(known).max(rank(other)).unwrap_or(0);
+    set(known, "condition", YamlValue::Text(CONDITIONS[latest].to_owned()));
+    if other.text_of("required") != Some("false") {
+        known.take("required");
+    }
+    if other.text_of("restart") == Some("true") {
+        set(known, "restart", YamlValue::Bool(true));
+    }
+}
+
+/// A service as an entry of `companions`. It may repeat settings of the task, as files with anchors do.
+fn sidecar(guest: &YamlEntry, host: &YamlEntry, report: &mut Report) -> YamlNode {
+    let (name, task) = (&guest.key, &host.key);
+    let mut compare = |entry: &YamlEntry, outer: &str, of_host: Option<&YamlNode>| {
+        let same = of_host.and_then(|node| node.get(&entry.key));
+        if same.is_some_and(|same| same.means_the_same(&entry.node)) {
+            return;
+        }
+        let path = format!("services.{name}.{outer}{}", entry.key);
+        if matches!(entry.key.as_str(), "restart" | "restart_policy" | "logging") {
+            report.warn(
+                entry.at,
+                &path,
+                format!("ignored: {name} is a sidecar of {task}, whose setting holds for both"),
+            );
+        } else {
+            let message = format!(
+                "{name} is a sidecar of {task}, and this holds for the whole task: write it in {task}"
+            );
+            report.problem(entry.at, &path, message);
+        }
+    };
+    let mut node = guest.node.clone();
+    node.at = guest.at;
+    node.take_all(&|key| {
+        key == "depends_on"
+            || (matches!(key, "network_mode" | "pid" | "ipc") && joined(&guest.node, key).is_some())
+    });
+    for entry in node.take_all(&|key| key != "container_name" && is_task_key(key)) {
+        compare(&entry, "", Some(&host.node));
+    }
+    node.edit(&["deploy"], &mut |deploy| {
+        for entry in deploy.take_all(&|key| key != "resources") {
+            compare(&entry, "deploy.", host.node.get("deploy"));
+        }
+    });
+    node.set_default("name", name);
+    node.set_default(WAS_SERVICE, "true");
+    node
+}

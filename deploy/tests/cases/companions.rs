@@ -1,0 +1,56 @@
+//! Tasks with several containers: what the golden cases do not show.
+
+use deploy::export::{comparable, stack_file};
+use model::spec::Reading;
+
+use crate::FOLDER;
+use crate::case::{Case, root};
+
+fn case(name: &str) -> Case {
+    Case::all_in(&root().join(name)).remove(0)
+}
+
+#[test]
+fn the_long_form_and_the_export_give_the_same_service() {
+    let case = case("companions");
+    let read = |case: &Case| {
+        let mut compose = case.load(Reading::Swarm, FOLDER).unwrap();
+        (
+            compose.to_yaml(),
+            case.convert(&mut compose, Reading::Swarm, FOLDER).unwrap().stack,
+        )
+    };
+    let (long, mut stack) = read(&case);
+    // The exported file then names them as external.
+    stack.secrets.clear();
+    for text in [long, stack_file(&stack)] {
+        let again = read(&case.with_text(&text)).1;
+        assert_eq!(
+            comparable(&again.services[0]),
+            comparable(&stack.services[0]),
+            "{text}"
+        );
+    }
+}
+
+#[test]
+fn a_companion_has_its_own_build_and_volumes() {
+    let case = case("companions");
+    let mut compose = case.load(Reading::Compose, FOLDER).unwrap();
+    let converted = case.convert(&mut compose, Reading::Compose, FOLDER).unwrap();
+    let build = converted.images[0].companions[0].build.as_ref().unwrap();
+    assert_eq!(build.inputs.context, "/src/tools");
+    let paths = ["/cache".to_owned()];
+    let mounts = &converted.image_mounts[0];
+    assert!(mounts.companions[0].of(&paths).is_empty());
+    assert_ne!(mounts.companions[1].of(&paths), mounts.of(&paths));
+    assert_eq!(compose.own_volumes("st").names.len(), 1);
+    assert!(compose.has_inline_secrets());
+}
+
+#[test]
+fn a_sidecar_is_no_service_of_the_project() {
+    let compose = case("sidecars").load(Reading::Compose, FOLDER).unwrap();
+    assert_eq!(compose.service_names(), ["db", "user", "vpn"]);
+    assert!(!compose.has_inline_secrets());
+}
