@@ -334,7 +334,8 @@ pub fn parse_mount(text: &str) -> Result<Mount, InvalidValue> {
     })
 }
 
-fn file(text: &str, prefix: &str) -> Result<(String, FileTarget), String> {
+fn file(text: &str, is_secret: bool) -> Result<(String, FileTarget), String> {
+    let prefix = if is_secret { "" } else { "/" };
     let (mut source, mut target) = (String::new(), String::new());
     let (mut uid, mut gid, mut mode) = (0, 0, 0o444);
     if text.contains('=') {
@@ -347,6 +348,7 @@ fn file(text: &str, prefix: &str) -> Result<(String, FileTarget), String> {
             match key.as_str() {
                 "source" | "src" => source = value,
                 "target" => target = value,
+                "variable" if is_secret => {}
                 "uid" => uid = number()?,
                 "gid" => gid = number()?,
                 "mode" => {
@@ -376,17 +378,32 @@ fn file(text: &str, prefix: &str) -> Result<(String, FileTarget), String> {
     ))
 }
 
-/// Parses `NAME`, or `source=…,target=…,uid=…,gid=…,mode=…`.
+/// Parses `NAME`, `source=…,target=…,uid=…,gid=…,mode=…` or `source=…,variable=…`.
 ///
 /// # Errors
 /// One sentence about the part that is wrong.
 pub fn parse_secret(text: &str) -> Result<SecretRef, InvalidValue> {
-    let (name, target) = file(text, "")?;
+    let (name, target) = file(text, true)?;
+    let all = fields(text);
+    let variable = match all
+        .iter()
+        .find(|(key, _)| key == "variable" && text.contains('='))
+    {
+        None => String::new(),
+        Some((_, value)) if all.len() == 2 && !value.is_empty() && text.contains("variable=") => {
+            value.clone()
+        }
+        Some(_) => {
+            return Err(InvalidValue(format!(
+                "{text}: write source=SECRET,variable=NAME, without the fields of a file"
+            )));
+        }
+    };
     Ok(SecretRef {
         id: SecretId::NIL,
         name,
         target,
-        variable: String::new(),
+        variable,
     })
 }
 
@@ -475,7 +492,7 @@ pub(crate) fn parse_restart(word: &str) -> Option<RestartPolicy> {
 /// # Errors
 /// One sentence about the part that is wrong.
 pub fn parse_config(text: &str) -> Result<ConfigRef, InvalidValue> {
-    let (name, target) = file(text, "/")?;
+    let (name, target) = file(text, false)?;
     Ok(ConfigRef {
         id: ConfigId::NIL,
         name,
@@ -702,6 +719,20 @@ mod tests {
         };
         let options: Vec<_> = options.iter().map(|(k, v)| (k.as_str(), v.as_str())).collect();
         assert_eq!(options, [("o", "addr=192.0.2.9,rw"), ("type", "nfs")]);
+        for (text, wanted) in [
+            ("variable", Some("")),
+            ("src=a,variable=B", Some("B")),
+            ("src=a,variable=", None),
+            ("src=a,variable", None),
+            ("src=a,variable=B,target=c", None),
+        ] {
+            assert_eq!(
+                parse_secret(text).ok().map(|s| s.variable).as_deref(),
+                wanted,
+                "{text}"
+            );
+        }
+        assert!(parse_config("src=a,variable=B").is_err());
         let s = parse_secret("source=a,target=b,uid=1,mode=0400").unwrap();
         assert_eq!(
             (

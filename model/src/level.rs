@@ -140,6 +140,8 @@ impl Level {
     pub const REMOVALS: Self = Self(6);
     /// Lowest level at which nodes report the volumes of images to which nothing was written. An older manager would lose the report.
     pub const UNWRITTEN: Self = Self(6);
+    /// Lowest level with ordinals and addresses in templates. An older node would reject the tasks.
+    pub const TASK_FIELDS: Self = Self(6);
     /// Lowest level at which a volume goes back if its services do not start after a move. An older manager would lose the record.
     pub const WAY_BACK: Self = Self(6);
     /// Lowest level with the jobs of `compose run`. An older leader would keep them in the history, and a rollback would run them again.

@@ -267,7 +267,10 @@ fn container(c: &ContainerSpec, needs: &mut LevelNeeds) {
         "no-new-privileges",
         "ignore it",
     );
-    if let Some(text) = template::newer(c) {
+    if let Some(text) = template::with_task_fields(c) {
+        let setting = format!("the template {text:.80}");
+        needs.add(Level::TASK_FIELDS, &setting, "fail to start its tasks");
+    } else if let Some(text) = template::newer(c) {
         let setting = format!("the template {text:.80}");
         needs.add(Level::TEMPLATES, &setting, "fail to start its tasks");
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use crate::TaskId;
 use crate::object::Task;
-use crate::spec::Companion;
+use crate::spec::{Companion, MountKind};
 
 impl TaskId {
     /// ID in the runtime of a companion of this task. An empty name means the first container.
@@ -56,6 +56,18 @@ impl Task {
             container.stop_grace = container.stop_grace.or(first.stop_grace);
             // Only the first container reserves generic resources.
             view.granted.clear();
+        }
+        // Files in memory outlive the container that wrote them, so its limit alone would not bound them.
+        for mount in &mut spec.container.mounts {
+            if let MountKind::Scratch {
+                in_memory: true,
+                size,
+                ..
+            } = &mut mount.kind
+                && size.0 == 0
+            {
+                *size = self.spec.limits().memory;
+            }
         }
         view
     }

@@ -6,6 +6,7 @@ mod limited;
 mod log_tag;
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use gotmpl::{Value, tmap};
 
@@ -28,6 +29,8 @@ pub struct TemplateNode<'a> {
     pub os: &'a str,
     /// Processor architecture, as Go or `uname -m` names it. Templates get the name of `uname -m`, such as `x86_64`.
     pub architecture: &'a str,
+    /// Address at which other nodes reach the node, as `IP:port`.
+    pub address: &'a str,
 }
 
 /// A node for checks of templates.
@@ -36,6 +39,7 @@ const EXAMPLE: TemplateNode<'static> = TemplateNode {
     hostname: "node",
     os: "linux",
     architecture: "x86_64",
+    address: "",
 };
 
 impl<'a> From<&'a Node> for TemplateNode<'a> {
@@ -45,6 +49,7 @@ impl<'a> From<&'a Node> for TemplateNode<'a> {
             hostname: &node.description.hostname,
             os: &node.description.platform.os,
             architecture: &node.description.platform.arch,
+            address: &node.description.address,
         }
     }
 }
@@ -179,8 +184,14 @@ fn file(kind: &str, files: &BTreeMap<String, Vec<u8>>, args: &[Value]) -> Result
     String::from_utf8(data.clone()).map_err(|_| format!("the {kind} {name} is not UTF-8 text"))
 }
 
-/// The value of a field that all versions know.
+/// The value of a plain field.
 fn field(name: &str, task: &Task, node: TemplateNode<'_>) -> Option<String> {
+    let loopback = IpAddr::from(Ipv4Addr::LOCALHOST);
+    let of_node = || {
+        node.address
+            .parse()
+            .map_or(loopback, |address: SocketAddr| address.ip())
+    };
     Some(match name {
         ".Service.ID" => task.service.to_string(),
         ".Service.Name" => task.service_name.clone(),
@@ -198,6 +209,17 @@ fn field(name: &str, task: &Task, node: TemplateNode<'_>) -> Option<String> {
             SlotKey::Replica(n) => n.to_string(),
             SlotKey::Node(id) => id.to_string(),
         },
+        ".Task.Ordinal" => match task.slot {
+            SlotKey::Replica(n) => n.saturating_sub(1).to_string(),
+            SlotKey::Node(_) => "0".to_owned(),
+        },
+        ".Node.Address" => of_node().to_string(),
+        ".Task.Address" if task.spec.host_network => of_node().to_string(),
+        ".Task.Address" => task
+            .addresses
+            .first()
+            .map_or(loopback, |(_, address)| *address)
+            .to_string(),
         _ => return None,
     })
 }
@@ -210,12 +232,15 @@ fn facts(task: &Task, node: TemplateNode<'_>) -> Value {
             "ID" => get(".Service.ID"), "Name" => get(".Service.Name"), "Labels" => *task.service_labels,
         },
         "Node" => tmap! {
-            "ID" => get(".Node.ID"), "Hostname" => get(".Node.Hostname"),
+            "ID" => get(".Node.ID"), "Hostname" => get(".Node.Hostname"), "Address" => get(".Node.Address"),
             "Platform" => tmap! {
                 "OS" => get(".Node.Platform.OS"), "Architecture" => get(".Node.Platform.Architecture"),
             },
         },
-        "Task" => tmap! { "ID" => get(".Task.ID"), "Name" => get(".Task.Name"), "Slot" => get(".Task.Slot") },
+        "Task" => tmap! {
+            "ID" => get(".Task.ID"), "Name" => get(".Task.Name"), "Slot" => get(".Task.Slot"),
+            "Ordinal" => get(".Task.Ordinal"), "Address" => get(".Task.Address"),
+        },
     }
 }
 
@@ -272,6 +297,13 @@ pub fn newer(container: &ContainerSpec) -> Option<&str> {
         .or_else(|| new.find(|text| text.contains("{{")))
 }
 
+/// The first template in a container spec with an ordinal or an address, which builds below
+/// [`Level::TASK_FIELDS`](crate::Level::TASK_FIELDS) lack.
+pub(crate) fn with_task_fields(container: &ContainerSpec) -> Option<&str> {
+    let fields = [".Task.Ordinal", ".Task.Address", ".Node.Address"];
+    texts(container).find(|text| text.contains("{{") && fields.iter().any(|name| text.contains(name)))
+}
+
 /// Whether a container spec has a template with labels of the service.
 pub fn uses_labels(container: &ContainerSpec) -> bool {
     texts(container).any(|text| text.contains("{{") && text.contains(".Labels"))
@@ -289,6 +321,7 @@ mod tests {
             hostname: "h2",
             os: "linux",
             architecture: "arm64",
+            address: "[fd00::2]:2377",
         };
         let task = Task {
             service_name: "web".into(),
@@ -306,6 +339,14 @@ mod tests {
                 "linux/aarch64",
             ),
             ("{plain}", "{plain}"),
+            (
+                "{{.Task.Ordinal}} {{.Task.Address}} {{.Node.Address}}",
+                "2 127.0.0.1 fd00::2",
+            ),
+            (
+                r#"{{join " " .Task.Ordinal .Task.Address .Node.Address}}"#,
+                "2 127.0.0.1 fd00::2",
+            ),
             (r#"{{index .Service.Labels "com.example.tier"}}"#, "front"),
             (r#"<{{index .Service.Labels "nosuch"}}>"#, "<>"),
             (r#"{{if eq .Task.Slot "3"}}third{{else}}other{{end}}"#, "third"),
@@ -337,6 +378,7 @@ mod tests {
             hostname: "h2",
             os: "linux",
             architecture: "amd64",
+            address: "",
         };
         let values = || TaskValues {
             secrets: [

@@ -90,9 +90,12 @@ pub struct ProbeCounter {
     /// The settings of the health check, with all defaults filled in.
     check: Healthcheck,
     started: Timestamp,
-    /// When the last failed probe was counted. Before the first failure, the start time of the container.
+    /// When the last failed probe was counted. Before the first failure, the end of the delay.
     counted: Timestamp,
     failures: u32,
+    successes: u32,
+    /// Whether the check has ever passed, which ends the start period.
+    has_passed: bool,
     /// The present health of the container.
     pub health: Health,
 }
@@ -105,7 +108,17 @@ impl ProbeCounter {
     /// Begins to count the probes of the health check of a container that started at `started`.
     pub fn new(check: Healthcheck, started: Timestamp) -> Self {
         let s = Duration::from_secs;
-        Self::with(check, started, [s(30), s(30), s(5)])
+        let mut counter = Self::with(check, started, [s(30), s(30), s(5)]);
+        if counter.check.assume_healthy {
+            counter.health = Health::Healthy;
+        }
+        counter
+    }
+
+    /// Begins to count the probes of a startup check.
+    pub fn for_startup(check: Healthcheck, started: Timestamp) -> Self {
+        let s = Duration::from_secs;
+        Self::with(check, started, [s(30), s(30), s(1)])
     }
 
     /// Begins to count the probes of a readiness check. Until the first success, probes are frequent and failures do
@@ -119,7 +132,7 @@ impl ProbeCounter {
 
     /// Marks the container as healthy from the beginning, because an earlier agent has already found it healthy.
     pub fn already_healthy(mut self) -> Self {
-        self.health = Health::Healthy;
+        (self.health, self.has_passed) = (Health::Healthy, true);
         self
     }
 
@@ -132,10 +145,12 @@ impl ProbeCounter {
             ..check
         };
         Self {
+            counted: started + check.delay,
             check,
             started,
-            counted: started,
             failures: 0,
+            successes: 0,
+            has_passed: false,
             health: Health::Starting,
         }
     }
@@ -151,7 +166,7 @@ impl ProbeCounter {
     }
 
     fn is_starting(&self, now: Timestamp) -> bool {
-        self.health == Health::Starting && now.since(self.started) < self.check.start_period
+        !self.has_passed && now.since(self.started) < self.check.start_period
     }
 
     /// Time until the next probe. It is short until the container is healthy or unhealthy, so that a healthy container
@@ -162,7 +177,12 @@ impl ProbeCounter {
             start_interval,
             ..
         } = self.check;
+        let delay = self.check.delay.saturating_sub(now.since(self.started));
+        if delay > ROUNDING {
+            return delay;
+        }
         match self.health {
+            Health::Starting if self.successes > 0 => interval,
             Health::Starting if self.is_starting(now) => start_interval,
             Health::Starting => start_interval.min(interval),
             Health::Healthy | Health::Unhealthy => interval,
@@ -173,9 +193,13 @@ impl ProbeCounter {
     pub fn observe(&mut self, success: bool, now: Timestamp) {
         if success {
             self.failures = 0;
-            self.health = Health::Healthy;
+            self.successes = self.successes.saturating_add(1);
+            if self.successes >= self.check.successes {
+                (self.health, self.has_passed) = (Health::Healthy, true);
+            }
             return;
         }
+        self.successes = 0;
         if self.is_starting(now) {
             return;
         }
@@ -297,6 +321,49 @@ mod tests {
             let now = Timestamp(at * 1000);
             c.observe(success, now);
             assert_eq!((c.health, c.pause(now)), (want, pause), "at {at} s");
+        }
+    }
+
+    #[test]
+    fn probes_begin_after_the_delay_and_pass_after_enough_successes() {
+        use Health::{Healthy, Starting, Unhealthy};
+        let s = Duration::from_secs;
+        let check = Healthcheck {
+            delay: s(60),
+            interval: s(2),
+            retries: 2,
+            successes: 2,
+            assume_healthy: true,
+            ..Healthcheck::default()
+        };
+        let start = Timestamp(0);
+        for (mut counter, results, before, end) in [
+            (
+                ProbeCounter::new(check.clone(), start),
+                "--",
+                Healthy,
+                (62_000, Unhealthy),
+            ),
+            (
+                ProbeCounter::for_startup(check.clone(), start),
+                "-----",
+                Starting,
+                (64_000, Unhealthy),
+            ),
+            (
+                ProbeCounter::for_readiness(check, start),
+                "+-++",
+                Starting,
+                (65_000, Healthy),
+            ),
+        ] {
+            let mut now = start;
+            for result in results.chars() {
+                assert_eq!(counter.health, before, "{results}");
+                now = now + counter.pause(now);
+                counter.observe(result == '+', now);
+            }
+            assert_eq!((now.0, counter.health), end, "{results}");
         }
     }
 }

@@ -3,11 +3,24 @@
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 
-/// Creates the HTTP request of a probe (RFC 9112).
-pub fn request(address: SocketAddr, path: &str) -> String {
-    format!(
-        "GET {path} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: rswarm-probe\r\nAccept: */*\r\nConnection: close\r\n\r\n"
-    )
+/// Creates the HTTP request of a probe (RFC 9112). A given header replaces the default one of its name.
+pub fn request(address: SocketAddr, path: &str, headers: &[(String, String)]) -> String {
+    let mut text = format!("GET {path} HTTP/1.1\r\n");
+    for (name, value) in [
+        ("Host", address.to_string().as_str()),
+        ("User-Agent", "rswarm-probe"),
+        ("Accept", "*/*"),
+        ("Connection", "close"),
+    ] {
+        if !headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name)) {
+            text.extend([name, ": ", value, "\r\n"]);
+        }
+    }
+    for (name, value) in headers {
+        text.extend([name.as_str(), ": ", value.as_str(), "\r\n"]);
+    }
+    text.push_str("\r\n");
+    text
 }
 
 /// Result of a probe, after the beginning of the reply was read.
@@ -71,9 +84,11 @@ mod tests {
 
     #[test]
     fn a_request_names_its_host() {
-        let text = request(([10, 0, 0, 2], 8080).into(), "/ready?x=1");
+        let text = request(([10, 0, 0, 2], 8080).into(), "/ready?x=1", &[]);
         assert!(text.starts_with("GET /ready?x=1 HTTP/1.1\r\nHost: 10.0.0.2:8080\r\n"));
         assert!(text.ends_with("\r\n\r\n"));
+        let text = request(([10, 0, 0, 2], 80).into(), "/", &[("host".into(), "shop".into())]);
+        assert!(text.ends_with("\r\nhost: shop\r\n\r\n") && !text.contains("10.0.0.2"));
     }
 
     #[test]

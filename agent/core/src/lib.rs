@@ -10,6 +10,7 @@ pub mod session_timing;
 
 // One task: its checks, clients, hooks and restarts, and the next step that follows from them.
 pub mod drain;
+pub mod grpc_probe;
 pub mod health;
 pub mod hooks;
 pub mod http_probe;
@@ -18,6 +19,7 @@ pub mod port_plan;
 pub mod readiness;
 pub mod secret_renewal;
 pub mod step;
+pub mod variables;
 
 // Containers that belong to no service.
 pub mod endpoint_options;

@@ -241,6 +241,7 @@ impl Agent {
             host: HostSettings {
                 keychain: keychain.clone(),
                 hostname: config.hostname.clone(),
+                scratch: private(data("scratch"))?,
                 resolvers: Mutex::new(resolvers),
                 no_new_privileges: config.containers.no_new_privileges,
             },
@@ -500,6 +501,7 @@ impl Agent {
             }
             tasks.logs.forget_if_removed(&container.id);
         }
+        tasks.remove_scratch_except(|_| false).await;
         if let Err(error) = crate::blocking::in_place(|| tasks.kept_logs.prune(u64::MAX)) {
             tracing::warn!(%error, "cannot delete the logs of ended tasks while the node leaves its cluster");
         }

@@ -11,7 +11,7 @@ mod pieces;
 mod position;
 mod source;
 mod syslog;
-mod tls;
+pub(crate) mod tls;
 
 use std::collections::BTreeMap;
 use std::io;

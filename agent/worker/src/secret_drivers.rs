@@ -190,6 +190,7 @@ mod tests {
                 hostname: "h1",
                 os: "",
                 architecture: "",
+                address: "",
             },
             old: b"former\n",
         };

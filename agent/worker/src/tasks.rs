@@ -8,6 +8,7 @@ mod context;
 mod described;
 mod devices;
 mod disconnect_guard;
+mod folder_access;
 mod health;
 mod host_facts;
 mod host_paths;
@@ -15,9 +16,11 @@ mod host_resolver_copies;
 mod host_shutdown;
 pub(crate) mod probes;
 mod resolvers;
+mod scratch;
 mod secret_values;
 mod status_queue;
 mod stop;
+mod variables;
 mod volume_writers;
 mod volumes;
 mod worker;
@@ -268,6 +271,9 @@ impl Tasks {
                 }
             }
         }
+        self.context
+            .remove_scratch_except(|id| set.tasks.contains_key(&id) || self.has_worker(id))
+            .await;
         for id in self.context.network.namespaces() {
             if !id.parse::<TaskId>().is_ok_and(|t| set.tasks.contains_key(&t))
                 && let Err(error) = self.context.network.remove_namespace(&id).await

@@ -69,13 +69,16 @@ impl DiskVolume<'_> {
     pub fn is_named_by_node_or_task(&self) -> bool {
         self.fields().any(|(before, field)| {
             let is_id = field.starts_with("ID") || field.starts_with("Name");
-            field.starts_with("Node") || (is_id && !before.ends_with(".Service"))
+            field.starts_with("Node")
+                || (field.starts_with("Address") && before.ends_with(".Task"))
+                || (is_id && !before.ends_with(".Service"))
         })
     }
 
     /// Whether each slot of a service has a volume of its own.
     pub fn is_named_by_slot(&self) -> bool {
-        self.fields().any(|(_, field)| field.starts_with("Slot"))
+        self.fields()
+            .any(|(_, field)| field.starts_with("Slot") || field.starts_with("Ordinal"))
     }
 
     /// For each dot after the begin of the first template: the text before it, and the text after it.

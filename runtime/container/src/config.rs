@@ -120,6 +120,27 @@ pub struct ContainerConfig {
     /// [`crate::RuntimeConfig::cgroup_parent`].
     #[serde(default)]
     pub cgroup_parent: String,
+    /// Whether the start fails if the user of the program is root.
+    #[serde(default)]
+    pub non_root: bool,
+    /// The arguments and variables with the values of secrets in them.
+    #[serde(skip)]
+    pub private: Option<PrivateWords>,
+}
+
+/// Arguments and variables that only the processes of a container get. They exist only in memory.
+#[derive(Clone)]
+pub struct PrivateWords {
+    /// Replaces [`ContainerConfig::argv`].
+    pub argv: Vec<String>,
+    /// Variables as `NAME=value`. They replace those of the same names in [`ContainerConfig::env`].
+    pub env: Vec<String>,
+}
+
+impl std::fmt::Debug for PrivateWords {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str("PrivateWords")
+    }
 }
 
 /// A device file of the host that a container may use.

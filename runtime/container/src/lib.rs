@@ -26,7 +26,7 @@ mod sys;
 
 pub use config::{
     ContainerConfig, DeviceConfig, DiskLimits, FileMount, LogConfig, MountConfig, MountSource, NamespaceOf,
-    NetworkNamespace, Resources, SeccompConfig, TmpfsOptions, Ulimit,
+    NetworkNamespace, PrivateWords, Resources, SeccompConfig, TmpfsOptions, Ulimit,
 };
 pub use filesystem::terminal::Terminal;
 pub use hooks::Hook;

@@ -118,6 +118,26 @@ pub(crate) struct ProcessPlan {
     /// Name of the AppArmor profile, or `unconfined`. Empty if the host has no AppArmor.
     #[serde(default)]
     pub(crate) apparmor: String,
+    /// Whether the process must not be root.
+    #[serde(default)]
+    pub(crate) non_root: bool,
+    /// Whether only the shim has all variables, because some contain secrets.
+    #[serde(default)]
+    pub(crate) has_private_env: bool,
+}
+
+impl ProcessPlan {
+    /// Replaces the program, and sets variables. A name without a value removes its variable.
+    pub(crate) fn replace(&mut self, argv: &[String], env: &[String]) {
+        self.argv = argv.to_vec();
+        // If a variable occurs twice, most programs use the first one.
+        self.env.retain(|old| {
+            env.iter()
+                .all(|new| new.split('=').next() != old.split('=').next())
+        });
+        self.env
+            .extend(env.iter().filter(|new| new.contains('=')).cloned());
+    }
 }
 
 /// A limit for a process. `resource` is the number that the kernel uses for the limit (getrlimit(2)).
@@ -344,6 +364,8 @@ fn process(config: &ContainerConfig, facts: &HostFacts, found: &Findings) -> Res
         no_new_privileges: config.no_new_privileges,
         filter,
         apparmor: config.apparmor.clone(),
+        non_root: config.non_root,
+        has_private_env: config.private.is_some(),
     })
 }
 

@@ -32,6 +32,8 @@ mod privileges;
 mod probes;
 #[path = "kernel/restarts.rs"]
 mod restarts;
+#[path = "kernel/settings.rs"]
+mod settings;
 #[path = "kernel/starts.rs"]
 mod starts;
 
@@ -135,6 +137,7 @@ fn trials() -> Vec<Trial> {
         damage::TESTS,
         placement::TESTS,
         probes::TESTS,
+        settings::TESTS,
         pauses::TESTS,
         leases::TESTS,
         new_limits::TESTS,

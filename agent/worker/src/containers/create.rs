@@ -98,6 +98,27 @@ fn check_program(spec: &proto::types::ContainerSpec) -> Result<(), ContainerErro
     Ok(())
 }
 
+/// Refuses the settings that only a task can have.
+fn check_needs_no_task(task: &model::spec::TaskSpec) -> Result<(), ContainerError> {
+    let spec = &task.container;
+    let is_scratch =
+        |mount: &model::spec::Mount| matches!(mount.kind, model::spec::MountKind::Scratch { .. });
+    let rows = [
+        (!task.companions.is_empty(), "companions"),
+        (task.share_processes, "share_processes"),
+        (spec.mounts.iter().any(is_scratch), "scratch folders"),
+        (!spec.secrets.is_empty(), "secrets"),
+        (spec.options.expand_variables, "expand_variables"),
+        (spec.options.fs_group.is_some(), "fs_group"),
+    ];
+    match rows.into_iter().find(|(is_used, _)| *is_used) {
+        None => Ok(()),
+        Some((_, what)) => Err(ContainerError::Invalid(format!(
+            "a single container cannot have {what}: create a service instead"
+        ))),
+    }
+}
+
 /// Refuses two mounts at one path, because one would hide the other.
 fn check_mount_points(config: &w::ContainerConfig) -> Result<(), ContainerError> {
     let spec = config.task.iter().flat_map(|task| &task.container);
@@ -212,6 +233,7 @@ impl HostContainers {
         place::interfaces(&place::memberships(&config))?;
         add_volumes_of_others(self, &mut config)?;
         check_mount_points(&config)?;
+        check_needs_no_task(&config.spec()?)?;
         super::image_mounts::pin(self, &mut config)?;
         self.add_volumes_of_image(&mut config);
         let id = format!("{:032x}{:032x}", random()?, random()?);

@@ -172,7 +172,15 @@ impl HostContainers {
                 context.volumes.fill(name, fill).map_err(failed)?;
             }
         }
-        let mounts = container_config::mount_configs(of, &image, &context.volumes, &facts).map_err(chain)?;
+        let mut mounts =
+            container_config::mount_configs(of, &image, &context.volumes, &facts).map_err(chain)?;
+        // Scratch folders end with their task, whose other files stay.
+        mounts.retain(|mount| match &mount.source {
+            runtime::MountSource::Beneath { folder, .. } => {
+                !folder.starts_with(facts.scratch) || folder.exists()
+            }
+            _ => true,
+        });
         Ok((mounts, lent))
     }
 }

@@ -88,7 +88,7 @@ impl TlsLink {
 ///
 /// # Errors
 /// One sentence that names the file.
-pub(super) fn client_config(tls: &LogTls) -> Result<ClientConfig, String> {
+pub(crate) fn client_config(tls: &LogTls) -> Result<ClientConfig, String> {
     let verifier: Arc<dyn ServerCertVerifier> = if tls.skips_verification {
         Arc::new(AnyServer)
     } else {

@@ -5,25 +5,26 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use agent_core::variables::expand_words;
 use image::{Image, ImageConfig};
 use model::Bytes;
 use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::spec::{
     ATTACHED_LABEL, ContainerSpec, Healthcheck, Hook, Mount, MountKind, OnDisconnect, Seccomp,
-    SharedNamespace, TaskSpec, is_cdi_device, resource_variable,
+    SharedNamespace, TaskSpec, is_cdi_device,
 };
 use ordered::ToMap;
 use runtime::{
     ContainerConfig, DeviceConfig, DiskLimits, LogConfig, MountConfig, MountSource, NamespaceOf,
-    NetworkNamespace, Resources, SeccompConfig, TmpfsOptions, Ulimit,
+    NetworkNamespace, PrivateWords, Resources, SeccompConfig, TmpfsOptions, Ulimit,
 };
 use rustix::fs::FileType;
 
-use super::container_files::files;
+use super::container_files::{files, secret_variables};
 use super::described::{Described, Identity};
-use super::devices;
 use super::host_facts::HostFacts;
+use super::{devices, scratch, variables};
 use crate::cdi;
 use crate::clock::now;
 use crate::container_labels::{
@@ -102,6 +103,7 @@ pub(crate) fn healthcheck(spec: &ContainerSpec, image: &ImageConfig) -> Option<H
         retries: h.retries,
         start_period: std::time::Duration::from_nanos(h.start_period),
         start_interval: std::time::Duration::from_nanos(h.start_interval),
+        ..Healthcheck::default()
     });
     let merged = match (spec.healthcheck.clone(), from_image) {
         (Some(own), Some(image)) => Healthcheck {
@@ -116,6 +118,7 @@ pub(crate) fn healthcheck(spec: &ContainerSpec, image: &ImageConfig) -> Option<H
             retries: given(own.retries, image.retries),
             start_period: given(own.start_period, image.start_period),
             start_interval: given(own.start_interval, image.start_interval),
+            ..own
         },
         (own, image) => own.or(image)?,
     };
@@ -167,7 +170,7 @@ pub(crate) fn hostname(of: &Described, facts: &HostFacts<'_>) -> Result<String, 
     })
 }
 
-/// The environment of a container.
+/// The environment of a container as clients see it: without the variables of secrets, and with `$(NAME)` for their values.
 ///
 /// # Errors
 /// The template of a variable is malformed.
@@ -176,14 +179,24 @@ pub(crate) fn environment(
     image: &Image,
     facts: &HostFacts<'_>,
 ) -> Result<Vec<String>, String> {
-    let spec = of.spec.container.env.iter();
-    let mut own = spec.map(|e| of.expand(e, facts)).collect::<Result<Vec<_>, _>>()?;
-    if let Some(task) = of.task() {
-        own.extend(resource_env(task));
-        // This variable is the last one, so that no other value replaces it.
-        own.push(format!("RSWARM_FENCE={}", task.fence));
+    Ok(program(of, image, &variables::names(of), facts)?.1)
+}
+
+/// The arguments and the environment of a container. `secrets` is as for [`variables::own`].
+fn program(
+    of: &Described,
+    image: &Image,
+    secrets: &[String],
+    facts: &HostFacts<'_>,
+) -> Result<(Vec<String>, Vec<String>), String> {
+    let (spec, own) = (&of.spec.container, variables::own(of, secrets, facts)?);
+    let mut words = argv(spec, image);
+    if spec.options.expand_variables {
+        // The words of the image come first, and stay as they are.
+        let given = words.split_off(words.len() - spec.command.len() - spec.args.len());
+        words.extend(expand_words(&given, &own)?);
     }
-    Ok(env(&own, &image.config.env))
+    Ok((words, env(&own, &image.config.env)))
 }
 
 fn labels(of: &Described, image: &Image, facts: &HostFacts<'_>) -> BTreeMap<String, String> {
@@ -310,14 +323,25 @@ pub(crate) fn container(
         SharedNamespace::Host => NamespaceOf::Host,
         SharedNamespace::Own | SharedNamespace::Container(_) => NamespaceOf::Own,
     };
+    let (argv, env) = program(of, image, &variables::names(of), facts)?;
+    let secrets = secret_variables(of, set, facts)?;
+    let private = if secrets.is_empty() {
+        None
+    } else {
+        let (argv, mut all) = program(of, image, &secrets, facts)?;
+        all.retain(|variable| !env.contains(variable));
+        Some(PrivateWords { argv, env: all })
+    };
     let mut config = ContainerConfig {
         id,
         docker_id,
         files: files(of, set, &hostname, facts)?,
         hostname,
         domainname: options.domainname.clone(),
-        argv: argv(spec, image),
-        env: environment(of, image, facts)?,
+        argv,
+        env,
+        private,
+        non_root: options.non_root,
         cwd: given(spec.dir.clone(), image.config.working_dir.clone()),
         user: given(spec.user.clone(), image.config.user.clone()),
         groups: spec.groups.clone(),
@@ -353,6 +377,9 @@ pub(crate) fn container(
         labels: labels(of, image, facts),
         ..limits
     };
+    config
+        .groups
+        .extend(options.fs_group.map(|group| group.to_string()));
     add_devices(&mut config, of)?;
     Ok(config)
 }
@@ -649,6 +676,10 @@ fn translate_mount(
                 _ => MountSource::Bind { path, recursive },
             }
         }
+        MountKind::Scratch { name, subpath, .. } => MountSource::Beneath {
+            folder: scratch::path(facts.scratch, of.number(), name)?,
+            path: format!("./{subpath}"),
+        },
         MountKind::Volume { .. } => {
             let Some(wanted) = volume_use(mount, of, facts)? else {
                 return Err(format!("the mount at {} in the container is not a volume", mount.target).into());
@@ -691,22 +722,6 @@ pub(super) fn ensure_volume(wanted: &VolumeRecord, volumes: &Volumes) -> Result<
     })?;
     // A new volume may turn out to be one of a plugin.
     Ok(volumes.check_owner(wanted)?)
-}
-
-/// Environment variables with the generic resources of a task. Each resource has one variable with the prefix `RSWARM_`
-/// and one with the prefix `DOCKER_`. The value is the list of names if the resource has names, and otherwise the
-/// number.
-fn resource_env(task: &Task) -> Vec<String> {
-    let asked = task.spec.resources.reservations.generic.iter();
-    let lines = asked.flat_map(|(kind, count)| {
-        let variable = resource_variable(kind);
-        let own = task.granted.get(kind).map_or_else(
-            || count.to_string(),
-            |names| names.iter().map(String::as_str).collect::<Vec<_>>().join(","),
-        );
-        ["RSWARM", "DOCKER"].map(|whose| format!("{whose}_{variable}={own}"))
-    });
-    lines.collect()
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::path::Path;
 use model::NetworkId;
 use model::assignment::AssignmentSet;
 use model::object::Task;
-use model::spec::{ConfigRef, FileTarget, HOST_GATEWAY, SecretRef};
+use model::spec::{FileSpec, FileTarget, HOST_GATEWAY};
 use model::template::{self, TaskValues};
 use ordered::ToMap;
 use runtime::FileMount;
@@ -86,7 +86,60 @@ pub(super) fn target_path(target: &FileTarget, folder: &str) -> String {
     format!("{folder}{}", target.name)
 }
 
-/// Creates the secrets and then the configs of a container, in the order of its spec.
+/// The content of a secret or config for one container. `found` is absent if the node does not have it.
+fn content<const IS_SECRET: bool>(
+    of: &Described,
+    set: &AssignmentSet,
+    facts: &HostFacts<'_>,
+    name: &str,
+    found: Option<&FileSpec<IS_SECRET>>,
+) -> Result<Vec<u8>, String> {
+    let kind = if IS_SECRET { "secret" } else { "config" };
+    let found = found.ok_or_else(|| format!("the {kind} {name} was removed from the cluster"))?;
+    match of.task().filter(|_| found.is_template) {
+        Some(task) => template::expand_file(
+            &found.data,
+            task,
+            facts.for_templates(),
+            values(task, set, facts)?,
+        )
+        .map_err(|why| format!("the template in {name}: {why}")),
+        None => Ok(found.data.clone()),
+    }
+}
+
+/// The secrets of a container that are variables, each as `NAME=value`.
+///
+/// # Errors
+/// One sentence without the value: a secret was removed, or does not fit into a variable.
+pub(super) fn secret_variables(
+    of: &Described,
+    set: &AssignmentSet,
+    facts: &HostFacts<'_>,
+) -> Result<Vec<String>, String> {
+    let mut all = Vec::new();
+    for used in of
+        .spec
+        .container
+        .secrets
+        .iter()
+        .filter(|used| !used.variable.is_empty())
+    {
+        let (name, variable) = (used.name.as_str(), &used.variable);
+        let found = set.secrets.get(&used.id).map(|secret| &*secret.spec);
+        match String::from_utf8(content(of, set, facts, name, found)?) {
+            Ok(value) if !value.contains('\0') => all.push(format!("{variable}={value}")),
+            Ok(_) | Err(_) => {
+                return Err(format!(
+                    "the secret {name} is not text, so it cannot be the variable {variable}: use it as a file"
+                ));
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Creates the files of the secrets and then of the configs of a container, in the order of its spec.
 ///
 /// # Errors
 /// One sentence: a secret or config of the task was removed.
@@ -96,36 +149,27 @@ pub(super) fn secrets_and_configs(
     facts: &HostFacts<'_>,
 ) -> Result<Vec<FileMount>, String> {
     let spec = &of.spec.container;
-    let file = |data: &[u8], is_template: bool, name: &str, target: &FileTarget, folder: &str| {
-        let content = match of.task().filter(|_| is_template) {
-            Some(task) => template::expand_file(data, task, facts.for_templates(), values(task, set, facts)?)
-                .map_err(|why| format!("the template in {name}: {why}"))?,
-            None => data.to_vec(),
-        };
-        Ok::<_, String>(FileMount {
+    let file = |content: Vec<u8>, target: &FileTarget, folder: &str| {
+        let group = spec.options.fs_group.filter(|_| target.gid == 0);
+        FileMount {
             target: target_path(target, folder),
             content,
             uid: target.uid,
-            gid: target.gid,
-            mode: target.mode,
+            gid: group.unwrap_or(target.gid),
+            mode: target.mode | group.map_or(0, |_| 0o440),
             writable: false,
-        })
+        }
     };
-    let removed = |kind: &str, name: &str| format!("the {kind} {name} was removed from the cluster");
     let mut files = Vec::new();
-    for SecretRef { id, name, target } in &spec.secrets {
-        let secret = &set.secrets.get(id).ok_or_else(|| removed("secret", name))?.spec;
-        files.push(file(
-            &secret.data,
-            secret.is_template,
-            name,
-            target,
-            SECRETS_FOLDER,
-        )?);
+    for used in spec.secrets.iter().filter(|used| used.variable.is_empty()) {
+        let found = set.secrets.get(&used.id).map(|secret| &*secret.spec);
+        let data = content(of, set, facts, &used.name, found)?;
+        files.push(file(data, &used.target, SECRETS_FOLDER));
     }
-    for ConfigRef { id, name, target } in &spec.configs {
-        let config = &set.configs.get(id).ok_or_else(|| removed("config", name))?.spec;
-        files.push(file(&config.data, config.is_template, name, target, "/")?);
+    for used in &spec.configs {
+        let found = set.configs.get(&used.id).map(|config| &*config.spec);
+        let data = content(of, set, facts, &used.name, found)?;
+        files.push(file(data, &used.target, "/"));
     }
     Ok(files)
 }

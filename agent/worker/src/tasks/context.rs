@@ -71,6 +71,8 @@ pub(crate) struct TaskContext {
 pub(crate) struct HostSettings {
     pub(crate) keychain: Keychain,
     pub(crate) hostname: String,
+    /// The folder with the scratch folders of all tasks.
+    pub(crate) scratch: std::path::PathBuf,
     /// The name servers, search domains and options of the host. New containers use them too, unless their service has
     /// its own.
     pub(crate) resolvers: Mutex<Resolvers>,
@@ -106,6 +108,8 @@ impl TaskContext {
             node: self.host.keychain.node().unwrap_or(model::NodeId::NIL),
             hostname: &self.host.hostname,
             address: self.network.host_address(),
+            node_address: self.host.keychain.addresses().address,
+            scratch: &self.host.scratch,
             resolvers: self.host.resolvers.lock().clone(),
             has_ipv6: std::path::Path::new("/proc/net/if_inet6").exists(),
             no_new_privileges: self.host.no_new_privileges,

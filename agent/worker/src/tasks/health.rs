@@ -24,7 +24,7 @@ pub(crate) struct ProbeVerdict {
     pub(crate) lacks_program: bool,
     /// The output of the probe, or why it failed.
     pub(crate) output: String,
-    /// Start of the probe, in milliseconds since 1970.
+    /// Start of the probe, in milliseconds since 1970. Zero: the health is assumed, without a probe.
     pub(crate) started_ms: u64,
 }
 
@@ -94,12 +94,14 @@ impl HealthReports {
         if report.log.len() >= LOG_MAX {
             report.log.remove(0);
         }
-        report.log.push(w::HealthResult {
-            started_at_ms: verdict.started_ms,
-            ended_at_ms: now().0,
-            exit_code: i32::from(!verdict.is_success),
-            output: verdict.output.clone(),
-        });
+        report
+            .log
+            .extend((verdict.started_ms > 0).then(|| w::HealthResult {
+                started_at_ms: verdict.started_ms,
+                ended_at_ms: now().0,
+                exit_code: i32::from(!verdict.is_success),
+                output: verdict.output.clone(),
+            }));
         drop(reports);
         if before != Some(verdict.health) && verdict.health != Health::Starting {
             // Clients such as Traefik look for exactly this text.

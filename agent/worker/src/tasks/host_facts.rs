@@ -1,6 +1,7 @@
 //! Properties of this host that containers depend on.
 
 use std::net::IpAddr;
+use std::path::Path;
 
 use model::NodeId;
 use model::template::TemplateNode;
@@ -13,6 +14,10 @@ pub(crate) struct HostFacts<'a> {
     pub(crate) hostname: &'a str,
     /// The address at which the containers of this host can reach the host.
     pub(crate) address: IpAddr,
+    /// The address at which other nodes reach this host, as `IP:port`.
+    pub(crate) node_address: String,
+    /// The folder with the scratch folders of all tasks.
+    pub(crate) scratch: &'a Path,
     /// The name servers, search domains and options of the host.
     pub(crate) resolvers: Resolvers,
     /// Whether the kernel of the host has IPv6.
@@ -29,6 +34,7 @@ impl HostFacts<'_> {
             hostname: self.hostname,
             os: std::env::consts::OS,
             architecture: std::env::consts::ARCH,
+            address: &self.node_address,
         }
     }
 }

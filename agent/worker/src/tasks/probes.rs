@@ -1,24 +1,29 @@
-//! Runs the probes of health and readiness checks. A probe is a process in the container, or a connection to the
+//! Runs the probes of startup, health and readiness checks. A probe is a process in the container, or a connection to the
 //! container from its own network namespace.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use agent_core::grpc_probe;
 use agent_core::health::{Health, OUTPUT_MAX, ProbeCounter};
 use agent_core::http_probe::{HttpReply, read_reply, request};
+use agent_core::variables::expand_words;
 use model::TaskId;
-use model::spec::{ContainerSpec, NetProbe};
+use model::spec::{ContainerSpec, Healthcheck, LogTls, NetProbe};
 use runtime::{ExecConfig, ExecSession};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
+use tokio_rustls::TlsConnector;
 
 use super::container_config;
 use super::context::TaskContext;
 use super::health::ProbeVerdict;
 use crate::clock::{boottime, now};
+use crate::log_delivery::tls::client_config;
 use causes::chain;
 
 /// How long the agent continues to read the output of a process after its end. Other processes may keep the output
@@ -47,6 +52,8 @@ impl ProbeTarget {
 /// A running health or readiness check. Dropping this value stops its probes.
 pub(crate) struct Check {
     verdict: watch::Receiver<ProbeVerdict>,
+    /// Whether the startup check has passed, or is not needed.
+    has_started: watch::Receiver<bool>,
     probes: AbortHandle,
 }
 
@@ -56,21 +63,32 @@ impl Drop for Check {
     }
 }
 
-impl Check {
-    /// Starts the probes. `well` means that an earlier agent has already seen them succeed.
-    pub(super) fn start(
-        context: &Arc<TaskContext>,
-        target: ProbeTarget,
-        counter: ProbeCounter,
-        well: bool,
-    ) -> Self {
-        let counter = if well { counter.already_healthy() } else { counter };
-        let (sender, verdict) = watch::channel(ProbeVerdict::default());
-        let probes = background::spawn(run(context.clone(), target, counter, sender)).abort_handle();
-        Self { verdict, probes }
+/// Completes a check for the running container. The delay then counts from now, also for a later agent.
+fn completed(
+    context: &TaskContext,
+    target: &ProbeTarget,
+    spec: &ContainerSpec,
+    mut check: Healthcheck,
+) -> Healthcheck {
+    if !check.delay.is_zero()
+        && let Some(info) = context.runtime.inspect(&target.container)
+    {
+        check.delay = check
+            .delay
+            .saturating_sub(now().since(model::Timestamp(info.started_ms)));
     }
+    // As in Kubernetes, only values that the spec itself contains are replaced.
+    if spec.options.expand_variables {
+        let mut env = spec.env.clone();
+        env.retain(|variable| !variable.contains("{{"));
+        check.test = expand_words(&check.test, &env).unwrap_or(check.test);
+    }
+    check
+}
 
-    /// Starts the health check of a running container, if its spec or its image has one.
+impl Check {
+    /// Starts the startup check of a running container, and after it the health check of its spec or its image. `None` without both.
+    /// `well` means that an earlier agent has already seen them succeed.
     pub(crate) fn of_health(
         context: &Arc<TaskContext>,
         target: ProbeTarget,
@@ -78,21 +96,91 @@ impl Check {
         well: bool,
     ) -> Option<Self> {
         let image = context.images.store.resolve(&spec.image).ok()?;
-        let check = container_config::healthcheck(spec, &image.config)?;
+        let complete = |check| {
+            completed(
+                context,
+                &target,
+                spec,
+                container_config::with_shell(check, &image.config),
+            )
+        };
+        let startup = spec
+            .startup
+            .clone()
+            .filter(|check| !well && check.asks())
+            .map(|check| ProbeCounter::for_startup(complete(check), boottime()));
+        let counter = container_config::healthcheck(spec, &image.config)
+            .map(|check| ProbeCounter::new(complete(check), boottime()));
+        if startup.is_none() && counter.is_none() {
+            return None;
+        }
         let health = if well { Health::Healthy } else { Health::Starting };
         let companion = TaskId::of_runtime_id(&target.container).map_or("", |(_, name)| name);
         context.health.begin(target.task.number_of(companion), health);
-        Some(Self::start(
-            context,
-            target,
-            ProbeCounter::new(check, boottime()),
-            well,
-        ))
+        let (sender, verdict) = watch::channel(ProbeVerdict::default());
+        let (started, has_started) = watch::channel(startup.is_none());
+        let context = context.clone();
+        let probes = background::spawn(async move {
+            if let Some(startup) = startup {
+                run(&context, &target, startup, &sender, true).await;
+                started.send_replace(true);
+            }
+            if !well
+                && counter
+                    .as_ref()
+                    .is_none_or(|counter| counter.health == Health::Healthy)
+            {
+                sender.send_replace(ProbeVerdict {
+                    health: Health::Healthy,
+                    is_success: true,
+                    ..ProbeVerdict::default()
+                });
+            }
+            if let Some(counter) = counter {
+                let counter = if well { counter.already_healthy() } else { counter };
+                run(&context, &target, counter, &sender, false).await;
+            }
+        });
+        Some(Self {
+            verdict,
+            has_started,
+            probes: probes.abort_handle(),
+        })
+    }
+
+    /// Starts the readiness check of a running container, if it has one. Its probes wait for the startup check in `health`.
+    pub(super) fn of_readiness(
+        context: &Arc<TaskContext>,
+        target: ProbeTarget,
+        spec: &ContainerSpec,
+        well: bool,
+        health: Option<&Self>,
+    ) -> Option<Self> {
+        let mut check = spec.readiness.clone()?;
+        if let Ok(image) = context.images.store.resolve(&spec.image) {
+            check = container_config::with_shell(check, &image.config);
+        }
+        let counter = ProbeCounter::for_readiness(completed(context, &target, spec, check), boottime());
+        let counter = if well { counter.already_healthy() } else { counter };
+        let (sender, verdict) = watch::channel(ProbeVerdict::default());
+        let has_started = health.map_or_else(|| watch::channel(true).1, |health| health.has_started.clone());
+        let (context, mut gate) = (context.clone(), has_started.clone());
+        let probes = background::spawn(async move {
+            let is_open = gate.wait_for(|has_started| *has_started).await.is_ok();
+            if is_open {
+                run(&context, &target, counter, &sender, false).await;
+            }
+        });
+        Some(Self {
+            verdict,
+            has_started,
+            probes: probes.abort_handle(),
+        })
     }
 
     /// Waits for the next result. Waits for ever without a check.
     pub(crate) async fn next(check: &mut Option<Self>) -> ProbeVerdict {
-        // The sender is dropped only together with the check.
+        // A startup check without a health check has a last result.
         if let Some(check) = check
             && check.verdict.changed().await.is_ok()
         {
@@ -103,12 +191,13 @@ impl Check {
 }
 
 /// Probes a container at the intervals of its check. After each probe, sends the present health and the output of the
-/// probe. A failure during the pause for a snapshot does not count. Ends when the receiver is dropped.
+/// probe. A failure during the pause for a snapshot does not count. Only a startup check ends: when it has passed.
 async fn run(
-    context: Arc<TaskContext>,
-    target: ProbeTarget,
+    context: &TaskContext,
+    target: &ProbeTarget,
     mut counter: ProbeCounter,
-    verdict: watch::Sender<ProbeVerdict>,
+    verdict: &watch::Sender<ProbeVerdict>,
+    is_startup: bool,
 ) {
     // A probe that times out says nothing new about its program. A program that has once passed was in the image.
     let (mut lacks_program, mut has_passed) = (false, false);
@@ -117,7 +206,7 @@ async fn run(
         let (limit, started_ms, began) = (counter.timeout(), now().0, boottime());
         let check = counter.check();
         let asked = match &check.net {
-            None => execute(&context, &target.container, &check.test, limit)
+            None => execute(context, &target.container, &check.test, limit)
                 .await
                 .map(|(code, said)| {
                     has_passed |= code == 0;
@@ -125,7 +214,7 @@ async fn run(
                     if code == 0 { Ok(said) } else { Err(said) }
                 }),
             // Dropping a slow probe also ends its connection.
-            Some(probe) => tokio::time::timeout(limit, ask(&context, &target, probe))
+            Some(probe) => tokio::time::timeout(limit, ask(context, target, probe))
                 .await
                 .ok(),
         };
@@ -144,6 +233,14 @@ async fn run(
             continue;
         }
         counter.observe(is_success, boottime());
+        if is_startup && counter.health == Health::Healthy {
+            return;
+        }
+        let output = match (is_startup && !is_success, output.as_str()) {
+            (false, _) => output,
+            (true, "") => "the startup check failed".to_owned(),
+            (true, said) => format!("the startup check failed: {said}"),
+        };
         let result = ProbeVerdict {
             health: counter.health,
             is_success,
@@ -151,9 +248,7 @@ async fn run(
             output,
             started_ms,
         };
-        if verdict.send(result).is_err() {
-            return;
-        }
+        verdict.send_replace(result);
     }
 }
 
@@ -164,11 +259,29 @@ async fn ask(context: &TaskContext, target: &ProbeTarget, probe: &NetProbe) -> R
             connect(context, target, *port).await?;
             Ok(String::new())
         }
-        NetProbe::Http { port, path, status } => {
+        NetProbe::Http {
+            port,
+            path,
+            status,
+            headers,
+            https,
+        } => {
             let stream = connect(context, target, *port).await?;
             let address = target.at(*port);
-            let said = get(stream, &request(address, path), status).await;
-            said.map_err(|problem| format!("GET http://{address}{path}: {problem}"))?;
+            let request = request(address, path, headers);
+            let (scheme, said) = if *https {
+                // The state of TLS is large, and each running check would carry it.
+                ("https", Box::pin(get_with_tls(stream, &request, status)).await)
+            } else {
+                ("http", get(stream, &request, status).await)
+            };
+            said.map_err(|problem| format!("GET {scheme}://{address}{path}: {problem}"))?;
+            Ok(String::new())
+        }
+        NetProbe::Grpc { port, service } => {
+            let (stream, address) = (connect(context, target, *port).await?, target.at(*port));
+            let said = call(stream, &grpc_probe::request(address, service)).await;
+            said.map_err(|problem| format!("gRPC health check at {address}: {problem}"))?;
             Ok(String::new())
         }
     }
@@ -180,12 +293,50 @@ async fn connect(context: &TaskContext, target: &ProbeTarget, port: u16) -> Resu
     connected.map_err(|e| format!("cannot connect to {address}: {e}"))
 }
 
+/// Sends a request with TLS. Every certificate is accepted, because none names the address of a task.
+async fn get_with_tls(
+    stream: TcpStream,
+    request: &str,
+    status: &std::ops::RangeInclusive<u16>,
+) -> Result<(), String> {
+    let config = client_config(&LogTls {
+        skips_verification: true,
+        ..LogTls::default()
+    })?;
+    let name = ServerName::IpAddress(stream.peer_addr().map_err(chain)?.ip().into());
+    let stream = TlsConnector::from(Arc::new(config)).connect(name, stream).await;
+    get(stream.map_err(chain)?, request, status).await
+}
+
+/// Sends the call of a gRPC probe, and evaluates its reply.
+async fn call(mut stream: TcpStream, request: &[u8]) -> Result<(), String> {
+    stream.write_all(request).await.map_err(chain)?;
+    let (mut stream, mut reply) = (stream.take(OUTPUT_MAX as u64), Vec::<u8>::new());
+    loop {
+        let read = stream.read_buf(&mut reply).await.map_err(chain)?;
+        match grpc_probe::read_reply(&reply) {
+            HttpReply::Accepted => return Ok(()),
+            HttpReply::Refused(problem) => return Err(problem),
+            HttpReply::Incomplete if read == 0 => return Err("the answer is incomplete or too long".into()),
+            HttpReply::Incomplete if read == reply.len() => {
+                stream
+                    .get_mut()
+                    .write_all(&grpc_probe::SETTINGS_ACK)
+                    .await
+                    .map_err(chain)?;
+            }
+            HttpReply::Incomplete => {}
+        }
+    }
+}
+
 async fn get(
-    mut stream: TcpStream,
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
     request: &str,
     status: &std::ops::RangeInclusive<u16>,
 ) -> Result<(), String> {
     stream.write_all(request.as_bytes()).await.map_err(chain)?;
+    stream.flush().await.map_err(chain)?;
     let mut text = Vec::new();
     let mut stream = stream.take(OUTPUT_MAX as u64);
     loop {
@@ -292,7 +443,7 @@ mod tests {
             }
         });
         let stream = TcpStream::connect(address).await.unwrap();
-        let said = get(stream, &request(address, "/"), &(200..=399)).await;
+        let said = get(stream, &request(address, "/", &[]), &(200..=399)).await;
         server.abort();
         said
     }

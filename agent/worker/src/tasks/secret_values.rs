@@ -1,12 +1,13 @@
 //! The values that drivers give to a task, and their renewal while the task runs.
 //!
-//! The only lasting copy of a value is its file in the container, which is in memory. The agent stores the times of the renewals with
+//! The only lasting copy of a value is its file or variable in the container, in memory. The agent stores the times of the renewals with
 //! the container, so that the next agent goes on with them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use agent_core::secret_renewal::{Lease, PlannedRestart, RenewalStep, Renewals, RestartFacts, lacks_replica};
+use agent_core::variables::value_of;
 use model::assignment::AssignmentSet;
 use model::object::{Secret, Task};
 use model::spec::{OnChange, SECRET_MAX, SecretDriver};
@@ -14,7 +15,7 @@ use model::{SecretId, Timestamp};
 use ordered::ToMap;
 use tokio::sync::mpsc;
 
-use super::container_files::{SECRETS_FOLDER, secrets_and_configs, target_path};
+use super::container_files::{SECRETS_FOLDER, secret_variables, secrets_and_configs, target_path};
 use super::context::TaskContext;
 use super::described::Described;
 use crate::blocking::{blocking, in_place};
@@ -147,11 +148,22 @@ impl<F: Fn() -> Arc<AssignmentSet>> Renewer<F> {
         let mut values = blocking(move || present_values(&context, &task, &own_set)).await??;
         let (value, ttls) = ask(&self.context, &self.task, (secret, driver), values.get(&id)).await?;
         let now = boottime();
+        let variables = |values: &SecretValues| {
+            secret_variables(
+                &Described::of_task(&self.task),
+                &filled(set, values),
+                &self.context.facts(),
+            )
+        };
+        let before = variables(&values)?;
         values.insert(id, value);
+        let has_old_variables = variables(&values)? != before;
         let (context, task, own_set) = (self.context.clone(), self.task.clone(), filled(set, &values));
         let has_changed = blocking(move || rewrite_files(&context, &task, &own_set)).await??;
         plans.obtained(id, ttls, self.task.slot, now);
         match driver.on_change()? {
+            // A running program cannot get other variables.
+            _ if has_old_variables => plans.plan_restart(id, self.task.slot, now),
             OnChange::Signal(signal) if has_changed => {
                 let sent = self.context.runtime.signal(&self.task.runtime_id(), signal);
                 sent.map_err(causes::chain)?;
@@ -206,6 +218,15 @@ fn present_values(context: &TaskContext, task: &Task, set: &AssignmentSet) -> Re
         .iter()
         .filter(|used| has_driver(&used.id))
     {
+        if !used.variable.is_empty() {
+            let env = context
+                .runtime
+                .private_env(&task.runtime_id())
+                .map_err(|e| file_error(context, &used.variable, &e))?;
+            let value = value_of(&used.variable, &env).unwrap_or_default();
+            values.insert(used.id, value.as_bytes().to_vec());
+            continue;
+        }
         let path = target_path(&used.target, SECRETS_FOLDER);
         let value =
             (context.runtime.given_file(&task.runtime_id(), &path)).and_then(|file| file.read(SECRET_MAX));
@@ -218,11 +239,15 @@ fn present_values(context: &TaskContext, task: &Task, set: &AssignmentSet) -> Re
 fn rewrite_files(context: &TaskContext, task: &Task, set: &AssignmentSet) -> Result<bool, String> {
     let files = secrets_and_configs(&Described::of_task(task), set, &context.facts())?;
     let spec = &task.spec.container;
-    let secrets = spec.secrets.iter().map(|used| {
-        set.secrets
-            .get(&used.id)
-            .is_some_and(|s| s.spec.is_template || s.spec.driver.is_some())
-    });
+    let secrets = spec
+        .secrets
+        .iter()
+        .filter(|used| used.variable.is_empty())
+        .map(|used| {
+            set.secrets
+                .get(&used.id)
+                .is_some_and(|s| s.spec.is_template || s.spec.driver.is_some())
+        });
     let configs = spec
         .configs
         .iter()

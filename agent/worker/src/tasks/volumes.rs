@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::TaskId;
+use model::spec::{MountKind, volume_mount};
 use ordered::MapOf;
 use runtime::ContainerInfo;
 use tokio::sync::oneshot;
@@ -15,6 +16,7 @@ use super::container_config;
 use super::context::TaskContext;
 use super::described::Described;
 use super::host_paths::StartProgress;
+use super::{folder_access, scratch};
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
 use crate::file_servers::{self, FileServers, LONG_PATIENCE, SHORT_PATIENCE};
@@ -53,6 +55,7 @@ impl TaskContext {
     ) -> Result<WriterGate, String> {
         let (context, described) = (self.clone(), of.clone());
         let arrive = move || {
+            context.prepare_scratch(&described)?;
             let image = (context.images.store.resolve(&described.spec.container.image)).map_err(chain)?;
             let all = container_config::volumes_of(&described, &image, &context.facts())?;
             let arrival = context.arrive_at(&Vec::from_iter(all.iter().map(|v| v.record.name.clone())))?;
@@ -60,9 +63,9 @@ impl TaskContext {
         };
         let (all, arrival) = blocking(arrive).await??;
         for wanted in all {
-            let (context, user, container) = (self.clone(), of.number(), container.to_owned());
+            let (context, of, container) = (self.clone(), of.clone(), container.to_owned());
             let name = wanted.record.name.clone();
-            let prepare = move || context.prepare_volume(&wanted, user, &container);
+            let prepare = move || context.prepare_volume(&wanted, &of, &container);
             (self.at_volume(&name, progress, prepare).await?)
                 .map_err(|why| format!("volume {name}: {why}"))?;
         }
@@ -70,10 +73,10 @@ impl TaskContext {
     }
 
     /// Mounts and fills one volume. Blocks.
-    fn prepare_volume(&self, wanted: &VolumeUse, user: TaskId, container: &str) -> Result<(), String> {
+    fn prepare_volume(&self, wanted: &VolumeUse, of: &Described, container: &str) -> Result<(), String> {
         let name = &wanted.record.name;
         let is_used = |volume: &MountLocation| self.is_mounted_elsewhere(container, volume);
-        (self.volumes.mount(&wanted.record, user, &is_used)).map_err(chain)?;
+        (self.volumes.mount(&wanted.record, of.number(), &is_used)).map_err(chain)?;
         let folder = [self.volumes.path(name).join(&wanted.subpath)];
         file_servers::check(&folder, LONG_PATIENCE).map_err(chain)?;
         if wanted.is_filled {
@@ -88,6 +91,15 @@ impl TaskContext {
                 })
             })?;
         }
+        let options = &of.spec.container.options;
+        if let Some(group) = options.fs_group.filter(|_| !wanted.read_only) {
+            self.give_to_group(name, of.number(), group)
+                .map_err(|e| format!("cannot give its files to the group {group} (fs_group): {e}"))?;
+        }
+        if options.create_subpaths && !folder[0].exists() {
+            folder_access::create_subpath(&self.volumes.path(name), &wanted.subpath)
+                .map_err(|e| format!("cannot create the subpath {}: {e}", wanted.subpath))?;
+        }
         if !folder[0].exists() {
             return Err(format!(
                 "the volume does not contain the folder {}",
@@ -95,6 +107,73 @@ impl TaskContext {
             ));
         }
         Ok(())
+    }
+
+    /// Gives a mounted volume to a group, unless it is a folder of the host or of a file server. This happens once for a task, so that
+    /// the permissions that an init container sets stay.
+    fn give_to_group(&self, name: &str, task: TaskId, group: u32) -> io::Result<()> {
+        // An existing volume may have other options than the spec.
+        let record = self
+            .volumes
+            .get(name)
+            .ok_or_else(|| io::Error::other("its record cannot be read"))?;
+        if record.driver.is_empty()
+            && let Some(mount) = volume_mount(&record.options).map_err(io::Error::other)?
+            && (mount.is_bind() || !(mount.device.starts_with("/dev/") || mount.device == "tmpfs"))
+        {
+            return Ok(());
+        }
+        let done = scratch::of_task(&self.host.scratch, task)
+            .join(".given")
+            .join(name);
+        if !done.try_exists()? {
+            folder_access::give_to_group(&self.volumes.path(name), group)?;
+        }
+        std::fs::create_dir_all(done)
+    }
+
+    /// Creates the scratch folders of a container that its task lacks so far. Blocks.
+    fn prepare_scratch(&self, of: &Described) -> Result<(), String> {
+        let spec = &of.spec.container;
+        for mount in &spec.mounts {
+            if let MountKind::Scratch {
+                name,
+                in_memory,
+                size,
+                subpath,
+            } = &mount.kind
+            {
+                let folder = scratch::path(&self.host.scratch, of.number(), name)?;
+                scratch::ensure(&folder, in_memory.then_some(*size), spec.options.fs_group)
+                    .and_then(|()| folder_access::create_subpath(&folder, subpath))
+                    .map_err(|e| format!("cannot create the scratch folder for {}: {e}", mount.target))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the scratch folders of a task, after the end of all its containers.
+    pub(super) async fn remove_scratch(&self, task: TaskId) {
+        let folder = scratch::of_task(&self.host.scratch, task);
+        if folder.exists()
+            && let Ok(Err(error)) = blocking(move || scratch::remove(&folder)).await
+        {
+            tracing::warn!(%error, %task, "cannot remove the scratch folders of a task");
+        }
+    }
+
+    /// Removes the scratch folders that unknown tasks have left.
+    pub(crate) async fn remove_scratch_except(&self, is_known: impl Fn(TaskId) -> bool) {
+        let entries = files::entries_in(&self.host.scratch)
+            .inspect_err(|error| tracing::warn!(%error, "cannot list the scratch folders"));
+        for entry in entries.unwrap_or_default() {
+            let task = entry.file_name().to_string_lossy().parse::<TaskId>().ok();
+            if let Some(task) = task
+                && !is_known(task)
+            {
+                self.remove_scratch(task).await;
+            }
+        }
     }
 
     /// Adds an event for each volume of a container: `mount` before its program starts, `unmount` after its end.

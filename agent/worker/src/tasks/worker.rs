@@ -708,6 +708,7 @@ impl Worker {
             let (context, name) = (self.context.clone(), self.task.runtime_id());
             let _ = blocking(move || context.runtime.trim(&name)).await;
         }
+        self.context.remove_scratch(self.id).await;
         self.local.released = true;
     }
 
@@ -748,6 +749,7 @@ impl Worker {
         self.context.logs.forget_if_removed(&name);
         self.context.events.container(&self.task, "destroy", &[]);
         self.context.remove_own_volumes(&name).await;
+        self.context.remove_scratch(self.id).await;
     }
 
     /// Adds the present status of the task to the next report, if the managers do not know it yet.

@@ -328,7 +328,7 @@ pub(crate) struct CreateArgs {
     #[arg(long, value_name = "KIND=NUMBER")]
     generic_resource: Vec<String>,
     /// Give the containers a secret as a file in /run/secrets (repeatable). The long form is source=SECRET with the optional fields
-    /// target=FILE, uid=ID, gid=ID and mode=0444
+    /// target=FILE, uid=ID, gid=ID and mode=0444. source=SECRET,variable=NAME sets an environment variable instead
     #[arg(long, value_name = "SECRET")]
     secret: Vec<String>,
     /// Give the containers a config as a file /CONFIG (repeatable). The long form is source=CONFIG with the optional fields

@@ -37,7 +37,10 @@ impl ContainerConfig {
                     .into(),
             );
         }
-        let words = self.argv.iter().chain(&self.env);
+        let private = self.private.as_ref();
+        let argv = private.map_or(&self.argv, |words| &words.argv);
+        let private_env = private.map(|words| words.env.as_slice()).unwrap_or_default();
+        let words = argv.iter().chain(&self.env).chain(private_env);
         if words.clone().map(|w| w.len() + 1).sum::<usize>() > WORDS_MAX {
             return Err(format!(
                 "the command and the environment variables have more than {WORDS_MAX} bytes together: make them shorter"

@@ -148,9 +148,12 @@ fn create_missing(
             } else {
                 rustix::fs::mkdirat(&folder, *part, Mode::from(0o755))
             };
-            made.map_err(at(format!(
-                "create {here} in the root file system of the container"
-            )))?;
+            // Another container with the same folder may start at this moment.
+            if made != Err(rustix::io::Errno::EXIST) {
+                made.map_err(at(format!(
+                    "create {here} in the root file system of the container"
+                )))?;
+            }
         }
         parent = here;
     }

@@ -44,7 +44,7 @@ fn enter_from_empty(plan: &RootfsPlan, given: GivenMounts, namespace: OwnedFd) -
     empty_mounts::enter(namespace, &[store.as_fd(), root.as_fd()])?;
     mount_system(root.as_fd(), plan, given, &cgroups)?;
     for mount in &plan.mounts {
-        place(root.as_fd(), &before_files(mount, &plan.files), None)?;
+        place(root.as_fd(), &before_files(mount, plan), None)?;
     }
     bind_files(root.as_fd(), store.as_fd(), &plan.files)?;
     after_files(root.as_fd(), plan)?;
@@ -66,7 +66,7 @@ fn enter_from_host(plan: &RootfsPlan, given: GivenMounts) -> Step {
     attach(root.as_fd(), rustix::fs::CWD, &plan.target.to_string_lossy())?;
     mount_system(root.as_fd(), plan, given, &CgroupMounts::open(&plan.cgroups)?)?;
     for (mount, tree) in plan.mounts.iter().zip(&mut following) {
-        place(root.as_fd(), &before_files(mount, &plan.files), tree.take())?;
+        place(root.as_fd(), &before_files(mount, plan), tree.take())?;
     }
     if !plan.files.is_empty() {
         // /dev/shm serves as a temporary mount point.
@@ -81,24 +81,31 @@ fn enter_from_host(plan: &RootfsPlan, given: GivenMounts) -> Step {
     empty_mounts::replace_root(root.as_fd())
 }
 
-/// Whether a mount is a read-only file system in memory with given files inside.
-fn awaits_files(mount: &MountConfig, files: &[FileMount]) -> bool {
+/// Whether a mount is a read-only file system in memory with given files or other mounts inside.
+fn awaits_files(mount: &MountConfig, plan: &RootfsPlan) -> bool {
+    let folder = Path::new(&mount.target);
+    let is_inside = |target: &str| {
+        Path::new(target)
+            .parent()
+            .is_some_and(|above| above.starts_with(folder))
+    };
     mount.read_only
         && matches!(mount.source, MountSource::Tmpfs(_))
-        && (files.iter()).any(|file| Path::new(&file.target).starts_with(&mount.target))
+        && (plan.files.iter().any(|file| is_inside(&file.target))
+            || plan.mounts.iter().any(|other| is_inside(&other.target)))
 }
 
 /// A mount as it is until the given files are mounted. Their mount points can only be made while it is writable.
-fn before_files(mount: &MountConfig, files: &[FileMount]) -> MountConfig {
+fn before_files(mount: &MountConfig, plan: &RootfsPlan) -> MountConfig {
     MountConfig {
-        read_only: mount.read_only && !awaits_files(mount, files),
+        read_only: mount.read_only && !awaits_files(mount, plan),
         ..mount.clone()
     }
 }
 
 /// Makes the mounts read-only that [`before_files`] left writable.
 fn after_files(root: BorrowedFd<'_>, plan: &RootfsPlan) -> Step {
-    for mount in plan.mounts.iter().filter(|m| awaits_files(m, &plan.files)) {
+    for mount in plan.mounts.iter().filter(|m| awaits_files(m, plan)) {
         sys::mount_read_only(folder_fd(root, &mount.target)?.as_fd(), false)
             .map_err(at(format!("make {} read-only", mount.target)))?;
     }

@@ -138,6 +138,10 @@ fn take_on(
     let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
     let group = fs::read_to_string("/etc/group").unwrap_or_default();
     let ids = user.resolve(&passwd, &group).map_err(|e| e.to_string())?;
+    if process.non_root && ids.uid == 0 {
+        let text = "its user is root, which non_root (runAsNonRoot) forbids: set another user";
+        return Err(text.to_owned().into());
+    }
     // The main group is in this list too, as in Docker. Otherwise a program that changes its main group would no longer be in it.
     let mut groups = vec![ids.gid];
     groups.extend(ids.groups.iter().filter(|gid| **gid != ids.gid));

@@ -20,6 +20,7 @@ use crate::logs::{LogStream, LogWriter};
 use crate::plan::LaunchPlan;
 use crate::resources::cgroup;
 use crate::state::lease::LeaseWatch;
+use crate::state::private_env;
 use crate::state::state_dir::{self, EXIT, ExitStatus, RUNNING, RunningProcesses};
 use crate::sys::{self, Cloned};
 
@@ -191,6 +192,18 @@ fn watch(plan: LaunchPlan, mut child: Child, caller: UnixStream) -> i32 {
             );
         }
     };
+    let kept = plan
+        .process
+        .has_private_env
+        .then(|| private_env::keep(&plan.process.env));
+    if let Some(Err(e)) = &kept {
+        return abandon(
+            &plan,
+            &child,
+            &caller,
+            format!("cannot keep the variables in memory: {e}"),
+        );
+    }
     let lease = LeaseWatch::begin(&plan.dir);
     let running = RunningProcesses {
         boot: state_dir::boot_id(),

@@ -72,6 +72,10 @@ impl Runtime {
         let dir = self.dir(&config.id);
         let mut plan = plan::plan(config, facts, &found, &dir, place)?;
         plan.rootfs.upper = state_dir::changes_folder(&dir);
+        // The plan of a creation is written to the disk.
+        if starts && let Some(words) = &config.private {
+            plan.process.replace(&words.argv, &words.env);
+        }
         Ok(plan)
     }
 
@@ -340,6 +344,9 @@ impl Runtime {
         }
         // The default profile may have been unloaded while the container waited.
         config.apparmor = apparmor::choose(&config.apparmor, config.privileged);
+        let is_program_private = config.private.as_ref().is_some_and(|words| {
+            words.argv.first() != config.argv.first() || words.env.iter().any(|e| e.starts_with("PATH="))
+        });
         // The plan reads the sources of mounts, whose file server may not answer.
         let runtime = self.clone();
         let planned = background::spawn_blocking(move || runtime.plan(&config, true)).await;
@@ -357,7 +364,12 @@ impl Runtime {
         };
         let answer: Result<RunningProcesses, LaunchFailure> =
             serde_json::from_slice(&answer).map_err(silent)?;
-        let running = answer.map_err(step)?;
+        let running = answer.map_err(|mut problem| {
+            if is_program_private && matches!(problem.code, 126 | 127) {
+                problem.text = "cannot run the program: check the secret in its name or in PATH".into();
+            }
+            step(problem)
+        })?;
         Ok(Started {
             pid: running.pid,
             started_ms: running.started_ms,

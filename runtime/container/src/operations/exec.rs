@@ -31,6 +31,7 @@ use crate::privileges::seccomp::FilterPlan;
 use crate::resources::cgroup;
 use crate::resources::freezer;
 use crate::resources::limits::CgroupPlan;
+use crate::state::private_env;
 use crate::state::run_record;
 use crate::state::state_dir::{self, ContainerIdentity, RunningProcesses};
 use crate::sys::{self, Cloned};
@@ -60,6 +61,15 @@ impl Runtime {
     /// Those of [`Runtime::exec`].
     pub fn exec_privileged(&self, id: &str, config: &ExecConfig) -> Result<ExecSession, ExecError> {
         self.run_in(id, config, ExecKind::Privileged)
+    }
+
+    /// Returns all variables of a running container that has [`crate::PrivateWords`].
+    ///
+    /// # Errors
+    /// The container is not running, or has no such words.
+    pub fn private_env(&self, id: &str) -> std::io::Result<Vec<String>> {
+        let running = run_record::running(&self.dir(id));
+        private_env::read(&running.ok_or_else(|| std::io::Error::other("the container does not run"))?)
     }
 
     fn run_in(&self, id: &str, config: &ExecConfig, kind: ExecKind) -> Result<ExecSession, ExecError> {
@@ -317,15 +327,12 @@ fn start(
         source,
     };
     let mut process = identity.process.clone();
-    process.argv.clone_from(&config.argv);
-    // If a variable occurs twice, most programs use the first one.
-    let name = |entry: &String| entry.split('=').next().unwrap_or_default().to_owned();
-    let given: Vec<String> = config.env.iter().map(name).collect();
-    process.env.retain(|entry| !given.contains(&name(entry)));
-    // A name without a value removes the variable of the container.
-    process
-        .env
-        .extend(config.env.iter().filter(|e| e.contains('=')).cloned());
+    if process.has_private_env {
+        process.env = private_env::read(&running).map_err(spawn)?;
+    }
+    process.replace(&config.argv, &config.env);
+    // The rule is for the first process. The caller may choose any user.
+    process.non_root = false;
     process.tty = config.tty.is_some();
     if !config.user.is_empty() {
         process.user.clone_from(&config.user);

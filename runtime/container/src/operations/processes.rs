@@ -64,7 +64,14 @@ impl Runtime {
             .tree(id, false)
             .ok()
             .and_then(|tree| tree.text("/etc/passwd"));
-        Some(list(&identity.cgroups, running.pid, &passwd.unwrap_or_default()))
+        let mut all = list(&identity.cgroups, running.pid, &passwd.unwrap_or_default());
+        // Arguments may contain the values of secrets, and people may list processes who must not read those.
+        if identity.process.has_private_env {
+            for process in &mut all {
+                process.command.clone_from(&process.name);
+            }
+        }
+        Some(all)
     }
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod folder_changes;
 pub(crate) mod held;
 pub(crate) mod known_files;
 pub(crate) mod lease;
+pub(crate) mod private_env;
 pub(crate) mod process_handle;
 pub(crate) mod run_record;
 pub(crate) mod state_dir;

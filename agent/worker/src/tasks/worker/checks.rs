@@ -1,14 +1,13 @@
 //! Starts the health check, the readiness check and the disk limit of a running container, and reacts to their results.
 
 use agent_core::Seen;
-use agent_core::health::{Health, ProbeCounter, excuse, failure};
+use agent_core::health::{Health, excuse, failure};
 use agent_core::readiness::WINDOW;
 use model::object::CheckStanding;
 use model::units::format_duration;
 
 use super::{Worker, disk_limit, secrets};
 use crate::clock::boottime;
-use crate::tasks::container_config;
 use crate::tasks::health::ProbeVerdict;
 use crate::tasks::probes::{Check, ProbeTarget};
 use crate::tasks::secret_values::RenewalNews;
@@ -56,18 +55,7 @@ impl Worker {
         if health.is_none() {
             self.local.seen = Seen::Running(Health::Healthy);
         }
-        let readiness = spec.readiness.clone().map(|check| {
-            let check = match context.images.store.resolve(&spec.image) {
-                Ok(image) => container_config::with_shell(check, &image.config),
-                Err(_) => check,
-            };
-            Check::start(
-                context,
-                target,
-                ProbeCounter::for_readiness(check, boottime()),
-                well,
-            )
-        });
+        let readiness = Check::of_readiness(context, target, spec, well, health.as_ref());
         self.checks = Checks {
             health,
             readiness,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::object::{Activity, Task};
+use model::spec::MountKind;
 use model::template;
 use model::units::Bytes;
 use runtime::Runtime;
@@ -14,6 +15,7 @@ use super::{Preparation, Worker};
 use crate::blocking::{blocking, with_permit};
 use crate::file_servers::{FileServers, SHORT_PATIENCE};
 use crate::tasks::context::TaskContext;
+use crate::tasks::scratch;
 
 /// Allows only one measurement at a time on this host, because a measurement loads the disk.
 static SCANS: Semaphore = Semaphore::const_new(1);
@@ -27,9 +29,17 @@ const PAUSE: u32 = 50;
 /// The most bytes that a task may have in one place.
 #[derive(Debug, Clone)]
 struct WriteLimit {
-    /// Name of the volume; absent: the files of the container.
-    volume: Option<String>,
+    place: WrittenPlace,
     most: Bytes,
+}
+
+/// The files that count for a limit.
+#[derive(Debug, Clone)]
+enum WrittenPlace {
+    /// The files of the container, and the scratch folders with these names.
+    Container(Vec<String>),
+    Volume(String),
+    Scratch(String),
 }
 
 /// A limit that a task has exceeded, or may have exceeded.
@@ -44,17 +54,24 @@ pub(super) struct Excess {
 impl fmt::Display for Excess {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (used, most) = (self.used, self.limit.most);
-        match (&self.limit.volume, &self.error) {
-            (volume, Some(error)) => write!(
+        match (&self.limit.place, &self.error) {
+            (place, Some(error)) => write!(
                 out,
                 "the size of {} cannot be measured: {error}: check the disk of the node",
-                volume.as_deref().unwrap_or("the container")
+                match place {
+                    WrittenPlace::Volume(name) | WrittenPlace::Scratch(name) => name.as_str(),
+                    WrittenPlace::Container(_) => "the container",
+                }
             ),
-            (Some(name), None) => write!(
+            (WrittenPlace::Scratch(name), None) => write!(
+                out,
+                "scratch folder {name} holds {used}, which is more than its size of {most}: raise the size"
+            ),
+            (WrittenPlace::Volume(name), None) => write!(
                 out,
                 "volume {name} holds {used}, which is more than its size of {most}: raise the size, or delete files in its folder"
             ),
-            (None, None) => write!(
+            (WrittenPlace::Container(_), None) => write!(
                 out,
                 "the container wrote {used} to the disk of its host, and its limit is {most} (--limit-disk, storage_opt): keep data in a volume, \
                  or raise the limit"
@@ -75,7 +92,7 @@ fn volume_limits(context: &TaskContext, task: &Task) -> Vec<WriteLimit> {
         let name = template::expand(volume.name, task, context.facts().for_templates()).ok()?;
         model::spec::check_name("volume", &name).ok()?;
         Some(WriteLimit {
-            volume: Some(name),
+            place: WrittenPlace::Volume(name),
             most,
         })
     });
@@ -89,15 +106,25 @@ async fn measure(
     limits: &[WriteLimit],
 ) -> (Option<Excess>, Duration) {
     let (context, id, limits) = (context.clone(), task.runtime_id(), limits.to_vec());
+    let scratch = scratch::of_task(&context.host.scratch, task.id);
     let scan = blocking(move || {
         let began = Instant::now();
         let all = limits.into_iter().filter_map(|limit| {
-            let (used, error) = match limit.volume.as_ref().map(|name| context.volumes.path(name)) {
-                Some(folder) => match FileServers::of_host().check_tree(&folder, SHORT_PATIENCE) {
-                    Ok(()) => Runtime::used_below(&folder),
-                    Err(silent) => (0, Some(std::io::Error::other(silent))),
-                },
-                None => context.runtime.written(&id),
+            let (used, error) = match &limit.place {
+                WrittenPlace::Volume(name) => {
+                    let folder = context.volumes.path(name);
+                    match FileServers::of_host().check_tree(&folder, SHORT_PATIENCE) {
+                        Ok(()) => Runtime::used_below(&folder),
+                        Err(silent) => (0, Some(std::io::Error::other(silent))),
+                    }
+                }
+                WrittenPlace::Scratch(name) => Runtime::used_below(&scratch.join(name)),
+                WrittenPlace::Container(folders) => folders
+                    .iter()
+                    .map(|name| Runtime::used_below(&scratch.join(name)))
+                    .fold(context.runtime.written(&id), |sum, more| {
+                        (sum.0 + more.0, sum.1.or(more.1))
+                    }),
             };
             let (used, is_over) = (Bytes(used), used > limit.most.0);
             let error = if is_over { None } else { Some(error?) };
@@ -113,7 +140,25 @@ async fn measure(
 pub(super) fn watch(context: &Arc<TaskContext>, task: &Arc<Task>) -> Option<DiskWatch> {
     let mut limits = volume_limits(context, task);
     let most = task.spec.resources.limits.disk;
-    limits.extend((most.0 > 0).then_some(WriteLimit { volume: None, most }));
+    let mut folders = Vec::new();
+    for mount in task.spec.container.mounts.iter().filter(|mount| !mount.read_only) {
+        if let MountKind::Scratch {
+            name,
+            in_memory: false,
+            size,
+            ..
+        } = &mount.kind
+            && !folders.contains(name)
+        {
+            folders.push(name.clone());
+            limits.extend((size.0 > 0).then(|| WriteLimit {
+                place: WrittenPlace::Scratch(name.clone()),
+                most: *size,
+            }));
+        }
+    }
+    let place = WrittenPlace::Container(folders);
+    limits.extend((most.0 > 0).then_some(WriteLimit { place, most }));
     if limits.is_empty() {
         return None;
     }
@@ -163,7 +208,7 @@ impl Worker {
         limits.retain(|limit| {
             !resets
                 .clone()
-                .any(|claim| limit.volume.as_ref() == Some(&claim.name))
+                .any(|claim| matches!(&limit.place, WrittenPlace::Volume(name) if *name == claim.name))
         });
         while !limits.is_empty() {
             let (Some(excess), pause) = measure(&self.context, &self.task, &limits).await else {

@@ -121,6 +121,7 @@ pub(super) fn job(
         ..Healthcheck::default()
     });
     container.readiness = None;
+    container.startup = None;
     (container.tty, container.open_stdin) = (how.attachment.tty, how.attachment.stdin);
     container
         .labels
