@@ -15,6 +15,7 @@ pub mod health;
 pub mod hooks;
 pub mod http_probe;
 pub mod offline_restart;
+pub mod pod;
 pub mod port_plan;
 pub mod readiness;
 pub mod secret_renewal;

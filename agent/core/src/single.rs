@@ -13,7 +13,7 @@ const DELAY_FIRST: Duration = Duration::from_millis(100);
 /// Maximum delay before a restart.
 const DELAY_MAX: Duration = Duration::from_secs(60);
 /// A program that ran for this time counts as stable: the delay before its next restart begins at [`DELAY_FIRST`] again.
-const STABLE_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const STABLE_AFTER: Duration = Duration::from_secs(10);
 /// Exit code of a container whose host was restarted while it ran.
 pub const LOST_EXIT: i32 = 255;
 
@@ -663,12 +663,7 @@ impl Step {
     /// Waits before the next restart, longer each time. `ran` is how long the program ran.
     fn wait_for_restart(&mut self, ran: Duration) {
         let record = &mut self.record;
-        let is_first = ran >= STABLE_AFTER || record.delay.is_zero();
-        record.delay = if is_first {
-            DELAY_FIRST
-        } else {
-            (record.delay * 2).min(DELAY_MAX)
-        };
+        record.delay = restart_delay(record.delay, ran);
         record.restart_at = (self.now + record.delay).0;
         record.phase = Phase::Restarting;
     }
@@ -758,6 +753,14 @@ impl Step {
 
 /// Number of the signal that ends a program at once (signal(7)).
 const SIGKILL: i32 = 9;
+
+/// The delay before a restart. `last` is the delay before the last one, and `ran` is how long the program ran since.
+pub(crate) fn restart_delay(last: Duration, ran: Duration) -> Duration {
+    if ran >= STABLE_AFTER || last.is_zero() {
+        return DELAY_FIRST;
+    }
+    (last * 2).min(DELAY_MAX)
+}
 
 #[cfg(test)]
 #[path = "single_tests.rs"]

@@ -488,7 +488,7 @@ impl Agent {
             );
         }
         tasks.workers.reopen();
-        for container in runtime.list() {
+        for container in runtime.list_with_holders() {
             if is_host_container(&container.id) {
                 continue;
             }

@@ -33,11 +33,11 @@ use agent_core::offline_restart::is_resumed_after_its_end;
 use model::TaskId;
 use model::assignment::AssignmentSet;
 use model::task_state::DesiredState;
-use runtime::ContainerState;
+use runtime::{ContainerState, HOLDER_SUFFIX};
 use tokio::sync::watch;
 
 use crate::build_containers;
-use crate::container_labels::is_host_container;
+use crate::container_labels::{is_host_container, task_of};
 use worker::{TaskOrder, Worker, attachment};
 
 pub(crate) use assignment_cache::AssignmentCache;
@@ -86,9 +86,9 @@ impl RunningTasks {
             match container.state {
                 // After a restart of the host, a program has no process.
                 ContainerState::Running { pid: 0 } | ContainerState::Exited(_) => {
-                    ended.extend(container.id.parse::<TaskId>().ok())
+                    ended.extend(task_of(&container.id))
                 }
-                ContainerState::Running { .. } => running.extend(container.id.parse::<TaskId>().ok()),
+                ContainerState::Running { .. } => running.extend(task_of(&container.id)),
                 ContainerState::Created => {}
             }
         }
@@ -236,8 +236,9 @@ impl Tasks {
     /// without an assigned task. Returns the tasks that continue to receive connections.
     async fn adopt(&self, set: &AssignmentSet) -> Vec<TaskId> {
         let mut serving = Vec::new();
-        for container in self.context.runtime.list() {
-            let id = container.id.parse::<TaskId>().ok();
+        // In this order the first container of a task is the last, and its removal includes the anonymous volumes of all.
+        for container in self.context.runtime.list_with_holders().into_iter().rev() {
+            let id = task_of(container.id.trim_end_matches(HOLDER_SUFFIX));
             match id.and_then(|id| set.tasks.get(&id)) {
                 // Its worker learns that the manager does not know the task, and removes the container.
                 None if id.is_some_and(|id| self.has_worker(id)) => {}
@@ -262,6 +263,7 @@ impl Tasks {
                     let runs = matches!(container.state, ContainerState::Running { .. });
                     // A worker already decides whether its task receives connections.
                     if runs
+                        && container.id == task.runtime_id()
                         && !self.has_worker(task.id)
                         && task.is_ready()
                         && task.desired == DesiredState::Running

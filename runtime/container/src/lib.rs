@@ -30,6 +30,7 @@ pub use config::{
 };
 pub use filesystem::terminal::Terminal;
 pub use hooks::Hook;
+pub use launch::holder::HOLDER_SUFFIX;
 pub use logs::{LOG_LINE_MAX, LogLine, LogLines, LogPattern, LogQuery, LogStream, read_linked_log};
 pub use operations::changes::{ChangeKind, FileChange};
 pub use operations::confinement::{Confinement, ConfinementError};
@@ -117,6 +118,7 @@ pub fn run_hidden() {
         return;
     };
     let code = match part {
+        launch::holder::ARGUMENT => launch::holder::main(),
         launch::spawner::ARGUMENT => launch::spawner::main(),
         operations::hold::ARGUMENT => operations::hold::main(),
         operations::leases::ARGUMENT => operations::leases::main(args.next()),

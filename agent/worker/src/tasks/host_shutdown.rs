@@ -3,19 +3,21 @@
 //! Without this, systemd would end all programs at the same time and with the same signal, after the network is gone, and wait 90
 //! seconds for those that ignore it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use agent_core::pod::{rest_of_grace, start_order};
 use background::StartTask;
 use model::object::Task;
-use model::spec::ContainerSpec;
-use runtime::ContainerState;
+use model::spec::{CompanionRole, ContainerSpec};
+use runtime::{ContainerState, HOLDER_SUFFIX};
 use tokio::task::JoinSet;
 
 use super::context::TaskContext;
 use super::stop::StopOptions;
 use super::worker::pre_stop;
-use crate::container_labels::is_host_container;
+use crate::container_labels::{is_host_container, task_of};
 
 /// Longest grace period of a container when its host shuts down.
 pub(crate) const GRACE_MAX: Duration = Duration::from_secs(600);
@@ -28,16 +30,20 @@ pub(crate) const GRACE_MAX: Duration = Duration::from_secs(600);
 pub(crate) async fn stop_containers(context: &Arc<TaskContext>, singles: Vec<(String, ContainerSpec)>) {
     let set = context.cache.load().unwrap_or_default().set;
     let mut stops = JoinSet::new();
-    for container in context.runtime.list() {
+    let mut pods = BTreeSet::new();
+    for container in context.runtime.list_with_holders() {
         let is_running = matches!(container.state, ContainerState::Running { .. });
         if !is_running || is_host_container(&container.id) {
             continue;
         }
-        let task = container
-            .id
-            .parse()
-            .ok()
-            .and_then(|id| set.tasks.get(&id).cloned());
+        let task =
+            task_of(container.id.trim_end_matches(HOLDER_SUFFIX)).and_then(|id| set.tasks.get(&id).cloned());
+        if let Some(pod) = task.as_ref().filter(|task| !task.spec.companions.is_empty()) {
+            if pods.insert(pod.id) {
+                stops.start(stop_pod(context.clone(), pod.clone()));
+            }
+            continue;
+        }
         let spec = task.as_ref().map(|task| task.spec.container.clone());
         stops.start(stop(
             context.clone(),
@@ -54,6 +60,33 @@ pub(crate) async fn stop_containers(context: &Arc<TaskContext>, singles: Vec<(St
         "the host shuts down: stopping its containers"
     );
     stops.join_all().await;
+}
+
+/// Stops the containers of a task that has several. An early container waits for all that started after it.
+async fn stop_pod(context: Arc<TaskContext>, task: Arc<Task>) {
+    let (mut stops, began) = (JoinSet::<()>::new(), Instant::now());
+    let views = Vec::from_iter(
+        start_order(&task.spec)
+            .into_iter()
+            .rev()
+            .map(|name| task.view_of(name)),
+    );
+    for view in views {
+        if view.viewed().is_some_and(|own| own.role == CompanionRole::Early) {
+            while stops.join_next().await.is_some() {}
+        }
+        let (id, mut spec) = (view.runtime_id(), view.spec.container.clone());
+        spec.stop_grace = Some(rest_of_grace(
+            spec.stop_grace_or_default().min(GRACE_MAX),
+            began.elapsed(),
+        ));
+        if matches!(context.runtime.state(&id), ContainerState::Running { .. }) {
+            stops.start(stop(context.clone(), id, spec, Some(Arc::new(view))));
+        }
+    }
+    stops.join_all().await;
+    let holder = format!("{}{HOLDER_SUFFIX}", task.id);
+    stop(context, holder, ContainerSpec::default(), None).await;
 }
 
 async fn stop(context: Arc<TaskContext>, id: String, spec: ContainerSpec, task: Option<Arc<Task>>) {

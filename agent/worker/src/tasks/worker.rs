@@ -9,6 +9,8 @@ mod earlier_files;
 mod former_writers;
 mod hooks;
 mod image_fetch;
+mod member;
+mod pod;
 mod ports;
 mod secrets;
 mod slow_steps;
@@ -102,7 +104,7 @@ enum Preparation {
     AgentStops,
 }
 
-/// The worker of one task.
+/// The worker of one task, or of one of its several containers.
 pub(super) struct Worker {
     context: Arc<TaskContext>,
     id: TaskId,
@@ -137,6 +139,10 @@ pub(super) struct Worker {
     restarts: Option<String>,
     /// The last status that this worker added to the reports.
     reported: Option<TaskStatus>,
+    /// The workers of the containers of a task that has several, until all have ended.
+    pod: Option<Box<pod::Pod>>,
+    /// Present in each of those workers. Its `task` is a view for its container.
+    seat: Option<Box<member::PodSeat>>,
 }
 
 impl Worker {
@@ -191,31 +197,31 @@ impl Worker {
             unhealthy: None,
             restarts: None,
             reported: None,
+            pod: None,
+            seat: None,
         }
     }
 
     pub(super) async fn run(mut self) {
-        self.adopt().await;
+        if self.is_pod() {
+            self.adopt_pod().await;
+        } else {
+            self.adopt().await;
+        }
         loop {
             // The agent stops, so no further step begins.
             if self.order.has_changed().is_err() {
                 return;
             }
-            let absence = *self.absence.borrow_and_update();
-            if self.local.away_since.is_some() && absence.since.is_none() {
-                self.reported
-                    .take_if(|status| is_end_unconfirmed(&self.task, status));
-            }
-            self.local.away_since = absence.since;
-            if self.last_gap != absence.last_gap
-                && let Some((since, until)) = absence.last_gap
-            {
-                self.local.reached(since, until);
-            }
-            self.last_gap = absence.last_gap;
+            self.note_absence();
+            self.review_pod();
             self.review_ports();
             self.report();
-            let step = next_step(&self.local, boottime());
+            let step = match next_step(&self.local, boottime()) {
+                // Nothing is taken from a container that may still start.
+                Step::Release | Step::Forget if self.pod.is_some() => Step::Wait(None),
+                step => step,
+            };
             match step {
                 Step::Wait(until) => {
                     if !self.wait(until).await {
@@ -227,10 +233,16 @@ impl Worker {
                     return;
                 }
                 Step::Prepare => {
-                    if !self.prepare().await {
+                    let goes_on = if self.is_pod() {
+                        self.prepare_pod().await
+                    } else {
+                        self.prepare().await
+                    };
+                    if !goes_on {
                         return;
                     }
                 }
+                Step::Start if self.is_pod() => self.local.seen = Seen::Running(Health::Starting),
                 Step::Start => self.start().await,
                 Step::AddEndpoint => self.serve(true).await,
                 Step::DropEndpoint => self.serve(false).await,
@@ -240,6 +252,22 @@ impl Worker {
                 Step::Restart => self.restart().await,
             }
         }
+    }
+
+    /// Reads whether the agent has a session with the managers.
+    fn note_absence(&mut self) {
+        let absence = *self.absence.borrow_and_update();
+        if self.local.away_since.is_some() && absence.since.is_none() {
+            self.reported
+                .take_if(|status| is_end_unconfirmed(&self.task, status));
+        }
+        self.local.away_since = absence.since;
+        if self.last_gap != absence.last_gap
+            && let Some((since, until)) = absence.last_gap
+        {
+            self.local.reached(since, until);
+        }
+        self.last_gap = absence.last_gap;
     }
 
     /// Takes over the container of this task if an earlier agent created it.
@@ -273,12 +301,15 @@ impl Worker {
         match info.state {
             // The config of this container was only in the memory of the earlier agent, so the container is created
             // again.
+            ContainerState::Created if self.seat.is_some() => {}
             ContainerState::Created => {
-                self.remove_unstarted().await;
+                self.remove_unstarted(&self.task).await;
                 self.local.seen = without_container(&self.task);
             }
             ContainerState::Running { .. } => {
-                if let Err(error) = self.context.network.attach(&self.task, &[]).await {
+                if self.seat.is_none()
+                    && let Err(error) = self.context.network.attach(&self.task, &[]).await
+                {
                     tracing::warn!(%error, task = name, "cannot restore the network of a running task");
                 }
                 if let Err(error) = self.grant_lease().await {
@@ -356,6 +387,7 @@ impl Worker {
             },
             verdict = self.checks.next() => self.judge(verdict),
             () = self.ports.take_result() => {}
+            () = pod::news(&mut self.pod) => {}
             // The sender is dropped when the agent stops.
             changed = self.absence.changed() => return changed.is_ok(),
             () = sleep => {}
@@ -438,7 +470,9 @@ impl Worker {
             Err(error) => return Preparation::Failed(error),
         };
         self.exposed_port = clients::only_tcp_port(&exposed_ports(Some(&image), &[]));
-        if let Some(error) = self.missing_port() {
+        if self.seat.is_none()
+            && let Some(error) = self.missing_port()
+        {
             return Preparation::Failed(error);
         }
         match self.pre_start(&image, &namespace).await {
@@ -459,6 +493,9 @@ impl Worker {
         let _counted = self.context.statuses.count_start();
         let _permit = self.context.start_limits.attach.acquire().await;
         let image = self.look_for_image().await?.map_err(|e| e.to_string())?;
+        if let Some(seat) = &self.seat {
+            return Ok((Arc::new(image), seat.holder.network()));
+        }
         let exposed = exposed_ports(Some(&image), &[]);
         let namespace = self
             .context
@@ -475,6 +512,7 @@ impl Worker {
         let _counted = self.context.statuses.count_start();
         let (context, task) = (self.context.clone(), self.task.clone());
         let set = self.files();
+        let holder = self.seat.as_ref().map(|seat| seat.holder);
         let create = blocking(move || {
             let of = Described::of_task(&task);
             file_servers::check(&context.host_paths(&of), LONG_PATIENCE).map_err(chain)?;
@@ -482,7 +520,11 @@ impl Worker {
                 container_config::container(&of, &image, &set, &context.volumes, &context.facts(), namespace)
                     .map_err(chain)?;
             let has_mounts = !config.mounts.is_empty();
-            context.runtime.create(config).map_err(chain)?;
+            let created = match holder {
+                Some(holder) => holder.create(&context.runtime, config),
+                None => context.runtime.create(config),
+            };
+            created.map_err(chain)?;
             context.events.container(&task, "create", &[]);
             Ok(has_mounts)
         });
@@ -606,6 +648,9 @@ impl Worker {
             StopOptions::default().or_those_of(&self.task.spec.container, &self.context.images.store);
         let grace = self.local.stop_grace(grace, now);
         self.local.killed_by = Some(now + grace);
+        if self.is_pod() {
+            return;
+        }
         crash::point("agent.before_stop");
         let (context, name) = (self.context.clone(), self.task.runtime_id());
         let (task, events) = (self.task.clone(), self.events.0.clone());
@@ -694,19 +739,27 @@ impl Worker {
     }
 
     async fn release(&mut self) {
+        if !self.remove_holder().await {
+            self.local.retry_at = Some(boottime() + RETRY);
+            return;
+        }
         if let Err(error) = self.context.network.detach(self.id).await {
             tracing::warn!(%error, task = %self.id, "cannot remove the network of a task");
         }
         crash::point("agent.mid_release");
-        self.context
-            .release_volumes(&Described::of_task(&self.task), &self.task.runtime_id())
-            .await;
-        if self.local.seen == Seen::Prepared || matches!(self.local.seen, Seen::Failed { .. }) {
-            // The program never ran, so there is no log to keep.
-            self.remove_unstarted().await;
-        } else if !self.task.keeps_files && !keeps_files(&self.local) {
-            let (context, name) = (self.context.clone(), self.task.runtime_id());
-            let _ = blocking(move || context.runtime.trim(&name)).await;
+        for view in self.views() {
+            let (context, name) = (self.context.clone(), view.runtime_id());
+            context.release_volumes(&Described::of_task(&view), &name).await;
+            let is_unstarted = if self.is_pod() {
+                context.runtime.state(&name) == ContainerState::Created
+            } else {
+                matches!(self.local.seen, Seen::Prepared | Seen::Failed { .. })
+            };
+            if is_unstarted {
+                self.remove_unstarted(&view).await;
+            } else if !self.task.keeps_files && !keeps_files(&self.local) {
+                let _ = blocking(move || context.runtime.trim(&name)).await;
+            }
         }
         self.context.remove_scratch(self.id).await;
         self.local.released = true;
@@ -714,12 +767,14 @@ impl Worker {
 
     /// Restarts the task on this host, because no manager can be reached to replace it.
     async fn restart(&mut self) {
-        let name = self.task.runtime_id();
-        self.context.kept_logs.keep(&self.context.runtime, &name).await;
-        if let Err(error) = self.context.runtime.remove(&name).await {
-            tracing::error!(error = chain(error), task = %self.id, "cannot remove the old container of a task that must be restarted, trying again");
-            self.local.retry_at = Some(boottime() + RETRY);
-            return;
+        for view in self.views() {
+            let name = view.runtime_id();
+            self.context.kept_logs.keep(&self.context.runtime, &name).await;
+            if let Err(error) = self.context.runtime.remove(&name).await {
+                tracing::error!(error = chain(error), task = %self.id, "cannot remove the old container of a task that must be restarted, trying again");
+                self.local.retry_at = Some(boottime() + RETRY);
+                return;
+            }
         }
         self.local.offline.restarted(boottime());
         let times = self.local.offline.attempts.len();
@@ -734,26 +789,32 @@ impl Worker {
     }
 
     async fn forget(&mut self) {
-        let name = self.task.runtime_id();
+        self.remove_holder().await;
         let _ = self.context.network.detach(self.id).await;
-        self.context.health.forget(self.id);
         crash::point("agent.mid_forget");
-        self.context.kept_logs.keep(&self.context.runtime, &name).await;
-        if let Err(error) = self.context.runtime.remove(&name).await {
-            tracing::error!(
-                error = chain(error),
-                task = name,
-                "cannot remove the container of a task"
-            );
+        for view in self.views() {
+            let name = view.runtime_id();
+            self.context.health.forget(view.container_number());
+            self.context.kept_logs.keep(&self.context.runtime, &name).await;
+            if let Err(error) = self.context.runtime.remove(&name).await {
+                tracing::error!(
+                    error = chain(error),
+                    task = name,
+                    "cannot remove the container of a task"
+                );
+            }
+            self.context.logs.forget_if_removed(&name);
+            self.context.events.container(&view, "destroy", &[]);
         }
-        self.context.logs.forget_if_removed(&name);
-        self.context.events.container(&self.task, "destroy", &[]);
-        self.context.remove_own_volumes(&name).await;
+        self.context.remove_own_volumes(&self.id.to_string()).await;
         self.context.remove_scratch(self.id).await;
     }
 
     /// Adds the present status of the task to the next report, if the managers do not know it yet.
     fn report(&mut self) {
+        if self.seat.is_some() {
+            return self.report_to_pod();
+        }
         if self.local.desired.is_none() || self.task.status.state.is_terminal() {
             return;
         }
@@ -829,7 +890,7 @@ fn drain_of(task: &Task, set: &AssignmentSet) -> ConnectionDrain {
 /// task: secrets are only in the memory of the agent, so a restarted agent does not have them.
 fn offline_restart_policy(task: &Task, set: &AssignmentSet) -> Option<RestartPolicy> {
     let here = |secret: &SecretRef| set.secrets.contains_key(&secret.id);
-    (task.spec.container.secrets.iter().all(here)).then(|| task.spec.restart.clone())
+    (task.spec.containers().flat_map(|own| &own.secrets).all(here)).then(|| task.spec.restart.clone())
 }
 
 fn unreachable_task(id: TaskId) -> Arc<Task> {

@@ -16,6 +16,7 @@ use tokio::process::Command;
 
 use crate::config::ContainerConfig;
 use crate::filesystem::{empty_mounts, mounts};
+use crate::launch::holder::HOLDER_SUFFIX;
 use crate::launch::spawner::Spawner;
 use crate::logs::{self, LogLines, LogPattern, LogQuery};
 use crate::operations::error::OpenError;
@@ -254,7 +255,13 @@ impl Runtime {
 
     /// Returns the containers whose IDs are wanted. The files of the others are not read.
     pub fn list_where(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<ContainerInfo> {
-        self.read_list(is_wanted).unwrap_or_default()
+        self.read_list(|id| !id.ends_with(HOLDER_SUFFIX) && is_wanted(id))
+            .unwrap_or_default()
+    }
+
+    /// [`Self::list`] for a caller that cleans up: with the holders of shared namespaces.
+    pub fn list_with_holders(&self) -> Vec<ContainerInfo> {
+        self.read_list(|_| true).unwrap_or_default()
     }
 
     /// [`Self::list`] for a caller that must not miss a container.
@@ -262,7 +269,7 @@ impl Runtime {
     /// # Errors
     /// The folder of the containers cannot be read.
     pub fn try_list(&self) -> io::Result<Vec<ContainerInfo>> {
-        self.read_list(|_| true)
+        self.read_list(|id| !id.ends_with(HOLDER_SUFFIX))
     }
 
     fn read_list(&self, is_wanted: impl Fn(&str) -> bool) -> io::Result<Vec<ContainerInfo>> {

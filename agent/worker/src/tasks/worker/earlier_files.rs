@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use model::object::Task;
 use runtime::ContainerState;
 
 use super::Worker;
@@ -17,7 +18,10 @@ impl Worker {
         let Some(earlier) = self.task.files_from else {
             return Ok(false);
         };
-        let (from, to) = (earlier.to_string(), self.task.runtime_id());
+        let (from, to) = (
+            earlier.runtime_id(self.task.viewed_name()),
+            self.task.runtime_id(),
+        );
         let limit = STOP_MARGIN.saturating_add(self.task.spec.container.stop_grace.unwrap_or_default());
         let (runtime, began) = (&self.context.runtime, Instant::now());
         while began.elapsed() < limit
@@ -30,13 +34,19 @@ impl Worker {
     }
 
     /// Removes a container whose program never ran.
-    pub(super) async fn remove_unstarted(&self) {
-        let (runtime, name) = (&self.context.runtime, self.task.runtime_id());
+    pub(super) async fn remove_unstarted(&self, view: &Task) {
+        let (runtime, name) = (&self.context.runtime, view.runtime_id());
         if let Some(earlier) = self.task.files_from
-            && let Err(error) = runtime.move_changes(&name, &earlier.to_string()).await
+            && let Err(error) = runtime
+                .move_changes(&name, &earlier.runtime_id(view.viewed_name()))
+                .await
         {
             tracing::error!(%error, task = name, "cannot return files to the earlier task, so the container stays");
             return;
+        }
+        if self.is_pod() {
+            // The container may have been between two runs.
+            self.context.kept_logs.keep(runtime, &name).await;
         }
         let _ = runtime.remove(&name).await;
     }

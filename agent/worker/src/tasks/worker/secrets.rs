@@ -112,8 +112,11 @@ impl Worker {
             return false;
         }
         let created = async {
-            let removed = self.context.runtime.remove(&self.task.runtime_id()).await;
-            removed.map_err(causes::chain)?;
+            // One of several containers is renewed, and keeps its log.
+            if self.seat.is_none() {
+                let removed = self.context.runtime.remove(&self.task.runtime_id()).await;
+                removed.map_err(causes::chain)?;
+            }
             let (image, namespace) = self.attach().await?;
             self.create(image, namespace).await
         };

@@ -1,0 +1,362 @@
+//! Decides for a pod, which is a task with several containers: which of them run, which restart alone, and when the task ends.
+//!
+//! The containers are its members. Each list of members has the order of [`start_order`].
+
+use std::time::Duration;
+
+use model::Timestamp;
+use model::object::Task;
+use model::spec::{CompanionRole, RestartCondition, TaskSpec};
+use model::task_state::DesiredState;
+
+use crate::health::Health;
+use crate::single::{STABLE_AFTER, restart_delay};
+use crate::step::Seen;
+
+/// Shortest grace period of an early container, after the others have used up the time. Kubernetes has the same.
+const LAST_GRACE: Duration = Duration::from_secs(2);
+/// Shortest time for which a container must run after a crash, before it counts as ready.
+const TRIAL_MIN: Duration = Duration::from_secs(1);
+
+/// The names of the containers in the order of their starts. The first container has the empty name.
+pub fn start_order(spec: &TaskSpec) -> Vec<&str> {
+    let names = |are_sidecars: bool| {
+        let all = spec.companions.iter();
+        all.filter(move |c| (c.role == CompanionRole::Sidecar) == are_sidecars)
+            .map(|c| c.name.as_str())
+    };
+    names(false).chain([""]).chain(names(true)).collect()
+}
+
+/// The grace period of a container whose task began to stop `elapsed` ago.
+pub fn rest_of_grace(grace: Duration, elapsed: Duration) -> Duration {
+    grace.saturating_sub(elapsed).max(grace.min(LAST_GRACE))
+}
+
+/// What the task as a whole is doing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PodPhase {
+    /// The containers are created, and none starts.
+    Preparing,
+    /// The containers start in their order.
+    Running,
+    /// The clients leave. Running containers continue, and none starts.
+    Draining,
+    /// The containers stop in their order.
+    Stopping,
+}
+
+/// One container of a pod.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PodMember {
+    /// `None` for the first container.
+    pub role: Option<CompanionRole>,
+    /// After which ends the container restarts alone.
+    pub restarts: RestartCondition,
+    /// The state of the container.
+    pub seen: Seen,
+    /// Whether its program has ever started.
+    pub has_run: bool,
+    /// Whether it has passed all its checks.
+    pub is_ready: bool,
+    /// Whether the agent or the end of its lease has stopped it for good.
+    pub stopped_by_us: bool,
+}
+
+impl PodMember {
+    /// A container of `task` that does not exist yet.
+    pub fn new(task: &Task, role: Option<CompanionRole>) -> Self {
+        let policy = &task.spec.restart;
+        let is_only = (task.spec.companions.iter()).all(|c| c.role == CompanionRole::Init);
+        // Only the managers count attempts, and they count tasks.
+        let is_counted = task.iteration > 0 || policy.max_attempts > 0;
+        Self {
+            role,
+            restarts: match role {
+                Some(CompanionRole::Early) => RestartCondition::Any,
+                Some(CompanionRole::Sidecar) | None if !is_only && !is_counted => policy.condition,
+                Some(CompanionRole::Init | CompanionRole::Sidecar) | None => RestartCondition::None,
+            },
+            seen: Seen::Nothing,
+            has_run: false,
+            is_ready: false,
+            stopped_by_us: false,
+        }
+    }
+
+    /// Whether the container has ended or could not be created, and gets another try in this task.
+    pub fn will_restart(&self) -> bool {
+        match (&self.seen, self.restarts) {
+            _ if self.stopped_by_us => false,
+            // An agent that has just started lacks the secrets until a manager answers.
+            (Seen::Failed { rejected, .. }, _) => *rejected,
+            (Seen::Ended { .. }, RestartCondition::Any) => true,
+            (Seen::Ended { .. }, RestartCondition::OnFailure) => !self.has_succeeded(),
+            (Seen::Ended { .. }, RestartCondition::None)
+            | (Seen::Nothing | Seen::Prepared | Seen::Running(_) | Seen::Stopping, _) => false,
+        }
+    }
+
+    /// Why the container has ended or has not started, as a text for people.
+    pub fn cause(&self) -> Option<String> {
+        match &self.seen {
+            Seen::Failed { error: why, .. }
+            | Seen::Ended {
+                reason: Some(why), ..
+            } => Some(why.clone()),
+            Seen::Ended { code, .. } => code.map(|code| format!("exit code {code}")),
+            Seen::Nothing | Seen::Prepared | Seen::Running(_) | Seen::Stopping => None,
+        }
+    }
+
+    /// Whether the program has ended by itself, with exit code 0.
+    pub fn has_succeeded(&self) -> bool {
+        !self.stopped_by_us
+            && matches!(
+                self.seen,
+                Seen::Ended {
+                    code: Some(0),
+                    reason: None
+                }
+            )
+    }
+
+    fn is_complete(&self) -> bool {
+        self.has_succeeded() && !self.will_restart()
+    }
+
+    fn runs(&self) -> bool {
+        matches!(self.seen, Seen::Running(_) | Seen::Stopping)
+    }
+
+    /// Whether the containers after this one may start.
+    fn lets_pass(&self) -> bool {
+        match self.role {
+            Some(CompanionRole::Init) => self.has_succeeded(),
+            Some(CompanionRole::Early) => self.seen == Seen::Running(Health::Healthy),
+            Some(CompanionRole::Sidecar) | None => true,
+        }
+    }
+}
+
+/// The state that the member at `index` should reach. It needs no memory, so a new agent continues where the last one ended.
+pub fn desired_of(members: &[PodMember], index: usize, phase: PodPhase) -> DesiredState {
+    let (own, later) = (&members[index], &members[index + 1..]);
+    let is_needed = own.role == Some(CompanionRole::Early) && later.iter().any(PodMember::runs);
+    // A container that has run proves that all before it have let it pass.
+    let reached = members.iter().rposition(|member| member.has_run).unwrap_or(0);
+    let has_turn = members[reached.min(index)..index]
+        .iter()
+        .all(PodMember::lets_pass);
+    match phase {
+        PodPhase::Running if has_turn => DesiredState::Running,
+        PodPhase::Preparing | PodPhase::Running => DesiredState::Ready,
+        // A running program continues in the state Ready, but an ended one does not restart.
+        PodPhase::Draining if own.runs() => DesiredState::Ready,
+        PodPhase::Stopping if own.runs() && is_needed => DesiredState::Ready,
+        PodPhase::Draining | PodPhase::Stopping => DesiredState::Shutdown,
+    }
+}
+
+/// The member whose end is the end of the task. `condition` is that of the task's restart policy.
+pub fn deciding(members: &[PodMember], phase: PodPhase, condition: RestartCondition) -> Option<usize> {
+    let ends_task = |member: &PodMember| {
+        let has_ended = matches!(member.seen, Seen::Ended { .. } | Seen::Failed { .. });
+        let may_end = member.role == Some(CompanionRole::Init) || condition != RestartCondition::Any;
+        let is_harmless = member.will_restart() || (may_end && member.has_succeeded());
+        has_ended && (phase == PodPhase::Preparing || !is_harmless)
+    };
+    let is_done = (members.iter()).all(|m| m.role == Some(CompanionRole::Early) || m.is_complete());
+    let first = members.iter().position(|member| member.role.is_none());
+    members.iter().position(ends_task).or(first.filter(|_| is_done))
+}
+
+/// The member for which the task waits, before it is prepared or ready.
+pub fn awaited(members: &[PodMember], phase: PodPhase) -> Option<usize> {
+    let holds_back = |member: &PodMember| match member.role {
+        _ if phase == PodPhase::Preparing => member.seen != Seen::Prepared,
+        Some(CompanionRole::Init) => !member.has_succeeded(),
+        Some(CompanionRole::Early | CompanionRole::Sidecar) => !member.is_ready && !member.is_complete(),
+        None => !member.is_ready,
+    };
+    // A crash often is the reason why the others are not ready.
+    let crashed = members.iter().position(PodMember::will_restart);
+    crashed.or_else(|| members.iter().position(holds_back))
+}
+
+/// The restarts of one member. Times are of the clock since the host's start.
+#[derive(Debug, Clone, Default)]
+pub struct MemberRestarts {
+    /// Number of restarts by this agent.
+    pub count: u32,
+    /// Start of the present run.
+    pub started_at: Option<Timestamp>,
+    /// Delay before the next or the last restart.
+    pub delay: Duration,
+    due_at: Option<Timestamp>,
+    trial: Duration,
+}
+
+impl MemberRestarts {
+    /// When the ended container restarts. The first call after an end decides it.
+    pub fn due_at(&mut self, now: Timestamp) -> Timestamp {
+        if self.due_at.is_none() {
+            let ran = self.started_at.take().map_or(Duration::ZERO, |at| now.since(at));
+            self.delay = restart_delay(self.delay, ran);
+            self.trial = if ran < STABLE_AFTER {
+                (ran * 2 + TRIAL_MIN).min(STABLE_AFTER)
+            } else {
+                Duration::ZERO
+            };
+        }
+        *self.due_at.get_or_insert(now + self.delay)
+    }
+
+    /// Counts a restart.
+    pub fn restarted(&mut self) {
+        (self.count, self.due_at) = (self.count.saturating_add(1), None);
+    }
+
+    /// The container is not ready before this time. Otherwise each round of a crash loop would get clients, and would renew the
+    /// progress deadline of a rollout.
+    pub fn proven_at(&self) -> Option<Timestamp> {
+        self.started_at.map(|at| at + self.trial)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use model::spec::Companion;
+
+    use super::*;
+    use CompanionRole::{Early, Init, Sidecar};
+    use PodPhase::{Draining, Preparing, Running, Stopping};
+    use RestartCondition::{Any, OnFailure};
+
+    fn task(roles: &[CompanionRole], condition: RestartCondition) -> Task {
+        let mut task = Task::default();
+        let spec = Arc::make_mut(&mut task.spec);
+        spec.restart.condition = condition;
+        spec.companions
+            .extend(roles.iter().zip('a'..).map(|(role, name)| Companion {
+                name: name.into(),
+                role: *role,
+                ..Companion::default()
+            }));
+        task
+    }
+
+    /// One letter for each member: prepared, starting, ready, not created, unable to start, ended by its lease, or the exit code.
+    fn members(task: &Task, states: &str) -> Vec<PodMember> {
+        let one = |(name, state): (&str, char)| PodMember {
+            seen: match state {
+                'p' => Seen::Prepared,
+                's' => Seen::Running(Health::Starting),
+                'r' => Seen::Running(Health::Healthy),
+                'n' | 'u' => Seen::Failed {
+                    error: String::new(),
+                    rejected: state == 'n',
+                },
+                _ => Seen::Ended {
+                    code: Some(i32::from(state == '1')),
+                    reason: None,
+                },
+            },
+            has_run: !"pnu".contains(state),
+            is_ready: state == 'r',
+            stopped_by_us: state == 'l',
+            ..PodMember::new(task, task.view_of(name).viewed().map(|own| own.role))
+        };
+        start_order(&task.spec)
+            .into_iter()
+            .zip(states.chars())
+            .map(one)
+            .collect()
+    }
+
+    #[test]
+    fn containers_start_in_order_and_early_ones_stop_last() {
+        let task = task(&[Sidecar, Early, Init, Early], Any);
+        assert_eq!(start_order(&task.spec), ["b", "c", "d", "", "a"]);
+        for (phase, states, wanted) in [
+            (Preparing, "ppppp", "....."),
+            (Running, "ppppp", "+...."),
+            (Running, "spppp", "+...."),
+            (Running, "rpppp", "++..."),
+            (Running, "rrppp", "++..."),
+            (Running, "r1ppp", "++..."),
+            (Running, "rlppp", "++..."),
+            (Running, "r0rpp", "+++++"),
+            (Running, "10s1p", "+++++"),
+            (Draining, "r0r1r", ".-.-."),
+            (Stopping, "r0rrr", ".-.--"),
+            (Stopping, "r0r00", ".----"),
+            (Stopping, "r0000", "-----"),
+        ] {
+            let members = members(&task, states);
+            let sign = |index| match desired_of(&members, index, phase) {
+                DesiredState::Ready => '.',
+                DesiredState::Running => '+',
+                DesiredState::Shutdown | DesiredState::Remove => '-',
+            };
+            assert_eq!(String::from_iter((0..5).map(sign)), wanted, "{phase:?} {states}");
+        }
+    }
+
+    #[test]
+    fn a_task_ends_with_a_container_that_does_not_restart_alone() {
+        let (only, several) = (task(&[Init], Any), task(&[Init, Sidecar], Any));
+        let job = Task {
+            iteration: 1,
+            ..task(&[Early, Sidecar], OnFailure)
+        };
+        let mut counted = several.clone();
+        Arc::make_mut(&mut counted.spec).restart.max_attempts = 3;
+        for (task, phase, states, ends, waits) in [
+            (&only, Running, "rp", None, Some(0)),
+            (&only, Running, "0r", None, None),
+            (&only, Running, "1p", Some(0), Some(0)),
+            (&only, Running, "00", Some(1), Some(1)),
+            (&several, Preparing, "ppp", None, None),
+            (&several, Preparing, "ppn", Some(2), Some(2)),
+            (&several, Running, "0rn", None, Some(2)),
+            (&several, Running, "0ru", Some(2), Some(2)),
+            (&several, Running, "0s1", None, Some(2)),
+            (&several, Running, "000", None, Some(1)),
+            (&several, Running, "0rl", Some(2), Some(2)),
+            (&counted, Running, "0r0", Some(2), None),
+            (&job, Running, "1rr", None, Some(0)),
+            (&job, Running, "rr0", None, None),
+            (&job, Running, "r00", Some(1), Some(1)),
+            (&job, Running, "r01", Some(2), Some(1)),
+        ] {
+            let members = members(task, states);
+            let found = deciding(&members, phase, task.spec.restart.condition);
+            assert_eq!((found, awaited(&members, phase)), (ends, waits), "{states}");
+        }
+    }
+
+    #[test]
+    fn a_crash_loop_slows_down_and_is_never_ready() {
+        let (mut restarts, mut now) = (MemberRestarts::default(), Timestamp(0));
+        restarts.started_at = Some(now);
+        for (ran, delay, trial) in [(0, 100, 1), (2, 200, 5), (9, 400, 10), (10, 100, 0)] {
+            let ended = now + Duration::from_secs(ran);
+            now = restarts.due_at(ended);
+            assert_eq!((now.since(ended).as_millis(), restarts.due_at(now)), (delay, now));
+            restarts.restarted();
+            restarts.started_at = Some(now);
+            assert_eq!(restarts.proven_at(), Some(now + Duration::from_secs(trial)));
+        }
+    }
+
+    #[test]
+    fn all_containers_share_the_time_of_a_stop() {
+        for row in [[30, 0, 30], [30, 20, 10], [30, 30, 2], [0, 5, 0]] {
+            let [grace, elapsed, rest] = row.map(Duration::from_secs);
+            assert_eq!(rest_of_grace(grace, elapsed), rest);
+        }
+    }
+}
