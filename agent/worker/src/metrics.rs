@@ -51,13 +51,18 @@ fn usage(runtime: &Runtime) -> Vec<(ByTask, Stats)> {
     let tasks = runtime
         .list()
         .into_iter()
-        .filter(|container| container.id.parse::<TaskId>().is_ok());
+        .filter(|container| TaskId::of_runtime_id(&container.id).is_some());
     let measured = tasks.filter_map(|mut container| {
         let labels = ByTask {
             service: container.labels.remove(SERVICE_LABEL)?,
             task: container.labels.remove(NAME_LABEL)?,
         };
-        Some((labels, runtime.stats(&container.id)?))
+        let mut used = runtime.stats(&container.id)?;
+        // The first container of a task counts the traffic of all.
+        if container.id.parse::<TaskId>().is_err() {
+            used.network = (0, 0);
+        }
+        Some((labels, used))
     });
     measured.collect()
 }

@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::blocking::blocking;
 use crate::clock::boottime;
+use crate::container_labels::task_of;
 use crate::hardware;
 use crate::manager_session::ManagerSession;
 
@@ -112,7 +113,7 @@ impl UsageMeter {
         }
     }
 
-    /// The CPU time and memory of each running container at this moment.
+    /// The CPU time and memory of each task at this moment: the sum of its running containers.
     async fn sample(&self) -> BTreeMap<TaskId, UsageSample> {
         let runtime = self.runtime.clone();
         let samples = blocking(move || {
@@ -124,9 +125,15 @@ impl UsageMeter {
                     cpu_ns: used.cpu_ns,
                     memory: used.memory,
                 };
-                Some((info.id.parse().ok()?, sample))
+                Some((task_of(&info.id)?, sample))
             });
-            samples.to_map()
+            let mut sums = BTreeMap::new();
+            for (task, own) in samples {
+                let sum = sums.entry(task).or_insert(UsageSample { cpu_ns: 0, memory: 0 });
+                sum.cpu_ns += own.cpu_ns;
+                sum.memory += own.memory;
+            }
+            sums
         });
         samples.await.unwrap_or_default()
     }
