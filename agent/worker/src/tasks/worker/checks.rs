@@ -4,6 +4,7 @@ use agent_core::Seen;
 use agent_core::health::{Health, excuse, failure};
 use agent_core::readiness::WINDOW;
 use model::object::CheckStanding;
+use model::spec::RestartCondition;
 use model::units::format_duration;
 
 use super::{Worker, disk_limit, secrets};
@@ -116,6 +117,10 @@ impl Worker {
                 self.checks.health = None;
                 self.local.seen = Seen::Running(Health::Unhealthy);
                 self.unhealthy = Some(excess.to_string());
+                // A restart of this container alone would leave the scratch folders full.
+                if let Some(seat) = &mut self.seat {
+                    seat.state.restarts = RestartCondition::None;
+                }
             }
         }
     }
