@@ -31,12 +31,14 @@ pub(crate) use service::{
     WAS_SERVICE, companion_key,
 };
 
-use crate::node::YamlNode;
+use crate::node::{Position, YamlNode};
 
 /// The merged files.
 #[derive(Debug)]
 pub(crate) struct ComposeFile {
     /// The key of a service that has become a sidecar finds the service that it has joined.
+    /// The position of `rules: kubernetes`.
+    pub kubernetes: Option<Position>,
     pub services: Keyed<ComposeService>,
     pub networks: Keyed<ComposeNetwork>,
     pub volumes: Keyed<ComposeVolume>,
@@ -60,6 +62,7 @@ impl ComposeFile {
         let mut services = Keyed::read(tree, "services", ComposeService::read);
         services.add_keys(|service| service.former_services().map(|own| own.key.clone()).collect());
         Self {
+            kubernetes: tree.get("rules").map(|rules| rules.at),
             services,
             networks: Keyed::read(tree, "networks", ComposeNetwork::read),
             volumes: Keyed::read(tree, "volumes", ComposeVolume::read),

@@ -86,7 +86,7 @@ pub(crate) fn convert(
         .unzip();
     job::let_end(&file.services, &mut services, stack.report);
     protection::fence(&file.services, &mut services, &mut stack);
-    dependencies::check(&file.services, &services, stack.report);
+    dependencies::check(&file.services, &services, stack.acts_as_compose(), stack.report);
     let (networks, external_networks) = network::networks(&mut stack);
     let (secrets, external_secrets) = data::objects(&mut stack);
     let (configs, external_configs) = data::objects(&mut stack);
@@ -104,7 +104,11 @@ pub(crate) fn convert(
     };
     let mut image_mounts = Vec::new();
     let mut path_nodes = BTreeMap::new();
-    if reading == Reading::Compose {
+    if let Some(at) = file.kubernetes.filter(|_| reading == Reading::Swarm) {
+        let message = "Docker's stacks lack keys that such a file needs: deploy it with `rswarm up`";
+        stack.report.problem(at, "rules", message);
+    }
+    if stack.acts_as_compose() {
         let services = file.services.iter().zip(&spec.services);
         image_mounts
             .extend(services.map(|(service, spec)| ImageMounts::of_service(namespace, service, spec)));

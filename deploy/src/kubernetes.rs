@@ -3,14 +3,24 @@
 //! A field is used if a module reads it through [`field::Field`]. The table in `unused.rs` decides about all others, so no
 //! field is dropped by oversight.
 
+mod autoscalers;
+mod claims;
+mod container;
 mod data;
 mod documents;
 mod field;
+mod hooks;
 mod kinds;
 mod output;
+mod placement;
+mod pod;
 mod renderings;
+mod resources;
 mod selector;
 mod unused;
+mod variables;
+mod volumes;
+mod workloads;
 
 pub use documents::is_manifests;
 
@@ -79,6 +89,19 @@ struct Workload<'a> {
     ports: Vec<PodPort<'a>>,
     /// The mapping of the service.
     service: YamlNode,
+}
+
+/// What the containers of a pod have in common.
+struct PodContext<'a> {
+    /// The object that the pod belongs to.
+    object: KubeObject<'a>,
+    metadata: Field<'a>,
+    spec: Field<'a>,
+    /// The name of a pod, as a template.
+    name: String,
+    namespace: &'a str,
+    /// The main container, the init containers, and the others.
+    containers: Vec<Field<'a>>,
 }
 
 /// An entry of `ports` of a container.
@@ -158,19 +181,38 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
         files: Vec::new(),
     };
     data::check(&draft);
-    // WORKLOADS
+    claims::add(&mut draft);
+    workloads::add(&mut draft);
+    placement::add(&mut draft);
+    autoscalers::add(&mut draft);
+    hooks::add(&mut draft);
 
     draft.file.put("rules", top, "kubernetes");
 
     unused::report(&objects, &log);
-    let (mut tree, files) = (draft.file, draft.files);
+    let (mut tree, files, namespace) = (draft.file, draft.files, draft.namespace);
     for workload in draft.workloads {
         let at = workload.service.at;
         *tree.child("services", top).child(&workload.key, at) = workload.service;
     }
     *report = log.report.take();
+    if namespace != "default" {
+        warn_of_default_namespace(&tree, namespace, report);
+    }
     if tree.get("services").is_none() && report.problems.is_empty() {
         report.problem(top, "", "the manifests have nothing to run: add the file with the Deployment, StatefulSet, DaemonSet, Job, CronJob or Pod");
     }
     Rewritten { tree, files }
+}
+
+fn warn_of_default_namespace(node: &YamlNode, namespace: &str, report: &mut Report) {
+    if node.scalar().is_some_and(|text| text.contains(".default.svc")) {
+        let message = format!(
+            "a name with .default.svc is not found, because the namespace is {namespace}: write .{namespace}.svc, or render the chart with -n {namespace}"
+        );
+        report.warn(node.at, "", message);
+    }
+    for inner in node.entries().iter().map(|entry| &entry.node).chain(node.items()) {
+        warn_of_default_namespace(inner, namespace, report);
+    }
 }

@@ -235,6 +235,15 @@ impl<'a> ProjectLoader<'a> {
                 "the file is empty",
             );
         }
+        if let Some(version) = documents
+            .iter()
+            .find_map(|document| document.tree.get("apiVersion"))
+        {
+            let message =
+                "Kubernetes manifests cannot be read as a stack file: deploy them alone, with `rswarm up -f`";
+            self.report.problem(version.at, "", message);
+            return Vec::new();
+        }
         documents.retain(|document| self.count(document.tree.size()));
         let mut secrets = documents
             .iter()

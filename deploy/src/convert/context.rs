@@ -54,6 +54,11 @@ pub(super) struct StackContext<'a> {
 }
 
 impl StackContext<'_> {
+    /// Whether tasks behave as containers of Compose. With `rules: kubernetes`, a file only has the syntax and keys of Compose.
+    pub(super) fn acts_as_compose(&self) -> bool {
+        self.report.reading == Reading::Compose && self.file.kubernetes.is_none()
+    }
+
     /// The name of an object in the cluster: its given name, or its key. Objects of the stack have their key with the
     /// prefix of the stack.
     pub(super) fn name(&self, object: &ComposeObject) -> String {

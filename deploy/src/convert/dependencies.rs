@@ -129,7 +129,12 @@ pub(super) fn dependencies(service: &ComposeService, stack: &mut StackContext<'_
 
 /// Reports dependencies that can never be satisfied: circles, and waiting for the end of a service that never ends. The
 /// specs have the order of the services.
-pub(super) fn check(services: &Keyed<ComposeService>, specs: &[ServiceSpec], report: &mut Report) {
+pub(super) fn check(
+    services: &Keyed<ComposeService>,
+    specs: &[ServiceSpec],
+    as_compose: bool,
+    report: &mut Report,
+) {
     let spec_of: BTreeMap<&str, &ServiceSpec> = services.iter().map(|s| s.key.as_str()).zip(specs).to_map();
     let path = |service: &ComposeService| format!("services.{}.depends_on", service.key);
     let reading = report.reading;
@@ -146,7 +151,7 @@ pub(super) fn check(services: &Keyed<ComposeService>, specs: &[ServiceSpec], rep
     for service in services {
         for entry in &service.depends_on {
             let spec = spec_of.get(entry.service.as_str());
-            if let Some(why) = spec.and_then(|spec| never(entry, spec, reading)) {
+            if let Some(why) = spec.and_then(|spec| never(entry, spec, as_compose)) {
                 report.problem(entry.at, &path(service), format!("\"{}\" {why}", entry.service));
             }
         }
@@ -167,14 +172,13 @@ pub(super) fn check(services: &Keyed<ComposeService>, specs: &[ServiceSpec], rep
 }
 
 /// Why a service with this spec can never satisfy a dependency. Only the nodes know whether its image has a health check.
-fn never(entry: &ComposeDependency, spec: &ServiceSpec, reading: Reading) -> Option<&'static str> {
+fn never(entry: &ComposeDependency, spec: &ServiceSpec, as_compose: bool) -> Option<&'static str> {
     let is_unchecked = spec.task.containers().all(|own| {
         own.healthcheck.as_ref().is_some_and(|check| check.is_none())
             && own.readiness.is_none()
             && own.startup.is_none()
     });
-    let needs_check =
-        reading == Reading::Compose && entry.required && entry.condition == DependencyCondition::Healthy;
+    let needs_check = as_compose && entry.required && entry.condition == DependencyCondition::Healthy;
     let unchecked = "has its health check turned off, so it never becomes healthy: give it a healthcheck, or use service_started";
     (entry.condition.never(spec)).or((needs_check && is_unchecked).then_some(unchecked))
 }

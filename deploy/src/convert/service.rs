@@ -1,8 +1,8 @@
 //! Converts a service.
 
 use model::spec::{
-    Autoscale, Companion, ContainerSpec, EndpointSpec, LogDriver, Reading, Resources, SCALE_DOWN_AFTER,
-    ServiceSpec, TaskSpec,
+    Autoscale, Companion, ContainerSpec, EndpointSpec, LogDriver, Resources, SCALE_DOWN_AFTER, ServiceSpec,
+    TaskSpec,
 };
 
 use super::context::StackContext;
@@ -45,7 +45,7 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
             // The manager also sets this if one of the networks is `host`.
             host_network: network_mode == Some(NetworkMode::Host),
             no_network: network_mode == Some(NetworkMode::None),
-            available_at_start: stack.report.reading == Reading::Compose,
+            available_at_start: stack.acts_as_compose(),
             container,
             resources,
             container_name: service.main_container.clone(),

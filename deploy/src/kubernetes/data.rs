@@ -14,7 +14,7 @@ use crate::node::Position;
 pub(super) struct DataEntry<'a> {
     pub key: &'a str,
     pub field: Field<'a>,
-    is_base64: bool,
+    pub is_base64: bool,
 }
 
 impl DataEntry<'_> {
@@ -136,6 +136,15 @@ impl StackDraft<'_> {
         key
     }
 
+    /// Declares an object that the cluster must have already, and returns its key.
+    pub(super) fn external(&mut self, section: &str, name: &str, at: Position) -> String {
+        self.file
+            .child(section, at)
+            .child(name, at)
+            .put("external", at, "true");
+        name.to_owned()
+    }
+
     /// The key in the stack file for a key of a ConfigMap or Secret. If the manifests lack the object, it is external.
     /// `user` is the mapping that asks for it, and may have `optional`.
     pub(super) fn data_source(
@@ -146,12 +155,7 @@ impl StackDraft<'_> {
         user: Field<'_>,
     ) -> Option<String> {
         if !user.get("optional").is_true() && self.find(kind, name).is_none() {
-            let (key, at) = (key_in_file(name, key), user.at());
-            self.file
-                .child(section(kind), at)
-                .child(&key, at)
-                .put("external", at, "true");
-            return Some(key);
+            return Some(self.external(section(kind), &key_in_file(name, key), user.at()));
         }
         let object = self.data_object(kind, name, user)?;
         let entry = wanted_entry(object, key, user)?;

@@ -254,6 +254,28 @@ impl<'a> Field<'a> {
         }
     }
 
+    /// Adds the texts of a list to a list of the stack file.
+    pub(super) fn texts_to(self, out: &mut YamlNode, path: &str) {
+        self.items()
+            .iter()
+            .for_each(|item| out.push_text(path, item.at(), item.or_empty()));
+    }
+
+    /// Writes a text if the field is true.
+    pub(super) fn flag_to(self, out: &mut YamlNode, path: &str, text: &str) {
+        if self.is_true() {
+            out.put(path, self.at(), text);
+        }
+    }
+
+    pub(super) fn number_to(self, out: &mut YamlNode, path: &str, default: u32) {
+        out.put(path, self.at(), &self.number().unwrap_or(default).to_string());
+    }
+
+    pub(super) fn seconds_to(self, out: &mut YamlNode, path: &str, default: u32) {
+        out.put(path, self.at(), &format!("{}s", self.number().unwrap_or(default)));
+    }
+
     /// The position of the key, and a path such as `Deployment/web.spec.replicas`.
     fn place(self) -> (Position, String) {
         let name = self

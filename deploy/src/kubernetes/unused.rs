@@ -59,7 +59,7 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
     ),
     (
         JOB,
-        "podFailurePolicy successPolicy backoffLimitPerIndex maxFailedIndexes managedBy",
+        "completionMode=NonIndexed podFailurePolicy successPolicy backoffLimitPerIndex maxFailedIndexes managedBy",
         REMOVE,
     ),
     (
@@ -69,10 +69,9 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
     ),
     (
         POD,
-        "serviceAccount serviceAccountName automountServiceAccountToken os",
+        "serviceAccount serviceAccountName automountServiceAccountToken enableServiceLinks os",
         Unneeded,
     ),
-    (POD, "enableServiceLinks", Unneeded),
     (POD, "tolerations", Ignored("nodes have no taints")),
     (
         POD,
@@ -96,7 +95,11 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
         Unneeded,
     ),
     (CONTAINER, "stdinOnce=false", Ignored("standard input stays open")),
-    (CONTAINER, "volumeDevices restartPolicyRules", REMOVE),
+    (
+        CONTAINER,
+        "volumeDevices restartPolicy restartPolicyRules",
+        REMOVE,
+    ),
     ("resources", "claims", REMOVE),
     ("valueFrom", "fileKeyRef", REMOVE),
     (
@@ -152,10 +155,13 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
         "preferredDuringSchedulingIgnoredDuringExecution",
         Ignored("only required rules place tasks"),
     ),
+    ("requests", "ephemeral-storage", Unneeded),
+    ("requests limits", "hugepages-2Mi=0 hugepages-1Gi=0", REMOVE),
+    ("httpGet tcpSocket", "host", Ignored("a probe asks its own task")),
     (
-        "podAntiAffinity",
-        "preferredDuringSchedulingIgnoredDuringExecution",
-        Unneeded,
+        "spec.hostPath spec.local",
+        "type=Directory fsType",
+        Ignored("the folder must exist on the node"),
     ),
     (
         AFFINITY,

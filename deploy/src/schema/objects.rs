@@ -13,6 +13,7 @@ pub(crate) const FILE: Shape = Shape::Object(&[
     used("name", Shape::Text).in_swarm(SwarmRule::Dropped(
         "ignored: the command sets the name of the stack; `rswarm up` takes it from the file",
     )),
+    used("rules", Shape::Word(&["kubernetes"])),
     used("include", Shape::List(&Shape::Short("path", &INCLUDE))),
     used("services", Shape::Named(&SERVICE)),
     used("networks", Shape::Named(&NETWORK)),

@@ -1,0 +1,180 @@
+//! Turns claims and their PersistentVolumes into volumes of the stack.
+
+use model::spec::PROTECTION_LABEL_PREFIX;
+
+use super::field::Field;
+use super::variables::quoted;
+use super::{KubeObject, StackDraft, placement, selector};
+use crate::convert::derived_name;
+use crate::node::YamlNode;
+
+pub(super) fn templates(object: KubeObject<'_>) -> Vec<Field<'_>> {
+    if object.kind == "StatefulSet" {
+        object.spec().get("volumeClaimTemplates").items()
+    } else {
+        Vec::new()
+    }
+}
+
+pub(super) fn name(claim: Field<'_>) -> &str {
+    claim.get("metadata").get("name").or_empty()
+}
+
+/// Declares a volume for each claim, and checks that no two claims share a PersistentVolume.
+pub(super) fn add(draft: &mut StackDraft<'_>) {
+    let mut claims = Vec::from_iter(draft.objects.iter().flat_map(|object| templates(*object)));
+    for claim in draft.all("PersistentVolumeClaim") {
+        declare(claim.root, claim.name, draft);
+        claims.push(claim.root);
+    }
+    let mut bound = Vec::new();
+    for claim in claims {
+        match candidates(claim, draft)[..] {
+            [] => {}
+            [volume] if !bound.contains(&volume.name) => bound.push(volume.name),
+            _ => claim.problem("it is not clear which PersistentVolume belongs to this claim: give each claim a volumeName of its own"),
+        }
+    }
+    for volume in draft
+        .all("PersistentVolume")
+        .filter(|volume| !bound.contains(&volume.name))
+    {
+        volume.root.accept();
+        volume
+            .root
+            .warn("left out: no claim has its name as volumeName, or its storageClassName");
+    }
+}
+
+/// The PersistentVolumes that a claim may get.
+pub(super) fn candidates<'a>(claim: Field<'a>, draft: &StackDraft<'a>) -> Vec<KubeObject<'a>> {
+    let spec = claim.get("spec");
+    let (wanted, labels, class) = (
+        spec.get("volumeName").text(),
+        spec.get("selector"),
+        spec.get("storageClassName"),
+    );
+    let owner = |volume: &KubeObject<'a>| volume.spec().get("claimRef").get("name").text();
+    let is_meant = |volume: &KubeObject<'a>| {
+        wanted.map_or(owner(volume) == Some(name(claim)), |wanted| wanted == volume.name)
+    };
+    let mut found = Vec::from_iter(draft.all("PersistentVolume").filter(is_meant));
+    if found.is_empty() && wanted.is_none() {
+        found.extend(draft.all("PersistentVolume").filter(|volume| {
+            owner(volume).is_none()
+                && volume.spec().get("storageClassName").text() == class.text()
+                && (labels.is_empty()
+                    || selector::matches(labels, &volume.root.get("metadata").get("labels").pairs()))
+                && !draft
+                    .all("PersistentVolumeClaim")
+                    .any(|other| other.spec().get("volumeName").text() == Some(volume.name))
+        }));
+    }
+    selector::matches(labels, &[]);
+    if found.is_empty() && (wanted.is_some() || !labels.is_empty()) {
+        spec.problem("asks for a PersistentVolume that the manifests lack: add it, or remove volumeName and selector to get an empty volume");
+    }
+    found
+}
+
+fn declare<'a, 'd>(claim: Field<'a>, key: &str, draft: &'d mut StackDraft<'a>) -> &'d mut YamlNode {
+    let at = claim.at();
+    let mut out = YamlNode::of(at, &[("scope", "cluster")]);
+    if let Some(volume) = candidates(claim, draft).first() {
+        let (spec, nfs) = (volume.spec(), volume.spec().get("nfs"));
+        spec.get("claimRef").accept();
+        placement::node_terms(
+            spec.get("nodeAffinity").get("required"),
+            &mut YamlNode::mapping(at),
+        );
+        if nfs.is_set() {
+            out = on_server(nfs, &spec.get("mountOptions").texts());
+        } else if let Some(host) = [spec.get("hostPath"), spec.get("local")]
+            .into_iter()
+            .find(|host| host.is_set())
+        {
+            *out.child("driver_opts", at) = YamlNode::of(
+                host.at(),
+                &[("type", "none"), ("o", "bind"), ("device", &host_path(host))],
+            );
+        }
+    }
+    let annotations = claim.get("metadata").get("annotations");
+    for (key, value) in annotations.entries() {
+        match key.strip_prefix(PROTECTION_LABEL_PREFIX) {
+            Some(setting @ "backup.secret") => {
+                let own = value
+                    .or_empty()
+                    .split_once('.')
+                    .and_then(|(name, key)| draft.data_source("Secret", name, key, annotations));
+                let secret = own.unwrap_or_else(|| draft.external("secrets", value.or_empty(), value.at()));
+                out.put(setting, value.at(), &secret);
+            }
+            Some(setting) if setting.split('.').count() <= 3 => value.copy_to(&mut out, setting),
+            Some(_) => value.problem("is no setting of a volume"),
+            None => {}
+        }
+    }
+    let declared = draft.file.child("volumes", at).child(key, at);
+    *declared = out;
+    declared
+}
+
+/// The key of the volume of a claim. If the manifests lack the claim, the volume is external.
+pub(super) fn named(name: Field<'_>, draft: &mut StackDraft<'_>) -> String {
+    match draft.find("PersistentVolumeClaim", name.or_empty()) {
+        Some(claim) => claim.name.to_owned(),
+        None => draft.external("volumes", name.or_empty(), name.at()),
+    }
+}
+
+/// The key of a volume that each member of a StatefulSet has for itself.
+pub(super) fn of_template<'a>(claim: Field<'a>, set: KubeObject<'a>, draft: &mut StackDraft<'a>) -> String {
+    if set.spec().get("replicas").number() > Some(1) && !candidates(claim, draft).is_empty() {
+        claim.problem("several members cannot share a PersistentVolume: add --skip PersistentVolume to give each an empty volume");
+    }
+    let key = format!("{}_{}", set.name, name(claim));
+    let name = format!("{}_{key}-{{{{.Task.Slot}}}}", draft.options.stack);
+    declare(claim, &key, draft).put("name", claim.at(), &name);
+    key
+}
+
+/// The key of the volume for `nfs` in a pod. Other options give another volume.
+pub(super) fn of_server(nfs: Field<'_>, draft: &mut StackDraft<'_>) -> String {
+    let key = derived_name(
+        "nfs",
+        &["server", "path", "readOnly"]
+            .map(|key| nfs.get(key).or_empty())
+            .join(":"),
+    );
+    *draft.file.child("volumes", nfs.at()).child(&key, nfs.at()) = on_server(nfs, &[]);
+    key
+}
+
+fn on_server(nfs: Field<'_>, options: &[&str]) -> YamlNode {
+    let mut all = format!("addr={}", nfs.get("server").required().or_empty());
+    for option in options
+        .iter()
+        .copied()
+        .chain(nfs.get("readOnly").is_true().then_some("ro"))
+    {
+        all.extend([",", option]);
+    }
+    YamlNode::of(
+        nfs.at(),
+        &[
+            ("driver_opts.type", "nfs"),
+            ("driver_opts.o", &all),
+            ("driver_opts.device", &format!(":{}", host_path(nfs))),
+        ],
+    )
+}
+
+/// The `path` of a mapping. A relative one would mean the user's machine in a stack file.
+pub(super) fn host_path(source: Field<'_>) -> String {
+    let path = source.get("path");
+    if !path.or_empty().starts_with('/') {
+        path.problem("must be a path that begins with /");
+    }
+    quoted(path.or_empty())
+}
