@@ -1,7 +1,7 @@
 //! Rewrites the process of a container: command, privileges, probes and hooks.
 
 use super::field::Field;
-use super::{resources, variables};
+use super::resources;
 use crate::node::YamlNode;
 
 /// The keys of a container, without its variables and mounts. `pod` is the spec of its pod.
@@ -137,9 +137,7 @@ fn probe(probe: Field<'_>, container: Field<'_>, is_readiness: bool, out: &mut Y
     let [exec, http, tcp, grpc] = handlers;
     if exec.is_set() {
         out.push_text("test", at, "CMD");
-        for word in exec.get("command").required().texts() {
-            out.push_text("test", exec.at(), &variables::in_probe(word, container));
-        }
+        exec.get("command").required().texts_to(out, "test");
     }
     for (handler, path) in [(http, "http.port"), (tcp, "tcp"), (grpc, "grpc.port")] {
         if handler.is_set() {

@@ -4,6 +4,7 @@ use ordered::OrderBy;
 
 use super::kinds::hook_events;
 use super::{StackDraft, Workload};
+use crate::node::YamlValue;
 
 const COMPLETED: &str = "service_completed_successfully";
 
@@ -93,5 +94,9 @@ fn wait(workload: &mut Workload<'_>, other: &str, condition: &str, restarts: boo
     entry.put("condition", at, condition);
     if restarts {
         entry.put("restart", at, "true");
+    }
+    // The printed file has sorted keys, and must give the same spec.
+    if let YamlValue::Map(entries) = &mut workload.service.child("depends_on", at).value {
+        entries.order_by(|a, b| a.key.cmp(&b.key));
     }
 }

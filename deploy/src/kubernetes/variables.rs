@@ -87,9 +87,7 @@ fn set<'a>(all: &mut PodVariables<'a>, name: String, field: Field<'a>, value: Va
     let (name, _, old) = all.remove(index);
     for (_, _, later) in &mut all[index..] {
         match (later, &old) {
-            (Template(text), Template(old)) => {
-                *text = expand(text, "$$", field, &|used| (used == name).then_some(old))
-            }
+            (Template(text), Template(old)) => *text = expand(text, &name, old, field),
             (Template(text), Secret(_)) if text.contains(&format!("$({name})")) => {
                 field.problem(&format!(
                     "replaces the value of a Secret that $({name}) uses: rename one of the two variables"
@@ -100,22 +98,14 @@ fn set<'a>(all: &mut PodVariables<'a>, name: String, field: Field<'a>, value: Va
     }
 }
 
-/// Replaces `$(NAME)` for the known names, and `$$` by `dollar`.
-fn expand<'a>(
-    mut text: &str,
-    dollar: &str,
-    field: Field<'_>,
-    value: &dyn Fn(&str) -> Option<&'a str>,
-) -> String {
+/// Replaces `$(NAME)` for one name, and leaves the rest to the node.
+fn expand(mut text: &str, name: &str, value: &str, field: Field<'_>) -> String {
     let mut out = String::new();
     while let Some((before, after)) = text.split_once('$') {
         let reference = after.strip_prefix('(').and_then(|inner| inner.split_once(')'));
         let (filled, rest) = match (after.strip_prefix('$'), reference) {
-            (Some(rest), _) => (dollar, rest),
-            (_, Some((name, rest))) => (
-                value(name).unwrap_or(&text[before.len()..text.len() - rest.len()]),
-                rest,
-            ),
+            (Some(rest), _) => ("$$", rest),
+            (_, Some((used, rest))) if used == name => (value, rest),
             _ => ("$", after),
         };
         out.extend([before, filled]);
@@ -128,20 +118,6 @@ fn expand<'a>(
         }
     }
     out + text
-}
-
-/// A word of the command of a probe. Kubernetes gives it only the values that `env` has as text.
-pub(super) fn in_probe(word: &str, container: Field<'_>) -> String {
-    let variables = container.get("env").items();
-    expand(word, "$", container, &|name| {
-        Some(
-            variables
-                .iter()
-                .rfind(|v| v.get("name").text() == Some(name))?
-                .get("value")
-                .or_empty(),
-        )
-    })
 }
 
 /// The template that gives this text.

@@ -15,6 +15,7 @@
 
 mod case;
 mod companions;
+mod kubernetes;
 mod limits;
 mod real_compose;
 mod route_keys;

@@ -1,0 +1,215 @@
+//! Kubernetes manifests. Each file `kubernetes/NAME.yaml` gives the messages and the stack file in `NAME.txt`.
+
+use std::path::Path;
+
+use deploy::kubernetes::{ManifestOptions, is_manifests};
+use deploy::{
+    Compose, Files, FolderEntry, Problem, Project, ProjectNode, ReadError, Source, StackEnvironment,
+};
+use model::spec::{Reading, StackSpec};
+
+const POD: &str =
+    "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - name: a\n    image: a:1\n";
+
+/// The files that a user writes beside the printed stack file.
+struct ValueFiles<'a>(&'a [deploy::kubernetes::ManifestFile]);
+
+impl Files for ValueFiles<'_> {
+    fn read(&self, path: &str, _: usize) -> Result<Vec<u8>, ReadError> {
+        let found = self
+            .0
+            .iter()
+            .find(|file| path == format!("/src/{}/{}", file.section, file.key));
+        found.map(|file| file.data.clone()).ok_or(ReadError::Missing)
+    }
+
+    fn list(&self, _: &str) -> Result<Vec<FolderEntry>, ReadError> {
+        Err(ReadError::Missing)
+    }
+
+    fn entry(&self, _: &str) -> Result<FolderEntry, ReadError> {
+        Err(ReadError::Missing)
+    }
+}
+
+fn sources(text: &str) -> [Source; 1] {
+    [Source {
+        name: "m".into(),
+        text: text.into(),
+    }]
+}
+
+fn lines(problems: impl AsRef<[Problem]>) -> String {
+    problems
+        .as_ref()
+        .iter()
+        .map(|problem| problem.to_string() + "\n")
+        .collect()
+}
+
+fn convert(compose: &mut Compose, files: &dyn Files) -> Result<StackSpec, String> {
+    let from = StackEnvironment {
+        folder: "/src",
+        home: "/",
+        vars: &|_| Some("of the shell".into()),
+        files,
+        stored: &[],
+        node: ProjectNode::Remote,
+    };
+    Ok(compose.convert("st", &from).map_err(lines)?.stack)
+}
+
+/// The warnings and the stack file, or the problems. It checks that the stack file gives the specs of the manifests.
+fn rewritten_with(text: &str, options: ManifestOptions<'_>) -> Result<String, String> {
+    let mut compose = deploy::load_manifests(
+        &sources(text),
+        &ManifestOptions {
+            stack: "st",
+            ..options
+        },
+    )
+    .map_err(lines)?;
+    let mut direct = convert(&mut compose, &ValueFiles(&[]))?;
+    let (yaml, files) = (compose.to_yaml(), &ValueFiles(compose.manifest_files()));
+    let project = Project {
+        reading: Reading::Compose,
+        sources: &sources(&yaml),
+        folder: "/src",
+        home: "/",
+        vars: &|_| None,
+        interpolate: true,
+        profiles: &[],
+        files,
+    };
+    let mut printed = convert(&mut deploy::load(&project).unwrap(), files).unwrap();
+    for stack in [&mut direct, &mut printed] {
+        stack.services.sort_by_key(|service| service.name.clone());
+        stack.secrets.sort_by_key(|secret| secret.name.clone());
+        stack.configs.sort_by_key(|config| config.name.clone());
+        stack.external_secrets.sort();
+        stack.external_configs.sort();
+    }
+    assert!(
+        direct == printed,
+        "{}",
+        crate::differing_lines(&format!("{direct:#?}"), &format!("{printed:#?}"))
+    );
+    Ok(lines(compose.warnings()) + &yaml)
+}
+
+fn rewritten(text: &str) -> Result<String, String> {
+    rewritten_with(text, ManifestOptions::default())
+}
+
+#[test]
+fn manifests_give_their_stack_file_and_show_no_secret() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases/kubernetes");
+    let paths = std::fs::read_dir(folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    for path in paths.filter(|path| path.extension().unwrap() == "yaml") {
+        let (Ok(got) | Err(got)) = rewritten(&std::fs::read_to_string(&path).unwrap());
+        assert!(!got.contains("s3cret") && !got.contains("czNjcmV0"), "{got}");
+        let path = path.with_extension("txt");
+        if std::env::var_os("UPDATE").is_some() {
+            std::fs::write(&path, &got).unwrap();
+        }
+        let expected = std::fs::read_to_string(&path).unwrap();
+        assert!(
+            got == expected,
+            "{}:\n{}",
+            path.display(),
+            crate::differing_lines(&expected, &got)
+        );
+    }
+}
+
+#[test]
+fn all_forms_of_a_manifest_mean_the_same() {
+    let json = r#"{"apiVersion":"v1","kind":"Pod","metadata":{"name":"a"},"spec":{"containers":[{"name":"a","image":"a:1"}]}}"#;
+    let config =
+        |n| format!("{{\"apiVersion\":\"v1\",\"kind\":\"ConfigMap\",\"metadata\":{{\"name\":\"c{n}\"}}}}\n");
+    let defaults = "    imagePullPolicy: IfNotPresent\n    resources: {}\n    terminationMessagePolicy: File\n  dnsPolicy: ClusterFirst\n  hostUsers: yes\n  priority: 0\n  \
+        restartPolicy: Always\n  schedulerName: default-scheduler\n  terminationGracePeriodSeconds: 036\nstatus: {phase: Pending}\n";
+    for text in [
+        json.to_owned(),
+        json.replace(',', ",\n\t"),
+        config(0) + json,
+        format!("apiVersion: v1\nkind: List\nitems: [{json}]"),
+        POD.replace('\n', "\r\n"),
+        POD.replace('\n', "\r"),
+        format!("---\n# nothing\n---\n{POD}{defaults}---\n"),
+        (0..2000).map(|n| config(n) + "---\n").collect::<String>() + POD,
+    ] {
+        assert!(is_manifests(&text), "{text}");
+        assert_eq!(rewritten(&text), Ok(rewritten(POD).unwrap()), "{text:.200}");
+    }
+    assert!(!is_manifests(
+        "configs:\n  a:\n    content: |\n      apiVersion: v1\n      kind: Pod\n"
+    ));
+}
+
+#[test]
+fn input_that_is_no_manifest_gets_one_message() {
+    for (text, want) in [
+        (
+            POD.replace("a:1", "{{ .Values.image }}"),
+            "m:7:12: this is a template",
+        ),
+        (
+            POD.replace("a:1", "\"a:{{ .Values.tag }}\""),
+            "m:7:12: this is a template",
+        ),
+        (
+            format!("{{{{- if .Values.on }}}}\n{POD}{{{{- end }}}}\n"),
+            "m:1:1: this is a template",
+        ),
+        (
+            format!("{POD}---\nservices: {{}}"),
+            "m:9:1: the document is no manifest",
+        ),
+        ("---\na: b\n".repeat(5001), "more than 5000"),
+        (String::new(), "nothing to run"),
+    ] {
+        let got = rewritten(&text).unwrap_err();
+        assert!(got.contains(want) && got.lines().count() == 1, "{got}");
+    }
+}
+
+#[test]
+fn a_skipped_object_is_not_read() {
+    let text = format!("{POD}---\n{{apiVersion: x.io/v1, kind: Thing, metadata: {{name: b, namespace: c}}}}");
+    for (skip, is_accepted) in [("thing", true), ("Thing/b", true), ("Thing/a", false)] {
+        let options = ManifestOptions {
+            skip: &[skip.into()],
+            ..ManifestOptions::default()
+        };
+        assert_eq!(rewritten_with(&text, options).is_ok(), is_accepted, "{skip}");
+    }
+}
+
+#[test]
+fn only_secrets_and_annotations_may_differ_between_renderings() {
+    let text = POD.replace("{name: a}", "{name: a, annotations: {sum: RANDOM}}")
+        + "    envFrom: [{secretRef: {name: s}}]\n---\n{apiVersion: v1, kind: Secret, metadata: {name: s}, stringData: {made: RANDOM, user: u}}";
+    let twice = |text: &str| {
+        let second = sources(&text.replace("RANDOM", "other"));
+        rewritten_with(
+            text,
+            ManifestOptions {
+                second_rendering: Some(&second),
+                ..ManifestOptions::default()
+            },
+        )
+    };
+    let problems = twice(&text.replace("a:1", "a:RANDOM")).unwrap_err();
+    assert!(
+        problems.starts_with("m:7:12: services.a.image: differs"),
+        "{problems}"
+    );
+    let file = twice(&text).unwrap();
+    assert!(
+        file.contains("s.made\n    generated: true") && file.matches("generated").count() == 1,
+        "{file}"
+    );
+}
