@@ -7,6 +7,7 @@ pub mod authz;
 pub mod channel;
 pub mod codec;
 pub mod convert;
+pub mod forwarded_port;
 pub mod identity;
 pub mod listener;
 pub mod own_address;

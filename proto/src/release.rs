@@ -28,6 +28,7 @@ const LATER_CALLS: &[(&str, Level)] = &[
     ("/rswarm.control.Tokens/", Level::ACCESS),
     ("/rswarm.control.Usage/", Level::ACCESS),
     ("/rswarm.control.Volumes/", Level::COPIES),
+    ("/rswarm.host.Host/ForwardPort", Level::COMPANIONS),
     ("/rswarm.host.Host/InspectProxy", Level::ROUTES),
     ("/rswarm.host.Host/Prune", Level::PROJECTS),
     ("/rswarm.host.Host/RouteLogs", Level::ROUTES),

@@ -16,7 +16,7 @@ const HEADINGS: &[(&str, &str)] = &[
     ("Access", "context auth user token issuer grant policy audit"),
     (
         "Container",
-        "container run ps logs exec attach commit cp create diff export kill pause port rename restart \
+        "container run ps logs exec attach commit cp create diff export kill pause port port-forward rename restart \
          rm start stats stop top unpause update wait",
     ),
     (
@@ -50,6 +50,7 @@ const SUMMARIES: &[(&str, &str)] = &[
     ("status", "Show the problems of the cluster, and what helps"),
     ("token", "Manage access tokens for programs"),
     ("up", "Run or update the Compose project of this folder"),
+    ("update", "Change the limits or the restart policy of containers"),
     ("wait", "Wait until containers stop, then print their exit codes"),
 ];
 
@@ -89,7 +90,7 @@ fn template(program: &Command) -> String {
         let _ = writeln!(page, "\n{header}{heading} Commands:{header:#}");
         for name in names.split(' ') {
             if let Some(text) = summary(program, name) {
-                let _ = writeln!(page, "  {literal}{name:10}{literal:#}  {text}");
+                let _ = writeln!(page, "  {literal}{name:12}{literal:#}  {text}");
             }
         }
     }
@@ -122,7 +123,7 @@ mod tests {
         assert_eq!(shown, listed, "each command must be in HEADINGS once");
         for name in listed {
             let text = summary(&program, name).expect("a description");
-            assert!(text.len() <= 66, "{name} exceeds 80 columns: add it to SUMMARIES");
+            assert!(text.len() <= 64, "{name} exceeds 80 columns: add it to SUMMARIES");
         }
     }
 

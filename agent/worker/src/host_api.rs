@@ -14,6 +14,7 @@ mod lifecycle;
 mod lists;
 mod logs;
 mod networks;
+mod port_forward;
 mod prune;
 mod registry;
 mod routes;
@@ -53,6 +54,8 @@ use ssh_agents::WaitingConnections;
 pub(crate) const QUEUE: usize = 64;
 /// Maximum number of `exec` calls at the same time. Each one occupies threads and processes until the client ends it.
 const EXECS_MAX: usize = 256;
+/// Maximum number of connections of `port-forward`. Each one has a socket, and about 1 MiB of data for a slow reader.
+const FORWARDED_MAX: usize = 1024;
 /// Maximum number of copies at the same time. Each one occupies a thread, and reads or writes the disk at full speed.
 const COPIES_MAX: usize = 16;
 /// Maximum number of further copies that wait for a silent file system. Each one occupies a thread.
@@ -75,6 +78,7 @@ pub struct HostService {
     kept_logs: Arc<KeptLogs>,
     execs: Arc<ExecRegistry>,
     exec_slots: Arc<Semaphore>,
+    forwarded: Arc<Semaphore>,
     copies: Arc<Semaphore>,
     hanging_copies: Arc<Semaphore>,
     builds: Arc<Semaphore>,
@@ -104,6 +108,7 @@ impl HostService {
             kept_logs,
             execs: Arc::default(),
             exec_slots: Arc::new(Semaphore::new(EXECS_MAX)),
+            forwarded: Arc::new(Semaphore::new(FORWARDED_MAX)),
             copies: Arc::new(Semaphore::new(COPIES_MAX)),
             hanging_copies: Arc::new(Semaphore::new(HANGING_COPIES_MAX)),
             builds: Arc::new(Semaphore::new(BUILDS_MAX)),
@@ -196,6 +201,7 @@ impl Host for HostService {
     type PullImageStream = Events<w::ImageEvent>;
     type PushImageStream = Events<w::ImageEvent>;
     type ExecStream = Events<w::ExecOutput>;
+    type ForwardPortStream = Pin<Box<dyn Stream<Item = Result<w::PortData, Status>> + Send>>;
     type LogsStream = Events<w::LogEntry>;
     type RouteLogsStream = Events<RouteLogPage>;
     type CopyFromStream = Events<w::CopyOutput>;
@@ -582,6 +588,14 @@ impl Host for HostService {
         request: Request<Streaming<w::ExecInput>>,
     ) -> Result<Response<Self::ExecStream>, Status> {
         exec::start(self, request.into_inner()).await
+    }
+
+    async fn forward_port(
+        &self,
+        request: Request<Streaming<w::PortData>>,
+    ) -> Result<Response<Self::ForwardPortStream>, Status> {
+        let data = port_forward::start(self, request.into_inner()).await?;
+        Ok(Response::new(Box::pin(tokio_stream::StreamExt::map(data, Ok))))
     }
 
     async fn logs(&self, request: Request<w::LogsRequest>) -> Result<Response<Self::LogsStream>, Status> {

@@ -21,6 +21,7 @@ const ASKED_AT_ONCE: usize = 64;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A container and a connection to its node.
+#[derive(Clone)]
 pub(crate) struct Located {
     pub(crate) host: RemoteHost,
     /// Name or id of the container for calls to this host.
@@ -115,6 +116,19 @@ pub(crate) async fn locate_in_projects(
             second.name()
         ))),
     }
+}
+
+/// Finds the first running task of a service. Any other name is that of a container, as for [`locate_in_projects`].
+pub(crate) async fn locate_in_service(client: &Client, reference: &str) -> Result<Located, Fail> {
+    let Some(running) = running_tasks(client, reference).await? else {
+        return locate_in_projects(client, reference, None).await;
+    };
+    let first = running.first().ok_or_else(|| {
+        Fail::new(format!(
+            "no task of {reference} runs: `rswarm service ps {reference}` says why"
+        ))
+    })?;
+    locate(client, &first.id.to_string(), None).await
 }
 
 /// Whether the program of a task runs. Its health check need not have passed.

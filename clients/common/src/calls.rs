@@ -435,6 +435,19 @@ impl<E: CallError> Client<E> {
         HostClient::new(transport).max_decoding_message_size(ANSWER_MAX)
     }
 
+    /// As [`Self::host_of`], with a new connection to the port for users. There, two uploads that nobody reads fill the window of a
+    /// connection, and would stop all its calls. Absent for a socket, whose window is wide.
+    pub fn host_for_upload(&self, node: Option<NodeId>) -> Option<Host> {
+        let Route::Port(port) = &*self.route else {
+            return None;
+        };
+        let route = PortRoute {
+            authorization: port.authorization.clone(),
+            ..PortRoute::without_token(port.url.clone(), port.trust.clone())
+        };
+        Some(Self::at_port(route).host_of(node))
+    }
+
     /// Returns the configuration and state of a container of this host.
     pub async fn container(&self, reference: &str) -> Result<ContainerDetails, E> {
         let container = reference.trim_start_matches('/').to_owned();

@@ -24,7 +24,7 @@ use crate::host::firewall::TableMonitor;
 use crate::host::ipv6;
 use crate::host::uplink::Uplink;
 use crate::job_thread::JobThread;
-use crate::namespace::{self, tcp_socket_for};
+use crate::namespace::{self, tcp_socket_in};
 use crate::overlay::fast_probes::FastProber;
 use crate::overlay::probes::{PeerProber, Probe};
 use crate::ports::host_ports::{Listener, ProgramNames};
@@ -183,7 +183,7 @@ impl Dataplane {
     /// The container is not attached any more, or the connection is refused.
     pub async fn dial(&self, id: &str, address: SocketAddr) -> io::Result<TcpStream> {
         let namespace = self.config.container_namespaces().join(id);
-        let socket = namespace::make_socket(&namespace, move || tcp_socket_for(address)).await?;
+        let socket = tcp_socket_in(&namespace, address).await?;
         socket.connect(address).await
     }
 

@@ -61,7 +61,7 @@ pub use dns::stand_in::run_name_stand_in;
 pub use error::NetError;
 pub use floating::{FloatingLink, LinkObstacle};
 pub use host::firewall::BlockingFirewall;
-pub use namespace::inside;
+pub use namespace::{inside, tcp_socket_in};
 pub use overlay::fast_probes::FastProber;
 pub use overlay::probes::Probe;
 pub use ports::host_ports::Listener;

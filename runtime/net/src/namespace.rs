@@ -54,6 +54,14 @@ pub(crate) async fn make_socket<T: Send + 'static>(
     socket.await.map_err(io::Error::other)?
 }
 
+/// Makes a TCP socket in a network namespace, which can connect to `address`.
+///
+/// # Errors
+/// The namespace does not exist any more, or lacks the family of the address.
+pub async fn tcp_socket_in(namespace: &Path, address: SocketAddr) -> io::Result<TcpSocket> {
+    make_socket(namespace, move || tcp_socket_for(address)).await
+}
+
 /// A TCP socket that can connect to an address.
 pub(crate) fn tcp_socket_for(address: SocketAddr) -> io::Result<TcpSocket> {
     match address {

@@ -5,7 +5,7 @@ use proto::host::ExecStart;
 
 use crate::caller::Caller;
 use crate::client::{Client, Fail};
-use crate::locate::{self, Located, locate};
+use crate::locate::{self, Located};
 use crate::process_streams::{Connection, End, View};
 
 /// Execute a command in a running container
@@ -89,18 +89,7 @@ pub(crate) async fn exec(client: &Client, args: ExecArgs) -> Result<u8, Fail> {
 }
 
 pub(crate) async fn service_exec(client: &Client, args: ServiceExecArgs) -> Result<u8, Fail> {
-    let located = match locate::running_tasks(client, &args.service).await? {
-        None => locate(client, &args.service, None).await?,
-        Some(running) => {
-            let first = running.first().ok_or_else(|| {
-                Fail::new(format!(
-                    "no task of {0} runs: `rswarm service ps {0}` says why",
-                    args.service
-                ))
-            })?;
-            locate(client, &first.id.to_string(), None).await?
-        }
-    };
+    let located = locate::locate_in_service(client, &args.service).await?;
     run(located, args.how, args.command, false).await
 }
 

@@ -25,6 +25,7 @@ pub(crate) mod network;
 pub(crate) mod node;
 mod notify;
 mod policy;
+mod port_forward;
 mod prune;
 pub(crate) mod registry;
 mod remove;
@@ -59,6 +60,7 @@ pub(crate) enum Command {
     Compose(Box<compose::ComposeArgs>),
     Status(status::Args),
     Console(console::Args),
+    PortForward(port_forward::PortForwardArgs),
     /// Manage the cluster
     #[command(subcommand)]
     Swarm(swarm::Command),
@@ -174,6 +176,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Down(a) => compose::down(client, a.project.options()?, a.options).await,
         Command::Compose(a) => Box::pin(compose::run(client, *a)).await,
         Command::Status(a) => status::run(client, a).await,
+        Command::PortForward(a) => Box::pin(port_forward::run(client, a)).await,
         Command::Console(a) => console::run(client, a).await,
         Command::Swarm(c) => swarm::run(client, c).await,
         Command::Info(a) => swarm::info(client, a).await,

@@ -113,6 +113,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("ListAudit", "audit"),
     ("Exec", "exec"),
     ("CreateExec", "exec"),
+    ("ForwardPort", "port-forward"),
     ("CopyFrom", "cp from"),
     ("CopyTo", "cp to"),
     ("Logs", "logs"),

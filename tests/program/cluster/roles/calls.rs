@@ -129,6 +129,8 @@ fn on_hosts(aim: &Aim) -> Vec<Row> {
         row("InspectProxy", In(Read), m!(c::InspectProxyRequest { route: &*route }), ""),
         row("RouteLogs", In(Operate), m!(c::RouteLogsRequest { routes: [route] }), ""),
         row("Logs", In(Operate), m!(h::LogsRequest { containers: [task.into()] }), "started"),
+        row("ForwardPort", In(Deploy), m!(h::PortData { container: task }), ""),
+        failing("ForwardPort", In(Deploy), m!(h::PortData { container: task, port: 9u32 }), Code::Aborted),
         row("Exec", In(Deploy), exec(start()), "hello"),
         row("Exec", All(Admin), exec(h::ExecStart { privileged: true, ..start() }), "hello"),
         row("Exec", In(Deploy), exec(h::ExecStart { user: "0".into(), ..start() }), "hello"),

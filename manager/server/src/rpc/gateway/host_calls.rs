@@ -223,6 +223,7 @@ impl HostCall<'_> {
             HostRpc::Exec => edit(message, |r: &mut w::ExecInput| {
                 self.enter(r.start.get_or_insert_default())
             }),
+            HostRpc::ForwardPort => edit(message, |r: &mut w::PortData| self.name_task(&mut r.container)),
             HostRpc::CreateExec => edit(message, |start: &mut w::ExecStart| self.enter(start)),
             HostRpc::ListVolumes => {
                 same(self.check_volumes(&decode::<w::ListVolumesRequest>(message)?.names))
@@ -383,6 +384,10 @@ impl HostCall<'_> {
                     vec![container],
                     argv.first().map(|program| format!("Command: {program:.200}")),
                 )
+            }
+            HostRpc::ForwardPort => {
+                let w::PortData { container, port, .. } = decode(message).unwrap_or_default();
+                (vec![container], (port != 0).then(|| format!("Port: {port}")))
             }
             HostRpc::CopyTo => {
                 let start = decode::<w::CopyInput>(message)

@@ -1,0 +1,254 @@
+//! `port-forward`: ports of this machine that lead into a container on any node.
+
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use proto::forwarded_port::{QUEUE, carry, reset};
+use proto::host::PortData;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{Mutex, mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Code, Streaming};
+
+use crate::client::{Client, Fail};
+use crate::locate::{Located, locate_in_service};
+use crate::render;
+
+/// Maximum number of open connections. Each may need two of the 256 files that macOS allows, and a connection to a manager.
+const CONNECTIONS_MAX: usize = 100;
+/// Pause after accept(2) failed, mostly because this process has too many open files.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
+
+/// Forward local ports to a task on any node
+#[derive(clap::Args)]
+#[command(
+    after_help = "Each TCP connection leads to 127.0.0.1 inside the task, so the port need not be published. The command needs the same role as exec, and runs until you press Ctrl-C. If the task is replaced, new connections go to its successor, unless you have named it by its ID."
+)]
+pub(crate) struct PortForwardArgs {
+    /// Listen on this IP address; everybody who reaches it reaches the task (repeatable)
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        default_value = "localhost"
+    )]
+    address: Vec<String>,
+    /// Service, whose first running task is used, or one task, such as web.2, or a container
+    #[arg(value_name = "TASK|SERVICE")]
+    target: String,
+    /// Port in the task, after the local port if that differs; :PORT takes a free local port
+    #[arg(required = true, value_name = "[LOCAL:]PORT", value_parser = port_pair)]
+    ports: Vec<(u16, u16)>,
+}
+
+/// Returns the local port and the port in the task.
+fn port_pair(text: &str) -> Result<(u16, u16), &'static str> {
+    let (local, port) = text.split_once(':').unwrap_or((text, text));
+    let local = if local.is_empty() { "0" } else { local };
+    match (local.parse::<u16>(), port.parse::<u16>()) {
+        (Ok(local), Ok(port @ 1..)) => Ok((local, port)),
+        _ => Err("write TCP ports from 1 to 65535, as in 80, 8080:80 or :80"),
+    }
+}
+
+/// Returns the listeners, each with its port in the task.
+async fn listen(args: &PortForwardArgs) -> Result<Vec<(TcpListener, u16)>, Fail> {
+    // Each address comes with whether this machine may lack it.
+    let mut addresses = Vec::new();
+    for text in &args.address {
+        match text.parse::<IpAddr>() {
+            Ok(address) => addresses.push((address, false)),
+            Err(_) if text == "localhost" => addresses.extend([
+                (IpAddr::V4(Ipv4Addr::LOCALHOST), false),
+                (IpAddr::V6(Ipv6Addr::LOCALHOST), true),
+            ]),
+            Err(_) => {
+                return Err(Fail::new(format!(
+                    "cannot listen on {text}: write an IP address of this machine, or localhost"
+                )));
+            }
+        }
+    }
+    let mut listeners = Vec::new();
+    for (mut local, port) in args.ports.iter().copied() {
+        for &(address, is_optional) in &addresses {
+            let address = SocketAddr::new(address, local);
+            match TcpListener::bind(address).await {
+                Ok(listener) => {
+                    local = listener.local_addr()?.port();
+                    listeners.push((listener, port));
+                }
+                Err(error) if is_optional && error.kind() != ErrorKind::AddrInUse => {}
+                Err(error) => {
+                    return Err(Fail::new(format!(
+                        "cannot listen on {address}: {error}: choose another address or local port; :{port} takes a free one"
+                    )));
+                }
+            }
+        }
+    }
+    Ok(listeners)
+}
+
+pub(crate) async fn run(client: &Client, args: PortForwardArgs) -> Result<u8, Fail> {
+    let listeners = listen(&args).await?;
+    let located = locate_in_service(client, &args.target).await?;
+    // A missing role or an older node shows now, and not at the first connection.
+    call(client, located.clone(), 0).await?;
+    for (listener, port) in &listeners {
+        let address = listener.local_addr()?;
+        render::line(format!("Forwarding from {address} -> {port}"));
+        if !address.ip().is_loopback() {
+            render::warn(&format!(
+                "everybody who reaches {address} reaches the task, without a login"
+            ));
+        }
+    }
+    let target = ForwardTarget {
+        client,
+        name: &args.target,
+        located: Mutex::new(located),
+    };
+    let accept = |cx: &mut Context<'_>| {
+        let mut polls = listeners
+            .iter()
+            .map(|(listener, port)| listener.poll_accept(cx).map_ok(|(socket, _)| (socket, *port)));
+        polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
+    };
+    let (mut open, mut was_full) = (FuturesUnordered::new(), false);
+    loop {
+        let has_room = open.len() < CONNECTIONS_MAX;
+        if !has_room && !std::mem::replace(&mut was_full, true) {
+            render::warn(&format!(
+                "{CONNECTIONS_MAX} connections are open: further ones wait until one ends"
+            ));
+        }
+        tokio::select! {
+            accepted = std::future::poll_fn(accept), if has_room => match accepted {
+                Ok((socket, port)) => open.push(target.serve(socket, port)),
+                Err(error) => {
+                    render::warn(&format!("cannot accept a connection: {error}"));
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            },
+            Some(served) = open.next() => served?,
+        }
+    }
+}
+
+/// Both directions of a call.
+type ForwardCall = (mpsc::Sender<PortData>, Streaming<PortData>);
+
+async fn call(client: &Client, located: Located, port: u16) -> Result<ForwardCall, Fail> {
+    let (output, queue) = mpsc::channel(QUEUE);
+    let _ = output.try_send(PortData {
+        container: located.container,
+        port: port.into(),
+        ..PortData::default()
+    });
+    let mut host = client.host_for_upload(located.node).unwrap_or(located.host);
+    let input = host.forward_port(ReceiverStream::new(queue)).await?;
+    Ok((output, input.into_inner()))
+}
+
+/// Whether all later connections would be refused too.
+fn is_denied(error: &Fail) -> bool {
+    matches!(error.code, Some(Code::PermissionDenied | Code::Unauthenticated))
+}
+
+/// The name that the user gave, and the container that has it now.
+struct ForwardTarget<'a> {
+    client: &'a Client,
+    name: &'a str,
+    located: Mutex<Located>,
+}
+
+impl ForwardTarget<'_> {
+    /// Connects to the present container, or else to its successor.
+    async fn connect(&self, port: u16) -> Result<ForwardCall, Fail> {
+        let known = self.located.lock().await.clone();
+        let error = match call(self.client, known.clone(), port).await {
+            Err(error) if !is_denied(&error) && error.code != Some(Code::Aborted) => error,
+            answer => return answer,
+        };
+        let found = locate_in_service(self.client, self.name).await?;
+        if found.container == known.container {
+            return Err(error);
+        }
+        let opened = call(self.client, found.clone(), port).await?;
+        let mut located = self.located.lock().await;
+        if located.container != found.container {
+            render::progress(&format!(
+                "Forwarding to another container of {}, on {}",
+                self.name, found.node_label
+            ));
+            *located = found;
+        }
+        Ok(opened)
+    }
+
+    /// Carries one connection. An error ends the command.
+    async fn serve(&self, mut socket: TcpStream, port: u16) -> Result<(), Fail> {
+        let carried = async {
+            let (output, mut input) = self.connect(port).await?;
+            // The node ends the call when it has all data. Leaving earlier would discard the data on its way.
+            Ok::<_, Fail>(carry(&mut socket, &mut input, &output).await? && input.message().await?.is_none())
+        };
+        let carried = carried.await;
+        if carried.is_err() {
+            reset(socket);
+        }
+        match carried {
+            Err(error) if is_denied(&error) => return Err(error),
+            Err(error) => render::warn(&format!(
+                "a connection to port {port} of {} failed: {}",
+                self.name, error.message
+            )),
+            Ok(_) => {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ports_are_written_as_for_kubectl() {
+        assert_eq!(
+            ["80", "8080:80", ":80", "0:80"].map(port_pair),
+            [(80, 80), (8080, 80), (0, 80), (0, 80)].map(Ok)
+        );
+        for wrong in ["", "0", "80:", "80:0", "65536", "http", "53/udp", "1:2:3"] {
+            assert!(port_pair(wrong).is_err(), "{wrong}");
+        }
+    }
+
+    #[tokio::test]
+    async fn localhost_is_only_loopback_and_a_used_port_is_refused() {
+        let mut args = PortForwardArgs {
+            address: vec!["localhost".into()],
+            target: "web".into(),
+            ports: vec![(0, 80)],
+        };
+        let listeners = listen(&args).await.unwrap();
+        let taken = listeners[0].0.local_addr().unwrap().port();
+        for (listener, _) in &listeners {
+            let address = listener.local_addr().unwrap();
+            assert!(address.ip().is_loopback() && address.port() == taken);
+        }
+        args.ports[0].0 = taken;
+        assert!(
+            listen(&args)
+                .await
+                .unwrap_err()
+                .message
+                .contains(":80 takes a free one")
+        );
+    }
+}
