@@ -108,13 +108,16 @@ pub async fn resolve<E: CallError>(
     let previous = services
         .iter()
         .filter_map(|(service, ..)| service.previous_spec.as_ref());
-    let same = present.chain(previous).find(|spec| {
-        let parts = ImageRef::parse(&spec.task.container.image);
-        parts.digest.is_some() && parts.key() == key
+    let same = present.chain(previous).find_map(|spec| {
+        let image = spec.task.images().find(|image| {
+            let parts = ImageRef::parse(image);
+            parts.digest.is_some() && parts.key() == key
+        })?;
+        Some((spec, image))
     });
     Ok(match same {
-        Some(other) => ResolvedImage {
-            image: other.task.container.image.clone(),
+        Some((other, image)) => ResolvedImage {
+            image: image.to_owned(),
             is_found: true,
             warning: Some(format!(
                 "{why}. The image that service {} has under this name is used",
@@ -130,13 +133,15 @@ pub async fn resolve<E: CallError>(
 pub async fn share_login<E: CallError>(
     client: &Client<E>,
     service: &mut ServiceSpec,
+    image: &str,
     login: &RegistryAuth,
 ) -> Result<(), E> {
-    let container = &mut service.task.container;
-    let image = ImageRef::parse(&container.image);
+    let image = ImageRef::parse(image);
     let name = match service.labels.get(STACK_LABEL) {
         Some(stack) if client.info().await?.level >= Level::ACCESS.number() => {
-            container.labels.insert(STACK_LABEL.to_owned(), stack.clone());
+            for container in service.task.containers_mut() {
+                container.labels.insert(STACK_LABEL.to_owned(), stack.clone());
+            }
             image.login_secret_of(stack)
         }
         _ => image.login_secret(),

@@ -15,6 +15,7 @@ mod image_commands;
 mod image_volumes;
 mod images;
 mod node_volumes;
+mod per_container;
 mod prepare;
 mod project;
 mod recorder;

@@ -269,7 +269,7 @@ pub(crate) async fn update_service(
             spec: Some(wire::Spec {
                 spec: Some(spec::Spec::Service((&new).into())),
             }),
-            no_resolve_image: new.task.container.image == service.spec.task.container.image,
+            no_resolve_image: new.task.images().eq(service.spec.task.images()),
         };
         match daemon.control().update(request).await {
             Err(status) if status.code() == Code::Aborted => {}

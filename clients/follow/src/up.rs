@@ -72,7 +72,7 @@ pub(crate) async fn deploy(
         prepared
             .services
             .iter()
-            .flat_map(|spec| spec.task.container.mounts.clone()),
+            .flat_map(|spec| spec.task.mounts().cloned()),
     );
     let converted = project
         .convert(ProjectNode::Repository, &mounts)
@@ -107,9 +107,12 @@ fn digest_of_specs(converted: &Converted, builds: &Labels, prepared: &StackSpec)
     sum.update(&proto::types::StackSpec::from(&converted.stack).encode_length_delimited_to_vec());
     sum.update(format!("{:?}", (builds, &converted.image_mounts)).as_bytes());
     for spec in &prepared.services {
-        let mut images = converted.images.iter();
-        if images.any(|image| image.service == spec.name && image.pull == Some(PullPolicy::Always)) {
-            sum.update(spec.task.container.image.as_bytes());
+        let own = converted.images.iter().filter(|image| image.service == spec.name);
+        let sources = own.flat_map(|first| std::iter::once(first).chain(&first.companions));
+        for (source, image) in sources.zip(spec.task.images()) {
+            if source.pull == Some(PullPolicy::Always) {
+                sum.update(image.as_bytes());
+            }
         }
     }
     base64::engine::general_purpose::STANDARD.encode(sum.finish())

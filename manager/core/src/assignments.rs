@@ -296,18 +296,20 @@ pub fn for_node_by(
             }
         }
         if unfinished && task.desired.is_live() {
-            for secret in &task.spec.container.secrets {
+            for secret in task.spec.secrets() {
                 if let Some(s) = state.secret(secret.id) {
                     set.secrets.insert(s.id, s.clone());
                 }
             }
-            let mut logins = task.spec.container.login_secrets();
-            if let Some(Key::Secret(id)) = logins.find_map(|name| state.named(Kind::Secret, &name))
-                && let Some(s) = state.secret(id)
-            {
-                set.secrets.insert(id, s.clone());
+            for container in task.spec.containers() {
+                let mut logins = container.login_secrets();
+                if let Some(Key::Secret(id)) = logins.find_map(|name| state.named(Kind::Secret, &name))
+                    && let Some(s) = state.secret(id)
+                {
+                    set.secrets.insert(id, s.clone());
+                }
             }
-            for config in &task.spec.container.configs {
+            for config in task.spec.configs() {
                 if let Some(c) = state.config(config.id) {
                     set.configs.insert(c.id, c.clone());
                 }
@@ -492,7 +494,7 @@ fn backend(task: &Task) -> Backend {
 /// know it when a service that has waited for the start connects. A readiness check forbids it.
 fn is_early(task: &Task) -> bool {
     let starts = matches!(task.status.state, TaskState::Ready | TaskState::Starting);
-    let may = task.spec.available_at_start && task.spec.container.readiness.is_none();
+    let may = task.spec.available_at_start && task.spec.containers().all(|own| own.readiness.is_none());
     may && starts && task.desired == model::task_state::DesiredState::Running
 }
 

@@ -239,7 +239,7 @@ pub fn needed<'a>(services: impl IntoIterator<Item = &'a Arc<Service>>) -> BTree
         .flat_map(|s| [Some(&s.spec), s.previous_spec.as_ref()]);
     specs
         .flatten()
-        .map(|spec| spec.task.container.image.clone())
+        .flat_map(|spec| spec.task.images().map(str::to_owned))
         .collect()
 }
 

@@ -308,12 +308,13 @@ pub(crate) fn make_task(
     ids: &mut dyn IdSource,
 ) -> TaskId {
     let id = TaskId::new(ids);
-    let container = &spec.container;
-    let mut configs = container.configs.iter().filter_map(|c| scratch.config(c.id));
-    let mut secrets = container.secrets.iter().filter_map(|s| scratch.secret(s.id));
-    let uses_labels = template::uses_labels(container)
-        || configs.any(|config| config.spec.is_template)
-        || secrets.any(|secret| secret.spec.is_template);
+    let uses_labels = spec.containers().any(template::uses_labels)
+        || spec
+            .configs()
+            .any(|c| scratch.config(c.id).is_some_and(|config| config.spec.is_template))
+        || spec
+            .secrets()
+            .any(|s| scratch.secret(s.id).is_some_and(|secret| secret.spec.is_template));
     let service_labels = uses_labels.then(|| scratch.parts_of(&service.spec).1);
     let must_pass_check = spec.available_at_start
         && spec_version == service.spec_version

@@ -158,22 +158,14 @@ fn object_change(state: &State, deployed: &State, change: &StackChange) -> Optio
 /// A spec with `NIL` for each object that `state` lacks, because the real request would give it another id.
 fn without_new_ids(state: &State, spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
-    let (networks, container) = (&mut spec.task.networks, &mut spec.task.container);
+    let networks = &mut spec.task.networks;
     for new in networks.iter_mut().filter(|n| state.network(n.network).is_none()) {
         new.network = NetworkId::NIL;
     }
-    for new in container
-        .secrets
-        .iter_mut()
-        .filter(|s| state.secret(s.id).is_none())
-    {
+    for new in spec.task.secrets_mut().filter(|s| state.secret(s.id).is_none()) {
         new.id = SecretId::NIL;
     }
-    for new in container
-        .configs
-        .iter_mut()
-        .filter(|c| state.config(c.id).is_none())
-    {
+    for new in spec.task.configs_mut().filter(|c| state.config(c.id).is_none()) {
         new.id = ConfigId::NIL;
     }
     spec

@@ -1,14 +1,19 @@
 //! Tasks with several containers.
 
 use std::iter::once;
+use std::time::Duration;
 
-use super::{ContainerSpec, Limits, Mount, Reservations, Resources, TaskSpec};
+use super::{
+    ConfigRef, ContainerSpec, Limits, Mount, Reservations, Resources, SecretRef, ServiceSpec, TaskSpec,
+};
 use crate::{Bytes, NanoCpus};
 
 /// Maximum number of companions of one task.
 pub const COMPANIONS_MAX: usize = 16;
 /// Name of the first container of a task, unless [`TaskSpec::container_name`] gives another.
 pub const MAIN_CONTAINER: &str = "main";
+/// Shortest grace period of an early container, after the others have used up the time. Kubernetes has the same.
+pub const LAST_GRACE: Duration = Duration::from_secs(2);
 
 /// A further container of a task. It has the network, the host name and the IPC namespace of the first container.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -49,6 +54,18 @@ impl CompanionRole {
     }
 }
 
+impl ServiceSpec {
+    /// A name for each of [`TaskSpec::containers`] that is unique in the cluster: `SERVICE`, and then `SERVICE/COMPANION`.
+    pub fn container_paths(&self) -> Vec<String> {
+        let others = self
+            .task
+            .companions
+            .iter()
+            .map(|other| format!("{}/{}", self.name, other.name));
+        once(self.name.clone()).chain(others).collect()
+    }
+}
+
 impl TaskSpec {
     /// Name of the first container.
     pub fn main_name(&self) -> &str {
@@ -80,11 +97,93 @@ impl TaskSpec {
         self.containers().flat_map(|container| &container.mounts)
     }
 
+    /// The mounts of all containers.
+    pub fn mounts_mut(&mut self) -> impl Iterator<Item = &mut Mount> {
+        self.containers_mut().flat_map(|container| &mut container.mounts)
+    }
+
+    /// The secrets of all containers.
+    pub fn secrets(&self) -> impl Iterator<Item = &SecretRef> {
+        self.containers().flat_map(|container| &container.secrets)
+    }
+
+    /// The secrets of all containers.
+    pub fn secrets_mut(&mut self) -> impl Iterator<Item = &mut SecretRef> {
+        self.containers_mut().flat_map(|container| &mut container.secrets)
+    }
+
+    /// The configs of all containers.
+    pub fn configs(&self) -> impl Iterator<Item = &ConfigRef> {
+        self.containers().flat_map(|container| &container.configs)
+    }
+
+    /// The configs of all containers.
+    pub fn configs_mut(&mut self) -> impl Iterator<Item = &mut ConfigRef> {
+        self.containers_mut().flat_map(|container| &mut container.configs)
+    }
+
+    /// The image of each of [`TaskSpec::containers`].
+    pub fn images(&self) -> impl Iterator<Item = &str> {
+        self.containers().map(|container| container.image.as_str())
+    }
+
+    /// The [`ContainerSpec::host_paths`] of all containers, each once.
+    pub fn host_paths(&self) -> Vec<String> {
+        let mut all = Vec::new();
+        for path in self.containers().flat_map(ContainerSpec::host_paths) {
+            if !all.contains(&path) {
+                all.push(path);
+            }
+        }
+        all
+    }
+
+    /// Each of [`TaskSpec::containers`], with the same container in another version of the spec.
+    pub fn paired_with<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (&'a ContainerSpec, Option<&'a ContainerSpec>)> {
+        let companions = self.companions.iter().map(move |own| {
+            let same = other.named_containers().find(|(name, ..)| *name == own.name);
+            (&own.container, same.map(|(_, container, _)| container))
+        });
+        once((&self.container, Some(&other.container))).chain(companions)
+    }
+
+    /// The longest time from the begin of a stop until the last container is killed.
+    pub fn longest_stop(&self) -> Duration {
+        let given = self.containers().filter_map(|container| container.stop_grace);
+        let longest = given.fold(self.container.stop_grace_or_default(), Duration::max);
+        let early = self
+            .companions
+            .iter()
+            .filter(|other| other.role == CompanionRole::Early);
+        early.fold(longest, |sum, _| sum.saturating_add(LAST_GRACE))
+    }
+
+    /// The sum of an amount over the containers of a task that has started.
+    pub fn while_running(&self, amount: &dyn Fn(&Resources) -> u64) -> u64 {
+        let lasting = self
+            .companions
+            .iter()
+            .filter(|other| other.role != CompanionRole::Init);
+        lasting.fold(amount(&self.resources), |sum, other| {
+            sum.saturating_add(amount(&other.resources))
+        })
+    }
+
+    /// The CPU time and memory of [`TaskSpec::reservations`]. The scheduler asks for each node, so this copies no map.
+    pub fn reserved(&self) -> (NanoCpus, Bytes) {
+        (
+            NanoCpus(self.peak(&|own| own.reservations.cpu.0)),
+            Bytes(self.peak(&|own| own.reservations.memory.0)),
+        )
+    }
+
     /// What the scheduler keeps free for the task: the most that its containers reserve at one time.
     pub fn reservations(&self) -> Reservations {
         let mut all = self.resources.reservations.clone();
-        all.cpu = NanoCpus(self.peak(&|own| own.reservations.cpu.0));
-        all.memory = Bytes(self.peak(&|own| own.reservations.memory.0));
+        (all.cpu, all.memory) = self.reserved();
         all
     }
 

@@ -18,8 +18,8 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     for task in open {
         let Some(node) = task.node else { continue };
         let sum = used.entry(node).or_default();
-        sum.0 += task.spec.resources.reservations.cpu.0;
-        sum.1 += task.spec.resources.reservations.memory.0;
+        sum.0 += task.spec.reservations().cpu.0;
+        sum.1 += task.spec.reservations().memory.0;
     }
     generic(seen)?;
     for (node, (cpu, memory)) in used {

@@ -10,8 +10,8 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     let removed = (seen.changes.items.iter()).filter(|c| c.after.is_none() && seen.source == Source::Plan);
     for change in removed.filter(|c| matches!(c.key, Key::Secret(_) | Key::Config(_))) {
         let uses = |task: &TaskSpec| {
-            (task.container.secrets.iter()).any(|s| Key::Secret(s.id) == change.key)
-                || (task.container.configs.iter()).any(|c| Key::Config(c.id) == change.key)
+            task.secrets().any(|s| Key::Secret(s.id) == change.key)
+                || task.configs().any(|c| Key::Config(c.id) == change.key)
         };
         let by_service = seen.after.services().any(|s| {
             let earlier = s.history.iter().map(|r| &r.spec).chain(&s.previous_spec);

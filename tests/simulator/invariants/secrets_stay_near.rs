@@ -26,7 +26,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         for secret in view.secrets.keys() {
             let needed = seen.after.tasks_of_node(*node).any(|t| {
                 let live = t.is_live();
-                live && t.spec.container.secrets.iter().any(|s| s.id == *secret)
+                live && t.spec.secrets().any(|s| s.id == *secret)
             });
             if !needed {
                 return Err(format!(

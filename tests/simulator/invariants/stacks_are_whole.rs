@@ -12,7 +12,9 @@ fn specs(objects: impl Iterator<Item = Object>) -> BTreeMap<String, String> {
     let text = |object: &Object| match object {
         Object::Service(s) => format!(
             "{:?} {:?} {:?}",
-            s.spec.task.container, s.spec.mode, s.spec.labels
+            Vec::from_iter(s.spec.task.containers()),
+            s.spec.mode,
+            s.spec.labels
         ),
         Object::Secret(s) => format!("{} {:?}", s.id, s.spec.data),
         other => other.key().id_text(),
@@ -27,7 +29,7 @@ fn has_current_secrets(state: &State, name: &str) -> bool {
         Object::Service(service) => Some(service),
         _ => None,
     });
-    let mut secrets = services.flat_map(|s| s.spec.task.container.secrets.clone());
+    let mut secrets = services.flat_map(|s| Vec::from_iter(s.spec.task.secrets().cloned()));
     secrets.all(|used| state.secret(used.id).is_some_and(|secret| !secret.is_earlier))
 }
 
@@ -81,7 +83,7 @@ fn contents(objects: impl Iterator<Item = Object>) -> BTreeMap<String, String> {
     let of = |object: &Object| match object {
         Object::Service(s) => {
             let container = &s.spec.task.container;
-            let secrets: Vec<_> = container.secrets.iter().map(|used| data(used.id)).collect();
+            let secrets: Vec<_> = s.spec.task.secrets().map(|used| data(used.id)).collect();
             Some((s.spec.name.clone(), format!("{} {secrets:?}", container.image)))
         }
         _ => None,

@@ -23,7 +23,7 @@ fn stack(seen: &Seen<'_>, object: &Object) -> Option<String> {
 
 /// The first setting of a service by which it reaches its node or another stack.
 fn way_out(seen: &Seen<'_>, service: &Service, own: &str) -> Option<&'static str> {
-    let (task, container) = (&service.spec.task, &service.spec.task.container);
+    let task = &service.spec.task;
     let is_foreign = |key| {
         seen.after
             .object(key)
@@ -38,13 +38,13 @@ fn way_out(seen: &Seen<'_>, service: &Service, own: &str) -> Option<&'static str
         MountKind::Tmpfs(_) | MountKind::Scratch { .. } => false,
     };
     let ways = [
+        (task.mounts().any(|mount| is_outside(&mount.kind)), "a mount"),
         (
-            container.mounts.iter().any(|mount| is_outside(&mount.kind)),
-            "a mount",
+            task.containers().any(|own| own.options.privileged) || task.host_network,
+            "a privilege",
         ),
-        (container.options.privileged || task.host_network, "a privilege"),
         (
-            container.secrets.iter().any(|s| is_foreign(Key::Secret(s.id))),
+            task.secrets().any(|s| is_foreign(Key::Secret(s.id))),
             "a foreign secret",
         ),
         (
@@ -68,7 +68,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
                     .chain(&old.previous_spec);
                 let is_new = known
                     .into_iter()
-                    .all(|spec| spec.task.container != new.spec.task.container);
+                    .all(|spec| spec.task.containers().ne(new.spec.task.containers()));
                 (if is_new { Role::Deploy } else { Role::Operate }, is_new)
             }
             (_, Some(Object::Stack(_) | Object::Task(_))) => (Role::Operate, false),

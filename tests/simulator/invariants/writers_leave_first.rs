@@ -23,7 +23,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         };
         let orders = [service.spec.update.order, service.spec.rollback.order];
         let may_overlap = orders.contains(&UpdateOrder::StartFirst) || service.spec.mode.is_job();
-        let writes = |t: &Task| t.spec.container.mounts.iter().any(|m| m.is_shared_and_writable());
+        let writes = |t: &Task| t.spec.mounts().any(|m| m.is_shared_and_writable());
         let mut others = seen
             .after
             .tasks_of_slot(task.service, task.slot)

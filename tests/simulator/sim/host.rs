@@ -236,7 +236,7 @@ impl Host {
                 stopped: None,
                 asked: task.spec.container.readiness.is_some(),
                 claims: task.volumes.clone(),
-                writes: task.spec.container.mounts.iter().any(|mount| !mount.read_only),
+                writes: task.spec.mounts().any(|mount| !mount.read_only),
                 created_at: task.meta.created_at,
             });
         }

@@ -11,8 +11,8 @@ use model::access::{Grant, Rights, Role};
 use model::object::{NodeSpec, Object};
 use model::policy::PolicySetting;
 use model::spec::{
-    Dependency, FileTarget, Labels, Mount, MountKind, NetworkAttachment, NetworkSpec, PublishMode,
-    STACK_LABEL, SecretRef, SecretSpec, ServiceSpec, StackSpec,
+    CompanionRole, Dependency, FileTarget, Labels, Mount, MountKind, NetworkAttachment, NetworkSpec,
+    PublishMode, STACK_LABEL, SecretRef, SecretSpec, ServiceSpec, StackSpec,
 };
 use model::{NetworkId, SecretId, Timestamp};
 
@@ -148,10 +148,16 @@ fn vary(rng: &mut Rng, spec: &mut ServiceSpec, own: &'static str) {
         }]
     };
     task.container.image = one_of(rng, &["a", "b", "c", "d"]).into();
+    let container = if task.container.image == "d" {
+        task.companions = vec![super::workload::companion(CompanionRole::Sidecar)];
+        &mut task.companions[0].container
+    } else {
+        &mut task.container
+    };
     match rng.below(18) {
         0 => {
             let (source, propagation) = ("/".into(), String::new());
-            task.container.mounts = mount(MountKind::Bind {
+            container.mounts = mount(MountKind::Bind {
                 source,
                 propagation,
                 non_recursive: false,
@@ -166,7 +172,7 @@ fn vary(rng: &mut Rng, spec: &mut ServiceSpec, own: &'static str) {
                 Labels::new(),
                 Labels::new(),
             );
-            task.container.mounts = mount(MountKind::Volume {
+            container.mounts = mount(MountKind::Volume {
                 name,
                 no_copy: false,
                 subpath,
@@ -175,7 +181,7 @@ fn vary(rng: &mut Rng, spec: &mut ServiceSpec, own: &'static str) {
                 labels,
             });
         }
-        2 => task.container.options.privileged = true,
+        2 => container.options.privileged = true,
         3 => task.priority = 50,
         4 | 5 => {
             let target = FileTarget {
@@ -184,7 +190,7 @@ fn vary(rng: &mut Rng, spec: &mut ServiceSpec, own: &'static str) {
                 gid: 0,
                 mode: 0o400,
             };
-            task.container.secrets = vec![SecretRef {
+            container.secrets = vec![SecretRef {
                 variable: String::new(),
                 id: SecretId::NIL,
                 name: format!("{other}_key"),

@@ -10,10 +10,10 @@ use manager_core::{Action, Admitted, Refusal, RefusalKind, admit};
 use model::NanoCpus;
 use model::object::{Availability, Drain, Node, NodeState, Object, Service, StackPoint, Task, UpdateState};
 use model::spec::{
-    Concurrency, Dependency, DependencyCondition, FailureAction, FileTarget, Healthcheck, Mount, MountKind,
-    NetProbe, NetworkAttachment, NetworkSpec, OnDisconnect, Placement, PlacementStrategy, PortSpec,
-    PublishMode, Rebalance, RestartCondition, Route, RouteTls, STACK_LABEL, Schedule, SecretRef, SecretSpec,
-    ServiceMode, ServiceSpec, StackSpec, Starts, UpdateOrder,
+    Companion, CompanionRole, Concurrency, Dependency, DependencyCondition, FailureAction, FileTarget,
+    Healthcheck, Mount, MountKind, NetProbe, NetworkAttachment, NetworkSpec, OnDisconnect, Placement,
+    PlacementStrategy, PortSpec, PublishMode, Rebalance, RestartCondition, Route, RouteTls, STACK_LABEL,
+    Schedule, SecretRef, SecretSpec, ServiceMode, ServiceSpec, StackSpec, Starts, TaskSpec, UpdateOrder,
 };
 use model::task_state::DesiredState;
 use model::{NetworkId, SecretId};
@@ -130,7 +130,7 @@ impl Cluster {
             return Ok(());
         }
         // Files refer to secrets by name.
-        let used = (wanted.services.iter_mut()).flat_map(|s| &mut s.task.container.secrets);
+        let used = (wanted.services.iter_mut()).flat_map(|s| s.task.secrets_mut());
         used.for_each(|secret| secret.id = SecretId::NIL);
         wanted.secrets[0].data = self.rng.below(3).to_string().into();
         wanted.starts = Some(Starts {
@@ -147,7 +147,7 @@ impl Cluster {
         let now = self.managers.log_now(self.now);
         let mut spec = (*service.spec).clone();
         if spec.routes.pop().is_none() {
-            let secret = spec.task.container.secrets.first();
+            let secret = service.spec.task.secrets().next();
             spec.routes.push(Route {
                 host: format!("h{}.test", service.id.0 % 2),
                 port: 80,
@@ -310,6 +310,9 @@ impl Cluster {
         self.rollout_knobs(&mut spec);
         self.depend(&mut spec);
         self.mount(&mut spec);
+        if spec.name.ends_with(['1', '4', '7']) {
+            give_to_companions(&mut spec.task);
+        }
         let waits = !spec.task.depends_on.is_empty();
         let kind = match (spec.mode.is_job(), spec.schedule.is_some()) {
             (false, _) if waits => "dependents created",
@@ -786,6 +789,25 @@ pub(super) fn base(name: &str, image: &str) -> ServiceSpec {
     spec
 }
 
+pub(super) fn companion(role: CompanionRole) -> Companion {
+    let mut own = Companion {
+        name: role.as_str().into(),
+        role,
+        ..Companion::default()
+    };
+    own.container.image = "a".into();
+    own
+}
+
+/// Leaves the first container without volumes, secrets and reserved CPUs, so that a rule which reads only that one breaks an invariant.
+pub(super) fn give_to_companions(task: &mut TaskSpec) {
+    let [mut init, mut sidecar] = [CompanionRole::Init, CompanionRole::Sidecar].map(companion);
+    init.resources.reservations.cpu = std::mem::take(&mut task.resources.reservations.cpu);
+    init.container.secrets = std::mem::take(&mut task.container.secrets);
+    sidecar.container.mounts = std::mem::take(&mut task.container.mounts);
+    task.companions = vec![init, sidecar];
+}
+
 pub(super) fn port(published: u16, mode: PublishMode) -> PortSpec {
     PortSpec {
         name: String::new(),
@@ -846,6 +868,9 @@ fn stack(image: &str, six: Six) -> StackSpec {
                 mode: 0o400,
             },
         }];
+        if name == "db" {
+            give_to_companions(&mut s.task);
+        }
         s
     });
     StackSpec {

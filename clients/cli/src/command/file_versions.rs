@@ -56,7 +56,5 @@ pub(crate) async fn history(
 }
 
 fn uses(task: &TaskSpec, key: Key) -> bool {
-    let container = &task.container;
-    container.secrets.iter().any(|s| Key::Secret(s.id) == key)
-        || container.configs.iter().any(|c| Key::Config(c.id) == key)
+    task.secrets().any(|s| Key::Secret(s.id) == key) || task.configs().any(|c| Key::Config(c.id) == key)
 }

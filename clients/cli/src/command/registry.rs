@@ -103,26 +103,31 @@ pub(crate) async fn prepare<'a>(
     let mut shared = BTreeSet::new();
     for service in services {
         let resolve = resolves(service);
-        let image = &service.task.container.image.clone();
-        let is_open = images::is_open(image);
-        if !(share_login || resolve && is_open) {
-            continue;
+        let mut names = Vec::from_iter(service.task.images().map(str::to_owned));
+        for image in &mut names {
+            let is_open = images::is_open(image);
+            if !(share_login || resolve && is_open) {
+                continue;
+            }
+            let auth = login_for(image).await?;
+            if share_login
+                && let Some(auth) = &auth
+                && shared.insert(ImageRef::parse(image).login_secret())
+            {
+                images::share_login(client, service, image, auth).await?;
+            }
+            if !resolve || !is_open {
+                continue;
+            }
+            let found = images::resolve(client, image, auth).await?;
+            if let Some(warning) = found.warning {
+                render::warn(&format!("service {}: {warning}", service.name));
+            }
+            *image = found.image;
         }
-        let auth = login_for(image).await?;
-        if share_login
-            && let Some(auth) = &auth
-            && shared.insert(ImageRef::parse(image).login_secret())
-        {
-            images::share_login(client, service, auth).await?;
+        for (container, image) in service.task.containers_mut().zip(names) {
+            container.image = image;
         }
-        if !resolve || !is_open {
-            continue;
-        }
-        let found = images::resolve(client, image, auth).await?;
-        if let Some(warning) = found.warning {
-            render::warn(&format!("service {}: {warning}", service.name));
-        }
-        service.task.container.image = found.image;
     }
     Ok(())
 }

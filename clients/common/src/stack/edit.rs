@@ -219,7 +219,7 @@ impl OpenedStack {
         let mounts = Vec::from_iter(
             self.services()
                 .iter()
-                .flat_map(|spec| spec.task.container.mounts.clone()),
+                .flat_map(|spec| spec.task.mounts().cloned()),
         );
         let mut project = FoundProject::find(&machine, &options, out)?.load()?;
         let mut converted = check(&mut project, (node, &mounts), &NO_BUILDS, out)?;
@@ -376,12 +376,12 @@ impl OpenedStack {
         // Only services with another image or other mounts go through the lookups, so a tag that has moved changes nothing.
         let (mut settled, mut images, mut image_mounts) = (Vec::new(), Vec::new(), Vec::new());
         for mut spec in std::mem::take(&mut stack.services) {
-            let new = &mut spec.task.container;
-            let old = stored
-                .iter()
-                .find(|old| old.name == spec.name)
-                .map(|old| &old.task.container);
-            let is_same = old.is_some_and(|old| old.image == new.image && old.mounts == new.mounts);
+            let is_same = stored.iter().any(|old| {
+                old.name == spec.name
+                    && spec.task.paired_with(&old.task).all(|(new, old)| {
+                        old.is_some_and(|old| old.image == new.image && old.mounts == new.mounts)
+                    })
+            });
             let Some(number) = is
                 .images
                 .iter()
@@ -390,8 +390,19 @@ impl OpenedStack {
                 settled.push(spec);
                 continue;
             };
+            // The service may have companions that the files lack, or in another order.
+            let written = &is.stack.services[number].task.companions;
+            if !written
+                .iter()
+                .map(|own| &own.name)
+                .eq(spec.task.companions.iter().map(|own| &own.name))
+            {
+                return Err(StackError::Refused(format!("service {} has other companions than these files: write them into the text, or deploy with the command line", spec.name)).into());
+            }
             if let Some(mounts) = is.image_mounts.get(number) {
-                new.mounts.retain(|mount| !mount.is_of_image());
+                for new in spec.task.containers_mut() {
+                    new.mounts.retain(|mount| !mount.is_of_image());
+                }
                 image_mounts.push(mounts.clone());
             }
             images.push(is.images[number].clone());

@@ -34,7 +34,7 @@ pub(super) async fn place<E: CallError>(
             continue;
         };
         let mut node = choose(spec, here, &earlier);
-        let (name, paths) = (&spec.name, spec.task.container.host_paths().join(", "));
+        let (name, paths) = (&spec.name, spec.task.host_paths().join(", "));
         match node.map(|id| hosts.get(&id)) {
             Some(None) if here.is_some() => {
                 out.warn(&format!(
@@ -61,11 +61,11 @@ pub(super) async fn place<E: CallError>(
 /// The node of a service. `here` is the project's node, if it has one of the paths. Earlier specs come first, because their tasks have
 /// written the files.
 fn choose(spec: &ServiceSpec, here: Option<NodeId>, earlier: &[Arc<ServiceSpec>]) -> Option<NodeId> {
-    let paths = spec.task.container.host_paths();
+    let paths = spec.task.host_paths();
     let overlaps = |old: &String| {
         (paths.iter()).any(|new| Path::new(new).starts_with(old) || Path::new(old).starts_with(new))
     };
-    let shares = |old: &&Arc<ServiceSpec>| old.task.container.host_paths().iter().any(overlaps);
+    let shares = |old: &&Arc<ServiceSpec>| old.task.host_paths().iter().any(overlaps);
     let pin = |old: &Arc<ServiceSpec>| old.task.placement.bound_node()?.parse::<NodeId>().ok();
     let own = earlier.iter().find(|old| old.name == spec.name);
     if let Some(own) = own.filter(shares) {

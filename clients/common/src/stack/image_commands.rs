@@ -10,6 +10,7 @@ use proto::host::PullImageRequest;
 use super::builds;
 use super::frontend::{Frontend, Messages, StackError};
 use super::images::{ImageOptions, look_up};
+use super::per_container;
 use super::prepare::check;
 use super::project::LoadedProject;
 use super::selection::Start;
@@ -45,6 +46,8 @@ pub async fn build<F: Frontend>(
     mut project: Converted,
     edit: impl Fn(&mut Build),
 ) -> Result<Vec<String>, F::Error> {
+    project.images = per_container::images(&project.images);
+    project.stack.services = per_container::services(&project.stack.services);
     for build in project.images.iter_mut().filter_map(|image| image.build.as_mut()) {
         let of_files = build.inputs.clone();
         edit(&mut build.inputs);
@@ -97,7 +100,9 @@ pub async fn pull<F: Frontend>(
     project: &Converted,
     options: PullOptions,
 ) -> Result<NewerImages, F::Error> {
-    let all = || project.stack.services.iter().zip(&project.images);
+    let services = per_container::services(&project.stack.services);
+    let sources = per_container::images(&project.images);
+    let all = || services.iter().zip(&sources);
     let built = all().filter_map(|(spec, image)| {
         Some((
             ImageRef::parse(&spec.task.container.image).key(),
@@ -148,7 +153,7 @@ pub async fn pull<F: Frontend>(
         return Ok(NewerImages::new());
     }
     let stored = super::services_on_manager(client, &project.stack.namespace).await?;
-    let stored = Vec::from_iter(stored.iter().map(|service| service.spec.clone()));
+    let stored = per_container::stored(&Vec::from_iter(stored.iter().map(|service| service.spec.clone())));
     let asked = all()
         .enumerate()
         .map(|(number, (spec, image))| (number, spec, image));
@@ -162,7 +167,7 @@ pub async fn pull<F: Frontend>(
     )
     .await?;
     let newer = present.into_iter().filter_map(|(number, (_, present))| {
-        let spec = &project.stack.services[number];
+        let spec = &services[number];
         let newest = denied.get(&spec.task.container.image)?;
         Some((spec.name.clone(), (present.image, newest.clone())))
     });

@@ -139,7 +139,7 @@ pub(super) async fn look_up<F: Frontend>(
     (options, stack): (&ImageOptions, &StackSpec),
     takes_pulled: bool,
 ) -> Result<BTreeMap<usize, (PullPolicy, ResolvedImage)>, F::Error> {
-    let removed = removed_services(client, stack, stored).await?;
+    let removed = super::per_container::stored(&removed_services(client, stack, stored).await?);
     // Each spec comes with whether its service was removed.
     let mut by_key: BTreeMap<String, Vec<(bool, &ServiceSpec)>> = BTreeMap::new();
     for (at, spec) in stored.iter().chain(&removed).enumerate() {
@@ -225,7 +225,8 @@ async fn older_build<E: CallError>(client: &Client<E>, name: &str, running: &str
         // Only absent nodes have the running image. It was built before the first service got it.
         None => {
             let services = client.services(&[]).await.ok()?;
-            let users = (services.iter()).filter(|(s, ..)| s.spec.task.container.image == running);
+            let users =
+                (services.iter()).filter(|(s, ..)| s.spec.task.images().any(|image| image == running));
             let since = users.map(|(s, ..)| s.origin.as_ref().map_or(s.meta.updated_at, |o| o.at));
             since.min()?.0
         }

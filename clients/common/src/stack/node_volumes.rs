@@ -78,7 +78,7 @@ pub(super) async fn check_external<F: Frontend>(
     services: &[ServiceSpec],
     external: &[String],
 ) -> Result<(), F::Error> {
-    let mounts = services.iter().flat_map(|service| &service.task.container.mounts);
+    let mounts = services.iter().flat_map(|service| service.task.mounts());
     let names = mounts.filter_map(Mount::disk_volume).map(|volume| volume.name);
     let mut open: BTreeSet<&str> = names
         .filter(|name| !name.contains("{{") && external.iter().any(|e| e == name))

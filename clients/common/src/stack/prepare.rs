@@ -16,6 +16,7 @@ use super::frontend::{Frontend, Messages, StackError};
 use super::image_volumes::ImageVolumes;
 use super::images::{ImageOptions, look_up};
 use super::node_volumes::check_external;
+use super::per_container;
 use super::project::LoadedProject;
 use super::selection::Start;
 use crate::calls::Client;
@@ -64,7 +65,8 @@ pub fn check(
             return Err(StackError::Problems(problems));
         }
     };
-    let builds = converted.images.iter().enumerate();
+    let images = per_container::images(&converted.images);
+    let builds = images.iter().enumerate();
     let builds =
         builds.filter_map(|(number, image)| Some((number, image.build.as_ref()?, options.build_when(image))));
     let unused = builds
@@ -76,7 +78,7 @@ pub fn check(
     });
     let certain = builds.filter(|(.., when)| *when == BuildWhen::Always);
     let planned = builds::plan(
-        &converted.stack.services,
+        &per_container::services(&converted.stack.services),
         certain.map(|(number, build, _)| (number, build)),
     );
     project.judge(planned.err().unwrap_or_default(), &Vec::from_iter(unused), out)?;
@@ -107,7 +109,7 @@ pub async fn prepare<F: Frontend>(
         .flatten()
         .map(|service| service.spec.clone())
         .collect();
-    let mounts = Vec::from_iter(stored.iter().flat_map(|spec| spec.task.container.mounts.clone()));
+    let mounts = Vec::from_iter(stored.iter().flat_map(|spec| spec.task.mounts().cloned()));
     let is_commit = project.is_commit();
     let node = |id: &str| match id.parse() {
         _ if is_commit => ProjectNode::Repository,
@@ -250,6 +252,9 @@ impl<F: Frontend> Deploy<'_, F> {
         images: &[deploy::ServiceImage],
         stored: &[Arc<ServiceSpec>],
     ) -> Result<DeployStackRequest, F::Error> {
+        // `request` joins the containers again.
+        self.stack.services = per_container::services(&self.stack.services);
+        let (images, stored) = (&per_container::images(images), &per_container::stored(stored));
         let jobs = self.resolve(images, stored).await?;
         let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
         if self.options.is_dry_run {
@@ -315,8 +320,9 @@ impl<F: Frontend> Deploy<'_, F> {
         stored: &[Arc<ServiceSpec>],
         unbuilt: &BTreeSet<usize>,
     ) -> Result<(), F::Error> {
+        let mounts = per_container::mounts(self.image_mounts);
         let volumes = ImageVolumes {
-            mounts: self.image_mounts,
+            mounts: &mounts,
             stored,
             unbuilt,
             asks_registry: self.options.images.resolve != Some(ResolveImage::Never),
@@ -445,7 +451,7 @@ impl<F: Frontend> Deploy<'_, F> {
                 continue;
             };
             if shares {
-                images::share_login(self.client, &mut service.clone(), &login).await?;
+                images::share_login(self.client, &mut service.clone(), image, &login).await?;
                 continue;
             }
             self.frontend.note(&format!(
@@ -475,11 +481,13 @@ impl<F: Frontend> Deploy<'_, F> {
     }
 
     fn request(&self, built: &BTreeSet<usize>) -> DeployStackRequest {
+        let mut stack = self.stack.clone();
+        stack.services = per_container::joined(stack.services);
         let mut request = DeployStackRequest {
             stack: Some(proto::types::StackSpec {
                 takes_routes: self.options.take_routes,
                 changes_origin: self.options.change_origin,
-                ..proto::types::StackSpec::from(&self.stack)
+                ..proto::types::StackSpec::from(&stack)
             }),
             prune: self.options.prune,
             resolve_image: self.options.images.resolve.unwrap_or(ResolveImage::Always).into(),

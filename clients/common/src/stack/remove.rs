@@ -65,7 +65,7 @@ pub fn declared_volumes<'a>(
     stack: &str,
     services: impl Iterator<Item = &'a ServiceSpec>,
 ) -> BTreeSet<String> {
-    let mounts = services.flat_map(|service| &service.task.container.mounts);
+    let mounts = services.flat_map(|service| service.task.mounts());
     let own = mounts.filter_map(|mount| match &mount.kind {
         MountKind::Volume { name, labels, .. } if labels.get(STACK_LABEL).is_some_and(|s| s == stack) => {
             Some(name.clone())

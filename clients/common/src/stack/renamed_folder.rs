@@ -39,8 +39,8 @@ pub(super) async fn check<E: CallError + From<StackError>>(
             .services
             .iter()
             .filter(|new| new.name.strip_prefix(stack.namespace.as_str()) == Some(key));
-        let had = old.task.container.host_paths();
-        let paths = Vec::from_iter(twins.flat_map(|new| new.task.container.host_paths()));
+        let had = old.task.host_paths();
+        let paths = Vec::from_iter(twins.flat_map(|new| new.task.host_paths()));
         for is in paths {
             if let Some(was) = had
                 .iter()
@@ -80,12 +80,7 @@ pub(super) async fn compare_data<E: CallError + From<StackError>>(
     let mut earlier = removed_services(client, stack, stored).await?;
     earlier.extend_from_slice(stored);
     earlier.retain(|old| old.task.placement.bound_node() == Some(node.as_str()));
-    let mut used = Vec::from_iter(
-        stack
-            .services
-            .iter()
-            .flat_map(|new| new.task.container.host_paths()),
-    );
+    let mut used = Vec::from_iter(stack.services.iter().flat_map(|new| new.task.host_paths()));
     let mut empty = Vec::new();
     for old in &earlier {
         let is_deployed = stored.iter().any(|spec| spec.name == old.name);
@@ -94,14 +89,14 @@ pub(super) async fn compare_data<E: CallError + From<StackError>>(
             .as_ref()
             .is_some_and(|starts| starts.kept.contains(&old.name));
         let stays = is_kept || (is_deployed && stack.services.iter().all(|new| new.name != old.name));
-        let written = old.task.container.mounts.iter().filter(|mount| !mount.read_only);
+        let written = old.task.mounts().filter(|mount| !mount.read_only);
         for path in written.filter_map(model::spec::Mount::node_path) {
             if (stays || used.contains(&path)) && is_fresh(Path::new(&path), Path::new(&source.folder)) {
                 empty.push((&old.name, is_deployed, path));
             }
         }
     }
-    used.extend(earlier.iter().flat_map(|old| old.task.container.host_paths()));
+    used.extend(earlier.iter().flat_map(|old| old.task.host_paths()));
     // A path that cannot be resolved counts as another folder.
     stack.real_paths.extend(used.into_iter().filter_map(|path| {
         let real = std::fs::canonicalize(&path).ok()?.to_str()?.to_owned();

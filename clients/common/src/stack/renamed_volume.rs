@@ -19,8 +19,12 @@ pub(super) async fn warn<F: Frontend>(
         let Some(old) = stored.iter().find(|old| old.name == new.name) else {
             continue;
         };
-        for mount in &new.task.container.mounts {
-            let Some((was, is)) = replaced(&old.task.container.mounts, mount) else {
+        let mut mounts = Vec::new();
+        for (own, same) in new.task.paired_with(&old.task) {
+            mounts.extend(own.mounts.iter().map(|mount| (mount, same)));
+        }
+        for (mount, same) in mounts {
+            let Some((was, is)) = same.and_then(|same| replaced(&same.mounts, mount)) else {
                 continue;
             };
             let known = cluster_volumes(client).await?;

@@ -60,7 +60,7 @@ pub async fn stop<E: CallError>(client: &Client<E>, services: &[String]) -> Resu
 
 /// Returns warnings about the tasks that the managers have given up.
 async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -> Result<Vec<String>, E> {
-    let limit = STOP_MARGIN.saturating_add(service.spec.task.container.stop_grace.unwrap_or_default());
+    let limit = STOP_MARGIN.saturating_add(service.spec.task.longest_stop());
     let (began, filter) = (std::time::Instant::now(), [format!("service={}", service.id)]);
     let mut next_look = NODE_POLL;
     loop {

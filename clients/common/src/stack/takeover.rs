@@ -78,10 +78,7 @@ pub(super) async fn check<F: Frontend>(
             silent.join(", ")
         ));
     }
-    let mounts = stack
-        .services
-        .iter()
-        .flat_map(|service| &service.task.container.mounts);
+    let mounts = stack.services.iter().flat_map(|service| service.task.mounts());
     let mut awaited = BTreeSet::from_iter(mounts.filter_map(Mount::disk_volume).map(|volume| volume.name));
     awaited.retain(|name| filled.contains(*name));
     wait_until_known(client, awaited).await

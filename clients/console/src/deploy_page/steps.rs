@@ -296,7 +296,7 @@ impl StackDraft {
 
 fn refuse_relative_mounts(stack: &StackSpec) -> Result<(), DraftError> {
     for service in &stack.services {
-        for mount in &service.task.container.mounts {
+        for mount in service.task.mounts() {
             let path = match &mount.kind {
                 MountKind::Bind { source, .. } => Some(source),
                 MountKind::Volume { options, .. } => options.get("device"),

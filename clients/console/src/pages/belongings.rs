@@ -22,9 +22,11 @@ fn unreadable(title: &str) -> Markup {
 }
 
 fn has_volumes(counted: &CountedService) -> bool {
-    let mounts = &counted.service.spec.task.container.mounts;
-    mounts
-        .iter()
+    counted
+        .service
+        .spec
+        .task
+        .mounts()
         .any(|mount| matches!(mount.kind, MountKind::Volume { .. }))
 }
 

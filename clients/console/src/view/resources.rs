@@ -28,18 +28,8 @@ fn users(object: &Object, services: &[CountedService]) -> Markup {
         .iter()
         .map(|counted| &counted.service.spec)
         .filter(|spec| match object {
-            Object::Secret(secret) => spec
-                .task
-                .container
-                .secrets
-                .iter()
-                .any(|used| used.id == secret.id),
-            Object::Config(config) => spec
-                .task
-                .container
-                .configs
-                .iter()
-                .any(|used| used.id == config.id),
+            Object::Secret(secret) => spec.task.secrets().any(|used| used.id == secret.id),
+            Object::Config(config) => spec.task.configs().any(|used| used.id == config.id),
             Object::Network(network) => spec.task.networks.iter().any(|used| used.network == network.id),
             _ => false,
         });
@@ -155,10 +145,12 @@ fn digest(text: &str) -> Markup {
 pub(crate) fn images(services: &[CountedService], hosts: &HostNames, query: &PageQuery) -> PageParts {
     let mut users = BTreeMap::<String, Vec<String>>::new();
     for spec in services.iter().map(|counted| &counted.service.spec) {
-        users
-            .entry(spec.task.container.image.clone())
-            .or_default()
-            .push(spec.name.clone());
+        for image in spec.task.images() {
+            let names = users.entry(image.to_owned()).or_default();
+            if names.last() != Some(&spec.name) {
+                names.push(spec.name.clone());
+            }
+        }
     }
     let list = query.select(Vec::from_iter(users), |(image, _)| image.clone());
     let rows = html! { @for (image, users) in &list.rows { tr {

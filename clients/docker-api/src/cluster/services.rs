@@ -153,7 +153,9 @@ async fn share_login(
     };
     let (daemon, mut own) = (daemon.clone(), spec.clone());
     let shared = async move {
-        client::images::share_login(&daemon, &mut own, &login)
+        // Docker's clients know only this image, so the login is for its registry.
+        let image = own.task.container.image.clone();
+        client::images::share_login(&daemon, &mut own, &image, &login)
             .await
             .map(|()| own)
     };

@@ -43,7 +43,7 @@ pub fn confine(
     }
     let around = Neighbourhood::new(state, state, stack);
     check_callers(&around, rights, stored.map(|stored| &*stored.spec), spec)?;
-    for mount in &mut spec.task.container.mounts {
+    for mount in spec.task.mounts_mut() {
         if let (MountKind::Volume { name, labels, .. }, Some(stack)) = (&mut mount.kind, stack)
             && around.has_volume(&spec.name, name).is_ok()
             && !volumes::owner::may_be_reassigned(state, &spec.name, name)

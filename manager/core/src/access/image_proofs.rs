@@ -54,9 +54,10 @@ pub fn image_questions(
     let mut images = BTreeSet::new();
     for action in &txn.actions {
         if let Action::Put(Object::Service(new)) = action {
-            let image = &new.spec.task.container.image;
-            if (state.service(new.id)).is_none_or(|old| old.spec.task.container.image != *image) {
-                images.insert((stack_of_service(new), image.as_str()));
+            for image in new.spec.task.images() {
+                if (state.service(new.id)).is_none_or(|old| old.spec.task.images().all(|had| had != image)) {
+                    images.insert((stack_of_service(new), image));
+                }
             }
         }
     }

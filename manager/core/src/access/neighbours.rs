@@ -65,7 +65,7 @@ pub(super) fn images_of_stack<'a>(state: &'a State, stack: Option<&'a str>) -> i
     specs
         .map(|spec| &**spec)
         .chain(former_specs(state, stack))
-        .map(|spec| spec.task.container.image.as_str())
+        .flat_map(|spec| spec.task.images())
 }
 
 /// The name of an image without its tag, in one spelling.
@@ -233,24 +233,24 @@ impl<'a> Neighbourhood<'a> {
             images_of_stack(self.before, self.stack).filter_map(|image| ImageRef::parse(image).digest);
         known.own.extend(digests.map(str::to_owned));
         for service in self.before.services() {
-            let container = &service.spec.task.container;
-            let name = repository(&container.image);
-            let is_private = || match name.contains('/') {
-                true => {
-                    (container.login_secrets()).any(|login| self.before.named(Kind::Secret, &login).is_some())
-                }
-                // Without a slash, it is an official image of Docker Hub, or a build. A deploy names its builds STACK-SERVICE.
-                false => {
-                    stack_of_service(service).is_some_and(|stack| name.starts_with(&format!("{stack}-")))
-                }
-            };
-            let list = match self.has_service(service) {
-                true => &mut known.own,
-                false if is_private() => &mut known.private,
-                false => continue,
-            };
-            list.extend(ImageRef::parse(&container.image).digest.map(str::to_owned));
-            list.insert(name);
+            for container in service.spec.task.containers() {
+                let name = repository(&container.image);
+                let is_private = || match name.contains('/') {
+                    true => (container.login_secrets())
+                        .any(|login| self.before.named(Kind::Secret, &login).is_some()),
+                    // Without a slash, it is an official image of Docker Hub, or a build. A deploy names its builds STACK-SERVICE.
+                    false => {
+                        stack_of_service(service).is_some_and(|stack| name.starts_with(&format!("{stack}-")))
+                    }
+                };
+                let list = match self.has_service(service) {
+                    true => &mut known.own,
+                    false if is_private() => &mut known.private,
+                    false => continue,
+                };
+                list.extend(ImageRef::parse(&container.image).digest.map(str::to_owned));
+                list.insert(name);
+            }
         }
         known
     }

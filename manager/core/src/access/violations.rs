@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::object::{Key, Object};
 use model::policy::{PolicySetting as S, VOLUME_OWNER_LABEL};
 use model::spec::{
-    BackupSpec, ContainerOptions, ContainerSpec, EndpointSpec, FileSpec, Hook, ImageRef, LOGIN_PREFIX,
-    Labels, Limits, LogAddress, LogDriver, LogReceiver, LogTls, Mount, MountKind, NetworkAttachment,
-    NetworkSpec, Placement, PortSpec, Reservations, Resources, Route, RouteAuth, RouteRules, RouteTls,
-    STACK_LABEL, Seccomp, SecretDriver, ServiceSpec, SharedNamespace, TaskSpec, TaskTls, Ulimit,
-    is_local_driver, volume_mount,
+    BackupSpec, Companion, ContainerOptions, ContainerSpec, EndpointSpec, FileSpec, Hook, ImageRef,
+    LOGIN_PREFIX, Labels, Limits, LogAddress, LogDriver, LogReceiver, LogTls, Mount, MountKind,
+    NetworkAttachment, NetworkSpec, Placement, PortSpec, Reservations, Resources, Route, RouteAuth,
+    RouteRules, RouteTls, STACK_LABEL, Seccomp, SecretDriver, ServiceSpec, SharedNamespace, TaskSpec,
+    TaskTls, Ulimit, is_local_driver, volume_mount,
 };
 
 use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository};
@@ -202,7 +202,7 @@ impl<'a> Inspection<'a> {
             self.login(login);
         }
         // They are not among the settings of the task, because no container gets the secret.
-        for mount in &task.container.mounts {
+        for mount in task.mounts() {
             if let MountKind::Volume { name, .. } = &mount.kind
                 && let Some(backup) = mount.protection().and_then(|own| own.backup)
             {
@@ -349,10 +349,37 @@ impl<'a> Inspection<'a> {
         }
     }
 
+    fn resources(&mut self, resources: &Resources) {
+        let Resources {
+            limits:
+                Limits {
+                    cpu: _,
+                    memory: _,
+                    pids: _,
+                    disk: _,
+                    swap: _,
+                },
+            reservations:
+                Reservations {
+                    cpu: _,
+                    memory: _,
+                    generic,
+                    named,
+                },
+        } = resources;
+        for kind in generic.keys().chain(named.keys()) {
+            self.need(S::GenericResource, kind);
+        }
+    }
+
     fn task(&mut self, spec: &TaskSpec) {
         let TaskSpec {
             container,
-            resources: Resources { limits, reservations },
+            resources,
+            companions,
+            container_name: _,
+            // The containers can then use each other's rights, and the policy judges them together.
+            share_processes: _,
             restart: _,
             placement,
             networks,
@@ -365,19 +392,6 @@ impl<'a> Inspection<'a> {
             depends_on,
             priority,
         } = spec;
-        let Limits {
-            cpu: _,
-            memory: _,
-            pids: _,
-            disk: _,
-            swap: _,
-        } = limits;
-        let Reservations {
-            cpu: _,
-            memory: _,
-            generic,
-            named,
-        } = reservations;
         let Placement {
             constraints: _,
             spread: _,
@@ -388,6 +402,17 @@ impl<'a> Inspection<'a> {
             affinity,
         } = placement;
         self.container(container);
+        self.resources(resources);
+        for Companion {
+            name: _,
+            role: _,
+            container,
+            resources,
+        } in companions
+        {
+            self.container(container);
+            self.resources(resources);
+        }
         self.log(log);
         self.need_if(*host_network, S::HostNetwork, "");
         self.need_if(*priority > 0, S::Priority, &priority.to_string());
@@ -396,9 +421,6 @@ impl<'a> Inspection<'a> {
             S::Managers,
             "",
         );
-        for kind in generic.keys().chain(named.keys()) {
-            self.need(S::GenericResource, kind);
-        }
         for network in networks {
             self.attachment(network, &container.hostname);
         }
@@ -492,8 +514,10 @@ impl<'a> Inspection<'a> {
             oom_score_adj, options,
             // Admission and the runtime take only the settings of the container's own namespaces.
             sysctls: _,
+            // A probe and its headers go only to the task itself.
+            healthcheck: _, readiness: _, startup: _,
             command: _, no_entrypoint: _, args: _, env: _, hostname: _, dir: _, user: _, groups: _, tty: _,
-            open_stdin: _, read_only: _, init: _, healthcheck: _, readiness: _, hosts: _, dns: _, stop_signal: _,
+            open_stdin: _, read_only: _, init: _, hosts: _, dns: _, stop_signal: _,
             stop_grace: _, cap_drop: _, no_new_privileges: _,
         } = spec;
         // A hook has the rights of its container.
@@ -525,7 +549,9 @@ impl<'a> Inspection<'a> {
         let ContainerOptions {
             privileged, devices, device_rules, pid, ipc, uts_of_host, cgroups_of_host, cgroup_parent, seccomp, apparmor,
             unmasked, cpu_shares, memory_reservation, oom_kill_disable, disk_weight, disks,
-            domainname: _, shm_size: _, cpuset_cpus: _, cpuset_mems: _, memory_swappiness: _,
+            domainname: _, shm_size: _, cpuset_cpus: _, cpuset_mems: _, memory_swappiness: _, expand_variables: _, non_root: _,
+            // They change only volumes that the policy lets the container write to.
+            fs_group: _, create_subpaths: _,
             // No service can have these.
             mac_address: _, volumes_from: _, links: _, image_mounts: _,
         } = options;
@@ -561,6 +587,13 @@ impl<'a> Inspection<'a> {
         } = mount;
         match kind {
             MountKind::Tmpfs(_) => {}
+            // The quota counts a folder in memory.
+            MountKind::Scratch {
+                name: _,
+                in_memory: _,
+                size: _,
+                subpath: _,
+            } => {}
             MountKind::Bind {
                 source,
                 propagation,

@@ -3,14 +3,14 @@
 use model::Bytes;
 use model::policy::PolicySetting as S;
 use model::spec::{
-    ConfigRef, Dependency, ErrorPage, LogDriver, Mount, MountKind, NetworkSpec, PageSource, PortSpec,
-    Protocol, PublishMode, Route, RouteAuth, RouteTls, STACK_LABEL, Seccomp, SecretDriver, SecretRef,
-    ServiceMode, ServiceSpec, SharedNamespace, StackSpec, TaskTls, Ulimit,
+    Companion, CompanionRole, ConfigRef, Dependency, ErrorPage, LogDriver, Mount, MountKind, NetworkSpec,
+    PageSource, PortSpec, Protocol, PublishMode, Route, RouteAuth, RouteTls, STACK_LABEL, Seccomp,
+    SecretDriver, SecretRef, ServiceMode, ServiceSpec, SharedNamespace, StackSpec, TaskTls, Ulimit,
 };
 use model::{ConfigId, SecretId};
 
 use super::check_write_tests::{bind, cluster, pairs, stack, target, volume};
-use crate::orchestrate::tests::joined;
+use crate::orchestrate::tests::{joined, spec};
 
 fn ports(protocol: Protocol, numbers: impl IntoIterator<Item = u16>) -> Vec<PortSpec> {
     let port = |published| PortSpec {
@@ -77,6 +77,9 @@ type Row<T> = (fn(&mut T), &'static str);
 const OF_SERVICES: &[Row<ServiceSpec>] = &[
     (|_| {}, ""),
     (|s| mount(s, volume("")), ""),
+    (|s| mount(s, Mount { kind: MountKind::Scratch { name: "a".into(), in_memory: true, size: Bytes(0), subpath: String::new() }, ..volume("") }), ""),
+    (|s| { s.task.container.options.fs_group = Some(5); s.task.share_processes = true }, ""),
+    (|s| s.task.container.secrets = vec![SecretRef { variable: "KEY".into(), id: SecretId::NIL, name: "blog_key".into(), target: target() }], "--secret blog_key"),
     (|s| mount(s, volume("shop_data-{{.Task.Slot}}")), ""),
     (|s| mount(s, volume("{{.Service.Name}}-{{.Task.Slot}}")), ""),
     (|s| s.task.container.cap_add = vec!["cap_chown".into()], ""),
@@ -201,6 +204,41 @@ fn each_refusal_names_the_exception_that_lifts_it() {
         .iter()
         .filter_map(|(change, flags)| wrong_answer(change, flags));
     assert_eq!(Vec::from_iter(of_services.chain(of_stacks)), [""; 0]);
+}
+
+#[test]
+fn a_companion_needs_the_same_exceptions() {
+    let (plain, mut wrong) = (stack("shop").services.remove(0), Vec::new());
+    for (change, flags) in OF_SERVICES {
+        let mut changed = plain.clone();
+        change(&mut changed);
+        let own = std::mem::replace(&mut changed.task.container, spec("a", 1).task.container);
+        if own == plain.task.container {
+            continue;
+        }
+        let is_of_task = own.options.ipc != SharedNamespace::Own
+            || own.options.uts_of_host
+            || !own.hostname.is_empty()
+            || !own.sysctls.is_empty();
+        for role in [CompanionRole::Init, CompanionRole::Sidecar] {
+            changed.task.companions = vec![Companion {
+                name: "side".into(),
+                role,
+                container: own.clone(),
+                ..Companion::default()
+            }];
+            let said = wrong_answer(|s| s.services[0] = changed.clone(), flags);
+            // No exception lets a companion differ in a setting of the whole task.
+            let is_right = match &said {
+                Some(said) => is_of_task && said.contains("all containers of a task share"),
+                None => !is_of_task,
+            };
+            if !is_right {
+                wrong.push(format!("{role:?} {flags}: {said:?}"));
+            }
+        }
+    }
+    assert_eq!(wrong, [""; 0]);
 }
 
 #[test]

@@ -25,7 +25,7 @@ fn parts(name: &str) -> Option<(&str, u64, &str)> {
 
 /// The anonymous volumes that a service has for each of its slots.
 fn of_service(spec: &ServiceSpec) -> impl Iterator<Item = (&str, u64)> {
-    let volumes = spec.task.container.mounts.iter().filter_map(Mount::disk_volume);
+    let volumes = spec.task.mounts().filter_map(Mount::disk_volume);
     let anonymous = volumes.filter_map(|volume| parts(volume.name));
     anonymous
         .filter(|(.., slot)| *slot == "{{.Task.Slot}}")
@@ -65,7 +65,7 @@ pub(super) fn choose(state: &State, stack: &mut StackSpec) -> Option<String> {
             Some(_) | None => present.or(highest).copied().unwrap_or(0),
         };
     }
-    for mount in (stack.services.iter_mut()).flat_map(|spec| &mut spec.task.container.mounts) {
+    for mount in (stack.services.iter_mut()).flat_map(|spec| spec.task.mounts_mut()) {
         if let MountKind::Volume { name, .. } = &mut mount.kind
             && let Some((stem, _, slot)) = parts(name)
             && let Some(number) = numbers.get(stem).filter(|number| **number > 0)

@@ -81,7 +81,7 @@ pub(super) fn keep(
 
 /// The volumes of a service that have their name from a stack, as `<stack>_<key>`. Each comes with that stack.
 fn own_volumes(spec: &ServiceSpec) -> impl Iterator<Item = (&str, &str)> {
-    spec.task.container.mounts.iter().filter_map(|mount| {
+    spec.task.mounts().filter_map(|mount| {
         let MountKind::Volume { name, labels, .. } = &mount.kind else {
             return None;
         };

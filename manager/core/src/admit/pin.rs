@@ -79,16 +79,19 @@ impl Pinning {
     ) -> Self {
         let (mut known, mut digests) = (BTreeMap::new(), Vec::new());
         for spec in services {
-            let image = &spec.task.container.image;
-            if when.is_some()
-                && Self::is_open(image)
-                && let Some(digest) = inventory.digest_to_pin(state, image, &heard)
-            {
-                known.insert(image.clone(), digest);
-                digests.push(digest);
+            for image in spec.task.images() {
+                if when.is_some()
+                    && Self::is_open(image)
+                    && let Some(digest) = inventory.digest_to_pin(state, image, &heard)
+                {
+                    known.insert(image.to_owned(), digest);
+                    digests.push(digest);
+                }
+                digests.extend(digest_of(image));
             }
-            digests.extend(digest_of(image));
-            digests.extend(stored(state, &spec.name).and_then(|old| digest_of(&old.task.container.image)));
+            if let Some(old) = stored(state, &spec.name) {
+                digests.extend(old.task.images().filter_map(digest_of));
+            }
         }
         let architectures = (digests.into_iter())
             .filter_map(|digest| Some((digest, inventory.architecture(digest)?)))
@@ -105,40 +108,65 @@ impl Pinning {
         ImageRef::parse(reference).digest.is_none() && reference.parse::<ImageId>().is_err()
     }
 
-    /// Adds the id of the exact image to the image name in the spec, and records its architecture. Returns a warning for the user if there is one.
+    /// Adds the id of the exact image to each image name in the spec, and records their architecture. Returns a warning for the user if there is one.
     ///
     /// If no node knows the name, or if it must not be resolved, an existing service keeps its exact image. So a new
     /// leader that has no reports from the nodes yet starts no rollout.
     pub fn apply(&self, state: &State, spec: &mut ServiceSpec) -> Option<String> {
         let existing = stored(state, &spec.name);
-        let warning = self.pin(existing.as_deref(), spec);
-        let digest = digest_of(&spec.task.container.image);
-        let architecture = digest.and_then(|digest| {
-            let same =
-                (existing.as_deref()).filter(|old| digest_of(&old.task.container.image) == Some(digest));
-            let kept = same.map(|old| old.task.placement.image_architecture.as_str());
-            self.architectures.get(&digest).copied().or(kept)
-        });
-        record_architecture(state, &mut spec.task, architecture);
-        warning
+        let old = existing.as_deref().map(|old| &old.task);
+        let mut earlier = Vec::new();
+        if let Some(old) = old {
+            earlier.extend(spec.task.paired_with(old).map(|(own, same)| {
+                let key = ImageRef::parse(&own.image).key();
+                let mut all = same.into_iter().chain(old.containers());
+                all.find(|was| ImageRef::parse(&was.image).key() == key)
+                    .map(|was| was.image.clone())
+            }));
+        }
+        let (mut earlier, mut warnings) = (earlier.into_iter(), Vec::new());
+        for container in spec.task.containers_mut() {
+            let warning = self
+                .pin(&spec.name, earlier.next().flatten(), &mut container.image)
+                .filter(|text| !warnings.contains(text));
+            warnings.extend(warning);
+        }
+        let digests = Vec::from_iter(spec.task.images().filter_map(digest_of));
+        let mut known = digests
+            .iter()
+            .filter_map(|digest| self.architectures.get(digest).copied());
+        let first = known.next();
+        if let Some(first) = first
+            && let Some(other) = known.find(|other| *other != first)
+        {
+            warnings.push(format!("service {}: its containers have images for {first} and for {other}, and run on one node: use images for one architecture", spec.name));
+        }
+        let kept = old
+            .filter(|old| self.keeps_architecture(old, &digests))
+            .map(|old| old.placement.image_architecture.as_str());
+        record_architecture(state, &mut spec.task, first.or(kept));
+        (!warnings.is_empty()).then(|| warnings.join("; "))
     }
 
-    fn pin(&self, existing: Option<&ServiceSpec>, spec: &mut ServiceSpec) -> Option<String> {
-        let image = &mut spec.task.container.image;
+    /// Whether the architecture of `old` may be that of an image which stays, and which no node has reported.
+    fn keeps_architecture(&self, old: &TaskSpec, digests: &[ImageId]) -> bool {
+        let had = || old.images().filter_map(digest_of);
+        had().any(|digest| digests.contains(&digest))
+            && !had().any(|digest| self.architectures.contains_key(&digest))
+    }
+
+    /// `kept` is the image that the service has under this name.
+    fn pin(&self, service: &str, kept: Option<String>, image: &mut String) -> Option<String> {
         if !Self::is_open(image) {
             return None;
         }
         let parts = ImageRef::parse(image);
-        let kept = (existing.map(|s| s.task.container.image.as_str()))
-            .filter(|old| ImageRef::parse(old).key() == parts.key())
-            .map(str::to_owned);
         let (pinned, warning) = match (self.when?, kept, self.known.get(image.as_str())) {
             (ResolveImage::Changed | ResolveImage::Never, Some(kept), _) => (Some(kept), None),
             (ResolveImage::Always | ResolveImage::Changed, _, Some(id)) => (Some(parts.pinned(*id)), None),
             (ResolveImage::Always, Some(kept), None) if !Self::is_open(&kept) => {
                 let warning = format!(
-                    "service {}: no node could find image {image}: the service keeps its present image {kept}",
-                    spec.name
+                    "service {service}: no node could find image {image}: the service keeps its present image {kept}"
                 );
                 (Some(kept), Some(warning))
             }

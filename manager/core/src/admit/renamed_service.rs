@@ -62,7 +62,7 @@ fn common_files(old: &Service, new: &Service) -> Option<String> {
     if !is_alike {
         return None;
     }
-    let paths = is.host_paths();
+    let paths = new.spec.task.host_paths();
     let written = |mount: &Mount| {
         let volume = mount.disk_volume().filter(|v| !v.name.contains("{{"));
         let path = mount.node_path().filter(|path| paths.contains(path));
@@ -71,9 +71,10 @@ fn common_files(old: &Service, new: &Service) -> Option<String> {
             .or(path)
             .filter(|_| !mount.read_only)
     };
-    let had = Vec::from_iter(was.mounts.iter().filter_map(written));
-    is.mounts
-        .iter()
+    let had = Vec::from_iter(old.spec.task.mounts().filter_map(written));
+    new.spec
+        .task
+        .mounts()
         .filter_map(written)
         .find(|files| had.contains(files))
 }

@@ -129,7 +129,7 @@ fn write_for_level(state: &State, spec: &mut ServiceSpec) {
 /// Refuses volumes with driver options that no host supports. Options that any service already uses for the same volume
 /// are accepted, so that specs from earlier versions can still be updated.
 fn volume_options(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
-    for mount in &spec.task.container.mounts {
+    for mount in spec.task.mounts() {
         let MountKind::Volume {
             name,
             driver,
@@ -144,7 +144,7 @@ fn volume_options(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
             continue;
         }
         let is_same = |m: &Mount| matches!(&m.kind, MountKind::Volume { name: n, options: o, .. } if (n, o) == (name, options));
-        let mut stored = state.services().flat_map(|s| &s.spec.task.container.mounts);
+        let mut stored = state.services().flat_map(|s| s.spec.task.mounts());
         if stored.any(is_same) {
             continue;
         }
@@ -537,7 +537,7 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Refus
             attachment.encrypted = network.spec.encrypted() != Ok(false);
         }
     }
-    for secret in &mut spec.task.container.secrets {
+    for secret in spec.task.secrets_mut() {
         let reference = reference(secret.id == SecretId::NIL, &secret.name, secret.id);
         let Key::Secret(id) = state.refer(Kind::Secret, &reference)? else {
             continue;
@@ -547,7 +547,7 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Refus
             secret.name.clone_from(&found.spec.name);
         }
     }
-    for config in &mut spec.task.container.configs {
+    for config in spec.task.configs_mut() {
         let reference = reference(config.id == ConfigId::NIL, &config.name, config.id);
         let Key::Config(id) = state.refer(Kind::Config, &reference)? else {
             continue;

@@ -572,11 +572,10 @@ impl<'a> StackUpdate<'a> {
 /// The spec with some of its secrets and configs given by their names, so that they mean the current versions.
 pub(super) fn with_files_by_name(spec: &ServiceSpec, is_chosen: impl Fn(Key) -> bool) -> ServiceSpec {
     let mut spec = spec.clone();
-    let container = &mut spec.task.container;
-    for secret in (container.secrets.iter_mut()).filter(|s| is_chosen(Key::Secret(s.id))) {
+    for secret in spec.task.secrets_mut().filter(|s| is_chosen(Key::Secret(s.id))) {
         secret.id = SecretId::NIL;
     }
-    for config in (container.configs.iter_mut()).filter(|c| is_chosen(Key::Config(c.id))) {
+    for config in spec.task.configs_mut().filter(|c| is_chosen(Key::Config(c.id))) {
         config.id = ConfigId::NIL;
     }
     spec

@@ -240,7 +240,7 @@ impl<'a> OriginCheck<'a> {
     }
 
     fn mounts_this_folder(&self, spec: &ServiceSpec) -> bool {
-        let paths = spec.task.container.host_paths();
+        let paths = spec.task.host_paths();
         spec.task
             .placement
             .bound_node()
@@ -252,7 +252,7 @@ impl<'a> OriginCheck<'a> {
 
     /// Whether a service is bound to the folders of another project.
     fn is_bound_elsewhere(&self, spec: &ServiceSpec) -> bool {
-        let has_others = !spec.task.container.host_paths().is_empty() && !self.mounts_this_folder(spec);
+        let has_others = !spec.task.host_paths().is_empty() && !self.mounts_this_folder(spec);
         spec.task
             .placement
             .bound_node()
@@ -294,7 +294,7 @@ impl<'a> OriginCheck<'a> {
         let is_running = self.state.has_stack(self.name);
         let mut names = BTreeSet::new();
         for spec in &self.remembered {
-            for mount in &spec.task.container.mounts {
+            for mount in spec.task.mounts() {
                 let Some(name) = own_volume(mount) else { continue };
                 // The managers have no record of these volumes.
                 let is_unknown = spec.mode.is_global() || mount.disk_volume().is_none();
@@ -372,8 +372,8 @@ impl<'a> OriginCheck<'a> {
         is_left: impl Fn(&str, Option<&str>) -> bool,
     ) -> Option<String> {
         let (was_on, is_on) = (old.task.placement.bound_node(), new.task.placement.bound_node());
-        let own_paths = old.task.container.host_paths();
-        let mut written = old.task.container.mounts.iter().filter(|mount| !mount.read_only);
+        let own_paths = old.task.host_paths();
+        let mut written = old.task.mounts().filter(|mount| !mount.read_only);
         written.find_map(|mount| {
             let was = mount.node_path().filter(|path| own_paths.contains(path))?;
             let is = successor(mount, old, new)?.node_path();
@@ -416,8 +416,10 @@ impl<'a> OriginCheck<'a> {
 }
 
 /// The mount of `new` that replaces one of `old`. A new version of an image may want the same folder at another target.
-fn successor<'a>(mount: &Mount, old: &ServiceSpec, new: &'a ServiceSpec) -> Option<&'a Mount> {
-    let (had, has) = (&old.task.container.mounts, &new.task.container.mounts);
+fn successor<'a>(mount: &Mount, old: &'a ServiceSpec, new: &'a ServiceSpec) -> Option<&'a Mount> {
+    let mut pairs = old.task.paired_with(&new.task);
+    let (own, same) = pairs.find(|(own, same)| same.is_some() && own.mounts.contains(mount))?;
+    let (had, has) = (&own.mounts, &same?.mounts);
     let folder = |m: &Mount| {
         m.node_path()
             .and_then(|path| Path::new(&path).file_name().map(ToOwned::to_owned))
@@ -445,5 +447,5 @@ fn own_volume(mount: &Mount) -> Option<&str> {
 }
 
 fn volume_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
-    spec.task.container.mounts.iter().filter_map(own_volume)
+    spec.task.mounts().filter_map(own_volume)
 }

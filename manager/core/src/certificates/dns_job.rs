@@ -128,16 +128,19 @@ fn copy(template: &Service, certificate: &Certificate, action: DnsAction) -> Ser
     let value = certificate.dns_value.clone().unwrap_or_default();
     let domain = certificate.name.trim_start_matches("*.");
     let mut task = template.spec.task.clone();
-    task.container.env.extend([
-        format!("ACME_ACTION={}", action.as_str()),
-        format!("ACME_DOMAIN={domain}"),
-        format!("ACME_NAME=_acme-challenge.{domain}"),
-        format!("ACME_VALUE={value}"),
-    ]);
+    for container in task.containers_mut() {
+        container.env.extend([
+            format!("ACME_ACTION={}", action.as_str()),
+            format!("ACME_DOMAIN={domain}"),
+            format!("ACME_NAME=_acme-challenge.{domain}"),
+            format!("ACME_VALUE={value}"),
+        ]);
+        // The copy belongs to no stack.
+        container.labels.remove(STACK_LABEL);
+    }
     // The back-off of the certificate decides about the next attempt.
     task.restart.condition = RestartCondition::None;
-    // The copy belongs to no stack, and several copies run at once.
-    task.container.labels.remove(STACK_LABEL);
+    // Several copies run at once.
     task.depends_on.clear();
     for network in &mut task.networks {
         (network.aliases, network.address, network.address6) = Default::default();

@@ -226,4 +226,34 @@ mod tests {
             );
         }
     }
+
+    #[test]
+    fn the_image_of_a_companion_is_pinned_and_chooses_the_nodes() {
+        let with = |image: &str| {
+            let mut web = spec("pulled:1", 3);
+            web.task.companions.push(model::spec::Companion {
+                name: "side".into(),
+                container: spec(image, 1).task.container,
+                ..Default::default()
+            });
+            web
+        };
+        let (mut sim, all) = mixed();
+        let web = pinned(&sim, &all, with("cross:1"));
+        assert_eq!(
+            web.task.companions[0].container.image,
+            format!("cross:1@{}", id(2))
+        );
+        sim.create(web.clone());
+        assert_eq!(nodes(&mut sim), [3]);
+        assert_eq!(crate::images::needed(sim.state.services()).len(), 2);
+        assert_eq!(pinned(&sim, &Inventory::default(), with("cross:1")), web);
+        assert_eq!(
+            pinned(&sim, &all, with("pulled:1"))
+                .task
+                .placement
+                .image_architecture,
+            ""
+        );
+    }
 }

@@ -17,12 +17,9 @@ const WANTED_MAX: usize = 16;
 const TURN_MS: u64 = 300_000;
 
 impl Inventory {
-    /// The image of a service with its first `most` holders that are not down; `None` if a registry has it, or no such node.
-    pub fn built(&self, state: &State, service: &Service, most: usize) -> Option<ImageHolders> {
-        let id: ImageId = ImageRef::parse(&service.spec.task.container.image)
-            .digest?
-            .parse()
-            .ok()?;
+    /// An image with its first `most` holders that are not down; `None` if a registry has it, or no such node.
+    pub fn built(&self, state: &State, image: &str, most: usize) -> Option<ImageHolders> {
+        let id: ImageId = ImageRef::parse(image).digest?.parse().ok()?;
         let holders = self
             .nodes
             .iter()
@@ -39,9 +36,9 @@ impl Inventory {
 
     /// The images that each node should fetch. A node that can run the service comes first.
     pub fn spares(&self, state: &State, now: Timestamp) -> BTreeMap<NodeId, Vec<ImageId>> {
-        let keeper = |service: &Service| {
+        let keeper = |service: &Service, image: &str| {
             let found = self
-                .built(state, service, 2)
+                .built(state, image, 2)
                 .filter(|found| found.nodes.len() == 1)?;
             let holder = state.node(*found.nodes.first()?)?;
             let architecture = self.architecture(found.id).or(architecture_of(holder));
@@ -65,10 +62,12 @@ impl Inventory {
         let mut seen = BTreeSet::new();
         let mut wanted: BTreeMap<NodeId, Vec<ImageId>> = BTreeMap::new();
         for service in state.services() {
-            if seen.insert(ImageRef::parse(&service.spec.task.container.image).digest)
-                && let Some((node, image)) = keeper(service)
-            {
-                wanted.entry(node).or_default().push(image);
+            for image in service.spec.task.images() {
+                if seen.insert(ImageRef::parse(image).digest)
+                    && let Some((node, image)) = keeper(service, image)
+                {
+                    wanted.entry(node).or_default().push(image);
+                }
             }
         }
         wanted.values_mut().for_each(|images| images.truncate(WANTED_MAX));

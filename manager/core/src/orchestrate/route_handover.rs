@@ -148,7 +148,7 @@ impl RouteTakers {
 
     /// Whether a task of a removed service runs on for them. It must hold nothing that its successors may need.
     fn keep(&self, task: &Task) -> bool {
-        let holds_room = self.lacks_room && task.spec.resources.reservations != Reservations::default();
+        let holds_room = self.lacks_room && task.spec.reservations() != Reservations::default();
         !holds_room && task.host_ports.is_empty() && may_run_twice(&task.spec)
     }
 }
@@ -157,7 +157,7 @@ impl RouteTakers {
 fn may_run_twice(spec: &TaskSpec) -> bool {
     !spec.host_network
         && spec.on_disconnect == OnDisconnect::Keep
-        && !spec.container.mounts.iter().any(Mount::is_shared_and_writable)
+        && !spec.mounts().any(Mount::is_shared_and_writable)
         && (spec.networks.iter()).all(|n| n.address.is_none() && n.address6.is_none())
 }
 
@@ -175,10 +175,10 @@ pub(super) fn keeps_only_task(state: &State, service: &Service) -> bool {
     let spec = &service.spec;
     let fits_twice = |task: &TaskSpec| {
         may_run_twice(task)
-            && task.resources.reservations == Reservations::default()
+            && task.reservations() == Reservations::default()
             && task.placement.max_replicas_per_node == 0
             && task.placement.affinity.is_empty()
-            && task.container.options.devices.is_empty()
+            && task.containers().all(|own| own.options.devices.is_empty())
     };
     // A prepared task may be waiting for the end of the old one.
     let allows_it = |task: &Task| {

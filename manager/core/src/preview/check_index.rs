@@ -74,9 +74,15 @@ pub(super) fn of(
             // The preview comes before the build, which decides about the image and about the restart of dependents.
             spec.task.force_update = 0;
             spec.task.placement.image_architecture.clear();
-            if built.contains(&spec.name) {
-                spec.task.container.image = ImageRef::parse(&spec.task.container.image).key();
-                spec.task.container.mounts.retain(|mount| !mount.is_of_image());
+            let names = spec.container_paths();
+            for (container, _) in spec
+                .task
+                .containers_mut()
+                .zip(names)
+                .filter(|(_, name)| built.contains(name))
+            {
+                container.image = ImageRef::parse(&container.image).key();
+                container.mounts.retain(|mount| !mount.is_of_image());
             }
             spec
         });

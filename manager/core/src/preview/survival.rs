@@ -181,31 +181,33 @@ impl Survival {
         state: &State,
         admitted: &Admitted,
         (namespace, label): (&str, &str),
-        holders: impl Fn(&Service) -> Option<BTreeSet<NodeId>>,
+        holders: impl Fn(&str) -> Option<BTreeSet<NodeId>>,
     ) -> Result<Self, Refusal> {
         let losses = losses(state, label)?;
         for service in services_of(state, namespace) {
             let (name, (tasks, _)) = (&service.spec.name, count(state, service.id));
             let stays =
                 (admitted.changes.iter()).all(|c| c.name != *name || c.verdict == StackVerdict::Unchanged);
-            if stays
-                && (tasks > 0 || service.spec.schedule.is_some())
-                && let Some(nodes) = holders(service)
-                && let Some(loss) = losses.iter().find(|loss| nodes.is_subset(&loss.nodes))
-                && !self
-                    .risks
-                    .iter()
-                    .any(|r| r.service == *name && r.lost.contains(&loss.name))
-            {
-                let image = ImageRef::shown(&service.spec.task.container.image);
-                self.risks.push(Risk {
-                    service: name.clone(),
-                    kind: RiskKind::Bound,
-                    reason: format!("no other host and no registry has the image {image}"),
-                    lost: vec![loss.name.clone()],
-                    more_lost: 0,
-                    tasks: tasks.max(1),
-                });
+            for image in service.spec.task.images() {
+                if stays
+                    && (tasks > 0 || service.spec.schedule.is_some())
+                    && let Some(nodes) = holders(image)
+                    && let Some(loss) = losses.iter().find(|loss| nodes.is_subset(&loss.nodes))
+                    && !self
+                        .risks
+                        .iter()
+                        .any(|r| r.service == *name && r.lost.contains(&loss.name))
+                {
+                    let image = ImageRef::shown(image);
+                    self.risks.push(Risk {
+                        service: name.clone(),
+                        kind: RiskKind::Bound,
+                        reason: format!("no other host and no registry has the image {image}"),
+                        lost: vec![loss.name.clone()],
+                        more_lost: 0,
+                        tasks: tasks.max(1),
+                    });
+                }
             }
         }
         self.risks.order_by(|a, b| a.service.cmp(&b.service));
@@ -281,7 +283,7 @@ fn that_matter<'a>(state: &State, services: &[Arc<Service>], losses: &'a [Loss])
         .to_map();
     let lowest = services.iter().map(|s| s.spec.task.priority).min().unwrap_or(0);
     let competes = |task: &Task| {
-        task.spec.resources.reservations != Reservations::default()
+        task.spec.reservations() != Reservations::default()
             || !task.host_ports.is_empty()
             || !task.spec.placement.affinity.is_empty()
     };

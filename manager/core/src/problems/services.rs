@@ -76,15 +76,19 @@ pub(super) fn find(
                 of_routes(service, survey, is_listed, &failing, &unproven, now, out);
             }
         }
-        let (name, limit) = (&spec.name, spec.task.resources.limits.memory);
+        let (name, limit) = (&spec.name, spec.task.limits().memory);
         if let Some(used) = observed.memory.as_ref().and_then(|all| all.get(&service.id))
             && is_near(*used, limit)
         {
             let summary = format!("A task of {name} is near its memory limit");
-            let command = format!(
-                "rswarm service update --limit-memory {}M {name}",
-                limit.0.div_ceil(1 << 20) * 2
-            );
+            let command = if spec.task.companions.is_empty() {
+                format!(
+                    "rswarm service update --limit-memory {}M {name}",
+                    limit.0.div_ceil(1 << 20) * 2
+                )
+            } else {
+                format!("rswarm service inspect --pretty {name}")
+            };
             out.add(K::MemoryNearLimit, service_object(service), summary, command)
                 .because(&format!(
                     "it uses more than 90 % of {limit}, and the kernel kills it at the limit"

@@ -140,7 +140,7 @@ fn platforms(state: &State, spec: &TaskSpec) -> Vec<String> {
 pub(crate) fn demands(state: &State, spec: &TaskSpec) -> String {
     let platforms = platforms(state, spec);
     let rules = Vec::from_iter(spec.placement.constraints.iter().cloned().chain(platforms)).join(", ");
-    let paths = spec.container.host_paths().join(", ");
+    let paths = spec.host_paths().join(", ");
     if paths.is_empty() || rules.is_empty() {
         return format!("{rules:.200}");
     }
@@ -194,7 +194,7 @@ const ASKED_MAX: usize = 200;
 
 /// The requirements of a task that belong to an exclusion reason, in brackets.
 fn asked_of(state: &State, refused: ExclusionReason, task: &Task) -> String {
-    let reservations = &task.spec.resources.reservations;
+    let reservations = task.spec.reservations();
     let placement = &task.spec.placement;
     let mut list: Vec<String> = Vec::new();
     match refused {
@@ -264,7 +264,7 @@ fn reason(state: &State, node: &Node, refused: ExclusionReason, task: &Task) -> 
             format!("the node is {is}")
         }
         ExclusionReason::Resources => {
-            let (used, wanted) = (state.usage(node.id), &task.spec.resources.reservations);
+            let (used, wanted) = (state.usage(node.id), task.spec.reservations());
             let (cpus, memory) = (node.description.cpus, node.description.memory);
             let mut free = Vec::new();
             if wanted.cpu.0 > 0 {

@@ -229,8 +229,8 @@ pub(super) fn siblings<'a>(
 }
 
 fn has_room(state: &State, node: &Node, task: &Task) -> bool {
-    let wanted = &task.spec.resources.reservations;
-    if wanted.cpu.0 == 0 && wanted.memory.0 == 0 {
+    let (cpu, memory) = task.spec.reserved();
+    if cpu.0 == 0 && memory.0 == 0 {
         return true;
     }
     let mut used = state.usage(node.id);
@@ -240,21 +240,19 @@ fn has_room(state: &State, node: &Node, task: &Task) -> bool {
         if !replaces(task, old) {
             continue;
         }
-        used.cpu.0 = used.cpu.0.saturating_sub(old.spec.resources.reservations.cpu.0);
-        used.memory.0 = used
-            .memory
-            .0
-            .saturating_sub(old.spec.resources.reservations.memory.0);
+        let (cpu, memory) = old.spec.reserved();
+        used.cpu.0 = used.cpu.0.saturating_sub(cpu.0);
+        used.memory.0 = used.memory.0.saturating_sub(memory.0);
     }
     fits(used, node, task)
 }
 
 /// Whether a node has enough free CPU and memory for the reservations of a task. `used` is what other tasks reserve.
 fn fits(used: NodeReservations, node: &Node, task: &Task) -> bool {
-    let wanted = &task.spec.resources.reservations;
+    let (cpu, memory) = task.spec.reserved();
     let fits = |used: u64, wanted: u64, all: u64| wanted == 0 || used.saturating_add(wanted) <= all;
-    fits(used.cpu.0, wanted.cpu.0, node.description.cpus.0)
-        && fits(used.memory.0, wanted.memory.0, node.description.memory.0)
+    fits(used.cpu.0, cpu.0, node.description.cpus.0)
+        && fits(used.memory.0, memory.0, node.description.memory.0)
 }
 
 fn runs_on(node: &Node, placement: &Placement) -> bool {

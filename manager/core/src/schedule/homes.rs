@@ -42,7 +42,7 @@ pub(super) enum HomeRule {
 
 impl VolumeNeeds {
     pub(super) fn of(state: &State, task: &Task) -> Self {
-        if task.spec.container.mounts.is_empty() {
+        if task.spec.mounts().next().is_none() {
             return Self::default();
         }
         Self::after(state, task, &earlier_tasks(state, task))
@@ -50,10 +50,10 @@ impl VolumeNeeds {
 
     /// As [`Self::of`], for a caller that knows which tasks of the same slot got a node.
     pub(super) fn after(state: &State, task: &Task, earlier: &[&Arc<Task>]) -> Self {
-        if task.spec.container.mounts.is_empty() {
+        if task.spec.mounts().next().is_none() {
             return Self::default();
         }
-        let mut surveys: Vec<Survey> = Vec::with_capacity(task.spec.container.mounts.len());
+        let mut surveys: Vec<Survey> = Vec::with_capacity(task.spec.mounts().count());
         let mut is_shared = false;
         for (name, mount) in volumes::of_task(task).filter(|_| state.level() >= Level::HOMES) {
             if surveys.iter().all(|s| s.volume.name != name) {
@@ -303,12 +303,10 @@ fn removed_writer(state: &State, task: &Task) -> Option<String> {
     let node: NodeId = task.spec.placement.bound_node()?.parse().ok()?;
     state.service(task.service).filter(|s| has_one_task(s))?;
     let written = |task: &Task| {
-        let container = &task.spec.container;
-        let mut paths = container.host_paths();
+        let mut paths = task.spec.host_paths();
         paths.retain(|path| {
-            container
-                .mounts
-                .iter()
+            task.spec
+                .mounts()
                 .any(|m| m.is_shared_and_writable() && m.node_path().as_ref() == Some(path))
         });
         paths
@@ -328,21 +326,17 @@ fn removed_writer(state: &State, task: &Task) -> Option<String> {
 
 /// The names of the volumes with a driver or options to which a task can write.
 fn on_shared_storage(task: &Task) -> impl Iterator<Item = &str> {
-    task.spec
-        .container
-        .mounts
-        .iter()
-        .filter_map(|mount| match &mount.kind {
-            MountKind::Volume { name, .. }
-                if !mount.read_only && !name.is_empty() && mount.disk_volume().is_none() =>
-            {
-                Some(name.as_str())
-            }
-            MountKind::Volume { .. }
-            | MountKind::Bind { .. }
-            | MountKind::Tmpfs(_)
-            | MountKind::Scratch { .. } => None,
-        })
+    task.spec.mounts().filter_map(|mount| match &mount.kind {
+        MountKind::Volume { name, .. }
+            if !mount.read_only && !name.is_empty() && mount.disk_volume().is_none() =>
+        {
+            Some(name.as_str())
+        }
+        MountKind::Volume { .. }
+        | MountKind::Bind { .. }
+        | MountKind::Tmpfs(_)
+        | MountKind::Scratch { .. } => None,
+    })
 }
 
 /// The rule for a task whose volumes have no home yet. Services that share them, directly or through other volumes,

@@ -32,25 +32,25 @@ pub struct NodeReservations {
 
 impl NodeReservations {
     fn add(&mut self, task: &Task) {
-        let taken = &task.spec.resources.reservations;
-        self.cpu.0 = self.cpu.0.saturating_add(taken.cpu.0);
-        self.memory.0 = self.memory.0.saturating_add(taken.memory.0);
+        let (cpu, memory) = task.spec.reserved();
+        self.cpu.0 = self.cpu.0.saturating_add(cpu.0);
+        self.memory.0 = self.memory.0.saturating_add(memory.0);
         self.tasks += 1;
         self.bare += u32::from(is_bare(task));
     }
 
     fn remove(&mut self, task: &Task) {
-        let taken = &task.spec.resources.reservations;
-        self.cpu.0 = self.cpu.0.saturating_sub(taken.cpu.0);
-        self.memory.0 = self.memory.0.saturating_sub(taken.memory.0);
+        let (cpu, memory) = task.spec.reserved();
+        self.cpu.0 = self.cpu.0.saturating_sub(cpu.0);
+        self.memory.0 = self.memory.0.saturating_sub(memory.0);
         self.tasks = self.tasks.saturating_sub(1);
         self.bare = self.bare.saturating_sub(u32::from(is_bare(task)));
     }
 }
 
 fn is_bare(task: &Task) -> bool {
-    let taken = &task.spec.resources.reservations;
-    taken.cpu.0 == 0 && taken.memory.0 == 0
+    let (cpu, memory) = task.spec.reserved();
+    cpu.0 == 0 && memory.0 == 0
 }
 
 /// How full a node is. When values are sorted, the emptiest node comes first.

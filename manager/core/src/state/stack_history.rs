@@ -190,8 +190,7 @@ fn replaces_data_folder(state: &State, name: &str, old: &StackSource, new: &Stac
         let Object::Service(service) = object else {
             return false;
         };
-        let mounts = &service.spec.task.container.mounts;
-        mounts.iter().any(|m| {
+        service.spec.task.mounts().any(|m| {
             !m.read_only
                 && m.node_path()
                     .is_some_and(|path| Path::new(&path).starts_with(&new.folder))

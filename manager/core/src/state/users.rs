@@ -8,19 +8,14 @@ use super::State;
 /// The networks, secrets and configs to which a task spec refers.
 pub(crate) fn references(task: &TaskSpec) -> impl Iterator<Item = Key> + '_ {
     (task.networks.iter().map(|n| Key::Network(n.network)))
-        .chain(task.container.secrets.iter().map(|s| Key::Secret(s.id)))
-        .chain(task.container.configs.iter().map(|c| Key::Config(c.id)))
+        .chain(task.secrets().map(|s| Key::Secret(s.id)))
+        .chain(task.configs().map(|c| Key::Config(c.id)))
 }
 
 /// Whether a spec needs an object. Routes and backups name their secrets, and so always mean the present versions.
 pub(crate) fn refers_to(spec: &ServiceSpec, object: &Object) -> bool {
     let is_named = || {
-        let mut backups = spec
-            .task
-            .container
-            .mounts
-            .iter()
-            .filter_map(|m| m.protection()?.backup);
+        let mut backups = spec.task.mounts().filter_map(|m| m.protection()?.backup);
         (spec.routes.iter().flat_map(Route::secrets)).any(|name| name == object.name())
             || spec.secrets_of_logins().any(|name| name == object.name())
             || backups.any(|backup| backup.secret == object.name())

@@ -59,7 +59,7 @@ pub(crate) fn is_of_other_life(volume: &Volume, folder_epoch: u64) -> bool {
 
 /// The volumes of a task spec whose files are on the disk of a node.
 pub fn on_disk(spec: &TaskSpec) -> impl Iterator<Item = DiskVolume<'_>> {
-    spec.container.mounts.iter().filter_map(Mount::disk_volume)
+    spec.mounts().filter_map(Mount::disk_volume)
 }
 
 /// The volumes of a task that can have a home, each with its name for this task.
@@ -147,7 +147,8 @@ pub(crate) fn writes_to(task: &Task, name: &str) -> bool {
 
 /// Whether a spec mounts one of its volumes without `read_only`.
 pub(crate) fn is_written(spec: &TaskSpec, volume: DiskVolume<'_>) -> bool {
-    (spec.container.mounts.iter()).any(|m| !m.read_only && m.disk_volume() == Some(volume))
+    spec.mounts()
+        .any(|m| !m.read_only && m.disk_volume() == Some(volume))
 }
 
 /// The volumes that all slots of a service share, each with its name.
@@ -225,7 +226,9 @@ pub(crate) fn is_lost_unwritten(state: &State, volume: &Volume) -> bool {
 
 /// Whether a task has run, or ended without proof that it has not.
 fn may_have_written(task: &Task) -> bool {
-    let never_started = task.status.state == TaskState::Rejected && task.spec.container.pre_start.is_empty();
+    let never_started = task.status.state == TaskState::Rejected
+        && task.spec.container.pre_start.is_empty()
+        && task.spec.companions.is_empty();
     task.running_at.is_some() || (task.status.state.is_terminal() && !never_started)
 }
 

@@ -191,12 +191,14 @@ impl Scaler {
         if used.is_empty() {
             return None;
         }
-        let resources = &service.spec.task.resources;
         let cpu = cpus_of(&service.spec).0;
-        let memory = match resources.reservations.memory.0 {
-            0 => resources.limits.memory.0,
-            reserved => reserved,
-        };
+        let memory = service
+            .spec
+            .task
+            .while_running(&|own| match own.reservations.memory.0 {
+                0 => own.limits.memory.0,
+                reserved => reserved,
+            });
         let metrics = [
             (
                 "cpu",
@@ -250,11 +252,13 @@ fn for_requests(milli: u128, target: u32, replicas: u32) -> (u32, String) {
     (needed(milli, u128::from(target.max(1)) * 1_000, 0, replicas), why)
 }
 
-/// The CPUs of one task of a service: its reservation, otherwise its limit, otherwise one CPU.
+/// The CPUs of one task of a service: the reservation of each container, otherwise its limit. Without any, it is one CPU.
 pub fn cpus_of(spec: &ServiceSpec) -> NanoCpus {
-    let resources = &spec.task.resources;
-    let given = [resources.reservations.cpu, resources.limits.cpu];
-    (given.into_iter().find(|cpu| cpu.0 > 0)).unwrap_or(NanoCpus(1_000_000_000))
+    let given = spec.task.while_running(&|own| match own.reservations.cpu.0 {
+        0 => own.limits.cpu.0,
+        reserved => reserved,
+    });
+    NanoCpus(if given > 0 { given } else { 1_000_000_000 })
 }
 
 /// The number of replicas that brings the average use to the target. `missing` is the number of replicas that were not

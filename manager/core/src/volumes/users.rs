@@ -24,7 +24,7 @@ impl VolumeUser {
     /// The volumes in the present spec that can have a home, each with its name. A name may come more than once.
     pub(crate) fn volumes(&self, state: &State) -> Vec<(String, &Mount)> {
         let mut all = Vec::new();
-        for mount in &self.service.spec.task.container.mounts {
+        for mount in self.service.spec.task.mounts() {
             let Some(volume) = mount.disk_volume() else {
                 continue;
             };

@@ -10,7 +10,7 @@ use manager_core::admit::{Pinning, ResolveImage};
 use manager_core::images::downloads::{BlobSource, Downloads};
 use manager_core::images::{HeldImage, Inventory, InventoryError, needed, sources};
 use manager_core::{Refusal, State, Txn};
-use model::object::{NodeState, Service};
+use model::object::NodeState;
 use model::spec::{IMAGE_MAX, ImageId, ServiceSpec};
 use model::{NodeId, Timestamp};
 use parking_lot::Mutex;
@@ -130,9 +130,9 @@ impl ClusterImages {
             .collect()
     }
 
-    /// Returns the nodes that have the image of a service, unless a registry has it.
-    pub(crate) fn holders_of_built(&self, state: &State, service: &Service) -> Option<BTreeSet<NodeId>> {
-        Some(self.inventory.lock().built(state, service, usize::MAX)?.nodes)
+    /// Returns the nodes that have an image, unless a registry has it.
+    pub(crate) fn holders_of_built(&self, state: &State, image: &str) -> Option<BTreeSet<NodeId>> {
+        Some(self.inventory.lock().built(state, image, usize::MAX)?.nodes)
     }
 
     /// Returns the references of all images that services need.

@@ -65,9 +65,9 @@ impl HeartbeatFacts {
         let mut memory = BTreeMap::new();
         for (id, used) in used {
             if let Some(task) = state.task(id).filter(|task| task.node == Some(node))
-                && task.spec.resources.limits.memory != Bytes(0)
+                && task.spec.limits().memory != Bytes(0)
                 && let Some(service) = state.service(task.service)
-                && service.spec.task.resources.limits.memory == task.spec.resources.limits.memory
+                && service.spec.task.limits().memory == task.spec.limits().memory
             {
                 keep_largest(&mut memory, task.service, used.memory);
             }

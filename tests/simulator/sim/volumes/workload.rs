@@ -46,6 +46,9 @@ fn service(name: &str, volumes: &[&str], settings: &str, read_only: bool) -> Ser
         read_only,
     };
     spec.task.container.mounts = volumes.iter().map(mount).collect();
+    if volumes.len() > 1 {
+        crate::sim::workload::give_to_companions(&mut spec.task);
+    }
     spec
 }
 

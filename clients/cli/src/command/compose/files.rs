@@ -233,8 +233,9 @@ pub(super) fn config(mut options: ProjectOptions, args: ComposeConfigArgs) -> Re
         hashes(&file["services"], &args.hash)
     } else if args.images {
         specs
-            .into_iter()
-            .map(|spec| spec.task.container.image + "\n")
+            .iter()
+            .flat_map(|spec| spec.task.images())
+            .flat_map(|image| [image, "\n"])
             .collect()
     } else if args.format == "json" {
         format!("{file:#}\n")

@@ -2,7 +2,7 @@
 
 use model::object::{Service, Task};
 use model::spec::{
-    ATTACHED_LABEL, ContainerSpec, Healthcheck, LogDriver, Mount, MountKind, ONE_OFF_LABEL,
+    ATTACHED_LABEL, CompanionRole, ContainerSpec, Healthcheck, LogDriver, Mount, MountKind, ONE_OFF_LABEL,
     ONE_OFF_REMOVE_LABEL, RestartCondition, ServiceMode, ServiceSpec,
 };
 use model::{ServiceId, template};
@@ -115,19 +115,22 @@ pub(super) fn job(
     task.depends_on
         .iter_mut()
         .for_each(|dependency| dependency.restart = false);
+    // A sidecar would keep the job from ending, and write to its volumes a second time.
+    task.companions
+        .retain(|other| other.role != CompanionRole::Sidecar);
     let container = &mut task.container;
     container.healthcheck = Some(Healthcheck {
         test: vec!["NONE".into()],
         ..Healthcheck::default()
     });
-    container.readiness = None;
+    (container.readiness, container.startup) = (None, None);
     container.startup = None;
     (container.tty, container.open_stdin) = (how.attachment.tty, how.attachment.stdin);
     container
         .labels
         .extend((!how.detach).then(|| (ATTACHED_LABEL.to_owned(), "true".to_owned())));
     let id = around.service.map_or(ServiceId::NIL, |known| known.id);
-    for mount in &mut container.mounts {
+    for mount in task.mounts_mut() {
         // With the name of the job, the template would name an empty volume.
         if let MountKind::Volume { name, .. } = &mut mount.kind
             && name.contains(".Service")
@@ -142,7 +145,8 @@ pub(super) fn job(
         rules.image_architecture.clone_from(&running.image_architecture);
         rules == *running
     };
-    let beside = (around.task).filter(|t| !container.mounts.is_empty() && has_same_rules(&t.spec.placement));
+    let beside =
+        (around.task).filter(|t| task.mounts().next().is_some() && has_same_rules(&t.spec.placement));
     let node = beside.and_then(|t| t.node);
     task.placement
         .constraints
@@ -249,7 +253,7 @@ impl OneOffFlags {
             job.task.container.mounts.push(mount);
         }
         for far in (around.homes.iter()).filter(|volume| Some(volume.home_id.as_str()) != around.node) {
-            let mut mounts = job.task.container.mounts.iter();
+            let mut mounts = job.task.mounts();
             if let Some(mount) = mounts.find(|m| m.disk_volume().is_some_and(|v| v.name == far.name)) {
                 let service = format!("-v {}:{} {}", far.name, mount.target, around.key);
                 let is_given = self

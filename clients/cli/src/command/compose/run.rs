@@ -124,7 +124,7 @@ pub(super) async fn run(
             let project = Deployed::read(client, &options, true).await?;
             let members = project.choose(&[], false)?;
             if let Some(own) = members.iter().find(|member| member.key == key) {
-                let mounts = members.iter().flat_map(|m| &m.service.spec.task.container.mounts);
+                let mounts = members.iter().flat_map(|m| m.service.spec.task.mounts());
                 let volumes = named.map_or_else(
                     |_| one_off::mounted_volumes(&project.name, mounts),
                     |(volumes, _)| volumes,

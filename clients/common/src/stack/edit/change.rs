@@ -10,6 +10,7 @@ use model::{ConfigId, SecretId};
 use super::merge;
 use super::stand_ins::STAND_IN;
 use crate::stack::frontend::StackError;
+use crate::stack::per_container;
 
 fn unknown(what: &str, name: &str) -> StackError {
     StackError::Refused(format!(
@@ -60,8 +61,10 @@ fn network<'a>(stack: &'a StackSpec, name: &str) -> Option<&'a NetworkSpec> {
 fn merged(opened: &ServiceSpec, edited: &ServiceSpec, live: &ServiceSpec) -> Result<ServiceSpec, StackError> {
     // The names that an omitted file has set are unknown, so they cannot be removed.
     let omitted_files = |spec: &ServiceSpec| {
-        let container = &spec.task.container;
-        let all = container.env.iter().chain(container.labels.keys());
+        let all = spec
+            .task
+            .containers()
+            .flat_map(|own| own.env.iter().chain(own.labels.keys()));
         Vec::from_iter(all.filter(|name| name.starts_with(STAND_IN)).cloned())
     };
     if omitted_files(opened) != omitted_files(edited) {
@@ -78,19 +81,22 @@ fn merged(opened: &ServiceSpec, edited: &ServiceSpec, live: &ServiceSpec) -> Res
 
 /// Refuses another `build` for an image that stays, because an edit builds nothing.
 pub(super) fn check_builds(opened: &Converted, edited: &Converted) -> Result<(), StackError> {
-    for image in &edited.images {
-        let name = &image.service;
-        let [was, is] =
-            [opened, edited].map(|side| service(&side.stack, name).map(|spec| &spec.task.container.image));
-        let old = opened
-            .images
-            .iter()
-            .find(|old| old.service == *name)
-            .and_then(|old| old.build.as_ref());
+    let [before, after] = [opened, edited].map(|side| {
+        Vec::from_iter(
+            per_container::services(&side.stack.services)
+                .into_iter()
+                .zip(per_container::images(&side.images)),
+        )
+    });
+    for (spec, image) in &after {
+        let name = &spec.name;
+        let Some((was, old)) = before.iter().find(|(was, _)| was.name == *name) else {
+            continue;
+        };
         if let Some(build) = &image.build
             && build.when != BuildWhen::Never
-            && was == is
-            && old.is_none_or(|old| old.inputs != build.inputs)
+            && was.task.container.image == spec.task.container.image
+            && old.build.as_ref().is_none_or(|old| old.inputs != build.inputs)
         {
             return Err(StackError::Refused(format!(
                 "service {name}: this edit changes its `build`, and the console builds nothing: run `rswarm up --build` in the project's folder"
@@ -185,17 +191,16 @@ pub(super) fn apply(
         }
         // In a request, another number asks for new tasks, and an id for one version of a file.
         spec.task.force_update = 0;
-        let container = &mut spec.task.container;
-        for secret in container
-            .secrets
-            .iter_mut()
+        for secret in spec
+            .task
+            .secrets_mut()
             .filter(|s| stack.secrets.iter().any(|new| new.name == s.name))
         {
             secret.id = SecretId::NIL;
         }
-        for config in container
-            .configs
-            .iter_mut()
+        for config in spec
+            .task
+            .configs_mut()
             .filter(|c| stack.configs.iter().any(|new| new.name == c.name))
         {
             config.id = ConfigId::NIL;

@@ -56,6 +56,7 @@ impl ServiceSetting {
                 image.key(),
                 image.digest.map(str::to_owned),
                 BTreeSet::from_iter(variables),
+                spec.task.companions.clone(),
             )
         };
         wanted

@@ -77,23 +77,24 @@ fn travelled(folder: &Path, live: &[Object]) -> BTreeMap<PathBuf, FolderEntry> {
         let Object::Service(service) = object else {
             continue;
         };
-        let container = &service.spec.task.container;
-        let secrets = container.secrets.iter().map(|s| (&s.name, &s.target));
-        for (name, target) in secrets.chain(container.configs.iter().map(|c| (&c.name, &c.target))) {
-            let Some(path) = paths.get(name.as_str()) else {
-                continue;
-            };
-            add(path, EntryKind::File, [target.mode, target.uid, target.gid]);
-            for mount in container.mounts.iter().filter(|mount| mount.read_only) {
-                if let MountKind::Tmpfs(tmpfs) = &mount.kind
-                    && let Ok(inner) = Path::new(&target.name).strip_prefix(&mount.target)
-                {
-                    for above in path.ancestors().skip(1).take(inner.iter().count()) {
-                        add(
-                            above,
-                            EntryKind::Folder,
-                            [tmpfs.mode.unwrap_or_default(), tmpfs.uid, tmpfs.gid],
-                        );
+        for container in service.spec.task.containers() {
+            let secrets = container.secrets.iter().map(|s| (&s.name, &s.target));
+            for (name, target) in secrets.chain(container.configs.iter().map(|c| (&c.name, &c.target))) {
+                let Some(path) = paths.get(name.as_str()) else {
+                    continue;
+                };
+                add(path, EntryKind::File, [target.mode, target.uid, target.gid]);
+                for mount in container.mounts.iter().filter(|mount| mount.read_only) {
+                    if let MountKind::Tmpfs(tmpfs) = &mount.kind
+                        && let Ok(inner) = Path::new(&target.name).strip_prefix(&mount.target)
+                    {
+                        for above in path.ancestors().skip(1).take(inner.iter().count()) {
+                            add(
+                                above,
+                                EntryKind::Folder,
+                                [tmpfs.mode.unwrap_or_default(), tmpfs.uid, tmpfs.gid],
+                            );
+                        }
                     }
                 }
             }

@@ -178,9 +178,18 @@ pub fn update_image(
             )));
         }
         let mut spec = (*service.spec).clone();
-        image.clone_into(&mut spec.task.container.image);
-        if !platforms.is_empty() {
-            admit::record_architecture(state, &mut spec.task, only_architecture(platforms));
+        // An init container that migrates the data must have the version of its program.
+        for container in spec
+            .task
+            .containers_mut()
+            .filter(|own| own.image == service.spec.task.container.image)
+        {
+            image.clone_into(&mut container.image);
+        }
+        let architecture = only_architecture(platforms);
+        // The architecture may be that of another container's image.
+        if !platforms.is_empty() && (architecture.is_some() || spec.task.images().all(|own| own == image)) {
+            admit::record_architecture(state, &mut spec.task, architecture);
         }
         admit::update_service(state, &service.id.to_string(), None, spec, now)
     })

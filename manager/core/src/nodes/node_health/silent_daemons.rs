@@ -120,7 +120,7 @@ pub fn after_farewell(state: &State, node: &Node, host_shuts_down: bool) -> Node
 fn longest_grace(state: &State, node: &Node) -> Duration {
     let leased = (state.tasks_of_node(node.id))
         .filter(|t| !t.status.state.is_terminal() && t.spec.on_disconnect != OnDisconnect::Keep);
-    let periods = leased.map(|t| t.spec.container.stop_grace_or_default());
+    let periods = leased.map(|t| t.spec.longest_stop());
     periods.max().unwrap_or_default()
 }
 

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use model::object::Service;
 use model::quota::QuotaResource;
 use model::spec::{
-    Concurrency, RUNS_ACTIVE_MAX, Reservations, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig, UpdateOrder,
+    Concurrency, MountKind, RUNS_ACTIVE_MAX, Reservations, ServiceMode, ServiceSpec, TaskSpec, UpdateConfig,
+    UpdateOrder,
 };
 use model::units::counted;
 
@@ -116,10 +117,10 @@ impl<'a> ServiceDemand<'a> {
 
     pub(super) fn part(&self, resource: QuotaResource) -> QuotaPart<'a> {
         let of_task = |spec: &TaskSpec| {
-            let (limits, reservations) = (&spec.resources.limits, &spec.resources.reservations);
+            let (limits, reservations) = (spec.limits(), spec.reservations());
             match resource {
                 QuotaResource::Cpu => (limits.cpu.0, reservations.cpu.0),
-                QuotaResource::Memory => (limits.memory.0, reservations.memory.0),
+                QuotaResource::Memory => (most_memory(spec).unwrap_or(0), reservations.memory.0),
                 QuotaResource::Tasks | QuotaResource::VolumeSpace => (1, 0),
             }
         };
@@ -137,6 +138,12 @@ impl<'a> ServiceDemand<'a> {
         let mut reason = counted(tasks, "task");
         if is_unbounded {
             reason += " without a limit";
+            if self.specs.iter().any(|spec| !spec.companions.is_empty()) {
+                reason += " for each container";
+            }
+            if resource == QuotaResource::Memory && self.specs.iter().any(|spec| in_scratch(spec).is_none()) {
+                reason += ", because a scratch folder in memory has no size";
+            }
         } else if resource != QuotaResource::Tasks {
             reason += &format!(" of {}", resource.show(each));
         }
@@ -169,6 +176,37 @@ impl<'a> ServiceDemand<'a> {
     }
 }
 
+/// The most memory of a task; `None` if it has no bound. Shared files in memory count beside the limits, because they outlive the
+/// container that wrote them.
+fn most_memory(spec: &TaskSpec) -> Option<u64> {
+    let limit = Some(spec.limits().memory.0).filter(|limit| *limit > 0)?;
+    let shared = if spec.companions.is_empty() {
+        0
+    } else {
+        spec.container.options.shm_size.0
+    };
+    Some(limit.saturating_add(shared).saturating_add(in_scratch(spec)?))
+}
+
+/// The sum of the sizes of the scratch folders in memory; `None` if one has no size.
+fn in_scratch(spec: &TaskSpec) -> Option<u64> {
+    let (mut seen, mut sum) = (Vec::new(), 0_u64);
+    for mount in spec.mounts() {
+        if let MountKind::Scratch {
+            name,
+            in_memory: true,
+            size,
+            ..
+        } = &mount.kind
+            && !seen.contains(&name)
+        {
+            seen.push(name);
+            sum = sum.saturating_add(Some(size.0).filter(|size| *size > 0)?);
+        }
+    }
+    Some(sum)
+}
+
 /// The number of slots that run two tasks in a rollout or a rollback. A canary takes the place of an old task.
 fn surge(spec: &ServiceSpec, slots: u64) -> u64 {
     let of = |config: &UpdateConfig| match (config.order, config.parallelism) {
@@ -181,8 +219,47 @@ fn surge(spec: &ServiceSpec, slots: u64) -> u64 {
         && matches!(spec.mode, ServiceMode::Replicated { .. })
         && spec.has_routes()
         && !spec.leaves_first(&spec.task)
-        && spec.task.resources.reservations == Reservations::default();
+        && spec.task.reservations() == Reservations::default();
     of(&spec.slots.applied_to(&spec.update, slots))
         .max(of(&spec.slots.applied_to(&spec.rollback, slots)))
         .max(u64::from(keeps_only_task))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Bytes;
+    use model::spec::{Companion, Mount};
+
+    use super::*;
+
+    #[test]
+    fn the_memory_of_a_task_includes_its_sidecars_and_scratch_folders() {
+        for (of_sidecar, in_memory, size, most) in [
+            (5, false, 0, Some(15)),
+            (5, true, 7, Some(22)),
+            (5, true, 0, None),
+            (0, true, 7, None),
+        ] {
+            let mut spec = TaskSpec {
+                companions: vec![Companion::default()],
+                ..TaskSpec::default()
+            };
+            spec.resources.limits.memory = Bytes(10);
+            spec.companions[0].resources.limits.memory = Bytes(of_sidecar);
+            for container in spec.containers_mut() {
+                let kind = MountKind::Scratch {
+                    name: "a".into(),
+                    in_memory,
+                    size: Bytes(size),
+                    subpath: String::new(),
+                };
+                container.mounts.push(Mount {
+                    kind,
+                    target: "/a".into(),
+                    read_only: false,
+                });
+            }
+            assert_eq!(most_memory(&spec), most);
+        }
+    }
 }

@@ -54,7 +54,7 @@ pub(super) fn parts<'a>(
                 1
             };
             for slot in 1..=u32::try_from(slots).unwrap_or(u32::MAX) {
-                let mounts = spec.container.mounts.iter();
+                let mounts = spec.mounts();
                 groups.insert(
                     mounts
                         .filter_map(|mount| add_mount(state, &mut all, demand, mount, slot))

@@ -48,16 +48,16 @@ pub(in crate::state) struct ReplicationIndex {
     by_group: OrdSet<(VolumeId, VolumeId)>,
     by_node: OrdSet<(NodeId, VolumeId)>,
     closed: OrdSet<VolumeId>,
-    /// The settings in the labels of each service that has some, by the target of their mount.
-    given: OrdMap<ServiceId, Arc<[(String, Protection)]>>,
+    /// The settings in the labels of each service that has some, with their mounts. Two containers may have other volumes at one target.
+    given: OrdMap<ServiceId, Arc<[(Mount, Protection)]>>,
     removed: OrdSet<VolumeId>,
 }
 
 impl ReplicationIndex {
     /// Translates the labels of a new spec, so that no plan reads them. Without a service, it forgets them.
     pub(in crate::state) fn translate(&mut self, id: ServiceId, service: Option<&Service>) {
-        let mounts = service.iter().flat_map(|s| &s.spec.task.container.mounts);
-        let given = Vec::from_iter(mounts.filter_map(|m| m.protection().map(|own| (m.target.clone(), own))));
+        let mounts = service.iter().flat_map(|s| s.spec.task.mounts());
+        let given = Vec::from_iter(mounts.filter_map(|m| m.protection().map(|own| (m.clone(), own))));
         if !given.is_empty() {
             self.given.insert(id, given.into());
         } else if self.given.contains_key(&id) {
@@ -92,7 +92,7 @@ impl State {
     pub(crate) fn protection_by(&self, service: ServiceId, mount: &Mount) -> Option<&Protection> {
         let mut given = self.replication.given.get(&service)?.iter();
         given
-            .find(|(target, _)| *target == mount.target)
+            .find(|(own, _)| own.target == mount.target && own.kind == mount.kind)
             .map(|(_, own)| own)
     }
 

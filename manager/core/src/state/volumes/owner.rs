@@ -99,7 +99,7 @@ fn by_services<'a>(state: &'a State, name: &str, task: Option<&'a Task>) -> Opti
             .is_some_and(|rest| rest.starts_with('_'))
     };
     let claim = |service: &'a Service, spec: &'a TaskSpec, written: &str| {
-        let labels = spec.container.mounts.iter().find_map(|mount| match &mount.kind {
+        let labels = spec.mounts().find_map(|mount| match &mount.kind {
             MountKind::Volume { name, labels, .. } if !name.is_empty() && name == written => Some(labels),
             MountKind::Volume { .. }
             | MountKind::Bind { .. }
@@ -138,7 +138,7 @@ pub(crate) fn needs_adoption(state: &State, task: &Task, name: &str, volume: Dis
             && mount.disk_volume() == Some(volume)
     };
     state.level() >= Level::VOLUME_OWNERS
-        && task.spec.container.mounts.iter().any(is_confined)
+        && task.spec.mounts().any(is_confined)
         && by_folders(state, name).is_none()
 }
 

@@ -45,7 +45,7 @@ pub(crate) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) ->
             });
         }
         let is_replica = matches!(task.slot, SlotKey::Replica(_));
-        let paths = task.spec.container.host_paths().join(", ");
+        let paths = task.spec.host_paths().join(", ");
         if is_replica
             && !paths.is_empty()
             && !state

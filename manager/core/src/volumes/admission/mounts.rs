@@ -23,7 +23,7 @@ pub(crate) fn check_agreement(
     let services: Vec<ServiceId> = services.into_iter().collect();
     let together: BTreeSet<ServiceId> = services.iter().copied().collect();
     for service in services.into_iter().filter_map(|id| state.service(id)) {
-        let mounts = service.spec.task.container.mounts.iter();
+        let mounts = service.spec.task.mounts();
         warnings.extend(mounts.filter_map(|mount| twin(state, &service.spec, mount, &together)));
         for (name, mount) in volumes::shared_by(service) {
             if let Some(size) = mount.size {
@@ -117,7 +117,7 @@ fn has_many_tasks(spec: &ServiceSpec) -> bool {
 pub(crate) fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
     let service = &spec.name;
     let is_many = has_many_tasks(spec);
-    for mount in &spec.task.container.mounts {
+    for mount in spec.task.mounts() {
         warnings.extend(hidden_home(state, service, mount));
         let Some(volume) = mount.disk_volume().filter(|v| v.scope != Some(VolumeScope::Node)) else {
             continue;
@@ -194,7 +194,7 @@ fn twin(state: &State, spec: &ServiceSpec, mount: &Mount, together: &BTreeSet<Se
             && other.spec.mode == ServiceMode::Replicated { replicas: 1 }
             && (&container.image, &container.command, &container.args)
                 == (&own.image, &own.command, &own.args)
-            && container.mounts.iter().any(is_alike)
+            && other.spec.task.mounts().any(is_alike)
     };
     let other = state.services().find(is_twin)?;
     Some(format!(

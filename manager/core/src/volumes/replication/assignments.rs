@@ -19,20 +19,23 @@ use crate::volumes::users::Users;
 /// Maximum number of images, and of tasks, in one assignment.
 const IMAGES_MAX: usize = 16;
 
-/// A task of a service with only its demands on a host. A node that may never run it gets no variable and no command.
-fn demands(service: &Service, slot: Option<u32>) -> Task {
-    let (own, mut spec) = (&service.spec.task, TaskSpec::default());
-    spec.container.mounts.clone_from(&own.container.mounts);
-    spec.container.options.clone_from(&own.container.options);
-    spec.log.clone_from(&own.log);
-    Task {
-        service: service.id,
-        service_name: service.spec.name.clone(),
-        service_labels: service.spec.labels.clone().into(),
-        slot: SlotKey::Replica(slot.unwrap_or(1)),
-        spec: Arc::new(spec),
-        ..Task::default()
-    }
+/// A task for each container of a service, with only its demands on a host. A node that may never run it gets no variable and no command.
+fn demands(service: &Service, slot: Option<u32>) -> Vec<Arc<Task>> {
+    let tasks = service.spec.task.containers().map(|own| {
+        let mut spec = TaskSpec::default();
+        spec.container.mounts.clone_from(&own.mounts);
+        spec.container.options.clone_from(&own.options);
+        spec.log.clone_from(&service.spec.task.log);
+        Arc::new(Task {
+            service: service.id,
+            service_name: service.spec.name.clone(),
+            service_labels: service.spec.labels.clone().into(),
+            slot: SlotKey::Replica(slot.unwrap_or(1)),
+            spec: Arc::new(spec),
+            ..Task::default()
+        })
+    });
+    tasks.collect()
 }
 
 /// The assignments of a node, sorted by the names of their volumes.
@@ -54,16 +57,14 @@ pub fn assignments(state: &State, node: NodeId) -> Vec<VolumeDuty> {
             .iter()
             .flatten()
             .filter(|_| may_get_tasks)
-            .map(|user| &user.service.spec.task.container.image);
+            .flat_map(|user| user.service.spec.task.containers().map(|own| &own.image));
         VolumeDuty {
             volume: volume.clone(),
             home_address: home
                 .map(|home| home.description.address.clone())
                 .unwrap_or_default(),
             secret: secret_for(state, volume, node).cloned(),
-            tasks: tasks
-                .map(|user| Arc::new(demands(&user.service, user.slot)))
-                .collect(),
+            tasks: tasks.flat_map(|user| demands(&user.service, user.slot)).collect(),
             is_home_away: volume.home.is_some() && home.is_none_or(|home| home.status.is_away()),
             images: BTreeSet::from_iter(images)
                 .into_iter()
@@ -109,9 +110,10 @@ pub fn nodes_with_new_assignments(state: &State, changes: &Changes) -> BTreeSet<
         _ => None,
     };
     let image = |object: &Option<Object>| match object {
-        Some(Object::Service(s)) if on_disk(&s.spec.task).next().is_some() => {
-            Some((s.spec.task.container.image.clone(), demands(s, None)))
-        }
+        Some(Object::Service(s)) if on_disk(&s.spec.task).next().is_some() => Some((
+            Vec::from_iter(s.spec.task.images().map(str::to_owned)),
+            demands(s, None),
+        )),
         _ => None,
     };
     let (mut nodes, mut concerns_all) = (BTreeSet::new(), false);

@@ -213,8 +213,10 @@ fn matches(state: &State, object: &Object, key: &str, value: &str) -> bool {
 
 /// Whether a name, or the name of an image, contains `text` in any case.
 fn mentions(name: &str, spec: &model::spec::TaskSpec, text: &str) -> bool {
-    let image = model::spec::ImageRef::shown(&spec.container.image);
-    ([name, image].iter()).any(|known| known.to_lowercase().contains(&text.to_lowercase()))
+    let images = spec.images().map(model::spec::ImageRef::shown);
+    images
+        .chain([name])
+        .any(|known| known.to_lowercase().contains(&text.to_lowercase()))
 }
 
 fn desired(task: &Task, value: &str) -> bool {
@@ -232,7 +234,8 @@ fn labels(state: &State, object: &Object, test: impl Fn(&Labels) -> bool) -> boo
     match object {
         Object::Node(o) => test(&o.description.engine_labels) || test(&o.spec.labels),
         Object::Task(o) => {
-            test(&o.spec.container.labels) || state.service(o.service).is_some_and(|s| test(&s.spec.labels))
+            o.spec.containers().any(|own| test(&own.labels))
+                || state.service(o.service).is_some_and(|s| test(&s.spec.labels))
         }
         other => other.heading().is_some_and(|heading| test(heading.labels)),
     }

@@ -77,7 +77,7 @@ impl ControlRpc {
                         &state,
                         &admitted,
                         subject,
-                        |service| images.holders_of_built(&state, service),
+                        |image| images.holders_of_built(&state, image),
                     )?;
                     wire::StackPlan {
                         survival: Some(survival(found)),

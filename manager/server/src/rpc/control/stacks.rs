@@ -72,7 +72,11 @@ impl ControlRpc {
                     &pinning
                 };
                 // In a preview, no node has the images that the deploy builds.
-                warnings.extend((pinning.apply(state, spec)).filter(|_| !request.built.contains(&spec.name)));
+                let is_built = spec
+                    .container_paths()
+                    .iter()
+                    .any(|name| request.built.contains(name));
+                warnings.extend(pinning.apply(state, spec).filter(|_| !is_built));
                 access::confine(state, &rights, Some(&stack.namespace), spec)?;
             }
             let admitted =

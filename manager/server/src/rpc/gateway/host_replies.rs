@@ -85,7 +85,7 @@ fn edit<M: Message + Default>(
 }
 
 fn role_for_task(sight: Sight<'_>, id: &str) -> Option<Role> {
-    sight.role_for_task(sight.state.task(id.parse().ok()?)?)
+    sight.role_for_task(sight.state.task(model::TaskId::of_runtime_id(id)?.0)?)
 }
 
 fn shown_volume(sight: Sight<'_>, volume: w::Volume) -> Option<w::Volume> {
@@ -107,7 +107,7 @@ fn shown_volume(sight: Sight<'_>, volume: w::Volume) -> Option<w::Volume> {
 /// The digests of the images that the user's services name, or their names if they have no digest.
 fn images_of_services(sight: Sight<'_>) -> BTreeSet<&str> {
     let own = (sight.state.services()).filter(|service| sight.role_for_service(service).is_some());
-    let images = own.map(|service| service.spec.task.container.image.as_str());
+    let images = own.flat_map(|service| service.spec.task.images());
     images
         .map(|image| ImageRef::parse(image).digest.unwrap_or(image))
         .collect()
