@@ -368,6 +368,108 @@ fn errors_that_leave_a_crate_are_types() {
     fail_with(&problems);
 }
 
+/// Who may read only the first container of a task: the beginning of a path, and of each allowed expression. Empty: all.
+#[rustfmt::skip]
+const FIRST_CONTAINER: &[(&str, &str)] = &[
+    // All containers share these settings, or only the first can have them.
+    ("", "container.hostname container.dns container.options.shm_size resources.reservations.generic"),
+    ("manager/core/src/schedule/generic.rs", "resources.reservations"),
+    // The agent passes a view of the task for each container.
+    ("agent/worker/src/tasks/", ""),
+    ("agent/worker/src/events.rs", ""),
+    ("agent/core/src/drain.rs", ""),
+    ("agent/core/src/readiness.rs", ""),
+    // A deploy passes a view of the service for each container.
+    ("clients/common/src/stack/per_container.rs", ""),
+    ("clients/common/src/stack/image_volumes.rs", ""),
+    ("clients/common/src/stack/builds.rs", "container.image"),
+    ("clients/common/src/stack/edit/change.rs", "container.image"),
+    ("clients/common/src/stack/image_commands.rs", "container.image"),
+    ("clients/common/src/stack/images.rs", "container.image"),
+    ("clients/common/src/stack/prepare.rs", "container.image"),
+    // Single containers, builds and the services of a Swarm have no companions.
+    ("agent/worker/src/containers/", ""),
+    ("clients/cli/src/command/container/", ""),
+    ("clients/cli/src/command/build/", ""),
+    ("clients/cli/src/command/migrate/", ""),
+    ("manager/core/src/admit/attachment.rs", ""),
+    ("agent/core/src/host_network.rs", "container.labels"),
+    ("manager/server/src/rpc/control/filter.rs", "container.labels"),
+    // Options, forms, older clients and Docker's clients mean the first container.
+    ("clients/cli/src/command/service", ""),
+    ("clients/cli/src/command/compose/containers.rs", ""),
+    ("clients/cli/src/command/compose/one_off.rs", ""),
+    ("clients/common/src/spec/", ""),
+    ("clients/common/src/stack/edit/setting.rs", ""),
+    ("clients/console/src/deploy_page/setting.rs", ""),
+    ("clients/docker-api/", ""),
+    ("manager/core/src/admit/older_client", ""),
+    ("manager/core/src/access/follow", "container.image"),
+    // They only show it.
+    ("clients/cli/src/command/compose/list.rs", ""),
+    ("clients/cli/src/pretty/", ""),
+    ("clients/console/src/view/", ""),
+    ("clients/cli/src/command/revisions.rs", "container.image"),
+    ("manager/core/src/events.rs", "container.image"),
+    ("manager/core/src/notify/deploys.rs", "container.image"),
+    // The first container tells which program and stack a service belongs to.
+    ("clients/common/src/stack/edit.rs", "container.image"),
+    ("clients/common/src/stack/project.rs", "container.image"),
+    ("manager/core/src/admit/stack_origin.rs", "container.image"),
+    ("manager/core/src/access/visible.rs", "container.labels"),
+    ("manager/core/src/admit/renamed_service.rs", ""),
+    ("manager/core/src/volumes/admission/mounts.rs", "container;"),
+    // Companions get the cautious answer.
+    ("clients/common/src/stack/renamed_folder.rs", "container.mounts"),
+    ("manager/core/src/state/volumes.rs", "container.pre_start"),
+    // It writes a task for each container.
+    ("manager/core/src/volumes/replication/assignments.rs", "container.mounts.clone_from container.options.clone_from"),
+];
+
+/// The expressions in code without white space that begin with the field `container` or `resources` of a task's spec.
+fn uses_of_first_container<'a>(path: &str, code: &'a str) -> Vec<&'a str> {
+    let mut found = Vec::new();
+    for field in [".container", ".resources"] {
+        for (at, _) in code.match_indices(field) {
+            let follows = |words: [&str; 2]| words.iter().any(|word| code[..at].ends_with(word));
+            // Outside the manager's core, many requests have fields with these names.
+            let is_of_spec = follows(["task", "spec"])
+                || (path.starts_with("manager/core/") && !follows(["status", "deploy"]));
+            if is_of_spec && !code[at + field.len()..].starts_with(['_', 's', '(']) {
+                found.push(&code[at + 1..]);
+            }
+        }
+    }
+    found
+}
+
+#[test]
+fn every_rule_sees_every_container() {
+    let sample = "task.containers();task.status.container;old.container.image";
+    assert_eq!(
+        uses_of_first_container("manager/core/", sample),
+        ["container.image"]
+    );
+    let mut problems = Vec::new();
+    for (path, text) in sources() {
+        let has_rules = ["agent/", "clients/", "manager/", "rswarm/daemon/"]
+            .iter()
+            .any(|part| path.starts_with(part));
+        if !has_rules || path.split('/').any(is_for_tests) {
+            continue;
+        }
+        for used in uses_of_first_container(&path, &product_code(&text)) {
+            let is_listed = FIRST_CONTAINER.iter().any(|(start, allowed)| {
+                path.starts_with(start) && allowed.split(' ').any(|one| used.starts_with(one))
+            });
+            if !is_listed {
+                problems.push(format!("{path}: read all containers of the task (STYLE.md), or add a row to FIRST_CONTAINER: {used:.60}"));
+            }
+        }
+    }
+    fail_with(&problems);
+}
+
 #[test]
 fn files_are_named_after_an_idea() {
     let vague = [

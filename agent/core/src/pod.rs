@@ -6,15 +6,13 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::Task;
-use model::spec::{CompanionRole, RestartCondition, TaskSpec};
+use model::spec::{CompanionRole, LAST_GRACE, RestartCondition, TaskSpec};
 use model::task_state::DesiredState;
 
 use crate::health::Health;
 use crate::single::{STABLE_AFTER, restart_delay};
 use crate::step::Seen;
 
-/// Shortest grace period of an early container, after the others have used up the time. Kubernetes has the same.
-const LAST_GRACE: Duration = Duration::from_secs(2);
 /// Shortest time for which a container must run after a crash, before it counts as ready.
 const TRIAL_MIN: Duration = Duration::from_secs(1);
 

@@ -15,7 +15,6 @@ use tokio::sync::watch;
 use crate::blocking::blocking;
 use crate::clock::boottime;
 use crate::container_labels::task_of;
-use crate::container_labels::task_of;
 use crate::hardware;
 use crate::manager_session::ManagerSession;
 

@@ -115,7 +115,7 @@ impl Pinning {
     pub fn apply(&self, state: &State, spec: &mut ServiceSpec) -> Option<String> {
         let existing = stored(state, &spec.name);
         let old = existing.as_deref().map(|old| &old.task);
-        let mut earlier = Vec::new();
+        let mut earlier: Vec<Option<String>> = Vec::new();
         if let Some(old) = old {
             earlier.extend(spec.task.paired_with(old).map(|(own, same)| {
                 let key = ImageRef::parse(&own.image).key();
@@ -124,7 +124,7 @@ impl Pinning {
                     .map(|was| was.image.clone())
             }));
         }
-        let (mut earlier, mut warnings) = (earlier.into_iter(), Vec::new());
+        let (mut earlier, mut warnings) = (earlier.into_iter(), Vec::<String>::new());
         for container in spec.task.containers_mut() {
             let warning = self
                 .pin(&spec.name, earlier.next().flatten(), &mut container.image)

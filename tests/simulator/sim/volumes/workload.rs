@@ -13,7 +13,7 @@ use model::{NodeId, SecretId};
 
 use super::STOP_AFTER;
 use crate::sim::cluster::Cluster;
-use crate::sim::workload::base;
+use crate::sim::workload::{base, give_to_companions};
 
 /// The volumes that the database writes to together.
 const GROUP: [&str; 2] = ["rows", "wal"];
@@ -47,7 +47,7 @@ fn service(name: &str, volumes: &[&str], settings: &str, read_only: bool) -> Ser
     };
     spec.task.container.mounts = volumes.iter().map(mount).collect();
     if volumes.len() > 1 {
-        crate::sim::workload::give_to_companions(&mut spec.task);
+        give_to_companions(&mut spec.task);
     }
     spec
 }
