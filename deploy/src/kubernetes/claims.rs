@@ -93,6 +93,10 @@ fn declare<'a, 'd>(claim: Field<'a>, key: &str, draft: &'d mut StackDraft<'a>) -
             .into_iter()
             .find(|host| host.is_set())
         {
+            if spec.get("nodeAffinity").is_empty() {
+                host.warn("is another folder on each node: add nodeAffinity, or leave the PersistentVolume out to get a volume with a home");
+            }
+            out.take("scope");
             *out.child("driver_opts", at) = YamlNode::of(
                 host.at(),
                 &[("type", "none"), ("o", "bind"), ("device", &host_path(host))],
