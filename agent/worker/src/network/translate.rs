@@ -11,6 +11,7 @@ use model::{NetworkId, spec};
 use net::{
     Access, Endpoint, EndpointAddress, EndpointConfig, Interface, Overlay, Protocol, Remote, Wanted, Zone,
 };
+use ordered::ToMap;
 
 /// The configuration of a task's network namespace: its addresses and name servers.
 pub(super) fn endpoint(task: &Task, set: &AssignmentSet) -> EndpointConfig {
@@ -90,17 +91,17 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
             .ports
             .into_iter()
             .filter_map(|((p, port), v)| Some(((protocol(p)?, port), v)))
-            .collect(),
+            .to_map(),
         proxied: (net.proxied.into_iter())
             .map(|((_, port), behind)| (port, behind))
-            .collect(),
+            .to_map(),
         guarded: net.node_ports,
         bound: (net.bound.into_iter())
             .filter_map(|((p, port), address)| Some(((protocol(p)?, port), address)))
-            .collect(),
+            .to_map(),
         inner_ports: (net.inner_ports.into_iter())
             .filter_map(|((p, port), outer)| Some(((protocol(p)?, port), outer)))
-            .collect(),
+            .to_map(),
         only_ipv4: (net.only_ipv4.into_iter())
             .filter_map(|(p, port)| Some((protocol(p)?, port)))
             .collect(),
@@ -130,12 +131,12 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
                 .dns_clients
                 .into_iter()
                 .map(|(id, a)| (id.to_string(), a))
-                .collect(),
+                .to_map(),
             names: net.names,
             network_names: net.network_names,
             overrides: (net.names_for_task.into_iter())
                 .map(|((id, name), addresses)| ((id.to_string(), name), addresses))
-                .collect(),
+                .to_map(),
             reverse: net.reverse,
             srv: net.srv_records,
         },

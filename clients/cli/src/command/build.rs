@@ -246,7 +246,7 @@ async fn build(client: &Client, args: &BuildArgs, progress: Progress) -> Result<
     let mut options = BuildOptions {
         tags: args.tag.clone(),
         build_args: arguments(&args.build_arg),
-        labels: pairs(&args.label).into_iter().collect(),
+        labels: pairs(&args.label).into_iter().to_map(),
         target: args.target.clone(),
         platform: args.platform.clone(),
         no_cache: args.no_cache,

@@ -327,7 +327,7 @@ pub(super) fn changed<K: Ord + Clone, V: PartialEq + Clone>(
 ) -> (BTreeMap<K, V>, Vec<K>) {
     let update = new.iter().filter(|(k, v)| old.get(k) != Some(v));
     let removed = old.keys().filter(|k| !new.contains_key(k)).cloned().collect();
-    (update.map(|(k, v)| (k.clone(), v.clone())).collect(), removed)
+    (update.map(|(k, v)| (k.clone(), v.clone())).to_map(), removed)
 }
 
 /// The last differences between versions of the keys, so that thousands of certificates are compared once for all nodes.

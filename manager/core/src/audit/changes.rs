@@ -256,7 +256,7 @@ fn of_access(entry: &AccessEntry) -> Settings {
                     .iter()
                     .map(|(resource, bound)| (format!("quota.{}", resource.flag()), resource.show(*bound))),
             )
-            .collect()
+            .to_map()
         }
         AccessEntry::Receiver(receiver) => named([
             ("format", receiver.format.as_str().to_owned()),

@@ -15,7 +15,7 @@ use model::spec::{
     RouteProtocol, RouteTls, ServiceSpec,
 };
 use model::{ServiceId, constraint};
-use ordered::OrderBy;
+use ordered::{OrderBy, ToMap};
 
 use crate::network::host_ports;
 use crate::state::{Kind, State, stack_of_service};
@@ -117,7 +117,7 @@ pub(crate) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Res
         )?;
         let old = before.service(service.id).map(|old| old.spec.effective_routes());
         let old = old.unwrap_or_default();
-        let known: BTreeMap<String, &Route> = old.iter().map(|route| (route.name(), route)).collect();
+        let known: BTreeMap<String, &Route> = old.iter().map(|route| (route.name(), route)).to_map();
         let routes = service.spec.effective_routes();
         for route in routes
             .iter()

@@ -7,6 +7,7 @@ use model::ServiceId;
 use model::object::{Key, RouteHandover, Service};
 use model::route_ports::{PortStanding, resolve_port};
 use model::spec::{Route, RouteAuth};
+use ordered::ToMap;
 
 use super::stack_names::stack_of_service;
 use super::{Kind, State};
@@ -33,7 +34,7 @@ pub(crate) fn handovers(
         };
         let known: BTreeMap<String, &RouteHandover> = (service.route_handovers.iter())
             .map(|handover| (handover.route.name(), handover))
-            .collect();
+            .to_map();
         for kept in service.open_handovers().filter(|handover| handover.is_whole) {
             let way = RouteHandover::new(kept.from, &kept.route);
             earlier.insert(kept.route.name(), (kept.route.clone(), way));
