@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
 use model::NodeId;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
@@ -20,6 +19,7 @@ use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::any_stream::AnyConnector;
 use crate::identity::{self, Keychain, NAME_MANAGER};
 
 /// Maximum size of a message in both directions, in bytes. A message with one large object, for example a config of 1
@@ -100,18 +100,19 @@ pub async fn connect(path: &Path) -> Result<Channel, ConnectError> {
         });
     }
     let target = path.to_owned();
-    let connector = tower::service_fn(move |_: http_uri::Uri| {
+    let connector = AnyConnector::new(move || {
         let target = target.clone();
-        async move { tokio::net::UnixStream::connect(target).await.map(TokioIo::new) }
+        async move { tokio::net::UnixStream::connect(target).await }
     });
-    Endpoint::from_static("http://rswarm.invalid")
+    let endpoint = Endpoint::from_static("http://rswarm.invalid")
         .connect_timeout(CONNECT_TIMEOUT)
         .http2_keep_alive_interval(KEEP_ALIVE_HERE)
         .keep_alive_timeout(KEEP_ALIVE_HERE)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(1 << 20)
-        .initial_connection_window_size(WIDE_WINDOW)
-        .connect_with_connector(connector)
+        .initial_connection_window_size(WIDE_WINDOW);
+    connector
+        .connect(endpoint)
         .await
         .map_err(|source| ConnectError::Protocol {
             path: path.to_owned(),
@@ -285,12 +286,12 @@ fn endpoint(traffic: TrafficKind) -> Endpoint {
 /// uses the current certificate of this node.
 pub fn node(keychain: &Keychain, address: &str, expect: Expect) -> Channel {
     let (keychain, address) = (keychain.clone(), address.to_owned());
-    let connector = tower::service_fn(move |_: http_uri::Uri| {
+    let connector = AnyConnector::new(move || {
         let (keychain, address) = (keychain.clone(), address.clone());
         async move {
             let identity = keychain.identity().ok_or(RemoteError::NoIdentity)?;
             let stream = dial(&address, expect.name(), identity.client.clone()).await?;
-            Ok::<_, RemoteError>(TokioIo::new(stream))
+            Ok::<_, RemoteError>(stream)
         }
     });
     endpoint(TrafficKind::Calls).connect_with_connector_lazy(connector)
@@ -319,7 +320,7 @@ fn guarded(
     let (keychain, address) = (keychain.clone(), address.to_owned());
     let (cut, closed) = oneshot::channel();
     let mut closed = Some(closed);
-    let connector = tower::service_fn(move |_: http_uri::Uri| {
+    let connector = AnyConnector::new(move || {
         let (keychain, address, closed) = (keychain.clone(), address.clone(), closed.take());
         async move {
             // Never connect again: the data that was sent on the first connection would be lost.
@@ -330,7 +331,7 @@ fn guarded(
             let closed = closed.ok_or_else(again)?;
             let identity = keychain.identity().ok_or(RemoteError::NoIdentity)?;
             let stream = dial(&address, expect.name(), identity.client.clone()).await?;
-            Ok::<_, RemoteError>(TokioIo::new(GuardedStream { stream, closed }))
+            Ok::<_, RemoteError>(GuardedStream { stream, closed })
         }
     });
     (
@@ -475,12 +476,12 @@ async fn connect_now(
 }
 
 async fn open_channel(stream: Stream, address: &str, traffic: TrafficKind) -> Result<Channel, RemoteError> {
-    let mut stream = Some(TokioIo::new(stream));
-    let connector = tower::service_fn(move |_: http_uri::Uri| {
+    let mut stream = Some(stream);
+    let connector = AnyConnector::new(move || {
         let stream = stream.take();
         async move { stream.ok_or_else(|| io::Error::other("the connection broke")) }
     });
-    (endpoint(traffic).connect_with_connector(connector).await).map_err(|source| RemoteError::Protocol {
+    (connector.connect(endpoint(traffic)).await).map_err(|source| RemoteError::Protocol {
         address: address.to_owned(),
         source,
     })
@@ -524,8 +525,4 @@ impl ServerCertVerifier for AcceptAnyServer {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.0.signature_verification_algorithms.supported_schemes()
     }
-}
-
-mod http_uri {
-    pub(super) use tonic::codegen::http::Uri;
 }

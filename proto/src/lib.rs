@@ -3,6 +3,7 @@
 //! This crate only checks whether a message is well formed. All other decisions are made elsewhere.
 #![forbid(unsafe_code)]
 
+pub mod any_stream;
 pub mod authz;
 pub mod channel;
 pub mod codec;

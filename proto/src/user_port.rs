@@ -5,11 +5,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::{ClientConfig, RootCertStore};
-use tonic::transport::{Channel, Endpoint, Uri};
+use tonic::transport::{Channel, Endpoint};
 
+use crate::any_stream::AnyConnector;
 use crate::channel::{RemoteError, WIDE_WINDOW, dial};
 use crate::identity::{self, NAME_MANAGER};
 use crate::token::AuthorityPin;
@@ -117,29 +117,27 @@ pub async fn connect(url: &PortUrl, trust: &PortTrust) -> Result<Channel, PortEr
     // Connect without tonic first, because tonic nests the cause too deeply for a readable message.
     let first = dial(&address, name.clone(), config.clone()).await;
     let first = Mutex::new(Some(first.map_err(|error| explain(url, trust, &error))?));
-    let connector = tower::service_fn(move |_: Uri| {
+    let connector = AnyConnector::new(move || {
         let (first, address, name, config) =
             (first.lock().take(), address.clone(), name.clone(), config.clone());
         async move {
             match first {
-                Some(stream) => Ok(TokioIo::new(stream)),
-                None => dial(&address, name, config).await.map(TokioIo::new),
+                Some(stream) => Ok(stream),
+                None => dial(&address, name, config).await,
             }
         }
     });
     // Only HTTP needs this name; TLS verifies the peer.
-    Endpoint::from_static("http://rswarm.invalid")
+    let endpoint = Endpoint::from_static("http://rswarm.invalid")
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(WIDE_WINDOW)
-        .connect_with_connector(connector)
-        .await
-        .map_err(|_| {
-            PortError(format!(
-                "{url} does not speak rswarm's protocol: is it the port of another program?"
-            ))
-        })
+        .initial_connection_window_size(WIDE_WINDOW);
+    connector.connect(endpoint).await.map_err(|_| {
+        PortError(format!(
+            "{url} does not speak rswarm's protocol: is it the port of another program?"
+        ))
+    })
 }
 
 #[cfg(test)]

@@ -15,11 +15,12 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use proto::any_stream::AnyStream;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::DaemonError;
-use crate::tls_listener::TlsServer;
+use crate::tls_listener::{TlsListener, TlsServer};
 
 /// The address without an option: that of Docker's metrics.
 const DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9323);
@@ -109,11 +110,16 @@ pub(crate) async fn serve(
         .route("/readyz", get(ready))
         .with_state(Parts { manager, agent });
     if let Some(folder) = tls_folder {
-        background::spawn(run(TLS.bind(address, folder).await?, router, stopping));
+        let listener = MetricsListener::Tls(TLS.bind(address, folder).await?);
+        background::spawn(run(listener, router, stopping));
         return Ok(());
     }
     match TcpListener::bind(address).await {
-        Ok(listener) => drop(background::spawn(run(listener, router, stopping))),
+        Ok(listener) => drop(background::spawn(run(
+            MetricsListener::Plain(listener),
+            router,
+            stopping,
+        ))),
         Err(error) if options.metrics_addr.is_none() => {
             tracing::info!(%error, %address, "there are no metrics, because their port is in use: choose another one with --metrics-addr");
         }
@@ -126,12 +132,31 @@ pub(crate) async fn serve(
     Ok(())
 }
 
+/// Both kinds have one type, so that the server is compiled once.
+enum MetricsListener {
+    Plain(TcpListener),
+    Tls(TlsListener),
+}
+
+impl Listener for MetricsListener {
+    type Io = AnyStream;
+    type Addr = ();
+
+    async fn accept(&mut self) -> (AnyStream, ()) {
+        let stream: AnyStream = match self {
+            Self::Plain(listener) => Box::new(Listener::accept(listener).await.0),
+            Self::Tls(listener) => Box::new(Listener::accept(listener).await.0),
+        };
+        (stream, ())
+    }
+
+    fn local_addr(&self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
 /// Answers the clients of one listener.
-async fn run<L>(listener: L, router: Router, mut stopping: watch::Receiver<bool>)
-where
-    L: Listener,
-    L::Addr: std::fmt::Debug,
-{
+async fn run(listener: MetricsListener, router: Router, mut stopping: watch::Receiver<bool>) {
     let stop = async move {
         let _ = stopping.wait_for(|s| *s).await;
     };
