@@ -1,8 +1,8 @@
 //! Writes YAML.
 
+use granit_parser::{Event, Parser, ScalarStyle};
 use ordered::OrderBy;
 use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
-use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle};
 
 use crate::node::{YamlNode, YamlValue};
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::Engine;
-use serde_saphyr::granit_parser::{ScalarStyle, Tag};
+use granit_parser::{ScalarStyle, Tag};
 
 use super::{KeyPath, WrittenKind, WrittenValue, YamlDocument};
 use crate::node::{Position, YamlEntry, YamlNode, YamlValue};

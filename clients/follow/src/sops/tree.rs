@@ -1,7 +1,7 @@
 //! Decrypts the formats with nested values: YAML, JSON, and the JSON around a binary file.
 
+use granit_parser::{Event, Parser};
 use serde::Deserialize;
-use serde_saphyr::granit_parser::{Event, Parser};
 use serde_yaml::Value;
 
 use super::SOPS_MARK;
