@@ -3,8 +3,10 @@
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The metadata services of clouds whose addresses are not link-local. A test compares this list with that of the crate `net`.
-pub const METADATA_ADDRESSES: [IpAddr; 8] = [
+use crate::InvalidValue;
+
+/// The metadata services of clouds whose addresses are not link-local.
+const METADATA_ADDRESSES: [IpAddr; 8] = [
     IpAddr::V4(Ipv4Addr::new(100, 100, 100, 200)), // Alibaba
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0x100, 0, 0, 0, 0, 0x100, 0x200)), // Alibaba
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254)), // AWS
@@ -14,6 +16,23 @@ pub const METADATA_ADDRESSES: [IpAddr; 8] = [
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe)), // Oracle
     IpAddr::V6(Ipv6Addr::new(0xfd00, 0x42, 0, 0, 0, 0, 0, 0x42)), // Scaleway
 ];
+
+/// The addresses of metadata services that containers must not reach, if the operator has `allowed` some.
+pub fn blocked_addresses(allowed: &[IpAddr]) -> Vec<IpAddr> {
+    Vec::from_iter(METADATA_ADDRESSES.into_iter().filter(|ip| !allowed.contains(ip)))
+}
+
+/// Parses an address that the operator may allow.
+///
+/// # Errors
+/// [`InvalidValue`] with the possible addresses.
+pub fn parse_metadata_address(text: &str) -> Result<IpAddr, InvalidValue> {
+    let found = text.parse().ok().filter(|ip| METADATA_ADDRESSES.contains(ip));
+    found.ok_or_else(|| {
+        let all = METADATA_ADDRESSES.map(|ip| ip.to_string()).join(", ");
+        InvalidValue(format!("only these addresses can be allowed: {all}"))
+    })
+}
 
 /// Whether an address is not one that only its host reaches, such as loopback or a metadata service.
 pub fn is_beyond_host(address: IpAddr) -> bool {
@@ -158,5 +177,18 @@ impl fmt::Display for Allowance {
         } else {
             write!(out, "--{setting}{gap}'{}'", value.replace('\'', r"'\''"))
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_operator_allows_single_metadata_addresses() {
+        let own = parse_metadata_address("FD00:42:0::42").unwrap();
+        assert_eq!(blocked_addresses(&[]), METADATA_ADDRESSES);
+        assert_eq!(blocked_addresses(&[own]), METADATA_ADDRESSES[..7]);
+        assert!(parse_metadata_address("169.254.169.254").is_err());
     }
 }

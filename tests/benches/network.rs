@@ -93,6 +93,7 @@ impl Fabric {
                     name: "bench".into(),
                     state_dir: dir.path().join(format!("h{host}")),
                     upstream: vec![],
+                    blocked: vec![],
                     encryption: Encryption::Userspace,
                     steering,
                 };
@@ -127,6 +128,7 @@ impl Fabric {
                 interface: net::Interface::default(),
             }],
             upstream: Vec::new(),
+            blocked: Vec::new(),
         };
         self.runtime
             .block_on(self.planes[host - 1].attach(endpoint))

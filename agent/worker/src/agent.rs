@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::DirBuilder;
+use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -88,6 +89,8 @@ pub struct AgentConfig {
     pub encryption: Encryption,
     /// Which CPUs process the packets of container networks.
     pub steering: Steering,
+    /// Addresses of metadata services that containers may reach.
+    pub allowed_metadata: Vec<IpAddr>,
     /// Connects to other nodes, to fetch images from them. `None` if this agent cannot reach other nodes: then only
     /// images of this host can run.
     pub peers: Option<Arc<dyn Peers>>,
@@ -183,6 +186,7 @@ impl Agent {
             upstream: resolvers.servers.clone(),
             encryption: config.encryption,
             steering: config.steering,
+            blocked: model::policy::blocked_addresses(&config.allowed_metadata),
         })
         .await?;
         let network = Arc::new(HostNetwork::new(plane, keychain.clone()).await);

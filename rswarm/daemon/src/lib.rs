@@ -13,6 +13,7 @@ mod tls_listener;
 mod user_port;
 
 use std::fs;
+use std::net::IpAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
@@ -95,6 +96,16 @@ pub struct Args {
         env = "RSWARM_PACKET_STEERING"
     )]
     packet_steering: PacketSteering,
+    /// Let all containers of this node reach an address that is blocked because a cloud has its metadata service there, such as
+    /// 100.100.100.200 (repeatable)
+    #[arg(
+        long,
+        value_name = "IP",
+        value_delimiter = ',',
+        value_parser = model::policy::parse_metadata_address,
+        env = "RSWARM_ALLOW_METADATA_ADDRESSES"
+    )]
+    allow_metadata_address: Vec<IpAddr>,
     /// Add a generic resource of this node that services can reserve (repeatable): a number, such as gpu=2, or one named unit, such as
     /// gpu=UUID. A name that is a device, such as gpu=/dev/nvidia0, is also given to the containers that reserve it
     #[arg(
@@ -297,6 +308,7 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
             Wireguard::Auto => Encryption::Auto,
             Wireguard::Userspace => Encryption::Userspace,
         },
+        allowed_metadata: args.allow_metadata_address.clone(),
         steering: match args.packet_steering {
             PacketSteering::Spread => Steering::Spread,
             PacketSteering::Sender => Steering::Sender,

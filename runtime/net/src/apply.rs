@@ -171,9 +171,10 @@ impl DataplaneWorker {
         let egress_program = steering::steer(config.steering);
         let mut links = Socket::route().map_err(failed_to("open a netlink socket"))?;
         let mut tables = Socket::netfilter().map_err(failed_to("open a netlink socket"))?;
-        kernel_state::make_dataplane_tables(&mut tables, &uplink, &[Family::V4])?;
+        kernel_state::make_dataplane_tables(&mut tables, &uplink, &[Family::V4], &config.blocked)?;
         if families.contains(&Family::V6)
-            && let Err(why) = kernel_state::make_dataplane_tables(&mut tables, &uplink, &[Family::V6])
+            && let Err(why) =
+                kernel_state::make_dataplane_tables(&mut tables, &uplink, &[Family::V6], &config.blocked)
         {
             ipv6::give_up(&why)?;
             families = ipv6::families();
@@ -292,7 +293,12 @@ impl DataplaneWorker {
                 &worker.config,
             )
         })?;
-        kernel_state::make_dataplane_tables(&mut self.tables, &self.uplink, self.families)?;
+        kernel_state::make_dataplane_tables(
+            &mut self.tables,
+            &self.uplink,
+            self.families,
+            &self.config.blocked,
+        )?;
         uplink::set_up_dataplane_end(&mut self.links, &self.uplink, self.families)
     }
 

@@ -1,6 +1,6 @@
 //! The settings of a dataplane, and the files of its namespaces.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use crate::steering::Steering;
@@ -15,6 +15,8 @@ pub struct DataplaneConfig {
     pub state_dir: PathBuf,
     /// The name servers for names outside the cluster.
     pub upstream: Vec<SocketAddr>,
+    /// Addresses outside the cluster that containers must not reach, besides the link-local ones.
+    pub blocked: Vec<IpAddr>,
     /// Whether the kernel or this process encrypts the packets of encrypted networks.
     pub encryption: Encryption,
     /// Which CPUs process the packets of containers.

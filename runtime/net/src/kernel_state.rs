@@ -107,9 +107,16 @@ pub(crate) fn make_dataplane_tables(
     tables: &mut Socket,
     uplink: &Uplink,
     families: &[Family],
+    blocked: &[std::net::IpAddr],
 ) -> Result<(), NetError> {
     for family in families {
-        let rules = || tables::dataplane_rules(&uplink.dataplane_end, uplink.dataplane_addresses(*family));
+        let rules = || {
+            tables::dataplane_rules(
+                &uplink.dataplane_end,
+                uplink.dataplane_addresses(*family),
+                blocked,
+            )
+        };
         make_table(tables, (*family, TABLE), &sets::shapes(*family), &rules)?;
     }
     Ok(())
@@ -206,7 +213,7 @@ mod tests {
             sys::enter(&inside).unwrap();
             let mut tables = Socket::netfilter().unwrap();
             make_earlier_table(&mut tables);
-            make_dataplane_tables(&mut tables, &Uplink::of("t"), &[Family::V4]).unwrap();
+            make_dataplane_tables(&mut tables, &Uplink::of("t"), &[Family::V4], &[]).unwrap();
             [VIPS, OPEN, PORTS, ENDPOINTS, INTERNAL]
                 .map(|set| nft::elements(&mut tables, Family::V4, TABLE, set).unwrap())
         });

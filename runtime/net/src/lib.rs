@@ -44,7 +44,6 @@ mod sysctl;
 mod sys;
 
 // Plain data and pure functions.
-mod cloud_metadata;
 mod error;
 mod family;
 mod mtu;
@@ -53,7 +52,6 @@ mod stable_hash;
 mod wanted;
 
 pub use apply::Applied;
-pub use cloud_metadata::METADATA_ADDRESSES;
 pub use config::DataplaneConfig;
 pub use containers::{EndpointAddress, EndpointConfig, Interface, default_mac};
 pub use dataplane::Dataplane;

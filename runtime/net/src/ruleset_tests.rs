@@ -63,7 +63,14 @@ fn a_trial_dataplane_leaves_the_packets_between_hosts_alone() {
 fn the_rulesets_are_as_reviewed() {
     // The addresses of the link follow from this name.
     let uplink = Uplink::of("example");
-    let dataplane = |family| dataplane_rules(&uplink.dataplane_end, uplink.dataplane_addresses(family));
+    let blocked = ["100.100.100.200", "fd00:ec2::254"].map(|text| text.parse().unwrap());
+    let dataplane = |family| {
+        dataplane_rules(
+            &uplink.dataplane_end,
+            uplink.dataplane_addresses(family),
+            &blocked,
+        )
+    };
     let host = |family| host_table(&uplink, family);
     let files = [
         ("dataplane-ipv4", DATAPLANE, vec![dataplane(Family::V4)]),

@@ -108,6 +108,7 @@ impl Bed {
             name: name.into(),
             state_dir: dir.to_owned(),
             upstream: vec![],
+            blocked: vec![],
             encryption: Encryption::Auto,
             steering: Steering::default(),
         }
@@ -315,6 +316,7 @@ async fn connections_are_spread_evenly_over_any_number_of_backends() {
         id: "all".into(),
         addresses: (1..=MOST).map(|n| address(ip(n))).collect(),
         upstream: Vec::new(),
+        blocked: Vec::new(),
     };
     let all = bed.plane.attach(all).await.expect("attach");
     let client = bed.attach("client", ip(200)).await;

@@ -167,11 +167,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn containers_and_requests_are_kept_from_the_same_metadata_services() {
-        assert_eq!(net::METADATA_ADDRESSES, model::policy::METADATA_ADDRESSES);
-    }
-
-    #[test]
     fn a_linked_container_is_described_by_variables() {
         let ports = [(Protocol::Tcp, 80), (Protocol::Udp, 53)];
         let environment = ["PATH=/bin", "MODE=a=b", "ALONE"].map(str::to_owned);

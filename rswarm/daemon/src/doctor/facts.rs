@@ -187,6 +187,7 @@ async fn network() -> Result<Vec<String>, String> {
         name: DataplaneConfig::TRIAL_NAME.into(),
         state_dir: folder.path().to_owned(),
         upstream: Vec::new(),
+        blocked: Vec::new(),
         encryption: Encryption::Auto,
         steering: Steering::default(),
     };
@@ -203,6 +204,7 @@ async fn network() -> Result<Vec<String>, String> {
             interface: net::Interface::default(),
         }],
         upstream: Vec::new(),
+        blocked: Vec::new(),
     };
     let tried = async {
         plane.attach(endpoint).await?;

@@ -148,6 +148,7 @@ mod tests {
             name: "open1".into(),
             state_dir: dir.path().join("state"),
             upstream: vec![],
+            blocked: vec![],
             encryption: Encryption::Userspace,
             steering: Steering::default(),
         };
@@ -171,6 +172,7 @@ mod tests {
                     interface: crate::Interface::default(),
                 }],
                 upstream: Vec::new(),
+                blocked: Vec::new(),
             };
             let namespace = runtime.block_on(plane.attach(endpoint)).unwrap();
             namespaces.push(namespace.clone());

@@ -214,6 +214,7 @@ mod tests {
             name: "f".into(),
             state_dir: dir.path().join("state"),
             upstream: vec![],
+            blocked: vec![],
             encryption: Encryption::Userspace,
             steering: Steering::default(),
         };
@@ -236,6 +237,7 @@ mod tests {
                 interface: crate::Interface::default(),
             }],
             upstream: vec![],
+            blocked: vec![],
         };
         let space = runtime.block_on(plane.attach(endpoint)).unwrap();
         let listener = inside(&space, || TcpListener::bind(("0.0.0.0", 80)).unwrap()).unwrap();

@@ -165,6 +165,7 @@ mod tests {
                 name: name.into(),
                 state_dir: dir.path().join(name),
                 upstream: vec![],
+                blocked: vec![],
                 encryption: Encryption::Userspace,
                 steering: Steering::default(),
             };

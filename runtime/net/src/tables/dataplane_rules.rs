@@ -19,7 +19,6 @@ use super::sets::{
     SECRET, SELVES, SUBNETS, UNMASQUERADED, VIPS,
 };
 use super::slots::{SINGLE_MAX, SLOTS_MAX};
-use crate::cloud_metadata::METADATA_ADDRESSES;
 use crate::family::{Family, octets};
 use crate::overlay_path::{OverlayPath, VXLAN_PORT, WIREGUARD_PORT, gateway_of};
 use crate::sys::nft::{Batch, Expression, R1, W0, W1, W2, W3, W4};
@@ -65,7 +64,7 @@ pub(crate) struct DataplaneAddresses {
 }
 
 /// Creates the dataplane's table of a family. `uplink` is the interface to the host.
-pub(crate) fn dataplane_rules(uplink: &str, addresses: DataplaneAddresses) -> Batch {
+pub(crate) fn dataplane_rules(uplink: &str, addresses: DataplaneAddresses, blocked: &[IpAddr]) -> Batch {
     let family = Family::of(addresses.own);
     let mut b = Batch::new(family, TABLE);
     b.create_table();
@@ -79,7 +78,7 @@ pub(crate) fn dataplane_rules(uplink: &str, addresses: DataplaneAddresses) -> Ba
     balance_addresses(&mut b, family);
     balance_ports(&mut b, family, addresses.own);
     rewrite_sources(&mut b, family, uplink, addresses);
-    filter_forwarded(&mut b, family, uplink, addresses);
+    filter_forwarded(&mut b, family, uplink, addresses, blocked);
     b
 }
 
@@ -333,7 +332,13 @@ fn rewrite_sources(b: &mut Batch, family: Family, uplink: &str, addresses: Datap
 }
 
 /// Adds the rules that decide which packets of containers are forwarded. The order of the rules matters.
-fn filter_forwarded(b: &mut Batch, family: Family, uplink: &str, addresses: DataplaneAddresses) {
+fn filter_forwarded(
+    b: &mut Batch,
+    family: Family,
+    uplink: &str,
+    addresses: DataplaneAddresses,
+    blocked: &[IpAddr],
+) {
     check_arrivals(b, family);
     policy_rules::refuse_forbidden(b, FORWARDED, family);
     let stays_inside = [
@@ -363,7 +368,7 @@ fn filter_forwarded(b: &mut Batch, family: Family, uplink: &str, addresses: Data
         &[&is_established()[..], &[Expression::Accept]].concat(),
     );
     accept_from_host(b, family, uplink, addresses);
-    filter_way_out(b, family, uplink, addresses.host);
+    filter_way_out(b, family, uplink, addresses.host, blocked);
     policy_rules::drop_untracked(b, FORWARDED, family);
     filter_between_containers(b, family);
 }
@@ -528,7 +533,7 @@ fn end_unreachable_connections(b: &mut Batch, family: Family, uplink: &str) {
 
 /// Adds the rules that decide which new connections of containers may go through the uplink to addresses outside the
 /// container networks.
-fn filter_way_out(b: &mut Batch, family: Family, uplink: &str, host: IpAddr) {
+fn filter_way_out(b: &mut Batch, family: Family, uplink: &str, host: IpAddr, blocked: &[IpAddr]) {
     let leaves = leaves_by(uplink);
     b.rule(
         FORWARDED,
@@ -576,7 +581,7 @@ fn filter_way_out(b: &mut Batch, family: Family, uplink: &str, host: IpAddr) {
     if family == Family::V4 {
         protect_link_local(b, uplink, host);
     }
-    for address in METADATA_ADDRESSES {
+    for &address in blocked {
         if address.is_ipv4() == (family == Family::V4) {
             let refused = [
                 destination(family, W0),

@@ -147,6 +147,7 @@ impl Bed {
             name: "t".into(),
             state_dir: self.dir.path().join(format!("h{host}")),
             upstream: vec![],
+            blocked: vec![],
             encryption: Encryption::Userspace,
             steering: Steering::default(),
         };
@@ -182,6 +183,7 @@ impl Bed {
                 })
                 .collect(),
             upstream: Vec::new(),
+            blocked: Vec::new(),
         };
         let plane = &self.planes[usize::from(host) - 1];
         self.runtime.block_on(plane.attach(endpoint)).unwrap()
