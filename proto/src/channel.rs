@@ -5,7 +5,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -39,25 +38,11 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// waits until the data before it has been sent.
 const KEEP_ALIVE_BULK: Duration = Duration::from_secs(60);
 
-static IS_ONLY_CLIENT: AtomicBool = AtomicBool::new(false);
-
-/// Declares that this program contains no daemon, so that no error advises to start one.
-pub fn declare_only_client() {
-    IS_ONLY_CLIENT.store(true, Ordering::Relaxed);
-}
-
-fn start_advice() -> &'static str {
-    match IS_ONLY_CLIENT.load(Ordering::Relaxed) {
-        true => "this rswarm is only a client. If this host runs a daemon, ",
-        false => "start it with `rswarm daemon`, or ",
-    }
-}
-
 /// Reason why a client cannot connect to the daemon of this host.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     /// No process answers at the socket.
-    #[error("no rswarm daemon answers at {}: {}name its socket with --socket. For a cluster on other hosts, use --socket ssh://USER@HOST or `rswarm auth login https://HOST:2378`", path.display(), start_advice())]
+    #[error("no rswarm daemon answers at {}", path.display())]
     Refused {
         /// Path of the socket.
         path: PathBuf,

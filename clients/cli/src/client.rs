@@ -1,6 +1,16 @@
 //! The errors of commands, and how errors of the daemon become such errors.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use client::calls::{self, CallError};
+use proto::channel::ConnectError;
+
+static IS_ONLY_CLIENT: AtomicBool = AtomicBool::new(false);
+
+/// Declares that this program contains no daemon, so that no error advises to start one.
+pub fn declare_only_client() {
+    IS_ONLY_CLIENT.store(true, Ordering::Relaxed);
+}
 
 /// A client of the daemon at a Unix socket.
 pub(crate) type Client = calls::Client<Fail>;
@@ -28,6 +38,10 @@ impl Fail {
 
 impl From<tonic::Status> for Fail {
     fn from(status: tonic::Status) -> Self {
+        if let Some(error) = std::error::Error::source(&status).and_then(|e| e.downcast_ref::<ConnectError>())
+        {
+            return error.into();
+        }
         if calls::is_unreachable(&status) {
             return Self::new(status.message());
         }
@@ -74,9 +88,24 @@ impl From<std::io::Error> for Fail {
     }
 }
 
-impl From<proto::channel::ConnectError> for Fail {
-    fn from(error: proto::channel::ConnectError) -> Self {
-        Self::new(error.to_string())
+impl From<&ConnectError> for Fail {
+    fn from(error: &ConnectError) -> Self {
+        if !matches!(error, ConnectError::Refused { .. }) {
+            return Self::new(error.to_string());
+        }
+        let start = match IS_ONLY_CLIENT.load(Ordering::Relaxed) {
+            true => "this rswarm is only a client. If this host runs a daemon,",
+            false => "start it with `rswarm daemon`, or",
+        };
+        Self::new(format!(
+            "{error}: {start} name its socket with --socket. For a cluster on other hosts, use --socket ssh://USER@HOST or `rswarm auth login https://HOST:2378`"
+        ))
+    }
+}
+
+impl From<ConnectError> for Fail {
+    fn from(error: ConnectError) -> Self {
+        Self::from(&error)
     }
 }
 
@@ -103,7 +132,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let socket = folder.path().join("absent");
         let error = Client::new(socket.clone()).info().await.unwrap_err();
-        let wanted = format!("no rswarm daemon answers at {}", socket.display());
+        let wanted = format!("no rswarm daemon answers at {}: start it", socket.display());
         assert!(error.message.starts_with(&wanted), "{error:?}");
         assert_eq!(error.code, None);
     }

@@ -31,10 +31,9 @@ use futures::future::LocalBoxFuture;
 
 use client::Client;
 
-pub use client::Fail;
+pub use client::{Fail, declare_only_client};
 pub use completion::answer as answer_completion;
 pub use contexts::address;
-pub use proto::channel::declare_only_client;
 pub use remote::Remote;
 pub use render::line as print_line;
 pub use switches::parse;
