@@ -273,12 +273,12 @@ fn packed_layers_live_as_long_as_their_layers() {
         .expect("one")
         .path();
     fs::remove_file(&blob).expect("removed");
-    assert!(store.offer("one:1").is_none());
+    assert!(store.offer("one:1").is_err());
     assert!(store.resolve("one:1").is_ok());
     store
         .load(&saved(&[&shared], "", "one:1").1[..], &mut |_| {})
         .expect("it loads again");
-    assert!(store.offer("one:1").is_some(), "loading it again makes up for it");
+    assert!(store.offer("one:1").is_ok(), "loading it again makes up for it");
     // Simulates a crash between the two renames.
     fs::write(blob.with_file_name(format!("{}.tar.zst", "b".repeat(64))), b"x").expect("written");
     drop(store);

@@ -112,11 +112,13 @@ impl Images for ImagesService {
             return Err(Status::invalid_argument("the reference of the image is too long"));
         }
         let (store, text) = (self.store.clone(), reference.clone());
-        let offer = move || store.offer(&text);
+        let offer = move || {
+            store.offer(&text).map_err(|error| {
+                let why = causes::chain(&error);
+                Status::not_found(format!("this node cannot send image {text}: {why}"))
+            })
+        };
         let offer = self.offers.run(&reference, offers::OFFER_LIMIT, offer).await?;
-        let offer = offer.ok_or_else(|| {
-            Status::not_found(format!("this node cannot send image {reference}: it does not have the image, or an older version of rswarm stored it"))
-        })?;
         if offer.config.len() > CONFIG_MAX {
             return Err(Status::failed_precondition(format!(
                 "the config of image {reference} has {} bytes, and the limit is {CONFIG_MAX}: load the image on the node that needs it",

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, Read};
 use std::time::UNIX_EPOCH;
 
-use super::{ImageStore, StoreError, parse};
+use super::{ImageStore, StoreError, at, parse};
 use crate::config::milliseconds;
 use crate::digest::is_digest;
 use crate::layer::compress;
@@ -88,23 +88,27 @@ impl ImageStore {
         created.ok().filter(|ms| *ms > 0).or_else(came).unwrap_or(0)
     }
 
-    /// Returns an image with everything that another host needs to fetch it. Returns `None` if the store does not have
-    /// the image, or if an older version of rswarm stored a layer that cannot be packed. Layers that were built on this
-    /// host are packed now, if necessary.
-    pub fn offer(&self, reference: &str) -> Option<ImageOffer> {
-        let id = self.lookup(reference).ok()?;
-        let config = fs::read(self.config_path(&id)).ok()?;
+    /// Returns an image with everything that another host needs to fetch it. Layers that were built on this host are packed now, if
+    /// necessary.
+    ///
+    /// # Errors
+    /// [`StoreError`] if the store does not have the image, or cannot read or pack it.
+    pub fn offer(&self, reference: &str) -> Result<ImageOffer, StoreError> {
+        let id = self.lookup(reference)?;
+        let path = self.config_path(&id);
+        let config = fs::read(&path).map_err(at(&path))?;
         let mut layers: Vec<OfferedLayer> = Vec::new();
-        for diff_id in parse(&config).ok()?.rootfs.diff_ids {
+        for diff_id in parse(&config)?.rootfs.diff_ids {
             if layers.iter().any(|l| l.diff_id == diff_id) {
                 continue;
             }
-            let bytes = fs::metadata(self.packed_layer(&diff_id).ok()?).ok()?.len();
+            let path = self.packed_layer(&diff_id)?;
+            let bytes = fs::metadata(&path).map_err(at(&path))?.len();
             layers.push(OfferedLayer { diff_id, bytes });
         }
         let references = self.references();
         let names = references.iter().filter(|(_, i)| **i == id);
-        Some(ImageOffer {
+        Ok(ImageOffer {
             references: names.map(|(name, _)| name.clone()).collect(),
             id,
             config,

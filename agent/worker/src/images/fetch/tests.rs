@@ -298,10 +298,7 @@ fn same(a: &Node, b: &Node, reference: &str) {
             assert!(read(x) == read(y), "{}", name.display());
         }
     }
-    assert!(
-        b.store.offer(&y.id).is_some(),
-        "this node can send the image, too"
-    );
+    assert!(b.store.offer(&y.id).is_ok(), "this node can send the image, too");
 }
 
 fn need_root() {
