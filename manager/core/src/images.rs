@@ -5,7 +5,7 @@ pub(crate) mod architectures;
 pub mod downloads;
 mod spares;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use model::object::Service;
@@ -61,6 +61,8 @@ pub struct ImageHolders {
 #[derive(Debug, Clone, Default)]
 pub struct Inventory {
     nodes: BTreeMap<NodeId, Holdings>,
+    /// The digests for one architecture that nodes have looked up in registries, the newest first.
+    looked_up: VecDeque<(ImageId, &'static str)>,
     /// Bytes of the image names of all nodes.
     bytes: usize,
 }

@@ -80,6 +80,7 @@ impl Cluster {
         let request = dispatch::FindImageRequest {
             session: self.session.clone(),
             reference: reference.into(),
+            platforms: Vec::new(),
         };
         Ok(self.dispatcher.find_image(request).await?.into_inner())
     }

@@ -334,11 +334,13 @@ pub(super) async fn resolve(
     .await;
     let why = match asked {
         Ok(Ok(found)) => {
+            let platforms = Vec::from_iter(found.platforms.iter().map(ToString::to_string));
+            images.manager.report_platforms(&found.digest, &platforms).await;
             return Ok(w::ResolveImageReply {
                 digest: found.digest,
                 media_type: found.media_type,
                 size_bytes: found.size,
-                platforms: found.platforms.iter().map(ToString::to_string).collect(),
+                platforms,
                 ..w::ResolveImageReply::default()
             });
         }

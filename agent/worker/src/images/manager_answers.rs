@@ -42,11 +42,31 @@ impl MemberSource for CurrentSession {
     }
 }
 
+impl CurrentSession {
+    /// Tells the leader for which platforms a registry has an image, so that it can place tasks before any node has the image.
+    pub(crate) async fn report_platforms(&self, digest: &str, platforms: &[String]) {
+        let telling = async {
+            let mut manager = self.get().await?;
+            let request = w::FindImageRequest {
+                session: manager.session,
+                reference: digest.into(),
+                platforms: platforms.to_vec(),
+            };
+            manager.client.find_image(request).await
+        };
+        if self.is_expected() {
+            // The usual answer is that no node has the image.
+            let _ = tokio::time::timeout(URGENT_LIMIT, telling).await;
+        }
+    }
+}
+
 async fn find_once(sessions: &CurrentSession, reference: &str) -> Result<ImageSources, Status> {
     let mut manager = sessions.get().await?;
     let request = w::FindImageRequest {
         session: manager.session,
         reference: reference.into(),
+        platforms: Vec::new(),
     };
     let reply = manager.client.find_image(request).await?.into_inner();
     let node = |s: w::ImageSource| Some((s.node_id.parse().ok()?, s.address));

@@ -8,6 +8,9 @@ use model::spec::{ImageId, ImageRef};
 use super::{ImageHolders, Inventory};
 use crate::state::State;
 
+/// Maximum number of remembered digests from registries. Each is needed only until the deploy that looked it up is stored.
+const LOOKED_UP_MAX: usize = 1024;
+
 /// The architecture of the nodes that run programs of an architecture; `None` if rswarm runs on no such node.
 pub(super) fn host_architecture(of_program: &str) -> Option<&'static str> {
     match canonical(of_program) {
@@ -34,7 +37,18 @@ impl Inventory {
     /// The architecture of the nodes that run the image with this ID or manifest. `None` for an unknown digest, and for that of an
     /// index, which has an image for each platform.
     pub fn architecture(&self, digest: ImageId) -> Option<&'static str> {
-        (self.nodes.values()).find_map(|held| held.architectures.get(&digest).copied())
+        (self.nodes.values())
+            .find_map(|held| held.architectures.get(&digest).copied())
+            .or_else(|| Some(self.looked_up.iter().find(|(other, _)| *other == digest)?.1))
+    }
+
+    /// Remembers for which platforms a registry has the image with this digest.
+    pub fn record_platforms(&mut self, digest: ImageId, platforms: &[String]) {
+        if let Some(architecture) = only_architecture(platforms) {
+            self.looked_up.retain(|(other, _)| *other != digest);
+            self.looked_up.push_front((digest, architecture));
+            self.looked_up.truncate(LOOKED_UP_MAX);
+        }
     }
 
     /// Like [`Self::resolve`], but an image that `node` can run comes before all others.
@@ -173,6 +187,17 @@ mod tests {
             let mut web = again.clone();
             web.task.container.image = image.into();
             assert_eq!(pinned(&sim, &all, web).task.placement.image_architecture, wanted);
+        }
+    }
+
+    #[test]
+    fn the_registry_tells_the_architecture_of_an_image_that_no_node_has() {
+        let both = ["linux/arm64", "linux/amd64"].map(str::to_owned);
+        for (platforms, wanted) in [(&both[..1], &[3][..]), (&both[..], &[1, 2, 3][..])] {
+            let (mut sim, mut all) = mixed();
+            all.record_platforms(id(7), platforms);
+            sim.create(pinned(&sim, &all, spec(&format!("new:1@{}", id(7)), 6)));
+            assert_eq!(nodes(&mut sim), wanted);
         }
     }
 

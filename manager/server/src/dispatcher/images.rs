@@ -192,14 +192,19 @@ impl ClusterImages {
         Ok(self.log.read().node(other).is_some())
     }
 
-    /// Returns the image to which a reference points, and the nodes from which `node` can copy the image.
+    /// Returns the image to which a reference points, and the nodes from which `node` can copy the image. Records the
+    /// `platforms` of a digest.
     pub(crate) fn find(
         &self,
         node: NodeId,
         session: &str,
         reference: &str,
+        platforms: &[String],
     ) -> Result<wire::FindImageReply, Status> {
         self.sessions.check(node, session)?;
+        if let Ok(digest) = reference.parse() {
+            self.inventory.lock().record_platforms(digest, platforms);
+        }
         let state = self.log.read();
         let active = self.sessions.active_nodes();
         let found = (state.node(node)).and_then(|asking| {

@@ -255,6 +255,7 @@ impl Dispatcher for DispatcherRpc {
             node,
             &request.session,
             &request.reference,
+            &request.platforms,
         )?))
     }
 
