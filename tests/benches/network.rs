@@ -128,7 +128,6 @@ impl Fabric {
                 interface: net::Interface::default(),
             }],
             upstream: Vec::new(),
-            blocked: Vec::new(),
         };
         self.runtime
             .block_on(self.planes[host - 1].attach(endpoint))

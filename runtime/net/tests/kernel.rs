@@ -316,7 +316,6 @@ async fn connections_are_spread_evenly_over_any_number_of_backends() {
         id: "all".into(),
         addresses: (1..=MOST).map(|n| address(ip(n))).collect(),
         upstream: Vec::new(),
-        blocked: Vec::new(),
     };
     let all = bed.plane.attach(all).await.expect("attach");
     let client = bed.attach("client", ip(200)).await;

@@ -204,7 +204,6 @@ async fn network() -> Result<Vec<String>, String> {
             interface: net::Interface::default(),
         }],
         upstream: Vec::new(),
-        blocked: Vec::new(),
     };
     let tried = async {
         plane.attach(endpoint).await?;

@@ -172,7 +172,6 @@ mod tests {
                     interface: crate::Interface::default(),
                 }],
                 upstream: Vec::new(),
-                blocked: Vec::new(),
             };
             let namespace = runtime.block_on(plane.attach(endpoint)).unwrap();
             namespaces.push(namespace.clone());

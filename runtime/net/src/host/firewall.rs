@@ -237,7 +237,6 @@ mod tests {
                 interface: crate::Interface::default(),
             }],
             upstream: vec![],
-            blocked: vec![],
         };
         let space = runtime.block_on(plane.attach(endpoint)).unwrap();
         let listener = inside(&space, || TcpListener::bind(("0.0.0.0", 80)).unwrap()).unwrap();

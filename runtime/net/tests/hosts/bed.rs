@@ -183,7 +183,6 @@ impl Bed {
                 })
                 .collect(),
             upstream: Vec::new(),
-            blocked: Vec::new(),
         };
         let plane = &self.planes[usize::from(host) - 1];
         self.runtime.block_on(plane.attach(endpoint)).unwrap()
