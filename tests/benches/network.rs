@@ -93,6 +93,7 @@ impl Fabric {
                     name: "bench".into(),
                     state_dir: dir.path().join(format!("h{host}")),
                     upstream: vec![],
+                    blocked: vec![],
                     encryption: Encryption::Userspace,
                     steering,
                 };

@@ -108,6 +108,7 @@ impl Bed {
             name: name.into(),
             state_dir: dir.to_owned(),
             upstream: vec![],
+            blocked: vec![],
             encryption: Encryption::Auto,
             steering: Steering::default(),
         }

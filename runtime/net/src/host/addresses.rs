@@ -148,6 +148,7 @@ mod tests {
             name: "open1".into(),
             state_dir: dir.path().join("state"),
             upstream: vec![],
+            blocked: vec![],
             encryption: Encryption::Userspace,
             steering: Steering::default(),
         };

@@ -214,6 +214,7 @@ mod tests {
             name: "f".into(),
             state_dir: dir.path().join("state"),
             upstream: vec![],
+            blocked: vec![],
             encryption: Encryption::Userspace,
             steering: Steering::default(),
         };

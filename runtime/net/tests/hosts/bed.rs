@@ -147,6 +147,7 @@ impl Bed {
             name: "t".into(),
             state_dir: self.dir.path().join(format!("h{host}")),
             upstream: vec![],
+            blocked: vec![],
             encryption: Encryption::Userspace,
             steering: Steering::default(),
         };
