@@ -3,20 +3,27 @@
 //! A field is used if a module reads it through [`field::Field`]. The table in `unused.rs` decides about all others, so no
 //! field is dropped by oversight.
 
+mod annotations;
 mod autoscalers;
 mod claims;
 mod container;
 mod data;
 mod documents;
 mod field;
+mod gateways;
 mod hooks;
+mod ingresses;
 mod kinds;
+mod nginx;
 mod output;
 mod placement;
 mod pod;
+mod policies;
 mod renderings;
 mod resources;
+mod routes;
 mod selector;
+mod services;
 mod unused;
 mod variables;
 mod volumes;
@@ -186,6 +193,11 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
     placement::add(&mut draft);
     autoscalers::add(&mut draft);
     hooks::add(&mut draft);
+    let mut routes = routes::KubeRoutes::new(services::add(&mut draft));
+    ingresses::add(&mut routes, &mut draft);
+    gateways::add(&mut routes, &mut draft);
+    routes.finish(&mut draft);
+    policies::add(&mut draft);
 
     draft.file.put("rules", top, "kubernetes");
 

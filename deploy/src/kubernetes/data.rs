@@ -86,7 +86,7 @@ pub(super) fn section(kind: &str) -> &'static str {
 }
 
 /// Names of objects have no `_`, so two keys never get the same text.
-fn key_in_file(name: &str, key: &str) -> String {
+pub(super) fn key_in_file(name: &str, key: &str) -> String {
     format!("{}.{key}", name.replace('.', "_"))
 }
 

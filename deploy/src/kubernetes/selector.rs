@@ -37,3 +37,34 @@ pub(super) fn matches(selector: Field<'_>, labels: &[(&str, &str)]) -> bool {
     }
     fits
 }
+
+/// Refuses a label that Kubernetes adds to pods. A selector with it would miss pods that it has there.
+pub(super) fn check_label(selector: Field<'_>, key: &str) -> bool {
+    let added = [
+        "statefulset.kubernetes.io/pod-name",
+        "apps.kubernetes.io/pod-index",
+        "controller-revision-hash",
+        "pod-template-hash",
+        "job-name",
+    ];
+    let is_added = added.contains(&key) || key.starts_with("batch.kubernetes.io/");
+    if is_added {
+        selector.problem(&format!(
+            "only Kubernetes sets the label {key}: select a whole workload by a label of its template"
+        ));
+    }
+    !is_added
+}
+
+/// The keys of the labels that a selector asks for.
+pub(super) fn keys(selector: Field<'_>) -> Vec<&str> {
+    let (labels, rules) = (
+        selector.get("matchLabels").pairs(),
+        selector.get("matchExpressions").items(),
+    );
+    labels
+        .iter()
+        .map(|label| label.0)
+        .chain(rules.iter().map(|rule| rule.get("key").or_empty()))
+        .collect()
+}

@@ -185,6 +185,89 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
     ),
 ];
 
+const MAY_PROTECT: FieldRule =
+    Refused("it may protect something, so remove it only if the application is safe without it");
+
+/// As [`FIELDS`], for Services, Ingresses, Gateways and HTTPRoutes.
+const NETWORK_FIELDS: &[(&str, &str, FieldRule)] = &[
+    (
+        "Service.spec",
+        "externalTrafficPolicy healthCheckNodePort allocateLoadBalancerNodePorts ipFamilies sessionAffinityConfig",
+        Unneeded,
+    ),
+    (
+        "Service.spec",
+        "loadBalancerSourceRanges loadBalancerClass externalName clusterIP clusterIPs externalIPs publishNotReadyAddresses=false",
+        Ignored("this type of Service has no use for it"),
+    ),
+    (
+        "Service.spec",
+        "sessionAffinity=None internalTrafficPolicy=Cluster trafficDistribution topologyKeys",
+        Ignored("each connection may go to any ready task"),
+    ),
+    (
+        "Service.spec",
+        "ipFamilyPolicy=SingleStack",
+        Ignored("the network of the stack has IPv4"),
+    ),
+    (
+        "Service.spec Gateway.spec",
+        "loadBalancerIP addresses",
+        Ignored("the ports are open at all addresses of the nodes"),
+    ),
+    ("Service.spec.ports", "appProtocol nodePort", Unneeded),
+    ("backend defaultBackend", "resource", Refused("name a Service")),
+    (
+        "Gateway.spec",
+        "tls backendTLS infrastructure allowedListeners",
+        MAY_PROTECT,
+    ),
+    (
+        "listeners.tls",
+        "mode=Terminate frontendValidation options",
+        MAY_PROTECT,
+    ),
+    (
+        "allowedRoutes",
+        "kinds",
+        Ignored("a listener takes the HTTPRoutes that name it"),
+    ),
+    ("allowedRoutes.namespaces", "selector", MAY_PROTECT),
+    (
+        "certificateRefs",
+        "group=core kind=Secret",
+        Refused("name a Secret"),
+    ),
+    (
+        "parentRefs",
+        "group=gateway.networking.k8s.io kind=Gateway",
+        Refused("name a Gateway"),
+    ),
+    (
+        "backendRefs",
+        "group=core kind=Service",
+        Refused("name a Service"),
+    ),
+    ("backendRefs", "filters", Refused("move the filters to the rule")),
+    ("HTTPRoute.spec.rules", "name", Unneeded),
+    (
+        "HTTPRoute.spec.rules",
+        "backendRefs",
+        Refused("a redirect has no backend"),
+    ),
+    (
+        "HTTPRoute.spec.rules",
+        "retry sessionPersistence",
+        Ignored("the proxy chooses a task for each request"),
+    ),
+    ("rules.matches", "headers queryParams method", MAY_PROTECT),
+    (
+        "urlRewrite.path requestRedirect.path",
+        "replaceFullPath replacePrefixMatch",
+        Refused("a rewrite replaces a prefix, and a redirect the whole path"),
+    ),
+];
+
 /// Reports the fields of the objects that were not read.
 pub(super) fn report(objects: &[KubeObject<'_>], log: &FieldLog) {
     for object in objects {
@@ -216,7 +299,11 @@ fn walk(field: Field<'_>, path: &str, log: &FieldLog) {
 
 fn judge(field: Field<'_>, key: &str, path: &str, mut known: Vec<&str>) {
     let is_end = |end| path.strip_suffix(end).is_some_and(|rest| rest.ends_with('.'));
-    for (_, names, rule) in FIELDS.iter().filter(|row| row.0.split(' ').any(is_end)) {
+    for (_, names, rule) in FIELDS
+        .iter()
+        .chain(NETWORK_FIELDS)
+        .filter(|row| row.0.split(' ').any(is_end))
+    {
         for name in names.split(' ') {
             let (name, default) = name.split_once('=').unwrap_or((name, ""));
             if name != key {
