@@ -8,9 +8,9 @@
 
 use std::sync::Arc;
 
-use crate::TaskId;
 use crate::object::Task;
 use crate::spec::{Companion, MountKind};
+use crate::{InvalidValue, TaskId};
 
 impl TaskId {
     /// ID in the runtime of a companion of this task. An empty name means the first container.
@@ -36,7 +36,41 @@ impl TaskId {
     }
 }
 
+impl TaskSpec {
+    /// The companion that a user means by the name of a container. It is empty for the first container.
+    ///
+    /// # Errors
+    /// No container has this name.
+    pub fn chosen_companion<'a>(&self, name: &'a str) -> Result<&'a str, InvalidValue> {
+        if name.is_empty() || name == self.main_name() {
+            return Ok("");
+        }
+        if self.companions.iter().any(|other| other.name == name) {
+            return Ok(name);
+        }
+        let names = Vec::from_iter(self.named_containers().map(|(name, ..)| name)).join(", ");
+        Err(format!("the task has no container {name:.200}: choose one of {names}").into())
+    }
+}
+
 impl Task {
+    /// The companion that has this ID in the runtime, this name on its node, or an ID for clients that begins so.
+    pub fn companion_called<'a>(&'a self, reference: &'a str) -> Option<&'a str> {
+        let id = reference.rsplit('.').next().filter(|id| !id.is_empty())?;
+        if let Some((task, name)) = TaskId::of_runtime_id(id) {
+            return (task == self.id && !name.is_empty()).then_some(name);
+        }
+        // A short word such as `db` is the name of a service, although an ID may begin with it.
+        let has_id = |name: &&str| {
+            reference.len() >= 12 && self.id.number_of(name).container_id().starts_with(reference)
+        };
+        self.spec
+            .companions
+            .iter()
+            .map(|other| other.name.as_str())
+            .find(has_id)
+    }
+
     /// A view of this task for one companion: `spec.container` and `spec.resources` are those of the companion, so code for a task with
     /// one container works for it. Any other name gives the first container without companions. A view is never stored or sent.
     pub fn view_of(&self, companion: &str) -> Self {
@@ -112,9 +146,19 @@ mod tests {
             ..Companion::default()
         });
         assert_eq!(task.runtime_name(), task.container_name());
+        assert_eq!(task.companion_called(&TaskId(7).runtime_id("log-shipper")), None);
+        assert!(task.spec.chosen_companion("log").is_err());
         for name in ["", "log-shipper"] {
             let view = task.view_of(name);
             let id = view.runtime_id();
+            for reference in [
+                id.clone(),
+                view.runtime_name(),
+                view.container_number().container_id(),
+            ] {
+                assert_eq!(task.companion_called(&reference).unwrap_or_default(), name);
+            }
+            assert_eq!(task.spec.chosen_companion(view.spec.main_name()).ok(), Some(name));
             assert_eq!(TaskId::of_runtime_id(&id), Some((task.id, name)));
             assert_eq!(TaskId::of_runtime_id(&format!("{id}.pre_start-1")), None);
             assert_eq!(view.spec.container.hostname, "db-0");

@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures::StreamExt;
 use ordered::OrderBy;
 
-use model::NodeId;
 use model::object::{Node, Object, Task};
 use model::task_state::TaskState;
+use model::{NodeId, TaskId};
 use proto::host::{Container, ContainerRequest};
 use proto::types::Kind;
 use tonic::Code;
@@ -30,6 +30,40 @@ pub(crate) struct Located {
     pub(crate) node: Option<NodeId>,
     /// The node in messages: `this node` or `node h2`.
     pub(crate) node_label: String,
+}
+
+// The flag `--container`. A doc comment here would replace the help of the commands.
+#[derive(clap::Args, Clone, Default)]
+pub(crate) struct ContainerChoice {
+    /// Use this container of a task that has several [default: the first]
+    #[arg(long = "container", short = 'c', value_name = "NAME", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub(crate) container_name: Option<String>,
+}
+
+impl ContainerChoice {
+    /// Goes from a container to the chosen one of the same task. The name is part of the ID, so an older node finds nothing.
+    pub(crate) async fn apply(&self, mut located: Located) -> Result<Located, Fail> {
+        let Some(name) = &self.container_name else {
+            return Ok(located);
+        };
+        let mut task = located.container.parse::<TaskId>();
+        if task.is_err() {
+            let request = ContainerRequest {
+                container: located.container.clone(),
+            };
+            task = located
+                .host
+                .find_container(request)
+                .await?
+                .into_inner()
+                .task
+                .parse();
+        }
+        let task =
+            task.map_err(|_| Fail::new("a single container has no companions: leave out --container"))?;
+        located.container = task.runtime_id(name);
+        Ok(located)
+    }
 }
 
 /// Finds a container by its id, the beginning of its id, its name, or its task, such as `web.1`.

@@ -29,6 +29,7 @@ pub mod words;
 // Work that takes several calls.
 pub mod build_context;
 pub mod build_requests;
+pub mod container_states;
 pub mod images;
 pub mod logs;
 pub mod nodes;

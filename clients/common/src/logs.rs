@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use background::StartTask;
 use model::merge::{Merge, MergeTimeouts, Next};
 use model::object::{Key, Node, Object, SlotKey, Task};
+use model::task_state::TaskState;
 use model::{NodeId, ServiceId, TaskId};
 use proto::control::{WatchEvent, WatchRequest};
 use proto::host::{LogEntry, LogsRequest};
@@ -124,12 +125,25 @@ pub struct Follower<E> {
 
 impl<E: CallError> Follower<E> {
     /// Learns the nodes and the tasks. `request` has the options for all logs, and `patience` is [`SORTED`], [`SOON`] or [`AT_ONCE`].
+    /// The companion of `request` may be the name of any container of the tasks.
     pub async fn open(
         client: &Client<E>,
         subject: Subject,
-        request: LogsRequest,
+        mut request: LogsRequest,
         patience: MergeTimeouts,
     ) -> Result<Self, E> {
+        if !request.companion.is_empty() {
+            let (kind, id) = subject.task.map_or_else(
+                || (Kind::Service, subject.service.to_string()),
+                |task| (Kind::Task, task.to_string()),
+            );
+            let chosen = match client.get(kind, &id).await? {
+                Object::Task(task) => task.spec.chosen_companion(&request.companion),
+                Object::Service(service) => service.spec.task.chosen_companion(&request.companion),
+                _ => return Err(Status::internal("the daemon answered another kind of object").into()),
+            };
+            request.companion = String::from(chosen.map_err(Status::invalid_argument)?);
+        }
         let (events, queue) = mpsc::channel(QUEUE);
         let (follow, until_ns) = (request.follow, request.until_ns);
         let mut follower = Self {
@@ -331,7 +345,7 @@ impl<E: CallError> Follower<E> {
                 let view = TaskView {
                     name: task.name(),
                     node: task.node,
-                    started: task.status.container.is_some(),
+                    started: has_log(&task, self.plan.companion()),
                     ended: task.status.state.is_terminal(),
                 };
                 self.plan.update_task(task.id, view);
@@ -359,6 +373,15 @@ impl<E: CallError> Follower<E> {
             }
         }
     }
+}
+
+/// Whether a container of a task has a log. A companion may run before the first container, and a task of an older spec may lack it.
+fn has_log(task: &Task, companion: &str) -> bool {
+    if companion.is_empty() {
+        return task.status.container.is_some();
+    }
+    task.status.state >= TaskState::Starting
+        && task.spec.companions.iter().any(|other| other.name == companion)
 }
 
 /// The task that the first line of a kept log names.

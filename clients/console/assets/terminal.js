@@ -26,8 +26,9 @@ const ruler = byId("terminal-ruler", HTMLElement);
 const state = byId("terminal-state", HTMLElement);
 const again = byId("terminal-again", HTMLFormElement);
 const command = byId("terminal-command", HTMLInputElement);
+const container = box.dataset.container ?? "";
 /** The name under which this tab keeps the ID of its session over a reload. */
-const stored = `terminal ${box.dataset.socket}`;
+const stored = `terminal ${box.dataset.socket} ${container}`;
 
 /** @type {WebSocket | undefined} */
 let socket;
@@ -76,7 +77,7 @@ function end(reason) {
 function connect() {
   const [rows, columns] = size();
   const session = sessionStorage.getItem(stored) ?? "";
-  const query = new URLSearchParams({ rows: `${rows}`, columns: `${columns}`, session, command: command.value });
+  const query = new URLSearchParams({ rows: `${rows}`, columns: `${columns}`, session, container, command: command.value });
   const opened = new WebSocket(`${location.origin.replace("http", "ws")}${box.dataset.socket}?${query}`);
   socket = opened;
   again.hidden = true;

@@ -17,6 +17,7 @@ use client::logs::{Follower, LogItem, SOON, SORTED, Subject};
 use client::time::now_ns;
 use maud::{Markup, html};
 use model::access::Role;
+use model::spec::TaskSpec;
 use proto::host::LogsRequest;
 use serde::Deserialize;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -50,6 +51,8 @@ struct LogQuery {
     q: String,
     /// Only the lines of `stdout` or `stderr`.
     only: String,
+    /// Empty: the first container.
+    container: String,
     /// Only lines from and up to these times, as the command line writes them; empty: no limit.
     since: String,
     until: String,
@@ -86,7 +89,7 @@ async fn of_service(
     let may_read = visit.rights.has(Role::Operate, object.stack());
     let content = html! {
         (view::service::head(&service, &visit.rights, "Logs"))
-        (viewer(&query, &service.spec.name, may_read))
+        (viewer(&query, &service.spec.name, &service.spec.task, may_read))
     };
     let title = format!("Logs of {}", service.spec.name);
     Ok(layout::page(&visit, Section::Services, &title, content).into_response())
@@ -112,7 +115,7 @@ async fn of_task(
     let may_read = visit.rights.has(Role::Operate, stack.as_deref());
     let content = html! {
         (view::task::head(&task, stack.as_deref(), &visit.rights, "Logs"))
-        (viewer(&query, &task.id.to_string(), may_read))
+        (viewer(&query, &task.id.to_string(), &task.spec, may_read))
     };
     let title = format!("Logs of {}", task.name());
     Ok(layout::page(&visit, Section::Tasks, &title, content).into_response())
@@ -149,6 +152,7 @@ impl LogQuery {
             no_stderr: self.only == "stdout",
             grep: word.unwrap_or_default().into(),
             ignore_case: true,
+            companion: self.container.clone(),
             ..LogsRequest::default()
         })
     }
@@ -171,6 +175,8 @@ impl LogQuery {
         if options.is_empty() {
             options.push(format!("--tail {TAIL}"));
         }
+        options
+            .extend((!self.container.is_empty()).then(|| format!("--container={}", quoted(&self.container))));
         let follow = if self.until.trim().is_empty() {
             " --follow"
         } else {
@@ -184,25 +190,29 @@ impl LogQuery {
 }
 
 /// The form and the empty box that `logs.js` fills.
-fn viewer(query: &LogQuery, subject: &str, may_read: bool) -> Markup {
+fn viewer(query: &LogQuery, subject: &str, task: &TaskSpec, may_read: bool) -> Markup {
     if !may_read {
         let help = html! { p { "Logs need the role " code { "operate" } " for this stack. An administrator can grant it." } };
         return parts::empty("You may not read these logs", help);
     }
     let search = query.search();
     let stream = format!(
-        "?q={}&only={}&since={}&until={}",
+        "?q={}&only={}&since={}&until={}&container={}",
         parts::encoded(&search),
         parts::encoded(&query.only),
         parts::encoded(&query.since),
-        parts::encoded(&query.until)
+        parts::encoded(&query.until),
+        parts::encoded(&query.container)
     );
     let outputs = [
         ("", "Both outputs"),
         ("stdout", "Standard output"),
         ("stderr", "Standard error"),
     ];
-    let mistake = query.request(now_ns()).err();
+    let mistake = query.request(now_ns()).err().or_else(|| {
+        let why = task.chosen_companion(&query.container).err()?;
+        Some(PageError::new(StatusCode::BAD_REQUEST, why.to_string()))
+    });
     let nothing = if !query.until.is_empty() {
         "No line matches in this time."
     } else if search.is_empty() {
@@ -214,6 +224,13 @@ fn viewer(query: &LogQuery, subject: &str, may_read: bool) -> Markup {
         (parts::style_sheet("tools.css"))
         form #log-form .tool-bar role="search" {
             input type="search" name="q" value=(search) maxlength=(SEARCH_MAX) placeholder="Search the logs" aria-label="Search the logs";
+            @if !task.companions.is_empty() {
+                select name="container" aria-label="Container" {
+                    @for (name, _, _) in task.named_containers() {
+                        option value=(name) selected[query.container == name] { (name) }
+                    }
+                }
+            }
             select name="only" aria-label="Output" {
                 @for (value, name) in outputs {
                     option value=(value) selected[query.only == value] { (name) }
@@ -380,7 +397,7 @@ mod tests {
             (4_000_000_000, 8_000_000_000, "orders")
         );
         assert!(
-            viewer(&query("", ""), "web", true)
+            viewer(&query("", ""), "web", &TaskSpec::default(), true)
                 .0
                 .contains("last 100,000 lines")
         );

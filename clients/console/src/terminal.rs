@@ -14,7 +14,6 @@ use axum::routing::get;
 use maud::{Markup, html};
 use model::access::Role;
 use model::object::Task;
-use model::task_state::TaskState;
 use parking_lot::Mutex;
 use proto::host::{ExecInput, ExecOutput, ExecStart};
 use serde::Deserialize;
@@ -82,8 +81,9 @@ impl OpenTerminals {
     }
 }
 
-/// The query of the WebSocket.
-#[derive(Deserialize)]
+/// The query of the WebSocket. That of the page has only the container.
+#[derive(Default, Deserialize)]
+#[serde(default)]
 struct TerminalQuery {
     rows: u16,
     columns: u16,
@@ -91,6 +91,8 @@ struct TerminalQuery {
     session: String,
     /// Empty: a shell.
     command: String,
+    /// Empty: the first container.
+    container: String,
 }
 
 /// Returns the routes of terminals. The guard checks the origin of the WebSocket.
@@ -101,21 +103,26 @@ pub(crate) fn routes() -> Router {
         .with_state(Arc::<OpenTerminals>::default())
 }
 
-async fn page(visit: Visit, Path(id): Path<String>) -> Result<Html<String>, PageError> {
+async fn page(
+    visit: Visit,
+    Path(id): Path<String>,
+    Query(query): Query<TerminalQuery>,
+) -> Result<Html<String>, PageError> {
     let task = pages::task(&visit.daemon, &id).await?;
     let stack = pages::stack_of_task(&visit.daemon, &task).await;
+    let companion = (task.spec.chosen_companion(&query.container)).map_err(tonic::Status::not_found)?;
     let content = html! {
         (view::task::head(&task, stack.as_deref(), &visit.rights, "Terminal"))
         @if !visit.rights.has(Role::Deploy, stack.as_deref()) {
             (parts::empty("You may not open a terminal here", html! {
                 p { "A terminal needs the role " code { "deploy" } " for this stack. An administrator can grant it." }
             }))
-        } @else if task.status.state != TaskState::Running {
+        } @else if !view::task::has_terminal(&task) {
             (parts::empty("This task does not run", html! {
                 p { "Choose a running task of " (parts::link("services", &task.service_name)) "." }
             }))
         } @else {
-            (screen(&task))
+            (screen(&task, companion))
         }
     };
     let title = format!("Terminal in {}", task.name());
@@ -123,7 +130,11 @@ async fn page(visit: Visit, Path(id): Path<String>) -> Result<Html<String>, Page
 }
 
 /// The empty screen that `terminal.js` fills.
-fn screen(task: &Task) -> Markup {
+fn screen(task: &Task, companion: &str) -> Markup {
+    let (chosen, flag) = match companion {
+        "" => (task.spec.main_name(), String::new()),
+        name => (name, format!("--container {name} ")),
+    };
     let keys = [
         ("Escape", "Esc"),
         ("Tab", "Tab"),
@@ -134,6 +145,13 @@ fn screen(task: &Task) -> Markup {
     html! {
         (parts::style_sheet("tools.css"))
         .tool-bar {
+            @if !task.spec.companions.is_empty() {
+                nav.choice aria-label="Container" {
+                    @for (name, _, _) in task.spec.named_containers() {
+                        a href={ "?container=" (parts::encoded(name)) } aria-current=[(name == chosen).then_some("true")] { (name) }
+                    }
+                }
+            }
             span #terminal-state role="status" { "Connecting…" }
             form #terminal-again .tool-bar hidden {
                 input #terminal-command type="text" placeholder="Command (default: a shell)" aria-label="Command" autocapitalize="off";
@@ -144,7 +162,7 @@ fn screen(task: &Task) -> Markup {
             }
         }
         .terminal-frame {
-            #terminal .tool-screen tabindex="-1" data-socket={ "/tasks/" (task.id.to_string()) "/terminal/socket" } {
+            #terminal .tool-screen tabindex="-1" data-container=(companion) data-socket={ "/tasks/" (task.id.to_string()) "/terminal/socket" } {
                 #terminal-history {}
                 #terminal-screen {}
             }
@@ -153,7 +171,7 @@ fn screen(task: &Task) -> Markup {
                 autocapitalize="off" autocomplete="off" autocorrect="off" spellcheck="false" {}
         }
         p #terminal-help .muted { "Shift-Tab leaves the terminal. The process ends " (GRACE.as_secs()) " s after you close this page." }
-        (parts::command(&format!("rswarm exec -it {} sh", task.id)))
+        (parts::command(&format!("rswarm exec -it {flag}{} sh", task.id)))
         (parts::script("terminal.js"))
     }
 }
@@ -177,7 +195,7 @@ async fn connect(
         let emulator = Emulator::new(query.rows, query.columns);
         let started = async {
             let (id, arrivals) = terminals.add(&owner)?;
-            let process = start(&visit.daemon, &task, &query.command, emulator.size()).await?;
+            let process = start(&visit.daemon, &task, &query, emulator.size()).await?;
             Ok::<_, String>((id, arrivals, process))
         };
         match started.await {
@@ -195,17 +213,17 @@ async fn connect(
 async fn start(
     daemon: &Daemon,
     task: &str,
-    command: &str,
+    query: &TerminalQuery,
     size: proto::host::Size,
 ) -> Result<(mpsc::Sender<ExecInput>, Streaming<ExecOutput>), String> {
     let failed = |why: &str| format!("The terminal did not start: {why}");
     let task = pages::task(daemon, task)
         .await
         .map_err(|error| failed(&error.message))?;
-    let words = shlex::split(command).ok_or_else(|| failed("a quote in the command is not closed"))?;
+    let words = shlex::split(&query.command).ok_or_else(|| failed("a quote in the command is not closed"))?;
     let is_shell = words.is_empty();
     let start = ExecStart {
-        container: task.id.to_string(),
+        container: task.id.runtime_id(&query.container),
         argv: if is_shell {
             SHELL.map(String::from).into()
         } else {

@@ -184,7 +184,7 @@ impl HostContainers {
                 container.endpoints.push(endpoint);
             }
             if phase == Phase::Running {
-                container.health = self.tasks.health.word(task.id);
+                container.health = self.tasks.health.word(task.container_number());
             }
             container.ports = task.host_ports.iter().map(Into::into).collect();
         }
@@ -280,7 +280,7 @@ impl HostContainers {
             config: Some(config),
             ..self.common_details(
                 &id,
-                id.parse().unwrap_or(TaskId(0)),
+                TaskId::of_runtime_id(&id).map_or(TaskId(0), |(task, name)| task.number_of(name)),
                 container,
                 spec,
                 image.as_ref(),

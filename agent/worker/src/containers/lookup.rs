@@ -13,6 +13,14 @@ use runtime::ContainerState;
 use super::{ContainerError, Entry, HostContainers};
 use crate::tasks::StopOptions;
 
+/// A task as one of its containers sees it.
+fn seen_by(task: &Arc<Task>, companion: &str) -> Arc<Task> {
+    if companion.is_empty() {
+        return task.clone();
+    }
+    Arc::new(task.view_of(companion))
+}
+
 impl HostContainers {
     /// Finds a container by its name, its ID, or a unique beginning of its ID.
     pub(crate) fn find(&self, reference: &str) -> Result<Arc<Entry>, ContainerError> {
@@ -36,7 +44,8 @@ impl HostContainers {
     /// The task that belongs to a container, if a manager assigned it to this host.
     pub(crate) fn task(&self, container: &str) -> Option<Arc<Task>> {
         let set = self.tasks.cache.current()?;
-        set.tasks.get(&container.parse().ok()?).cloned()
+        let (task, companion) = model::TaskId::of_runtime_id(container)?;
+        set.tasks.get(&task).map(|task| seen_by(task, companion))
     }
 
     /// Like [`Self::task`], but asks the stored assignments while no manager has sent any.
@@ -45,7 +54,8 @@ impl HostContainers {
         let set = cache
             .current()
             .or_else(|| cache.load().map(|stored| Arc::new(stored.set)))?;
-        set.tasks.get(&container.parse().ok()?).cloned()
+        let (task, companion) = model::TaskId::of_runtime_id(container)?;
+        set.tasks.get(&task).map(|task| seen_by(task, companion))
     }
 
     /// The spec of a container, also of one that belongs to a task.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use agent_core::single::Phase;
+use model::TaskId;
 use runtime::{ContainerInfo, ContainerState};
 use tonic::Status;
 
@@ -61,6 +62,19 @@ impl HostService {
         if let Some(found) = exact {
             return Ok(Named::OfTask(found.clone()));
         }
+        if let Some((task, name)) = TaskId::of_runtime_id(reference).filter(|(_, name)| !name.is_empty())
+            && let Some(task) = self.containers.last_known_task(&task.to_string())
+        {
+            let companion = task.spec.chosen_companion(name).map_err(Status::not_found)?;
+            let found = self.runtime.inspect(&task.id.runtime_id(companion));
+            return found.map(Named::OfTask).ok_or_else(|| Status::not_found(format!(
+"the container {name} of {} was not created, or was removed: `rswarm service ps {}` says why", task.name(), task.service_name)));
+        }
+        // The names of a task mean its first container. A companion is found only by its own ID.
+        all.retain(|c| {
+            let is_companion = TaskId::of_runtime_id(&c.id).is_some_and(|(_, name)| !name.is_empty());
+            !is_companion || shown_id(&c.id).starts_with(reference)
+        });
         let running = |c: &&ContainerInfo| matches!(c.state, ContainerState::Running { .. });
         // `web.1` means the running container of this slot. During an update it means the newer one.
         let of_slot = |c: &&ContainerInfo| {

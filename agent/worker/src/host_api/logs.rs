@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 
 use super::{Events, HostService, QUEUE, admit};
-use crate::container_labels::TASK_LABEL;
+use crate::container_labels::{TASK_LABEL, task_of};
 use crate::kept_logs::KeptLog;
 
 /// Maximum number of lines of one log that wait until earlier lines of other logs are sent; each line has at most 16
@@ -29,6 +29,51 @@ const PATIENCE: MergeTimeouts = MergeTimeouts {
 const SEARCH_PATIENCE_MS: u64 = 60_000;
 /// Interval of the entries that make a client wait for this host. It is below the patience of clients.
 const PROGRESS_EVERY: Duration = Duration::from_millis(40);
+/// Interval at which a follower looks whether an ended container has started again.
+const RESTART_POLL: Duration = Duration::from_millis(500);
+
+/// Follows a container through its restarts inside a task. The client cannot do that, because the stream goes on for other tasks.
+struct LaterRuns {
+    host: HostService,
+    /// Selects the lines that were not sent yet.
+    query: LogQuery,
+    pattern: Option<LogPattern>,
+    /// Start of the last run that was read.
+    started_ms: u64,
+}
+
+impl LaterRuns {
+    /// Waits for the next run, and returns its lines. Absent when the task has ended.
+    async fn next(&mut self, id: &str) -> Option<LogLines> {
+        loop {
+            let goes_on = may_restart(&self.host, id);
+            let started_ms = self.host.runtime.inspect(id).map_or(0, |info| info.started_ms);
+            if started_ms != 0 && started_ms != self.started_ms {
+                self.started_ms = started_ms;
+                return Some(
+                    self.host
+                        .runtime
+                        .search_logs(id, self.query, self.pattern.clone()),
+                );
+            }
+            if !goes_on {
+                return None;
+            }
+            tokio::time::sleep(RESTART_POLL).await;
+        }
+    }
+}
+
+/// Whether a container is one of several in a task that goes on.
+fn may_restart(host: &HostService, id: &str) -> bool {
+    let task = task_of(id).and_then(|task| host.containers.task(&task.to_string()));
+    task.is_some_and(|task| {
+        !task.spec.companions.is_empty()
+            && host
+                .runtime
+                .has_folder(&format!("{}{}", task.id, runtime::HOLDER_SUFFIX))
+    })
+}
 
 /// A log that is being read.
 struct OpenLog {
@@ -37,6 +82,7 @@ struct OpenLog {
     lines: LogLines,
     /// Whether the log ends without a wait for its container.
     is_finite: bool,
+    later: Option<Box<LaterRuns>>,
     /// Counts the log among those that the node reads.
     _place: Option<OwnedSemaphorePermit>,
 }
@@ -70,9 +116,10 @@ fn kept_logs(
     let mut kept = (host.kept_logs.of_service(service))
         .map_err(|error| Status::internal(format!("cannot list the logs of ended tasks: {error}")))?;
     kept.retain(|log| {
-        !found
-            .iter()
-            .any(|info| info.created_ms == log.created_ms && info.id == log.task.to_string())
+        log.companion == r.companion
+            && !found.iter().any(|info| {
+                info.created_ms == log.created_ms && info.id == log.task.runtime_id(&log.companion)
+            })
     });
     Ok(kept)
 }
@@ -114,9 +161,14 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         ..w::LogEntry::default()
     };
     let kept = kept.into_iter().map(|log| OpenLog {
-        origin: origin(log.task.to_string(), log.task.to_string(), log.name),
+        origin: origin(
+            log.task.runtime_id(&log.companion),
+            log.task.to_string(),
+            log.name,
+        ),
         lines: read_linked_log(log.folder, query, pattern.clone()),
         is_finite: true,
+        later: None,
         _place: kept_places.split(1),
     });
     let logs = found.into_iter().map(|info| {
@@ -125,9 +177,24 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         let is_new = entry.is_some_and(|entry| entry.record().phase == Phase::Created);
         let follow = query.follow && !is_new;
         let task = info.labels.get(TASK_LABEL).cloned().unwrap_or_default();
+        let is_continued = follow && r.lenient && r.until_ns == 0 && may_restart(host, &info.id);
+        let later = is_continued.then(|| {
+            let since_ns = query.since_ns.max(crate::clock::now().0 * 1_000_000);
+            Box::new(LaterRuns {
+                host: host.clone(),
+                query: LogQuery {
+                    tail: None,
+                    since_ns,
+                    ..query
+                },
+                pattern: pattern.clone(),
+                started_ms: info.started_ms,
+            })
+        });
         OpenLog {
+            later,
             lines: (host.runtime).search_logs(&info.id, LogQuery { follow, ..query }, pattern.clone()),
-            is_finite: !follow || matches!(info.state, ContainerState::Exited(_)),
+            is_finite: !follow || (!is_continued && matches!(info.state, ContainerState::Exited(_))),
             origin: origin(info.id, task, String::new()),
             _place: places.split(1),
         }
@@ -215,10 +282,21 @@ async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
 
 /// Passes on the lines of a log. Returns the error for a log that may lack lines.
 async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<LogEvent>) -> Option<Status> {
+    let mut failure: Option<String> = None;
     let ahead = Arc::new(Semaphore::new(AHEAD));
-    while let Ok(place) = ahead.clone().acquire_owned().await
-        && let Some(line) = log.lines.recv().await
-    {
+    while let Ok(place) = ahead.clone().acquire_owned().await {
+        let Some(line) = log.lines.recv().await else {
+            failure = failure.or_else(|| log.lines.failure().map(|error| error.to_string()));
+            let Some(later) = &mut log.later else { break };
+            let Some(lines) = later.next(&log.origin.container).await else {
+                break;
+            };
+            log.lines = lines;
+            continue;
+        };
+        if let Some(later) = &mut log.later {
+            later.query.since_ns = later.query.since_ns.max(line.time_ns + 1);
+        }
         let entry = w::LogEntry {
             task_name: std::mem::take(&mut log.origin.task_name),
             time_ns: line.time_ns,
@@ -229,7 +307,7 @@ async fn read(number: u64, mut log: OpenLog, events: mpsc::Sender<LogEvent>) -> 
         events.send((number, Some((entry, place)))).await.ok()?;
     }
     let _ = events.send((number, None)).await;
-    let error = log.lines.failure()?;
+    let error = failure?;
     Some(Status::data_loss(format!(
         "lines may be missing, because a log file cannot be read: {error}: the log of the daemon names its folder"
     )))

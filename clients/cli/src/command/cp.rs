@@ -9,7 +9,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::client::{Client, Fail};
-use crate::locate::{Located, locate_in_projects};
+use crate::locate::{ContainerChoice, Located, locate_in_projects};
 use crate::render;
 
 /// Maximum size of the data in one message, in bytes.
@@ -31,6 +31,8 @@ Unlike with Docker, symbolic links never lead a copy outside the destination fol
 nodes and set-user-ID bits are copied out of a container only with --archive."
 )]
 pub(crate) struct Args {
+    #[command(flatten)]
+    pub(super) choice: ContainerChoice,
     /// Keep the numeric user and group of each file [default: root in a container, you on this host]
     #[arg(long, short)]
     archive: bool,
@@ -82,6 +84,7 @@ impl Args {
     /// Copies all files of a container to a folder of this host.
     pub(crate) fn all_files(container: &str, folder: &str) -> Self {
         Self {
+            choice: ContainerChoice::default(),
             archive: false,
             follow_link: false,
             quiet: true,
@@ -129,11 +132,11 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
         )),
         (Side::Container(container, path), destination) => {
             let located = locate_in_projects(client, container, args.node.as_deref()).await?;
-            copy_from_container(located, path, &destination, &args).await
+            copy_from_container(args.choice.apply(located).await?, path, &destination, &args).await
         }
         (source, Side::Container(container, path)) => {
             let located = locate_in_projects(client, container, args.node.as_deref()).await?;
-            copy_to_container(located, path, &source, &args).await
+            copy_to_container(args.choice.apply(located).await?, path, &source, &args).await
         }
         (Side::Local(_) | Side::Stream, Side::Local(_) | Side::Stream) => Err(Fail::new(
             "neither side is in a container: write one as CONTAINER:PATH, such as web.1:/etc/hosts",

@@ -5,7 +5,7 @@ use proto::host::ExecStart;
 
 use crate::caller::Caller;
 use crate::client::{Client, Fail};
-use crate::locate::{self, Located};
+use crate::locate::{self, ContainerChoice, Located};
 use crate::process_streams::{Connection, End, View};
 
 /// Execute a command in a running container
@@ -45,6 +45,8 @@ pub(crate) struct ServiceExecArgs {
 
 #[derive(clap::Args)]
 pub(super) struct ExecOptions {
+    #[command(flatten)]
+    choice: ContainerChoice,
     /// Connect standard input to the command
     #[arg(long, short)]
     pub(super) interactive: bool,
@@ -104,7 +106,7 @@ pub(super) async fn run(
         container,
         node_label,
         ..
-    } = located;
+    } = how.choice.apply(located).await?;
     let start = ExecStart {
         container,
         argv: command,

@@ -7,7 +7,7 @@ use futures::{TryStreamExt, stream};
 use proto::host::{LogEntry, LogsRequest};
 
 use crate::client::{Client, Fail};
-use crate::locate::{self, locate_in_projects};
+use crate::locate::{self, ContainerChoice, locate_in_projects};
 use crate::output::{Line, Output};
 use crate::prefix::LinePrefixes;
 use crate::render;
@@ -76,6 +76,8 @@ fn pattern(text: &str) -> Result<String, String> {
 
 #[derive(clap::Args, Default)]
 pub(super) struct Which {
+    #[command(flatten)]
+    choice: ContainerChoice,
     /// Follow log output
     #[arg(long, short)]
     follow: bool,
@@ -121,7 +123,8 @@ impl Which {
 pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<u8, Fail> {
     let mut request = args.which.request();
     let has_pattern = !request.grep.is_empty();
-    let mut located = locate_in_projects(client, &args.container, args.node.as_deref()).await?;
+    let located = locate_in_projects(client, &args.container, args.node.as_deref()).await?;
+    let mut located = args.which.choice.apply(located).await?;
     request.containers = vec![located.container.clone()];
     let details = if args.which.details {
         let found = proto::host::ContainerRequest {
@@ -239,6 +242,7 @@ pub(super) async fn of_services(
     for subject in subjects {
         let request = LogsRequest {
             kept_of: subject.kept_of(),
+            companion: which.choice.container_name.clone().unwrap_or_default(),
             ..which.request()
         };
         let patience = if which.follow { SOON } else { SORTED };

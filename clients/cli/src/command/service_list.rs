@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use client::container_states::ContainerStates;
 use client::docker;
 use client::status::{self, mode, replicas};
 use client::time;
-use model::object::{Object, SlotKey};
+use model::object::{Object, SlotKey, Task};
 use model::spec::{ImageRef, PublishMode, Route};
 use model::task_state::TaskState;
 use model::{NodeId, ServiceId};
@@ -82,6 +83,10 @@ pub(crate) async fn task_rows(client: &Client, args: &ListArgs) -> Result<(), Fa
             t.id,
         )
     });
+    // The error of an ended task names its container, and its node may be gone.
+    let shows_containers = |t: &Task| !args.quiet && !t.spec.companions.is_empty() && t.desired.is_live();
+    let several = Vec::from_iter(list.iter().map(|t| &**t).filter(|&t| shows_containers(t)));
+    let states = ContainerStates::of(client, &several).await;
     let mut last: Option<(ServiceId, SlotKey)> = None;
     let mut rows = Vec::new();
     for t in &list {
@@ -118,14 +123,19 @@ pub(crate) async fn task_rows(client: &Client, args: &ListArgs) -> Result<(), Fa
         };
         // For a running task, show the time since its start. A change of its readiness must not reset that time.
         let since = t.running_at.filter(|_| t.status.state == TaskState::Running);
+        let containers = if shows_containers(t) {
+            states.summary(t)
+        } else {
+            String::new()
+        };
         rows.push(json!({
             "ID": id, "Shown": render::short(&id, args.no_trunc), "Name": t.name(), "ShownName": format!("{}{}", if again { " \\_ " } else { "" }, t.name()),
             "Image": image, "Node": t.node.and_then(|n| nodes.get(&n).cloned()).unwrap_or_default(),
             "DesiredState": desired, "CurrentState": format!("{} {}{activity}", title(t.status.state.as_str()), time::ago(since.unwrap_or(t.status.at).0).to_lowercase()),
-            "Error": error, "Ports": docker::ports(&ports), "Raw": docker::task(t, &networks),
+            "Error": error, "Ports": docker::ports(&ports), "Containers": containers, "Raw": docker::task(t, &networks),
         }));
     }
-    let columns = [
+    let mut columns = vec![
         ("ID", "Shown"),
         ("NAME", "ShownName"),
         ("IMAGE", "Image"),
@@ -135,5 +145,8 @@ pub(crate) async fn task_rows(client: &Client, args: &ListArgs) -> Result<(), Fa
         ("ERROR", "Error"),
         ("PORTS", "Ports"),
     ];
+    if !several.is_empty() {
+        columns.push(("CONTAINERS", "Containers"));
+    }
     render::list(&rows, &columns, args)
 }

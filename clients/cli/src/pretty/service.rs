@@ -59,7 +59,37 @@ pub(crate) fn service(s: &Service, networks: &[Arc<Network>]) -> String {
             sheet.line(&format!(" {heading}"), address);
         }
     }
+    spec.task
+        .companions
+        .iter()
+        .for_each(|own| companion(&mut sheet, own));
     sheet.0
+}
+
+/// Adds the sections that the first container has, indented.
+fn companion(sheet: &mut Sheet, own: &model::spec::Companion) {
+    let model::spec::Companion {
+        name,
+        role,
+        container: spec,
+        resources: amounts,
+    } = own;
+    sheet.line("Companion", format!("{name} ({})", role.as_str()));
+    let mut inner = Sheet::default();
+    container(
+        &mut inner,
+        &TaskSpec {
+            container: spec.clone(),
+            ..TaskSpec::default()
+        },
+    );
+    resources(&mut inner, amounts);
+    check(&mut inner, "Healthcheck", spec.healthcheck.as_ref());
+    check(&mut inner, "Startup Check", spec.startup.as_ref());
+    check(&mut inner, "Readiness Check", spec.readiness.as_ref());
+    for line in inner.0.lines() {
+        sheet.0.extend([" ", line, "\n"]);
+    }
 }
 
 fn mode(sheet: &mut Sheet, s: &Service) {
@@ -188,6 +218,7 @@ fn rollout(sheet: &mut Sheet, kind: &str, config: &UpdateConfig) {
 fn container(sheet: &mut Sheet, task: &TaskSpec) {
     let c = &task.container;
     sheet.head("ContainerSpec");
+    sheet.line_if_set(" Name", &task.container_name);
     sheet.line(" Image", ImageRef::shown(&c.image));
     sheet.line_if_set(" Command", c.command.join(" "));
     if c.no_entrypoint {
@@ -384,6 +415,7 @@ fn additional_fields(sheet: &mut Sheet, s: &Service) {
     if let Some(allowed) = &s.spec.allow_from {
         sheet.line("Allow From", format!("[{}]", allowed.join(" ")));
     }
+    check(sheet, "Startup Check", c.startup.as_ref());
     check(sheet, "Readiness Check", c.readiness.as_ref());
     let hooks: [(&str, &[Hook]); 3] = [
         (" Before Start", &c.pre_start),

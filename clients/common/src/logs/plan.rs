@@ -117,6 +117,11 @@ impl LogStreamPlan {
         self.end_ms = Some(end_ms);
     }
 
+    /// The companion whose logs are read; empty for the first container.
+    pub(super) fn companion(&self) -> &str {
+        &self.query.companion
+    }
+
     /// Whether the managers know this task.
     pub(super) fn knows(&self, id: TaskId) -> bool {
         self.tasks.contains_key(&id)
@@ -169,6 +174,10 @@ impl LogStreamPlan {
         let Ok(id) = entry.task.parse::<TaskId>() else {
             return false;
         };
+        // An older node or manager knows no companions, and sends the kept logs of the first container.
+        if !self.query.companion.is_empty() && entry.container != id.runtime_id(&self.query.companion) {
+            return false;
+        }
         // An older node sends later lines too.
         if (1..entry.time_ns).contains(&self.query.until_ns) {
             return false;
@@ -294,7 +303,7 @@ impl LogStreamPlan {
             tasks: positions.to_map(),
         };
         let mut request = LogsRequest {
-            containers: tasks.iter().map(TaskId::to_string).collect(),
+            containers: tasks.iter().map(|id| id.runtime_id(self.companion())).collect(),
             lenient: true,
             tells_progress: true,
             ..self.query.clone()
@@ -402,6 +411,23 @@ mod tests {
             }
         }
         (opened, warned)
+    }
+
+    #[test]
+    fn lines_of_the_first_container_never_pass_for_those_of_a_companion() {
+        let mut plan = plan(false);
+        plan.query.companion = "proxy".into();
+        let Action::Open { stream, request, .. } = plan.next_actions(0).remove(0) else {
+            panic!("no stream")
+        };
+        assert_eq!(request.containers[0], TaskId(11).runtime_id("proxy"));
+        for name in ["", "proxy"] {
+            let entry = LogEntry {
+                container: TaskId(11).runtime_id(name),
+                ..line(11, 1)
+            };
+            assert_eq!(plan.accept_line(stream, &entry), name == "proxy");
+        }
     }
 
     #[test]

@@ -7,6 +7,7 @@ use model::spec::{PortSpec, Protocol, PublishMode, Route, RouteProtocol, RouteTl
 use proto::host::LogsRequest;
 
 use crate::calls::{CallError, Client};
+use crate::container_states::ContainerStates;
 use crate::logs::{AT_ONCE, Follower, LogItem, Subject};
 
 /// Number of log lines that are shown of a failed task.
@@ -134,7 +135,7 @@ impl TaskLogTail {
     }
 }
 
-/// Returns the last lines that a task wrote. The caller limits the time.
+/// Returns the last lines that a task wrote, in the container that has failed. The caller limits the time.
 ///
 /// # Errors
 /// The error of the call.
@@ -143,7 +144,9 @@ pub async fn last_lines<E: CallError>(client: &Client<E>, task: &Task) -> Result
         service: task.service,
         task: Some(task.id),
     };
+    let states = ContainerStates::of(client, &[task]).await;
     let request = LogsRequest {
+        companion: states.first_failure(task).unwrap_or_default().into(),
         tail: Some(LAST_LINES as u64),
         ..LogsRequest::default()
     };

@@ -2,6 +2,7 @@
 
 use axum::extract::Path;
 use axum::response::{Html, Response};
+use client::container_states::ContainerStates;
 use client::time::now;
 use maud::html;
 use model::object::Object;
@@ -80,12 +81,17 @@ pub(super) async fn task(visit: Visit, Path(id): Path<String>) -> Response {
             reads::stack_of_task(&visit.daemon, &shown),
             reads::hosts(&visit.daemon)
         );
+        let states = ContainerStates::of(&visit.daemon, &[&*shown]).await;
+        let containers = task::containers(&shown, &states, visit.rights.role_in(stack.as_deref()), now());
         Ok(vec![
             (
                 "head",
                 task::head(&shown, stack.as_deref(), &visit.rights, "Overview"),
             ),
-            ("details", task::details(&shown, &hosts, now())),
+            (
+                "details",
+                html! { (task::details(&shown, &hosts, now())) (containers) },
+            ),
         ])
     })
     .await

@@ -68,6 +68,10 @@ pub(crate) fn summary(counted: &CountedService, now: Timestamp) -> Markup {
             html! { span.mono { (cut(ImageRef::shown(&service.spec.task.container.image))) } },
         ),
         (
+            "Companions",
+            html! { @for own in &service.spec.task.companions { div { (own.name) span.muted { " · " (own.role.as_str()) } } } },
+        ),
+        (
             "Revision",
             html! { (service.spec_version) @if let Some(origin) = origin { span.muted { " · " (ago(origin.at, now)) " by " (author(&origin.by)) } } },
         ),

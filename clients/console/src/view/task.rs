@@ -1,15 +1,17 @@
 //! The page of one task.
 
+use client::container_states::ContainerStates;
 use client::{docker, status};
 use maud::{Markup, html};
 use model::Timestamp;
 use model::access::{Rights, Role};
 use model::object::Task;
+use model::spec::{CompanionRole, ImageRef};
 use model::task_state::TaskState;
 
 use super::health::{HostNames, task_health};
 use super::lists::node_link;
-use super::parts::{Tone, ago, badge, card, cut, facts, heading, link, notice, path, tabs};
+use super::parts::{Tone, ago, badge, card, cut, encoded, facts, heading, link, notice, path, table, tabs};
 
 /// Maximum length of the error of a task, in characters. It may contain the output of a program.
 const ERROR_MAX: usize = 4000;
@@ -24,7 +26,7 @@ pub(crate) fn head(task: &Task, stack: Option<&str>, rights: &Rights, tab: &str)
     if rights.has(Role::Operate, stack) {
         pages.push(("Logs", format!("{page}/logs")));
     }
-    if rights.has(Role::Deploy, stack) && task.status.state == TaskState::Running {
+    if rights.has(Role::Deploy, stack) && has_terminal(task) {
         pages.push(("Terminal", format!("{page}/terminal")));
     }
     let (tone, word) = task_health(task);
@@ -32,6 +34,44 @@ pub(crate) fn head(task: &Task, stack: Option<&str>, rights: &Rights, tab: &str)
         (heading(&[("Services", "/services"), (&task.service_name, &service)], &task.name(), badge(tone, word)))
         (tabs(&pages, tab))
     }
+}
+
+/// The containers of a task that has several. `role` is that of the visitor.
+pub(crate) fn containers(
+    task: &Task,
+    states: &ContainerStates,
+    role: Option<Role>,
+    now: Timestamp,
+) -> Markup {
+    if task.spec.companions.is_empty() {
+        return html! {};
+    }
+    let page = path("tasks", &task.id.to_string());
+    let kinds = std::iter::once(None).chain(task.spec.companions.iter().map(|own| Some(own.role)));
+    let rows = html! {
+        @for ((name, spec, _), kind) in task.spec.named_containers().zip(kinds) {
+            tr {
+                td { (name) }
+                td { (kind.map_or("first", CompanionRole::as_str)) }
+                td { (states.status(task, name, now)) }
+                td.mono { (cut(ImageRef::shown(&spec.image))) }
+                td {
+                    @if role >= Some(Role::Operate) { a href={ (page) "/logs?container=" (encoded(name)) } { "Logs" } }
+                    @if role >= Some(Role::Deploy) && has_terminal(task) { " · " a href={ (page) "/terminal?container=" (encoded(name)) } { "Terminal" } }
+                }
+            }
+        }
+    };
+    card(
+        "Containers",
+        table(&["Name", "Role", "State", "Image", "Open"], rows),
+    )
+}
+
+/// Whether a terminal can be opened. An init container runs while its task starts.
+pub(crate) fn has_terminal(task: &Task) -> bool {
+    task.status.state == TaskState::Running
+        || (task.status.state == TaskState::Starting && !task.spec.companions.is_empty())
 }
 
 /// The state of a task and of its container.

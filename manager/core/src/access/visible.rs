@@ -186,14 +186,16 @@ impl<'a> Sight<'a> {
     pub fn containers(&self, node: NodeId, reference: &str) -> Vec<&'a Arc<Task>> {
         let reference = reference.trim_start_matches('/');
         let seen = |task: &&Arc<Task>| self.role_for_task(task).is_some();
-        if let Some(task) = reference.parse().ok().and_then(|id| self.state.task(id)) {
+        if let Some(task) = model::TaskId::of_runtime_id(reference).and_then(|(id, _)| self.state.task(id)) {
             return Vec::from_iter(Some(task).filter(|task| task.node == Some(node)).filter(seen));
         }
         let all: Vec<_> = self.state.tasks_of_node(node).filter(seen).collect();
         let runs = |task: &Task| task.status.state == model::task_state::TaskState::Running;
-        let exact = all
-            .iter()
-            .filter(|t| t.name() == reference || t.container_name() == reference);
+        let exact = all.iter().filter(|t| {
+            t.name() == reference
+                || t.container_name() == reference
+                || t.companion_called(reference).is_some()
+        });
         if let Some(task) = exact.max_by_key(|task| (runs(task), task.status.container.is_some(), task.fence))
         {
             return vec![task];

@@ -66,6 +66,14 @@ pub(super) struct ComposeCpArgs {
     index: Option<u32>,
 }
 
+/// The mounts of the container with this name, or of the first one.
+fn mounts_of<'a>(task: &'a model::spec::TaskSpec, chosen: Option<&str>) -> &'a [Mount] {
+    let found = task
+        .named_containers()
+        .find(|(name, ..)| chosen.is_none_or(|chosen| chosen == *name));
+    found.map(|(_, own, _)| own.mounts.as_slice()).unwrap_or_default()
+}
+
 /// Whether a path of an ended task is in a mount that the next task has too.
 fn is_kept(path: &str, ended: &[Mount], next: &[Mount]) -> bool {
     let path = Path::new("/").join(path);
@@ -112,13 +120,14 @@ pub(super) async fn cp(
     })?;
     let mut tasks = Vec::new();
     let keys = [key.to_owned()];
+    let chosen = args.copy.choice.container_name.as_deref();
     let members = if is_destination {
         project.choose(&keys, args.all)?
     } else {
         project.with_stand_ins(&keys, args.all)?
     };
     for member in &members {
-        let next = &member.service.spec.task.container.mounts;
+        let next = mounts_of(&member.service.spec.task, chosen);
         for mut task in member.tasks(client, args.index).await? {
             let is_continued = member.service.is_current(&task) && !member.service.spec.mode.is_job();
             if let Some(earlier) = task.files_from.filter(|_| !task.has_started()) {
@@ -129,7 +138,7 @@ pub(super) async fn cp(
                 && (task.keeps_files || matches!(task.status.state, TaskState::Complete | TaskState::Failed));
             let has_path = has_process(&task)
                 || (has_files && (is_continued || !is_destination))
-                || is_kept(path, &task.spec.container.mounts, next);
+                || is_kept(path, mounts_of(&task.spec, chosen), next);
             if has_path && task.desired != DesiredState::Remove {
                 tasks.push(task);
             }
@@ -137,6 +146,7 @@ pub(super) async fn cp(
     }
     if tasks.is_empty() {
         if let Some(member) = members.iter().find(|m| m.service.is_stopped)
+            && chosen.is_none()
             && let mounts = &member.service.spec.task.container.mounts
             && is_kept(path, mounts, mounts)
             && args.index.is_none_or(|index| index == 1)

@@ -255,7 +255,7 @@ impl HostCall<'_> {
             .map_err(|refusal| refused(&refusal))
     }
 
-    /// Replaces the user's name for a container by the ID of its task, if the user may make the call there.
+    /// Replaces the user's name for a container by its ID in the runtime, if the user may make the call there.
     fn name_task(&self, reference: &mut String) -> Result<(), Status> {
         let task = match self.sight.containers(self.node, reference).as_slice() {
             [] => return Err(Status::not_found(format!("No such container: {reference:.200}"))),
@@ -267,7 +267,10 @@ impl HostCall<'_> {
                 )));
             }
         };
-        *reference = task.id.to_string();
+        *reference = task.id.runtime_id(
+            task.companion_called(reference.trim_start_matches('/'))
+                .unwrap_or_default(),
+        );
         let (state, object) = (self.sight.state, Object::Task(task.clone()));
         self.require(self.needs, access::stack_of(state, &object))?;
         if self.needs == Role::Deploy {
@@ -430,9 +433,10 @@ impl HostCall<'_> {
             }
             _ => (decode::<FirstField>(message).unwrap_or_default().names, None),
         };
-        let describe = |name: &String| AuditedObject {
-            changes: Vec::from_iter(detail.clone()),
-            ..audited_object(self.sight.state, self.node, kind, name)
+        let describe = |name: &String| {
+            let mut object = audited_object(self.sight.state, self.node, kind, name);
+            object.changes.extend(detail.clone());
+            object
         };
         let logs =
             (self.name == HostRpc::Logs).then(|| decode::<w::LogsRequest>(message).unwrap_or_default());
@@ -471,6 +475,8 @@ fn audited_object(state: &State, node: NodeId, kind: &str, name: &str) -> Audite
         "container" => Sight::new(state, &all).containers(node, name),
         _ => Vec::new(),
     };
+    let companion = tasks.first().and_then(|task| task.companion_called(name));
+    let changes = Vec::from_iter(companion.map(|name| format!("Container: {name:.200}")));
     let (kind, name, stack) = match (kind, tasks.as_slice()) {
         (_, [task]) => {
             let stack = access::stack_of(state, &Object::Task(Arc::clone(task))).map(str::to_owned);
@@ -487,7 +493,7 @@ fn audited_object(state: &State, node: NodeId, kind: &str, name: &str) -> Audite
         kind: kind.into(),
         name,
         stack,
-        changes: Vec::new(),
+        changes,
     }
 }
 
