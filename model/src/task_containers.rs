@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use crate::object::Task;
-use crate::spec::{Companion, MountKind};
+use crate::spec::{Companion, MountKind, TaskSpec};
 use crate::{InvalidValue, TaskId};
 
 impl TaskId {

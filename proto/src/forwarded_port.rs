@@ -14,7 +14,7 @@ const PIECE: usize = 32 << 10;
 pub const QUEUE: usize = 4;
 
 /// Copies data until both directions have ended. Returns whether both have ended in order.
-/// Until then, closing the socket is a [`reset`], also at the end of this process.
+/// Until the socket has got all its data, closing it is a [`reset`], also at the end of this process.
 ///
 /// # Errors
 /// The call has failed.
@@ -59,15 +59,15 @@ pub async fn carry(
                 return Ok(false);
             }
             if message.closed {
+                #[allow(deprecated, reason = "only a time to linger blocks the thread")]
+                let _ = writer.as_ref().set_linger(None);
                 return Ok(writer.shutdown().await.is_ok());
             }
         }
     };
-    let ends = tokio::try_join!(send, receive);
-    match ends {
-        #[allow(deprecated, reason = "only a time to linger blocks the thread")]
-        Ok((true, true)) => Ok(socket.set_linger(None).is_ok()),
-        Ok(_) | Err(None) => Ok(false),
+    match tokio::try_join!(send, receive) {
+        Ok((sent, received)) => Ok(sent && received),
+        Err(None) => Ok(false),
         Err(Some(status)) => Err(status),
     }
 }
