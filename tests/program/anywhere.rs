@@ -15,6 +15,7 @@ mod wait;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
@@ -49,6 +50,7 @@ fn steps() -> Result<(), Failed> {
         ("stats and top see any node", looks),
         ("logs of all nodes come as one", logs),
         ("a reader that stalls holds nobody up", stalled),
+        ("a sidecar and its port are reached across nodes", sidecar),
         ("following outlives a node and picks it up again", follow),
         ("a dead node costs one warning and no wait", dead_node),
     ];
@@ -367,6 +369,66 @@ impl Cluster {
         let mounts = fs::read_to_string("/proc/self/mountinfo")?;
         equal(mounts.lines().filter(|l| l.contains(&own)).count(), 0)
     }
+}
+
+/// The sidecar counts the bytes of each connection, so it answers only after the client has closed its half.
+const PAIR: &str = "services:
+  app:
+    image: box
+    command: [sleep, '600']
+    stop_signal: SIGKILL
+    companions:
+      - name: count
+        role: sidecar
+        image: box
+        stop_signal: SIGKILL
+        command: [sh, -c, 'echo counting >/mark; cat /mark; exec busybox nc -ll -p 7000 -e wc -c']
+";
+
+fn sidecar(c: &mut Cluster) -> Result<(), Failed> {
+    fs::write(c.path("pair.yml"), PAIR)?;
+    c.ok(1, "stack deploy -c pair.yml pair")?;
+    until("the sidecar has written", || {
+        Ok(c.ok(1, "service logs --raw -c count pair_app")? == "counting\n")
+    })?;
+    until("both run", || {
+        Ok(c.ok(1, "service ps pair_app")?
+            .contains("main: running, count: running"))
+    })?;
+    equal(c.ok(1, "logs -c main pair_app.1")?.as_str(), "")?;
+    contains(&c.ok(1, "exec -c count pair_app.1 cat /mark")?, "counting")?;
+    contains(&c.ok(1, "cp -c count pair_app.1:/mark -")?, "counting")?;
+    c.refused("exec -c other pair_app.1 id", "choose one of main, count")?;
+    let mut forward = c
+        .command(
+            1,
+            &["port-forward", "--address", "127.0.0.1", "pair_app.1", ":7000"],
+        )
+        .stdout(Stdio::piped())
+        .spawn()?;
+    let mut line = String::new();
+    BufReader::new(forward.stdout.as_mut().ok_or("no output")?).read_line(&mut line)?;
+    let count = || -> Result<String, Failed> {
+        let address: SocketAddr = line.split(' ').nth(2).ok_or("no address")?.parse()?;
+        let mut socket = TcpStream::connect(address)?;
+        socket.set_read_timeout(Some(PATIENCE))?;
+        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.write_all(&vec![0; 3_000_000])?;
+        socket.shutdown(Shutdown::Write)?;
+        Ok(std::io::read_to_string(socket)?)
+    };
+    let answers = || {
+        until("all bytes arrive", || {
+            Ok(count().is_ok_and(|text| text == "3000000\n"))
+        })
+    };
+    let result = answers()
+        .and_then(|()| c.ok(1, "service update --force --update-monitor 1ms pair_app"))
+        .and_then(|_| answers());
+    forward.kill()?;
+    forward.wait()?;
+    result?;
+    c.ok(1, "stack rm pair").map(drop)
 }
 
 fn exec(c: &mut Cluster) -> Result<(), Failed> {

@@ -67,8 +67,12 @@ impl HostService {
         {
             let companion = task.spec.chosen_companion(name).map_err(Status::not_found)?;
             let found = self.runtime.inspect(&task.id.runtime_id(companion));
-            return found.map(Named::OfTask).ok_or_else(|| Status::not_found(format!(
-"the container {name} of {} was not created, or was removed: `rswarm service ps {}` says why", task.name(), task.service_name)));
+            let why = format!(
+                "the container {name} of {} does not exist now: `rswarm service ps {}` says why",
+                task.name(),
+                task.service_name
+            );
+            return found.map(Named::OfTask).ok_or_else(|| Status::not_found(why));
         }
         // The names of a task mean its first container. A companion is found only by its own ID.
         all.retain(|c| {
