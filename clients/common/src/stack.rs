@@ -3,8 +3,10 @@
 // The user's side.
 mod frontend;
 mod machine;
+mod render;
 pub use frontend::{Frontend, Messages, StackError};
 pub use machine::{Disk, Machine};
+pub use render::{RenderCall, Renderer};
 
 // From files to a request.
 mod builds;
@@ -14,6 +16,7 @@ mod host_paths;
 mod image_commands;
 mod image_volumes;
 mod images;
+mod manifests;
 mod node_volumes;
 mod per_container;
 mod prepare;
@@ -26,6 +29,7 @@ mod takeover;
 pub use edit::{OpenedStack, ServiceSetting};
 pub use image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
 pub use images::ImageOptions;
+pub use manifests::ManifestChoices;
 pub use node_volumes::{cluster_volumes, list_volumes};
 pub use prepare::{DeployOptions, check, prepare};
 pub use project::{FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject};

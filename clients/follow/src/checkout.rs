@@ -1,5 +1,7 @@
 //! The files of one commit, as a stack file sees them.
 
+mod render;
+
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};

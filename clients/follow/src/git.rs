@@ -9,10 +9,9 @@ mod web;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io;
 use std::net::IpAddr;
-use std::os::fd::AsRawFd;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,12 +21,12 @@ use manager_server::GitAddress;
 use ordered::OrderBy;
 use parking_lot::Mutex;
 use resolver::proxy_for;
-use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::checkout::Checkout;
+use crate::memory_files::{MemoryFiles, path_of};
 
 pub use history::KeptHistory;
 
@@ -134,30 +133,6 @@ impl From<io::Error> for GitError {
     fn from(error: io::Error) -> Self {
         Self::passing(error.to_string())
     }
-}
-
-/// Files in memory, which child processes open by a path. They never reach a disk, also if this process is killed.
-#[derive(Default)]
-struct MemoryFiles(Vec<File>);
-
-impl MemoryFiles {
-    fn add(&mut self, content: &str) -> io::Result<String> {
-        let mut file = File::from(memfd_create("git", MemfdFlags::CLOEXEC)?);
-        file.set_permissions(fs::Permissions::from_mode(0o600))?;
-        file.write_all(content.as_bytes())?;
-        let path = path_of(&file);
-        self.0.push(file);
-        path
-    }
-}
-
-/// The path by which another process reaches an open file. `ssh` closes the descriptors that it inherits.
-fn path_of(file: &File) -> io::Result<String> {
-    Ok(format!(
-        "/proc/{}/fd/{}",
-        fs::read_link("/proc/self")?.display(),
-        file.as_raw_fd()
-    ))
 }
 
 /// One entry of a settings file of `git`.

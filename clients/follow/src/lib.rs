@@ -4,6 +4,7 @@
 // From the address of a repository to the files of a commit.
 pub mod checkout;
 pub mod git;
+mod memory_files;
 pub mod sops;
 
 // From the files of a commit to its deploy.

@@ -3,11 +3,11 @@
 use base64::Engine;
 use client::calls::Client;
 use client::stack::{
-    DeployOptions, FoundProject, ImageOptions, Machine, ProjectOptions, StackError, Start, prepare,
+    DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices, ProjectOptions, StackError, Start, prepare,
 };
 use deploy::{Converted, ProjectNode, PullPolicy};
 use model::object::{Follow, FollowedRepository};
-use model::spec::{Labels, Reading, StackOrigin, StackSpec};
+use model::spec::{Generated, Labels, Reading, StackOrigin, StackSpec};
 use prost::Message;
 use ring::digest;
 
@@ -32,6 +32,7 @@ fn machine(repository: &FollowedRepository, commit: &str, checkout: &Checkout) -
         home: ROOT.into(),
         vars,
         files: Box::new(checkout.clone()),
+renderer: Some(Box::new(checkout.clone())),
     }
 }
 
@@ -49,6 +50,7 @@ pub(crate) async fn deploy(
         files: repository.files.clone(),
         env_files: repository.env_files.clone(),
         profiles: repository.profiles.clone(),
+manifests: ManifestChoices {values: repository.values.clone(),set: repository.set.clone(),skip: repository.skip.clone(),host: repository.host.clone(),keeps_secrets: repository.keeps_secrets,new_secrets: repository.new_secrets.clone(),},
         ..ProjectOptions::default()
     };
     let found = FoundProject::find(&machine, &project, frontend);
@@ -74,9 +76,13 @@ pub(crate) async fn deploy(
             .iter()
             .flat_map(|spec| spec.task.mounts().cloned()),
     );
-    let converted = project
+    let mut converted = project
         .convert(ProjectNode::Repository, &mounts)
         .map_err(StackError::Problems)?;
+    // Otherwise each commit would seem to change the stack.
+    for secret in converted.stack.secrets.iter_mut().filter(|s| Generated::of(&s.labels) == Some(Generated::Keep)) {
+        secret.data.clear();
+    }
     if let Some(error) = frontend.checkout.disk_error() {
         return Err(Setback::passing(format!(
             "read the files of the commit on the leader: {error}"

@@ -7,6 +7,7 @@ mod balancer;
 mod cluster;
 mod dependencies;
 pub mod duplicate;
+mod first_deploy;
 mod floating;
 mod job;
 mod join;

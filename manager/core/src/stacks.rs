@@ -1,5 +1,7 @@
 //! Reads earlier revisions of stacks, and forgets the revisions and versions that nothing needs.
 
+pub(crate) mod generated;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -257,6 +259,7 @@ fn unneeded_versions(state: &State) -> BTreeSet<Key> {
             unneeded.remove(&key);
         }
     }
+    unneeded.retain(|key| !generated::stays_with_volumes(state, *key));
     unneeded
 }
 

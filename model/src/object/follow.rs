@@ -88,6 +88,18 @@ pub struct FollowedRepository {
     pub take_over: bool,
     /// Whether a commit is deployed although its history lacks the deployed one.
     pub allow_force_push: bool,
+    /// As `up --values`, relative to `path`.
+    pub values: Vec<String>,
+    /// As `up --set`. Clients do not get the values back.
+    pub set: Vec<String>,
+    /// As `up --skip`.
+    pub skip: Vec<String>,
+    /// As `up --host`; empty: none.
+    pub host: String,
+    /// As `up --keep-secrets`.
+    pub keeps_secrets: bool,
+    /// As `up --new-secrets`.
+    pub new_secrets: Vec<String>,
 }
 
 /// A version that could not be deployed. The stack or service has stayed as it was.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{ConfigSpec, NetworkSpec, SecretSpec, ServiceSpec, StackSource};
+use super::{ConfigSpec, Labels, NetworkSpec, SecretSpec, ServiceSpec, StackSource};
 
 /// Label that contains the name of an object's stack. It is Docker's label, so that Docker's tools find it.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -10,6 +10,43 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// Label of a config or secret that stands for a file of the project. A deploy removes such a file as soon as the stack no
 /// longer has it, also without `--prune`.
 pub const PROJECT_FILE_LABEL: &str = "rswarm.project.file";
+
+/// Label of a secret whose value was made up, as Helm charts do with passwords. Its value is a [`Generated`].
+pub const GENERATED_LABEL: &str = "rswarm.project.generated";
+/// Label of a job that `up` does not repeat after its success.
+pub const RUNS_LABEL: &str = "rswarm.project.runs";
+/// Value of [`RUNS_LABEL`]: the job runs again if it changes.
+pub const RUNS_ON_CHANGE: &str = "on-change";
+/// Value of [`RUNS_LABEL`]: the job keeps the spec with which it has succeeded.
+pub const RUNS_AT_INSTALL: &str = "at-install";
+
+/// What a deploy does with a generated secret that has another value already. Stored secrets always have [`Self::Keep`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Generated {
+    /// The secret keeps its value.
+    Keep,
+    /// The secret gets the new value.
+    Replace,
+    /// The deploy is refused, because only the user knows whether the new value is meant.
+    Ask,
+}
+
+impl Generated {
+    /// The value of [`GENERATED_LABEL`].
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Keep => "keep",
+            Self::Replace => "replace",
+            Self::Ask => "ask",
+        }
+    }
+
+    /// Reads the labels of a secret; `None`: it is not generated.
+    pub fn of(labels: &Labels) -> Option<Self> {
+        let value = labels.get(GENERATED_LABEL)?;
+        Some([Self::Replace, Self::Ask].into_iter().find(|wish| value == wish.as_str()).unwrap_or(Self::Keep))
+    }
+}
 
 /// The rules by which the files of a stack are read. Swarm and Compose give the same text different meanings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

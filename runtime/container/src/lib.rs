@@ -121,6 +121,7 @@ pub fn run_hidden() {
         launch::holder::ARGUMENT => launch::holder::main(),
         launch::spawner::ARGUMENT => launch::spawner::main(),
         operations::hold::ARGUMENT => operations::hold::main(),
+        operations::jail::ARGUMENT => operations::jail::main(),
         operations::leases::ARGUMENT => operations::leases::main(args.next()),
         "__exec" => operations::exec::main(args.next()),
         _ => return,

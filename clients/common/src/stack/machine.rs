@@ -11,6 +11,7 @@ use model::spec::StackOrigin;
 use ordered::{OrderBy, ToMap};
 
 use super::frontend::StackError;
+use super::render::{OwnPrograms, Renderer};
 
 /// The place where a project is read.
 pub struct Machine {
@@ -24,6 +25,8 @@ pub struct Machine {
     pub vars: BTreeMap<String, String>,
     /// The files.
     pub files: Box<dyn Files + Send + Sync>,
+    /// Renders charts and kustomizations; absent: the machine runs no programs.
+    pub renderer: Option<Box<dyn Renderer + Send + Sync>>,
 }
 
 impl Machine {
@@ -46,6 +49,7 @@ impl Machine {
             home: vars.get("HOME").cloned().unwrap_or_default(),
             vars,
             files: Box::new(Disk),
+renderer: Some(Box::new(OwnPrograms)),
         })
     }
 

@@ -97,7 +97,7 @@ pub async fn prepare<F: Frontend>(
     options: &DeployOptions,
 ) -> Result<Option<DeployStackRequest>, F::Error> {
     project.check_name()?;
-    let reading = project.options().reading;
+    let reading = project.reading();
     if options.force_recreate && reading == Reading::Swarm {
         let text = "--force-recreate is for Compose projects: `rswarm service update --force SERVICE` replaces the tasks of a service";
         return Err(StackError::Refused(text.into()).into());

@@ -10,6 +10,7 @@ use proto::control::RemovedProject;
 
 use super::frontend::{Messages, StackError};
 use super::machine::Machine;
+use super::manifests::{self, ManifestChoices, ProjectTexts, problem_of};
 use super::recorder::SourceRecorder;
 use super::selection::ServiceSelection;
 use crate::calls::{CallError, Client};
@@ -37,7 +38,7 @@ const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
 pub struct ProjectOptions {
     /// How the files are read.
     pub reading: Reading,
-    /// Compose files; later ones win. Empty: they are searched for.
+    /// Compose files, of which later ones win; or manifests, charts and kustomizations. Empty: they are searched for.
     pub files: Vec<String>,
     /// The folder for relative paths, `.env` and the search for files; absent: that of the first file.
     pub folder: Option<String>,
@@ -55,6 +56,8 @@ pub struct ProjectOptions {
     pub skip_interpolation: bool,
     /// Whether warnings about the files are errors.
     pub strict: bool,
+    /// The options for Kubernetes files.
+    pub manifests: ManifestChoices,
 }
 
 /// A project whose files are found, but not yet loaded.
@@ -70,6 +73,7 @@ pub struct FoundProject<'a> {
     /// The env files that were read; later ones win.
     env_files: Vec<String>,
     recorder: SourceRecorder<'a>,
+texts: ProjectTexts,
 }
 
 impl<'a> FoundProject<'a> {
@@ -91,6 +95,7 @@ impl<'a> FoundProject<'a> {
             warnings: Vec::new(),
             env_files: options.env_files.clone(),
             recorder: SourceRecorder::new(machine),
+texts: ProjectTexts::default(),
         };
         for name in &options.env_files {
             let variables = found.read_env_file(name, out)?;
@@ -110,6 +115,7 @@ impl<'a> FoundProject<'a> {
         }
         let beside = match &options.folder {
             Some(folder) => Path::new(folder).to_owned(),
+None if manifests::is_folder(machine, &found.files[0]) => Path::new(&found.files[0]).to_owned(),
             None => Path::new(&found.files[0]).with_file_name(""),
         };
         found.folder = machine.path(&beside.display().to_string());
@@ -164,13 +170,7 @@ impl<'a> FoundProject<'a> {
                 self.recorder.note_source(&path, &text);
                 Ok(Source { name, text })
             }
-            Err(why) => Err(Problem {
-                file: format!("read {name}"),
-                line: 0,
-                column: 0,
-                path: String::new(),
-                message: why.to_string(),
-            }),
+Err(why) => Err(problem_of(format!("read {name}"), why.to_string())),
         }
     }
 
@@ -218,12 +218,20 @@ impl<'a> FoundProject<'a> {
             }
             // After a commit that removes the folder, the project above it must not take its place.
             if self.machine.is_commit() {
-                return Err(StackError::Refused(format!(
-                    "there is no compose.yaml or docker-compose.yml in {}: follow the folder of the project, or name its file with -f",
-                    self.machine.folder
-                )));
-            }
-        }
+break;
+}
+}
+let here = if start.is_empty() { "." } else { start };
+if manifests::is_project(self.machine, here) {
+    out.note(&format!("Using the Kubernetes files in {lowest}"));
+    return Ok(vec![here.to_owned()]);
+}
+if self.machine.is_commit() {
+    return Err(StackError::Refused(format!(
+        "there is no compose.yaml or docker-compose.yml in {}: follow the folder of the project, or name its file with -f",
+        self.machine.folder
+    )));
+}
         Err(StackError::Refused(format!(
             "there is no compose.yaml or docker-compose.yml in {lowest}{}: change to the folder of a project, or name its file",
             if start.is_empty() {
@@ -243,7 +251,8 @@ impl<'a> FoundProject<'a> {
     ///
     /// # Errors
     /// All mistakes of the files, or a name that no stack can have.
-    pub fn load(self) -> Result<LoadedProject<'a>, StackError> {
+    pub fn load(mut self) -> Result<LoadedProject<'a>, StackError> {
+self.read()?;
         let compose = self.merge(&self.profiles())?;
         Ok(self.with_name(compose))
     }
@@ -257,13 +266,13 @@ impl<'a> FoundProject<'a> {
         options: &'a ProjectOptions,
         out: &impl Messages,
     ) -> Result<LoadedProject<'a>, UnreadProject> {
-        let found = Self::find(machine, options, out).map_err(|error| UnreadProject {
+        let mut found = Self::find(machine, options, out).map_err(|error| UnreadProject {
             name: options.name.clone(),
             has_files: !matches!(error, StackError::Refused(_)),
             error,
         })?;
         // A service of a profile that was never deployed may have a mistake.
-        let merged = (found.merge(&["*".into()])).or_else(|_| found.merge(&found.profiles()));
+        let merged = found.read().and_then(|()| (found.merge(&["*".into()])).or_else(|_| found.merge(&found.profiles())));
         match merged {
             Ok(compose) => Ok(found.with_name(compose)),
             Err(error) => Err(UnreadProject {
@@ -291,20 +300,34 @@ impl<'a> FoundProject<'a> {
         profiles
     }
 
-    fn merge(&self, profiles: &[String]) -> Result<Compose, StackError> {
-        let (mut sources, mut problems) = (Vec::new(), Vec::new());
+    /// The name of the stack, unless a compose file has one.
+    fn outer_name(&self) -> String {
+        self.given_name().unwrap_or_else(|| deploy::project_name(&self.folder))
+    }
+
+    /// Reads the files, and renders charts and kustomizations.
+    fn read(&mut self) -> Result<(), StackError> {
+        let (stack, choices) = (self.outer_name(), &self.options.manifests);
         for name in &self.files {
-            match self.source(name) {
-                Ok(source) => sources.push(source),
-                Err(problem) => problems.push(problem),
+            if name == STANDARD_INPUT || !self.texts.add_other(self.machine, name, &stack, choices) {
+                match self.source(name) {
+                    Ok(source) => self.texts.add_file(source),
+                    Err(problem) => self.texts.problems.push(problem),
+                }
             }
         }
-        if !problems.is_empty() {
-            return Err(StackError::Problems(problems));
+        let unread = self.texts.warnings.drain(..);
+        self.warnings.extend(unread.filter(|folder| self.files.iter().all(|name| Path::new(name) != Path::new(&folder.file))));
+        self.texts.check(self.machine, choices)
+    }
+
+    fn merge(&self, profiles: &[String]) -> Result<Compose, StackError> {
+        if self.texts.are_manifests {
+            return self.texts.load_manifests(&self.outer_name(), &self.options.manifests).map_err(StackError::Problems);
         }
         let compose = deploy::load(&deploy::Project {
             reading: self.options.reading,
-            sources: &sources,
+            sources: &self.texts.sources,
             folder: &self.folder,
             home: &self.machine.home,
             vars: &|name| self.variable(name),
@@ -356,6 +379,11 @@ impl LoadedProject<'_> {
     /// What the user said about the project.
     pub fn options(&self) -> &ProjectOptions {
         self.found.options
+    }
+
+    /// The rules by which the files were read. Manifests have those of Compose with every command.
+    pub fn reading(&self) -> Reading {
+        if self.found.texts.are_manifests { Reading::Compose } else { self.found.options.reading }
     }
 
     /// The keys of the services whose profiles the user has not chosen.
@@ -422,7 +450,9 @@ impl LoadedProject<'_> {
             stored,
             node,
         };
-        self.compose.convert(&self.name, &environment)
+let mut converted = self.compose.convert(&self.name, &environment)?;
+found.texts.mark(&mut converted.stack, &self.compose, &found.options.manifests)?;
+Ok(converted)
     }
 
     /// What the project has read so far. `node` is what the daemon is to this machine.
@@ -438,7 +468,8 @@ impl LoadedProject<'_> {
         };
         let secrets = self.compose.secret_inputs(&found.folder, &found.machine.home);
         let mut source = found.recorder.complete(chosen, &secrets);
-        if self.compose.has_inline_secrets() {
+// Manifests and the values of charts may have secrets anywhere.
+        if self.compose.has_inline_secrets() || found.texts.are_manifests {
             source = source.without_texts();
         }
         if let (StackOrigin::Outside { .. }, ProjectNode::Local(id)) = (&source.origin, node) {

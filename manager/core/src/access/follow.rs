@@ -206,7 +206,7 @@ fn check_repository(repository: &FollowedRepository, host_keys: &str) -> Result<
     } = repository;
     let is_word =
         |text: &str| !text.starts_with('-') && text.chars().all(|c| !c.is_whitespace() && !c.is_control());
-    let lists = [&repository.files, &repository.env_files, &repository.profiles];
+    let lists = [&repository.files, &repository.env_files, &repository.profiles, &repository.values, &repository.set, &repository.skip, &repository.new_secrets];
     let texts = (lists.into_iter().flatten()).chain(
         repository
             .variables
@@ -214,7 +214,7 @@ fn check_repository(repository: &FollowedRepository, host_keys: &str) -> Result<
             .flat_map(|(name, value)| [name, value]),
     );
     let bytes: usize = texts
-        .chain([url, reference, path])
+        .chain([url, reference, path, &repository.host])
         .map(|text| text.len() + 1)
         .sum();
     let problems = [

@@ -130,6 +130,10 @@ pub fn rollback_stack(
     for service in services {
         restore_service(&mut change, &objects, &service, &mut stack);
     }
+    // After a removal, the volumes may have been set up again with other passwords.
+    if record.history.iter().any(|r| r.number > number && r.is_removed) {
+        change.warnings.extend(super::first_deploy::keep_secrets(state, &mut stack)?);
+    }
     change.deploy(stack, true, now, ids)?;
     Ok(change.finish())
 }

@@ -34,6 +34,10 @@ fn listed(sight: Sight<'_>, mut record: Follow) -> wire::ListedFollow {
     if let Err(refusal) = follow::rights_of(sight.state, &record, wall_clock()) {
         record.poll_error = refusal.to_string();
     }
+    // A chart may make a Secret of any value.
+    for pair in record.repository.iter_mut().flat_map(|r| &mut r.set) {
+        *pair = format!("{}=(hidden)", pair.split('=').next().unwrap_or_default());
+    }
     if !sight.rights.has(Role::Deploy, record.stack.as_deref()) {
         record.warnings.clear();
         record.rejected.clear();

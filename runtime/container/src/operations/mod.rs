@@ -11,6 +11,7 @@ pub(crate) mod error;
 pub(crate) mod exec;
 pub(crate) mod given_files;
 pub(crate) mod hold;
+pub(crate) mod jail;
 pub(crate) mod leases;
 pub(crate) mod probe_end;
 pub(crate) mod processes;

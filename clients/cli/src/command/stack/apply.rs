@@ -66,7 +66,6 @@ pub(crate) async fn deploy(
         return preview(client, project, &args.change, args.preview.output()).await;
     }
     args.waiting.detach &= !args.wait;
-    let reading = project.reading;
     let mode = DeployMode {
         is_dry_run: false,
         quiet: args.waiting.quiet,
@@ -76,7 +75,7 @@ pub(crate) async fn deploy(
     let request = request.expect("only a dry run goes on without a cluster");
     let name = request.stack.as_ref().map_or("", |stack| &stack.namespace);
     let mut before = Before::read(client, name).await?;
-    before.reading = reading;
+    before.reading = request.stack.as_ref().map(|stack| stack.reading().into()).unwrap_or_default();
     before.starts = request.stack.as_ref().and_then(|stack| stack.starts.clone());
     let reply = client.control().deploy_stack(request).await?.into_inner();
     outcome::follow(client, &before, &reply, &args.waiting).await

@@ -2,7 +2,7 @@
 
 use std::io::Read;
 
-use client::stack::{self, DeployOptions, FoundProject, ImageOptions, Machine, ProjectOptions};
+use client::stack::{self, DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices, ProjectOptions};
 use deploy::PullPolicy;
 use model::spec::Reading;
 use proto::control::{DeployStackRequest, ResolveImage};
@@ -22,6 +22,45 @@ const RESOLVE: &[(&str, ResolveImage)] = &[
     ("never", ResolveImage::Never),
 ];
 
+/// Options for Kubernetes manifests and Helm charts.
+#[derive(clap::Args)]
+pub(super) struct ManifestArgs {
+    /// Read values of the Helm chart from this file (repeatable)
+    #[arg(long, value_name = "FILE")]
+    values: Vec<String>,
+    /// Set a value of the Helm chart (repeatable)
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+    /// Leave out these Kubernetes objects (repeatable)
+    #[arg(long, value_name = "KIND[/NAME]", value_delimiter = ',')]
+    skip: Vec<String>,
+    /// Use this host name for each Ingress or HTTPRoute that has none
+    #[arg(long, value_name = "NAME")]
+    host: Option<String>,
+    /// Keep the values that the stack has for all Secrets from Helm
+    #[arg(long)]
+    keep_secrets: bool,
+    /// Replace the values of all generated secrets, or of the named one (repeatable); a database may refuse its new password
+    #[arg(long, value_name = "NAME", num_args = 0..=1, require_equals = true, default_missing_value = "*")]
+    new_secrets: Vec<String>,
+}
+
+impl ManifestArgs {
+    pub(super) fn choices(&self) -> Result<ManifestChoices, Fail> {
+        if self.keep_secrets && self.new_secrets.iter().any(|name| name == "*") {
+            return Err(Fail::new("--keep-secrets and --new-secrets contradict each other: remove one, or write --new-secrets=NAME"));
+        }
+        Ok(ManifestChoices {
+            values: self.values.clone(),
+            set: self.set.clone(),
+            skip: self.skip.clone(),
+            host: self.host.clone().unwrap_or_default(),
+            keeps_secrets: self.keep_secrets,
+            new_secrets: self.new_secrets.clone(),
+        })
+    }
+}
+
 /// Options for the variables and profiles of a project.
 #[derive(clap::Args)]
 pub(crate) struct VariableArgs {
@@ -32,6 +71,8 @@ pub(crate) struct VariableArgs {
     /// Include the services of this profile (repeatable) [default: those in COMPOSE_PROFILES]
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
+#[command(flatten)]
+manifests: ManifestArgs,
 }
 
 impl VariableArgs {
@@ -50,6 +91,10 @@ impl VariableArgs {
         {
             let mut input = std::io::stdin().lock().take(deploy::FILE_MAX as u64 + 1);
             input.read_to_end(&mut standard_input)?;
+// A cut text in UTF-16 would be short enough after its decoding.
+if standard_input.len() > deploy::FILE_MAX {
+return Err(Fail::new(format!("standard input has more than {} bytes, which is the maximum: split it into files", deploy::FILE_MAX)));
+}
         }
         Ok(ProjectOptions {
             reading,
@@ -58,6 +103,7 @@ impl VariableArgs {
             name: name.map(str::to_owned),
             env_files: self.env_file.clone(),
             profiles: self.profile.clone(),
+manifests: self.manifests.choices()?,
             ..ProjectOptions::default()
         })
     }
@@ -66,7 +112,8 @@ impl VariableArgs {
 /// The files and the name of a stack.
 #[derive(clap::Args)]
 pub(crate) struct FileArgs {
-    /// Compose file, or `-` for standard input (repeatable): later files override earlier ones [default with --compose: compose.yaml and
+    /// Compose file, file or folder of Kubernetes manifests, Helm chart, kustomization,
+    /// or `-` for standard input (repeatable): later compose files override earlier ones [default with --compose: compose.yaml and
     /// its override file]
     #[arg(
         long = "compose-file",

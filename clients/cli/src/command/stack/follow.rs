@@ -16,6 +16,7 @@ use proto::control::{
 use proto::types::Kind;
 use serde_json::{Value, json};
 
+use super::args::ManifestArgs;
 use super::outcome::{self, Before};
 use crate::caller::Caller;
 use crate::client::{Client, Fail};
@@ -53,7 +54,7 @@ pub(crate) struct FollowArgs {
     /// Accept webhooks that are signed with this secret
     #[arg(long, value_name = "NAME")]
     webhook_secret: Option<String>,
-    /// Compose file in the folder of the project (repeatable) [default: compose.yaml and its override file]
+    /// Compose file, manifests, chart or kustomization in the folder of the project (repeatable) [default: compose.yaml and its override file]
     #[arg(long, short, value_name = "FILE")]
     file: Vec<String>,
     /// Read variables from this file in the folder of the project, in place of .env (repeatable)
@@ -77,6 +78,8 @@ pub(crate) struct FollowArgs {
     /// Deploy a branch also after its history was rewritten
     #[arg(long)]
     allow_force_push: bool,
+#[command(flatten)]
+manifests: ManifestArgs,
     #[command(flatten)]
     wait: Wait,
 }
@@ -183,6 +186,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
 pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail> {
     let (url, rest) = args.repository.split_once('#').unwrap_or((&args.repository, ""));
     let (reference, path) = rest.split_once(':').unwrap_or((rest, ""));
+let choices = args.manifests.choices()?;
     let repository = FollowedRepository {
         url: url.into(),
         reference: reference.into(),
@@ -197,7 +201,7 @@ pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail
         build: args.build,
         take_over: args.change_origin,
         allow_force_push: args.allow_force_push,
-    };
+values: choices.values,set: choices.set,skip: choices.skip,host: choices.host,keeps_secrets: choices.keeps_secrets,new_secrets: choices.new_secrets,    };
     let mut host_keys = String::new();
     if let Some(file) = &args.known_hosts {
         host_keys = crate::settings_file::read_text(file)
@@ -470,6 +474,7 @@ fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
         json!({
             "Secret": r.secret, "WebhookSecret": r.webhook_secret, "HostKeys": record.host_keys, "Files": r.files, "EnvFiles": r.env_files,
             "Profiles": r.profiles, "Variables": r.variables, "Prune": r.prune, "Build": r.build, "AllowForcePush": r.allow_force_push,
+            "Values": r.values, "Set": r.set, "Skip": r.skip, "Host": r.host, "KeepSecrets": r.keeps_secrets, "NewSecrets": r.new_secrets,
         })
     });
     let version = if is_whole {

@@ -67,7 +67,7 @@ pub(super) async fn run(client: &Client, args: &SourceArgs) -> Result<(), Fail> 
     );
     if source.is_too_large {
         return Err(Fail::new(format!(
-            "{heading}. Its files were not kept, because they are too large or contain a secret: read them there"
+            "{heading}. Its files were not kept, because they are Kubernetes files, are too large or contain a secret: read them there"
         )));
     }
     render::progress(&heading);

@@ -182,3 +182,67 @@ fn a_link_with_another_name_than_the_project_needs_a_written_name() {
         );
     }
 }
+
+const POD: &str = "apiVersion: v1
+kind: Pod
+metadata: {name: db}
+spec:
+  containers: [{name: db, image: db, envFrom: [{secretRef: {name: db}}]}]
+---
+apiVersion: v1
+kind: Secret
+metadata: {name: db}
+stringData: {fixed: s3cret, random: RANDOM}
+";
+
+#[test]
+fn manifests_are_found_in_files_and_folders() {
+    for (words, wanted) in [
+        ("-f=sub", "sub db"),
+        ("cd=sub", "sub db | Using the Kubernetes files"),
+        ("swarm -p=shop -f=sub/pod.yml", "shop db"),
+        ("-f=.", "error read .: it is a folder without"),
+    ] {
+        let found = outcome(&[("sub/pod.yml", POD), ("sub/README", "text")], words);
+        assert!(found.starts_with(wanted), "{words}: {found}");
+    }
+}
+
+#[test]
+fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
+    use std::sync::atomic::{AtomicU8, Ordering};
+
+    use model::spec::Generated::{self, Ask, Keep, Replace};
+
+    use crate::stack::render::{RenderCall, Renderer};
+
+    fn output(number: u8) -> Vec<u8> {
+        format!("---\n# Source: shop/templates/db.yaml\n{POD}").replace("RANDOM", &format!("p{number}")).into_bytes()
+    }
+    struct CountingHelm(AtomicU8);
+    impl Renderer for CountingHelm {
+        fn render(&self, _: &RenderCall) -> Result<Vec<u8>, StackError> {
+            Ok(output(self.0.fetch_add(1, Ordering::Relaxed)))
+        }
+    }
+    let mut machine = Machine::of_process().unwrap();
+    machine.renderer = Some(Box::new(CountingHelm(AtomicU8::new(0))));
+    for (file, keeps_secrets, new, wanted) in [
+        ("shop.tgz", false, None, [None, Some(Keep)]),
+        ("shop.tgz", false, Some("*"), [None, Some(Replace)]),
+        ("-", false, None, [Some(Ask), Some(Ask)]),
+        ("-", true, Some("shop_db.fixed"), [Some(Replace), Some(Keep)]),
+    ] {
+        let options = ProjectOptions {
+            files: vec![file.into()],
+            name: Some("shop".into()),
+            standard_input: output(0),
+            manifests: ManifestChoices { keeps_secrets, new_secrets: Vec::from_iter(new.map(String::from)), ..ManifestChoices::default() },
+            ..ProjectOptions::default()
+        };
+        let mut project = FoundProject::find(&machine, &options, &Heard::default()).unwrap().load().unwrap();
+        let secrets = project.convert(ProjectNode::Unknown, &[]).unwrap().stack.secrets;
+        assert_eq!(Vec::from_iter(secrets.iter().map(|spec| Generated::of(&spec.labels))), wanted);
+        assert!(!format!("{:?}", project.source(ProjectNode::Unknown, "")).contains("s3cret"));
+    }
+}
