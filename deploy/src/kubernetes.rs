@@ -51,6 +51,11 @@ pub struct ManifestOptions<'a> {
     pub keeps_secrets: bool,
 }
 
+/// The name of a stack as Kubernetes and Helm allow it.
+pub fn default_namespace(stack: &str) -> String {
+    stack.to_ascii_lowercase().replace(['_', '.'], "-")
+}
+
 /// A value that the stack file names as a file: that of a Secret, or binary data of a ConfigMap.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ManifestFile {
@@ -179,9 +184,10 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
     let log = FieldLog::new(std::mem::take(report));
     let objects = kinds::objects(&documents, options.skip, &log);
     let top = Position::default();
+    let namespace = default_namespace(options.stack);
     let mut draft = StackDraft {
         options,
-        namespace: kinds::namespace(&objects).unwrap_or(options.stack),
+        namespace: kinds::namespace(&objects).unwrap_or(&namespace),
         objects: &objects,
         workloads: Vec::new(),
         file: YamlNode::mapping(top),

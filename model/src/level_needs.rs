@@ -125,7 +125,12 @@ pub fn of_file<const IS_SECRET: bool>(spec: &FileSpec<IS_SECRET>) -> Vec<LevelNe
         "its driver",
         "give tasks an empty file",
     );
-needs.add_if(spec.labels.contains_key(crate::spec::GENERATED_LABEL), Level::COMPANIONS, "generated", "replace its value");
+    needs.add_if(
+        spec.labels.contains_key(crate::spec::GENERATED_LABEL),
+        Level::COMPANIONS,
+        "generated",
+        "replace its value",
+    );
     needs.add_if(
         spec.is_empty_secret(),
         Level::COMPANIONS,
@@ -138,7 +143,12 @@ needs.add_if(spec.labels.contains_key(crate::spec::GENERATED_LABEL), Level::COMP
 /// The needs of a service. The manager checks drivers of volumes and the network of the node itself, when it resolves them.
 pub fn of_service(spec: &ServiceSpec) -> Vec<LevelNeed> {
     let mut needs = LevelNeeds::default();
-needs.add_if(spec.labels.contains_key(crate::spec::RUNS_LABEL), Level::COMPANIONS, "a job that runs once", "repeat it");
+    needs.add_if(
+        spec.labels.contains_key(crate::spec::RUNS_LABEL),
+        Level::COMPANIONS,
+        "a job that runs once",
+        "repeat it",
+    );
     if let Some(setting) = setting_of_pods(&spec.task) {
         needs.add(Level::COMPANIONS, setting, "ignore it");
     }

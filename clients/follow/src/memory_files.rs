@@ -12,9 +12,11 @@ use rustix::fs::{MemfdFlags, memfd_create};
 pub(crate) struct MemoryFiles(Vec<File>);
 
 impl MemoryFiles {
-    pub(crate) fn add(&mut self, content: &str) -> io::Result<String> { self.add_bytes(content.as_bytes()) }
+    pub(crate) fn add(&mut self, content: &str) -> io::Result<String> {
+        self.add_bytes(content.as_bytes())
+    }
 
-pub(crate) fn add_bytes(&mut self, content: &[u8]) -> io::Result<String> {
+    pub(crate) fn add_bytes(&mut self, content: &[u8]) -> io::Result<String> {
         let mut file = File::from(memfd_create("follow", MemfdFlags::CLOEXEC)?);
         file.set_permissions(fs::Permissions::from_mode(0o600))?;
         file.write_all(content)?;
@@ -32,4 +34,3 @@ pub(crate) fn path_of(file: &File) -> io::Result<String> {
         file.as_raw_fd()
     ))
 }
-

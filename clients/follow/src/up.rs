@@ -3,7 +3,8 @@
 use base64::Engine;
 use client::calls::Client;
 use client::stack::{
-    DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices, ProjectOptions, StackError, Start, prepare,
+    DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices, ProjectOptions, StackError, Start,
+    prepare,
 };
 use deploy::{Converted, ProjectNode, PullPolicy};
 use model::object::{Follow, FollowedRepository};
@@ -32,7 +33,7 @@ fn machine(repository: &FollowedRepository, commit: &str, checkout: &Checkout) -
         home: ROOT.into(),
         vars,
         files: Box::new(checkout.clone()),
-renderer: Some(Box::new(checkout.clone())),
+        renderer: Some(Box::new(checkout.clone())),
     }
 }
 
@@ -50,7 +51,14 @@ pub(crate) async fn deploy(
         files: repository.files.clone(),
         env_files: repository.env_files.clone(),
         profiles: repository.profiles.clone(),
-manifests: ManifestChoices {values: repository.values.clone(),set: repository.set.clone(),skip: repository.skip.clone(),host: repository.host.clone(),keeps_secrets: repository.keeps_secrets,new_secrets: repository.new_secrets.clone(),},
+        manifests: ManifestChoices {
+            values: repository.values.clone(),
+            set: repository.set.clone(),
+            skip: repository.skip.clone(),
+            host: repository.host.clone(),
+            keeps_secrets: repository.keeps_secrets,
+            new_secrets: repository.new_secrets.clone(),
+        },
         ..ProjectOptions::default()
     };
     let found = FoundProject::find(&machine, &project, frontend);
@@ -80,7 +88,12 @@ manifests: ManifestChoices {values: repository.values.clone(),set: repository.se
         .convert(ProjectNode::Repository, &mounts)
         .map_err(StackError::Problems)?;
     // Otherwise each commit would seem to change the stack.
-    for secret in converted.stack.secrets.iter_mut().filter(|s| Generated::of(&s.labels) == Some(Generated::Keep)) {
+    for secret in converted
+        .stack
+        .secrets
+        .iter_mut()
+        .filter(|s| Generated::of(&s.labels) == Some(Generated::Keep))
+    {
         secret.data.clear();
     }
     if let Some(error) = frontend.checkout.disk_error() {

@@ -783,3 +783,11 @@ services:
   d: {startup: a}
 secrets: {s: {content: [a]}, t: {content_base64: [a]}}
 configs: {c: {content_base64: [a]}}
+--- # right: rswarm's own keys for the first deploy
+services:
+  a: {image: x, secrets: [s], deploy: {mode: replicated-job, install_only: true}}
+secrets: {s: {content: a, generated: true}}
+--- # wrong: keys for the first deploy
+services:
+  a: {image: x, deploy: {install_only: maybe}}
+secrets: {s: {content: a, generated: maybe}}

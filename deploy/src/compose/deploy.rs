@@ -20,6 +20,7 @@ pub(crate) struct ComposeDeploy {
     pub schedule: Option<ComposeSchedule>,
     pub endpoint_mode: EndpointMode,
     pub labels: Labels,
+    pub install_only: bool,
     pub update_config: Option<ComposeUpdate>,
     pub rollback_config: Option<ComposeUpdate>,
     pub resources: ComposeResources,
@@ -55,6 +56,7 @@ impl ComposeDeploy {
             schedule: node.get("schedule").map(ComposeSchedule::read),
             endpoint_mode: word(node, "endpoint_mode", &endpoint_modes).unwrap_or_default(),
             labels: pairs(node, "labels"),
+            install_only: flag(node, "install_only"),
             update_config: node.get("update_config").map(ComposeUpdate::read),
             rollback_config: node.get("rollback_config").map(ComposeUpdate::read),
             resources: (node.get("resources"))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::spec::Labels;
+use model::spec::{GENERATED_LABEL, Generated, Labels};
 use ordered::{MapOf, ToMap};
 
 use super::lookup::{entries, flag, items, pairs, parsed, positioned, text};
@@ -187,9 +187,13 @@ impl ComposeData {
             source("content", |text| DataSource::Content(text.into_bytes())),
             source("content_base64", DataSource::Base64),
         ];
+        let mut labels = pairs(&entry.node, "labels");
+        if flag(&entry.node, "generated") {
+            labels.insert(GENERATED_LABEL.into(), Generated::Keep.as_str().into());
+        }
         Self {
             object: ComposeObject::read(entry),
-            labels: pairs(&entry.node, "labels"),
+            labels,
             sources: sources.into_iter().flatten().collect(),
             is_template: entry.node.get("template_driver").is_some(),
             driver: text(&entry.node, "driver"),

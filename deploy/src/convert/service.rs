@@ -24,6 +24,18 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
         model::object::set_follow_image(&mut labels, interval);
     }
     let mode = job::mode(deploy, &path, stack.report);
+    if deploy.install_only {
+        labels.insert(
+            model::spec::RUNS_LABEL.into(),
+            model::spec::RUNS_AT_INSTALL.into(),
+        );
+        if !mode.is_job() || deploy.schedule.is_some() {
+            let why = "is only for a job without a schedule: remove the key, or write mode: replicated-job";
+            stack
+                .report
+                .problem(service.at, &format!("{path}.deploy.install_only"), why);
+        }
+    }
     let depends_on = dependencies::dependencies(service, stack);
     let (container, resources) = with_resources(service, image, stack);
     let companions = service.companions.iter().map(|other| {

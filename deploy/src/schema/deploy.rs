@@ -30,6 +30,7 @@ pub(super) const DEPLOY: Shape = Shape::Object(&[
     used("schedule", Shape::Schedule),
     used("endpoint_mode", Shape::Word(&["vip", "dnsrr"])),
     used("labels", Shape::Pairs(false)),
+    used("install_only", Shape::Bool),
     used("update_config", UPDATE),
     used("rollback_config", ROLLBACK),
     used("ordered", Shape::Word(&["none", "updates", "all"])),

@@ -119,6 +119,7 @@ const SECRET: Shape = Shape::Object(&[
     used("environment", Shape::Text),
     used("content", Shape::Text),
     used("content_base64", Shape::Text),
+    used("generated", Shape::Bool),
     used("labels", Shape::Pairs(false)),
     used("driver", Shape::Text),
     used("driver_opts", Shape::Pairs(false)),

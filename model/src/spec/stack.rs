@@ -44,7 +44,12 @@ impl Generated {
     /// Reads the labels of a secret; `None`: it is not generated.
     pub fn of(labels: &Labels) -> Option<Self> {
         let value = labels.get(GENERATED_LABEL)?;
-        Some([Self::Replace, Self::Ask].into_iter().find(|wish| value == wish.as_str()).unwrap_or(Self::Keep))
+        Some(
+            [Self::Replace, Self::Ask]
+                .into_iter()
+                .find(|wish| value == wish.as_str())
+                .unwrap_or(Self::Keep),
+        )
     }
 }
 

@@ -182,7 +182,7 @@ impl OpenedStack {
             .iter()
             .map(|name| (name.clone(), format!("{STAND_IN}_{name}")));
         let machine = Machine {
-renderer: None,
+            renderer: None,
             origin: StackOrigin::Console,
             folder: source.folder.clone(),
             home: source.home.clone(),

@@ -49,7 +49,7 @@ impl Machine {
             home: vars.get("HOME").cloned().unwrap_or_default(),
             vars,
             files: Box::new(Disk),
-renderer: Some(Box::new(OwnPrograms)),
+            renderer: Some(Box::new(OwnPrograms)),
         })
     }
 

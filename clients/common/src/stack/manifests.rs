@@ -4,15 +4,21 @@ use std::path::Path;
 
 use deploy::kubernetes::{ManifestOptions, is_manifests};
 use deploy::{Compose, EntryKind, FolderEntry, Problem, ReadError, Source};
-use model::spec::{GENERATED_LABEL, Generated, RUNS_LABEL, RUNS_ON_CHANGE, SOPS_MARK, ServiceSpec, StackSpec};
+use model::spec::{
+    GENERATED_LABEL, Generated, RUNS_LABEL, RUNS_ON_CHANGE, SOPS_MARK, ServiceSpec, StackSpec,
+};
 
 use super::frontend::StackError;
 use super::machine::Machine;
 use super::render::RenderCall;
 
 /// The files that make a folder a chart or a kustomization, each with its program.
-const MARKERS: [(&str, &str); 4] =
-    [("kustomization.yaml", "kubectl"), ("kustomization.yml", "kubectl"), ("Kustomization", "kubectl"), ("Chart.yaml", "helm")];
+const MARKERS: [(&str, &str); 4] = [
+    ("kustomization.yaml", "kubectl"),
+    ("kustomization.yml", "kubectl"),
+    ("Kustomization", "kubectl"),
+    ("Chart.yaml", "helm"),
+];
 /// Helm writes this, and the name of the template, before each document.
 const HELM_HEADING: &str = "\n---\n# Source: ";
 /// Most bytes of all manifests. The reader takes no more.
@@ -37,14 +43,24 @@ pub struct ManifestChoices {
 
 /// A problem of a whole file, folder or option.
 pub(super) fn problem_of(file: String, message: String) -> Problem {
-    Problem { file, line: 0, column: 0, path: String::new(), message }
+    Problem {
+        file,
+        line: 0,
+        column: 0,
+        path: String::new(),
+        message,
+    }
 }
 
 /// Whether a name means a folder. The console has none.
 pub(super) fn is_folder(machine: &Machine, name: &str) -> bool {
     // A link to a folder counts, and a named pipe is not opened.
     let inside = format!("{}/.", machine.path(name));
-    machine.renderer.is_some() && machine.files.entry(&inside).is_ok_and(|entry| entry.kind == EntryKind::Folder)
+    machine.renderer.is_some()
+        && machine
+            .files
+            .entry(&inside)
+            .is_ok_and(|entry| entry.kind == EntryKind::Folder)
 }
 
 fn joined(folder: &str, name: &str) -> String {
@@ -55,36 +71,52 @@ fn joined(folder: &str, name: &str) -> String {
 fn program_for(machine: &Machine, name: &str) -> Option<(&'static str, String)> {
     let path = machine.path(name);
     if is_folder(machine, name) {
-        let (_, program) = MARKERS.into_iter().find(|(file, _)| machine.has_file(&joined(name, file)))?;
+        let (_, program) = MARKERS
+            .into_iter()
+            .find(|(file, _)| machine.has_file(&joined(name, file)))?;
         return Some((program, path));
     }
     if name.ends_with(".tgz") {
         return Some(("helm", path));
     }
-    let (_, program) = MARKERS.into_iter().find(|(file, _)| Path::new(name).ends_with(file))?;
+    let (_, program) = MARKERS
+        .into_iter()
+        .find(|(file, _)| Path::new(name).ends_with(file))?;
     Some((program, Path::new(&path).parent()?.display().to_string()))
 }
 
 /// Whether `kubectl apply -f FOLDER` reads this entry. Hidden files are settings of other programs.
 fn is_read(entry: &FolderEntry) -> bool {
-    let has_ending = [".yaml", ".yml", ".json"].into_iter().any(|end| entry.name.ends_with(end));
+    let has_ending = [".yaml", ".yml", ".json"]
+        .into_iter()
+        .any(|end| entry.name.ends_with(end));
     has_ending && entry.kind != EntryKind::Folder && !entry.name.starts_with('.')
 }
 
 fn text_of(machine: &Machine, name: &str) -> Result<String, ReadError> {
-    Ok(deploy::text::decode(machine.files.read(&machine.path(name), deploy::FILE_MAX)?)?)
+    Ok(deploy::text::decode(
+        machine.files.read(&machine.path(name), deploy::FILE_MAX)?,
+    )?)
 }
 
 /// Whether a folder is a chart or a kustomization, or has manifests.
 pub(super) fn is_project(machine: &Machine, folder: &str) -> bool {
-    let counts = |entry: &FolderEntry| is_read(entry) && text_of(machine, &joined(folder, &entry.name)).is_ok_and(|text| is_manifests(&text));
-    program_for(machine, folder).is_some() || machine.files.list(&machine.path(folder)).is_ok_and(|entries| entries.iter().any(counts))
+    let counts = |entry: &FolderEntry| {
+        is_read(entry) && text_of(machine, &joined(folder, &entry.name)).is_ok_and(|text| is_manifests(&text))
+    };
+    program_for(machine, folder).is_some()
+        || machine
+            .files
+            .list(&machine.path(folder))
+            .is_ok_and(|entries| entries.iter().any(counts))
 }
 
 /// Divides the output of a program, so that problems name the template.
 fn rendered_sources(name: &str, output: &str) -> Vec<Source> {
     let output = format!("\n{}", output.strip_suffix('\n').unwrap_or(output));
-    let documents = output.split(HELM_HEADING).filter_map(|part| part.split_once('\n'));
+    let documents = output
+        .split(HELM_HEADING)
+        .filter_map(|part| part.split_once('\n'));
     let sources = documents.map(|(template, text)| Source {
         name: format!("{} (rendered)", if template.is_empty() { name } else { template }),
         text: format!("{text}\n"),
@@ -109,26 +141,48 @@ pub(super) struct ProjectTexts {
 impl ProjectTexts {
     pub(super) fn add_file(&mut self, source: Source) {
         self.are_manifests = self.are_manifests || is_manifests(&source.text);
-        self.has_helm_output |= source.text.lines().any(|line| line.starts_with("# Source: ") && line.contains("/templates/"));
+        self.has_helm_output |= source
+            .text
+            .lines()
+            .any(|line| line.starts_with("# Source: ") && line.contains("/templates/"));
         self.again.push(source.clone());
         self.sources.push(source);
     }
 
     /// Adds a folder, chart or kustomization. Returns false if the name means a plain file.
-    pub(super) fn add_other(&mut self, machine: &Machine, name: &str, stack: &str, choices: &ManifestChoices) -> bool {
+    pub(super) fn add_other(
+        &mut self,
+        machine: &Machine,
+        name: &str,
+        stack: &str,
+        choices: &ManifestChoices,
+    ) -> bool {
         let (verb, added) = match program_for(machine, name) {
-            Some((program, path)) => ("render", self.add_rendered(machine, name, &choices.call(machine, program, path, stack))),
+            Some((program, path)) => (
+                "render",
+                self.add_rendered(machine, name, &choices.call(machine, program, path, stack)),
+            ),
             None if is_folder(machine, name) => ("read", self.add_folder(machine, name)),
             None => return false,
         };
         self.are_manifests = true;
-        self.problems.extend(added.err().map(|why| problem_of(format!("{verb} {name}"), why)));
+        self.problems
+            .extend(added.err().map(|why| problem_of(format!("{verb} {name}"), why)));
         true
     }
 
     fn check_size(&self) -> Result<(), String> {
-        if self.sources.iter().map(|source| source.text.len() + 1024).sum::<usize>() > MANIFEST_BYTES {
-            return Err(format!("the manifests have more than {} MiB: split the stack", MANIFEST_BYTES >> 20));
+        if self
+            .sources
+            .iter()
+            .map(|source| source.text.len() + 1024)
+            .sum::<usize>()
+            > MANIFEST_BYTES
+        {
+            return Err(format!(
+                "the manifests have more than {} MiB: split the stack",
+                MANIFEST_BYTES >> 20
+            ));
         }
         Ok(())
     }
@@ -141,10 +195,18 @@ impl ProjectTexts {
             if is_read(&entry) {
                 match text_of(machine, &name) {
                     Ok(text) => self.add_file(Source { name, text }),
-                    Err(why) => self.problems.push(problem_of(format!("read {name}"), why.to_string())),
+                    Err(why) => self
+                        .problems
+                        .push(problem_of(format!("read {name}"), why.to_string())),
                 }
-            } else if entry.kind == EntryKind::Folder && !entry.name.starts_with('.') && is_project(machine, &name) {
-                self.warnings.push(problem_of(name, "a folder in a folder is read only if the command names it too".into()));
+            } else if entry.kind == EntryKind::Folder
+                && !entry.name.starts_with('.')
+                && is_project(machine, &name)
+            {
+                self.warnings.push(problem_of(
+                    name,
+                    "a folder in a folder is read only if the command names it too".into(),
+                ));
             }
         }
         if self.are_manifests {
@@ -155,19 +217,28 @@ impl ProjectTexts {
 
     fn add_rendered(&mut self, machine: &Machine, name: &str, call: &RenderCall) -> Result<(), String> {
         self.check_size()?;
-        let renderer = machine.renderer.as_ref().ok_or("the console runs no programs: use `rswarm up`")?;
+        let renderer = machine
+            .renderer
+            .as_ref()
+            .ok_or("the console runs no programs: use `rswarm up`")?;
         let render = || -> Result<Vec<Source>, String> {
             let output = renderer.render(call).map_err(|why| why.to_string())?;
-            Ok(rendered_sources(name, &deploy::text::decode(output).map_err(|why| why.to_string())?))
+            Ok(rendered_sources(
+                name,
+                &deploy::text::decode(output).map_err(|why| why.to_string())?,
+            ))
         };
         for path in &call.values {
             // A pipe would be empty at the second rendering, and its passwords would count as generated.
             if !machine.is_commit() && std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
-                return Err(format!("--values {path} is no regular file, and the chart is rendered twice: write the values to a file"));
+                return Err(format!(
+                    "--values {path} is no regular file, and the chart is rendered twice: write the values to a file"
+                ));
             }
         }
         let (first, is_chart) = (render()?, call.program == "helm");
-        self.again.extend(if is_chart { render()? } else { first.clone() });
+        self.again
+            .extend(if is_chart { render()? } else { first.clone() });
         self.sources.extend(first);
         self.has_chart |= is_chart;
         Ok(())
@@ -181,7 +252,9 @@ impl ProjectTexts {
         let has_values = !choices.values.is_empty() || !choices.set.is_empty();
         let why = if has_values && !self.has_chart {
             "--values and --set are for a Helm chart, and the files are none: name the folder with Chart.yaml"
-        } else if !self.are_manifests && (!choices.skip.is_empty() || !choices.host.is_empty() || choices.keeps_secrets) {
+        } else if !self.are_manifests
+            && (!choices.skip.is_empty() || !choices.host.is_empty() || choices.keeps_secrets)
+        {
             "--skip, --host and --keep-secrets are for Kubernetes manifests, and the files are none: remove the option. -H chooses the daemon"
         } else if self.has_chart && machine.is_commit() && !choices.new_secrets.is_empty() {
             "with --new-secrets, each commit would replace the passwords of the chart: remove it, and set them in a file of values"
@@ -191,7 +264,11 @@ impl ProjectTexts {
         Err(StackError::Refused(why.into()))
     }
 
-    pub(super) fn load_manifests(&self, stack: &str, choices: &ManifestChoices) -> Result<Compose, Vec<Problem>> {
+    pub(super) fn load_manifests(
+        &self,
+        stack: &str,
+        choices: &ManifestChoices,
+    ) -> Result<Compose, Vec<Problem>> {
         let encrypted = |name: &String| {
             let why = "it has text that SOPS has encrypted: decrypt it first. `rswarm stack follow` decrypts the files of --values and those below the folder, if they are encrypted for the stack";
             vec![problem_of(name.clone(), why.into())]
@@ -207,26 +284,44 @@ impl ProjectTexts {
             keeps_secrets: choices.keeps_secrets,
         };
         let compose = deploy::load_manifests(&self.sources, &options)?;
-        if let Some(file) = compose.manifest_files().iter().find(|file| String::from_utf8_lossy(&file.data).contains(SOPS_MARK)) {
+        if let Some(file) = compose
+            .manifest_files()
+            .iter()
+            .find(|file| String::from_utf8_lossy(&file.data).contains(SOPS_MARK))
+        {
             return Err(encrypted(&file.name));
         }
         Ok(compose)
     }
 
     /// Tells the managers what to do with secrets that Helm may have made up, and with completed jobs.
-    pub(super) fn mark(&self, stack: &mut StackSpec, compose: &Compose, choices: &ManifestChoices) -> Result<(), Vec<Problem>> {
+    pub(super) fn mark(
+        &self,
+        stack: &mut StackSpec,
+        compose: &Compose,
+        choices: &ManifestChoices,
+    ) -> Result<(), Vec<Problem>> {
         let is_known = |name: &String| name == "*" || stack.secrets.iter().any(|spec| spec.name == *name);
         if let Some(name) = choices.new_secrets.iter().find(|name| !is_known(name)) {
             let why = "the files have no such secret: write its name as `rswarm secret ls` shows it";
             return Err(vec![problem_of(format!("--new-secrets={name}"), why.into())]);
         }
         for spec in &mut stack.secrets {
-            let file = compose.manifest_files().iter().find(|file| file.section == "secrets" && file.name == spec.name);
-            let is_doubtful = file.is_some_and(|file| self.has_helm_output || (file.is_of_helm && !self.has_chart));
-            let is_kept = spec.labels.contains_key(GENERATED_LABEL) || (choices.keeps_secrets && (is_doubtful || self.has_chart));
+            let file = compose
+                .manifest_files()
+                .iter()
+                .find(|file| file.section == "secrets" && file.name == spec.name);
+            let is_doubtful =
+                file.is_some_and(|file| self.has_helm_output || (file.is_of_helm && !self.has_chart));
+            let is_kept = spec.labels.contains_key(GENERATED_LABEL)
+                || (choices.keeps_secrets && (is_doubtful || self.has_chart));
             let wish = if !is_kept && !is_doubtful {
                 continue;
-            } else if choices.new_secrets.iter().any(|name| name == "*" || *name == spec.name) {
+            } else if choices
+                .new_secrets
+                .iter()
+                .any(|name| name == "*" || *name == spec.name)
+            {
                 Generated::Replace
             } else if is_kept {
                 Generated::Keep
@@ -237,10 +332,17 @@ impl ProjectTexts {
         }
         // Kubernetes repeats no completed Job. Helm repeats the hooks for which workloads wait.
         let workloads = stack.services.iter().filter(|spec| !spec.mode.is_job());
-        let hooks = Vec::from_iter(workloads.flat_map(|spec| &spec.task.depends_on).map(|on| on.service.clone()));
-        let rests = |spec: &ServiceSpec| self.are_manifests && spec.mode.is_job() && !hooks.contains(&spec.name);
+        let hooks = Vec::from_iter(
+            workloads
+                .flat_map(|spec| &spec.task.depends_on)
+                .map(|on| on.service.clone()),
+        );
+        let rests =
+            |spec: &ServiceSpec| self.are_manifests && spec.mode.is_job() && !hooks.contains(&spec.name);
         for spec in stack.services.iter_mut().filter(|spec| rests(spec)) {
-            spec.labels.entry(RUNS_LABEL.into()).or_insert_with(|| RUNS_ON_CHANGE.into());
+            spec.labels
+                .entry(RUNS_LABEL.into())
+                .or_insert_with(|| RUNS_ON_CHANGE.into());
         }
         Ok(())
     }
@@ -253,13 +355,26 @@ impl ManifestChoices {
         if program == "helm" {
             let release = deploy::kubernetes::default_namespace(stack);
             values.extend(self.values.iter().map(|name| machine.path(name)));
-            arguments = vec!["template".into(), "--skip-tests".into(), format!("--namespace={release}")];
+            arguments = vec![
+                "template".into(),
+                "--skip-tests".into(),
+                format!("--namespace={release}"),
+            ];
             // Helm reads this option as a line of CSV.
-            arguments.extend(values.iter().map(|path| format!("--values=\"{}\"", path.replace('"', "\"\""))));
+            arguments.extend(
+                values
+                    .iter()
+                    .map(|path| format!("--values=\"{}\"", path.replace('"', "\"\""))),
+            );
             arguments.extend(self.set.iter().map(|pair| format!("--set={pair}")));
             arguments.extend(["--".into(), release]);
         }
         arguments.push(path.clone());
-        RenderCall { program, path, values, arguments }
+        RenderCall {
+            program,
+            path,
+            values,
+            arguments,
+        }
     }
 }

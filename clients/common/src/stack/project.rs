@@ -73,7 +73,7 @@ pub struct FoundProject<'a> {
     /// The env files that were read; later ones win.
     env_files: Vec<String>,
     recorder: SourceRecorder<'a>,
-texts: ProjectTexts,
+    texts: ProjectTexts,
 }
 
 impl<'a> FoundProject<'a> {
@@ -95,7 +95,7 @@ impl<'a> FoundProject<'a> {
             warnings: Vec::new(),
             env_files: options.env_files.clone(),
             recorder: SourceRecorder::new(machine),
-texts: ProjectTexts::default(),
+            texts: ProjectTexts::default(),
         };
         for name in &options.env_files {
             let variables = found.read_env_file(name, out)?;
@@ -115,7 +115,7 @@ texts: ProjectTexts::default(),
         }
         let beside = match &options.folder {
             Some(folder) => Path::new(folder).to_owned(),
-None if manifests::is_folder(machine, &found.files[0]) => Path::new(&found.files[0]).to_owned(),
+            None if manifests::is_folder(machine, &found.files[0]) => Path::new(&found.files[0]).to_owned(),
             None => Path::new(&found.files[0]).with_file_name(""),
         };
         found.folder = machine.path(&beside.display().to_string());
@@ -170,7 +170,7 @@ None if manifests::is_folder(machine, &found.files[0]) => Path::new(&found.files
                 self.recorder.note_source(&path, &text);
                 Ok(Source { name, text })
             }
-Err(why) => Err(problem_of(format!("read {name}"), why.to_string())),
+            Err(why) => Err(problem_of(format!("read {name}"), why.to_string())),
         }
     }
 
@@ -218,20 +218,20 @@ Err(why) => Err(problem_of(format!("read {name}"), why.to_string())),
             }
             // After a commit that removes the folder, the project above it must not take its place.
             if self.machine.is_commit() {
-break;
-}
-}
-let here = if start.is_empty() { "." } else { start };
-if manifests::is_project(self.machine, here) {
-    out.note(&format!("Using the Kubernetes files in {lowest}"));
-    return Ok(vec![here.to_owned()]);
-}
-if self.machine.is_commit() {
-    return Err(StackError::Refused(format!(
-        "there is no compose.yaml or docker-compose.yml in {}: follow the folder of the project, or name its file with -f",
-        self.machine.folder
-    )));
-}
+                break;
+            }
+        }
+        let here = if start.is_empty() { "." } else { start };
+        if manifests::is_project(self.machine, here) {
+            out.note(&format!("Using the Kubernetes files in {lowest}"));
+            return Ok(vec![here.to_owned()]);
+        }
+        if self.machine.is_commit() {
+            return Err(StackError::Refused(format!(
+                "there is no compose.yaml or docker-compose.yml in {}: follow the folder of the project, or name its file with -f",
+                self.machine.folder
+            )));
+        }
         Err(StackError::Refused(format!(
             "there is no compose.yaml or docker-compose.yml in {lowest}{}: change to the folder of a project, or name its file",
             if start.is_empty() {
@@ -252,7 +252,7 @@ if self.machine.is_commit() {
     /// # Errors
     /// All mistakes of the files, or a name that no stack can have.
     pub fn load(mut self) -> Result<LoadedProject<'a>, StackError> {
-self.read()?;
+        self.read()?;
         let compose = self.merge(&self.profiles())?;
         Ok(self.with_name(compose))
     }
@@ -272,7 +272,9 @@ self.read()?;
             error,
         })?;
         // A service of a profile that was never deployed may have a mistake.
-        let merged = found.read().and_then(|()| (found.merge(&["*".into()])).or_else(|_| found.merge(&found.profiles())));
+        let merged = found
+            .read()
+            .and_then(|()| (found.merge(&["*".into()])).or_else(|_| found.merge(&found.profiles())));
         match merged {
             Ok(compose) => Ok(found.with_name(compose)),
             Err(error) => Err(UnreadProject {
@@ -302,7 +304,8 @@ self.read()?;
 
     /// The name of the stack, unless a compose file has one.
     fn outer_name(&self) -> String {
-        self.given_name().unwrap_or_else(|| deploy::project_name(&self.folder))
+        self.given_name()
+            .unwrap_or_else(|| deploy::project_name(&self.folder))
     }
 
     /// Reads the files, and renders charts and kustomizations.
@@ -317,13 +320,20 @@ self.read()?;
             }
         }
         let unread = self.texts.warnings.drain(..);
-        self.warnings.extend(unread.filter(|folder| self.files.iter().all(|name| Path::new(name) != Path::new(&folder.file))));
+        self.warnings.extend(unread.filter(|folder| {
+            self.files
+                .iter()
+                .all(|name| Path::new(name) != Path::new(&folder.file))
+        }));
         self.texts.check(self.machine, choices)
     }
 
     fn merge(&self, profiles: &[String]) -> Result<Compose, StackError> {
         if self.texts.are_manifests {
-            return self.texts.load_manifests(&self.outer_name(), &self.options.manifests).map_err(StackError::Problems);
+            return self
+                .texts
+                .load_manifests(&self.outer_name(), &self.options.manifests)
+                .map_err(StackError::Problems);
         }
         let compose = deploy::load(&deploy::Project {
             reading: self.options.reading,
@@ -383,7 +393,11 @@ impl LoadedProject<'_> {
 
     /// The rules by which the files were read. Manifests have those of Compose with every command.
     pub fn reading(&self) -> Reading {
-        if self.found.texts.are_manifests { Reading::Compose } else { self.found.options.reading }
+        if self.found.texts.are_manifests {
+            Reading::Compose
+        } else {
+            self.found.options.reading
+        }
     }
 
     /// The keys of the services whose profiles the user has not chosen.
@@ -450,9 +464,11 @@ impl LoadedProject<'_> {
             stored,
             node,
         };
-let mut converted = self.compose.convert(&self.name, &environment)?;
-found.texts.mark(&mut converted.stack, &self.compose, &found.options.manifests)?;
-Ok(converted)
+        let mut converted = self.compose.convert(&self.name, &environment)?;
+        found
+            .texts
+            .mark(&mut converted.stack, &self.compose, &found.options.manifests)?;
+        Ok(converted)
     }
 
     /// What the project has read so far. `node` is what the daemon is to this machine.
@@ -468,7 +484,7 @@ Ok(converted)
         };
         let secrets = self.compose.secret_inputs(&found.folder, &found.machine.home);
         let mut source = found.recorder.complete(chosen, &secrets);
-// Manifests and the values of charts may have secrets anywhere.
+        // Manifests and the values of charts may have secrets anywhere.
         if self.compose.has_inline_secrets() || found.texts.are_manifests {
             source = source.without_texts();
         }

@@ -60,10 +60,18 @@ fn outputs(child: &mut Child, limit: Duration) -> io::Result<[Vec<u8>; 2]> {
     let began = Instant::now();
     let output = drain(Box::new(child.stdout.take().expect("the output is a pipe")))?;
     let errors = drain(Box::new(child.stderr.take().expect("the errors are a pipe")))?;
-    let wait = |pipe: Receiver<io::Result<Vec<u8>>>| match pipe.recv_timeout(limit.saturating_sub(began.elapsed())) {
-        Ok(Ok(bytes)) if bytes.len() > OUTPUT_MAX => Err(io::Error::other(format!("it prints more than {} MiB", OUTPUT_MAX >> 20))),
+    let wait = |pipe: Receiver<io::Result<Vec<u8>>>| match pipe
+        .recv_timeout(limit.saturating_sub(began.elapsed()))
+    {
+        Ok(Ok(bytes)) if bytes.len() > OUTPUT_MAX => Err(io::Error::other(format!(
+            "it prints more than {} MiB",
+            OUTPUT_MAX >> 20
+        ))),
         Ok(read) => read,
-        Err(_) => Err(io::Error::other(format!("it takes more than {} seconds", limit.as_secs()))),
+        Err(_) => Err(io::Error::other(format!(
+            "it takes more than {} seconds",
+            limit.as_secs()
+        ))),
     };
     Ok([wait(output)?, wait(errors)?])
 }
@@ -77,11 +85,17 @@ impl RenderCall {
         let program = self.program;
         let failed = |error: io::Error| {
             StackError::Refused(match error.kind() {
-                ErrorKind::NotFound => format!("{program} is not in the PATH: install it, or deploy manifests that were rendered elsewhere"),
+                ErrorKind::NotFound => format!(
+                    "{program} is not in the PATH: install it, or deploy manifests that were rendered elsewhere"
+                ),
                 _ => format!("run {program}: {error}"),
             })
         };
-        command.args(&self.arguments).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command
+            .args(&self.arguments)
+            .stdin(Stdio::null())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped());
         let mut child = command.spawn().map_err(failed)?;
         let read = outputs(&mut child, limit);
         if read.is_err() {
@@ -92,19 +106,40 @@ impl RenderCall {
         if status.success() {
             return Ok(output);
         }
-        Err(StackError::Refused(format!("{program} has failed ({status}): {:.2000}", self.cleaned(&String::from_utf8_lossy(&errors)))))
+        Err(StackError::Refused(format!(
+            "{program} has failed ({status}): {:.2000}",
+            self.cleaned(&String::from_utf8_lossy(&errors))
+        )))
     }
 
     /// The start of an error, without the data of a quoted object, and without the passwords of `--set`.
     fn cleaned(&self, errors: &str) -> String {
-        let marks = ["stringData", "\"data\"", "\ndata:", "literal sources", "\nruntime stack:"];
+        let marks = [
+            "stringData",
+            "\"data\"",
+            "\ndata:",
+            "literal sources",
+            "\nruntime stack:",
+        ];
         let end = marks.into_iter().filter_map(|mark| errors.find(mark)).min();
-        let lines = errors[..end.unwrap_or(errors.len())].lines().filter(|line| !line.is_empty());
+        let lines = errors[..end.unwrap_or(errors.len())]
+            .lines()
+            .filter(|line| !line.is_empty());
         let mut text = Vec::from_iter(lines.take(ERROR_LINES_MAX)).join("\n");
-        let settings = self.arguments.iter().filter_map(|word| word.strip_prefix("--set="));
-        for (key, value) in settings.flat_map(|list| list.split(',')).filter_map(|pair| pair.split_once('=')) {
+        let settings = self
+            .arguments
+            .iter()
+            .filter_map(|word| word.strip_prefix("--set="));
+        for (key, value) in settings
+            .flat_map(|list| list.split(','))
+            .filter_map(|pair| pair.split_once('='))
+        {
             let key = key.to_ascii_lowercase();
-            if !value.is_empty() && ["pass", "secret", "token", "key"].into_iter().any(|word| key.contains(word)) {
+            if !value.is_empty()
+                && ["pass", "secret", "token", "key"]
+                    .into_iter()
+                    .any(|word| key.contains(word))
+            {
                 text = text.replace(value, "***");
             }
         }
@@ -124,14 +159,23 @@ mod tests {
             ("sh", "exec sleep 60", 0, "more than 0 seconds"),
             ("sh", "exec yes", 60, "more than 16 MiB"),
             ("sh", "echo s3cret is short >&2; false", 60, "*** is short"),
-            ("sh", "echo no name in stringData: x >&2; false", 60, "no name in  …"),
+            (
+                "sh",
+                "echo no name in stringData: x >&2; false",
+                60,
+                "no name in  …",
+            ),
         ] {
             let call = RenderCall {
                 program,
-                arguments: ["-c", script, "--set=a=is,db.Password=s3cret"].map(String::from).into(),
+                arguments: ["-c", script, "--set=a=is,db.Password=s3cret"]
+                    .map(String::from)
+                    .into(),
                 ..RenderCall::default()
             };
-            let error = call.run(Command::new(program), Duration::from_secs(seconds)).unwrap_err();
+            let error = call
+                .run(Command::new(program), Duration::from_secs(seconds))
+                .unwrap_err();
             assert!(error.to_string().ends_with(wanted), "{error}");
         }
     }

@@ -176,7 +176,7 @@ impl StackDraft {
         let texts = [(FILE, &self.texts.file), (VARIABLES, &self.texts.variables)];
         let files = texts.map(|(name, text)| (format!("{FOLDER}/{name}"), text.clone().into_bytes()));
         let machine = Machine {
-renderer: None,
+            renderer: None,
             origin: model::spec::StackOrigin::Console,
             folder: FOLDER.into(),
             home: FOLDER.into(),

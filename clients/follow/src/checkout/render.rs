@@ -25,8 +25,11 @@ impl Checkout {
         let (mut paths, mut pairs) = (call.values.clone(), Vec::new());
         let folder = self.on_disk(&self.resolve(&call.path)?);
         if folder.is_dir() {
-            client::build_context::walk(&folder, &IgnoreRules::default(), |_, name| {
-                paths.push(Path::new(&call.path).join(name).display().to_string());
+            client::build_context::walk(&folder, &IgnoreRules::default(), |real, name| {
+                // Many links to one large file would take hours to read.
+                if !real.is_symlink() {
+                    paths.push(Path::new(&call.path).join(name).display().to_string());
+                }
                 Ok(())
             })
             .map_err(|e| self.read_error(e))?;
@@ -39,9 +42,14 @@ impl Checkout {
             };
             let target = Path::new(ROOT).join(self.resolve(path)?);
             let (Some(target), true) = (target.to_str(), pairs.len() < 2 * DECRYPTED_MAX) else {
-                return Err(ReadError::Other(format!("at most {DECRYPTED_MAX} files may be encrypted, and their names must be UTF-8")));
+                return Err(ReadError::Other(format!(
+                    "at most {DECRYPTED_MAX} files may be encrypted, and their names must be UTF-8"
+                )));
             };
-            pairs.extend([memory.add_bytes(&plain).map_err(|e| self.read_error(e))?, target.to_owned()]);
+            pairs.extend([
+                memory.add_bytes(&plain).map_err(|e| self.read_error(e))?,
+                target.to_owned(),
+            ]);
         }
         Ok(pairs)
     }
@@ -59,13 +67,27 @@ impl Renderer for Checkout {
         })?;
         let _turn = TURN.lock();
         let mut memory = MemoryFiles::default();
-        let covers = self.decrypted(call, &mut memory).map_err(|why| StackError::Refused(why.to_string()))?;
+        let covers = self
+            .decrypted(call, &mut memory)
+            .map_err(|why| StackError::Refused(why.to_string()))?;
         // See `runtime/container/src/operations/jail.rs`.
         let mut command = Command::new("/proc/self/exe");
-        command.arg("__jail").arg(program).arg(self.folder.path()).arg(ROOT).args(covers).arg("--");
-        command.env_clear().env("HOME", "/nonexistent").env("GOMAXPROCS", "2");
+        command
+            .arg("__jail")
+            .arg(program)
+            .arg(self.folder.path())
+            .arg(ROOT)
+            .args(covers)
+            .arg("--");
+        command
+            .env_clear()
+            .env("HOME", "/nonexistent")
+            .env("GOMAXPROCS", "2");
         call.run(command, RENDER_LIMIT).map_err(|why| {
-            StackError::Refused(format!("{why}\nOn a manager, {} has only the files of the repository, and no network", call.program))
+            StackError::Refused(format!(
+                "{why}\nOn a manager, {} has only the files of the repository, and no network",
+                call.program
+            ))
         })
     }
 }

@@ -206,7 +206,15 @@ fn check_repository(repository: &FollowedRepository, host_keys: &str) -> Result<
     } = repository;
     let is_word =
         |text: &str| !text.starts_with('-') && text.chars().all(|c| !c.is_whitespace() && !c.is_control());
-    let lists = [&repository.files, &repository.env_files, &repository.profiles, &repository.values, &repository.set, &repository.skip, &repository.new_secrets];
+    let lists = [
+        &repository.files,
+        &repository.env_files,
+        &repository.profiles,
+        &repository.values,
+        &repository.set,
+        &repository.skip,
+        &repository.new_secrets,
+    ];
     let texts = (lists.into_iter().flatten()).chain(
         repository
             .variables

@@ -193,7 +193,14 @@ impl<'a> Inspection<'a> {
             discovery: _,
             slots: _,
         } = spec;
-        self.labels(labels, &["rswarm.http.", model::spec::ONE_OFF_LABEL, model::spec::RUNS_LABEL]);
+        self.labels(
+            labels,
+            &[
+                "rswarm.http.",
+                model::spec::ONE_OFF_LABEL,
+                model::spec::RUNS_LABEL,
+            ],
+        );
         self.task(task);
         self.ports(ports);
         spec.effective_routes().iter().for_each(|route| self.route(route));

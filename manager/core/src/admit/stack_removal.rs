@@ -40,8 +40,8 @@ fn remove(state: &State, namespaces: &[String], purge: bool) -> Result<Admitted,
     let mut change = StackUpdate::new(state, "rm");
     let mut removed = Vec::new();
     for namespace in namespaces {
-let has_remains = state.stack(namespace).is_some() || state.stack_objects(namespace).next().is_some();
-if !(state.has_stack(namespace) || purge && has_remains) {
+        let has_remains = state.stack(namespace).is_some() || state.stack_objects(namespace).next().is_some();
+        if !(state.has_stack(namespace) || purge && has_remains) {
             let hint = match state.follow(false, namespace) {
                 Some(_) => ", but a commit may still deploy it: `rswarm stack unfollow` ends its following",
                 None => "",
@@ -51,19 +51,25 @@ if !(state.has_stack(namespace) || purge && has_remains) {
                 format!("nothing found in stack {namespace}{hint}"),
             ));
         }
-let mut has_generated = false;
-for object in state.stack_objects(namespace) {
-    let stays = generated::stays_with_volumes(state, object.key());
-    has_generated |= stays;
-    if stays && !purge {
-        stacks::retire(&mut change.scratch, object.key());
-    } else {
-        change.remove(&object);
-    }
-    removed.push(object);
-}
-let fate = if purge { "are forgotten, so a new deploy may be unable to use volumes that stay" } else { "are kept as long as it has volumes" };
-change.warnings.extend(has_generated.then(|| format!("The generated secrets of stack {namespace} {fate}")));
+        let mut has_generated = false;
+        for object in state.stack_objects(namespace) {
+            let stays = generated::stays_with_volumes(state, object.key());
+            has_generated |= stays;
+            if stays && !purge {
+                stacks::retire(&mut change.scratch, object.key());
+            } else {
+                change.remove(&object);
+            }
+            removed.push(object);
+        }
+        let fate = if purge {
+            "are forgotten, so a new deploy may be unable to use volumes that stay"
+        } else {
+            "are kept as long as it has volumes"
+        };
+        change
+            .warnings
+            .extend(has_generated.then(|| format!("The generated secrets of stack {namespace} {fate}")));
         if purge {
             change
                 .scratch

@@ -132,7 +132,9 @@ pub fn rollback_stack(
     }
     // After a removal, the volumes may have been set up again with other passwords.
     if record.history.iter().any(|r| r.number > number && r.is_removed) {
-        change.warnings.extend(super::first_deploy::keep_secrets(state, &mut stack)?);
+        change
+            .warnings
+            .extend(super::first_deploy::keep_secrets(state, &mut stack)?);
     }
     change.deploy(stack, true, now, ids)?;
     Ok(change.finish())

@@ -131,7 +131,9 @@ impl Parts {
             driver,
         } = spec;
         self.add(format!("{:?}", (IS_SECRET, name, labels, is_template, driver)));
-// The plan and the deploy each make up a value. The services show whether it replaces another one.
-if !(IS_SECRET && labels.contains_key(model::spec::GENERATED_LABEL)) { self.add(data); }
+        // The plan and the deploy each make up a value. The services show whether it replaces another one.
+        if !(IS_SECRET && labels.contains_key(model::spec::GENERATED_LABEL)) {
+            self.add(data);
+        }
     }
 }

@@ -15,13 +15,17 @@ pub(crate) fn has_volumes(state: &State, stack: &str) -> bool {
         None => name.starts_with(&prefix),
     };
     let mut reported = state.nodes().flat_map(|node| node.description.volumes.iter());
-    state.volumes().any(|v| !v.is_removed() && is_own(&v.name, v.owner.as_ref()))
+    state
+        .volumes()
+        .any(|v| !v.is_removed() && is_own(&v.name, v.owner.as_ref()))
         || reported.any(|(name, v)| is_own(name, v.owner.as_ref()))
 }
 
 /// The current version of a secret of a stack, or else the stored one that was current last.
 fn last_stored(state: &State, stack: &str, name: &str) -> Option<Arc<Secret>> {
-    let versions = state.secrets().filter(|s| s.spec.name == name && Object::Secret(Arc::clone(s)).stack() == Some(stack));
+    let versions = state
+        .secrets()
+        .filter(|s| s.spec.name == name && Object::Secret(Arc::clone(s)).stack() == Some(stack));
     versions.max_by_key(|s| (!s.is_earlier, s.meta.version)).cloned()
 }
 
@@ -29,15 +33,24 @@ fn last_stored(state: &State, stack: &str, name: &str) -> Option<Arc<Secret>> {
 pub(crate) fn last_version(state: &State, stack: &str, name: &str) -> Option<Arc<Secret>> {
     let stored = last_stored(state, stack, name);
     let history = state.stack(stack).into_iter().flat_map(|record| &record.history);
-    let mut replaced = history.flat_map(|revision| &revision.before).cloned().filter_map(Secret::of);
+    let mut replaced = history
+        .flat_map(|revision| &revision.before)
+        .cloned()
+        .filter_map(Secret::of);
     let current = stored.clone().filter(|s| !s.is_earlier);
-    current.or_else(|| replaced.rfind(|s| !s.is_earlier && s.spec.name == name)).or(stored)
+    current
+        .or_else(|| replaced.rfind(|s| !s.is_earlier && s.spec.name == name))
+        .or(stored)
 }
 
 /// Whether this is the last version of a generated secret whose stack has volumes. Only a purge deletes it.
 pub(crate) fn stays_with_volumes(state: &State, key: Key) -> bool {
-    let Some(object) = state.object(key) else { return false };
-    let (Object::Secret(secret), Some(stack)) = (&object, object.stack()) else { return false };
+    let Some(object) = state.object(key) else {
+        return false;
+    };
+    let (Object::Secret(secret), Some(stack)) = (&object, object.stack()) else {
+        return false;
+    };
     secret.spec.labels.contains_key(GENERATED_LABEL)
         && last_stored(state, stack, object.name()).is_some_and(|last| last.id == secret.id)
         && has_volumes(state, stack)

@@ -201,7 +201,11 @@ fn replaces_data_folder(state: &State, name: &str, old: &StackSource, new: &Stac
 
 /// The first revision of a stack that had objects before it had a record.
 fn found(state: &State, name: &str) -> Option<Arc<StackRevision>> {
-    let at = state.stack_objects(name).filter(|o| !o.is_earlier()).map(|o| o.meta().updated_at).max()?;
+    let at = state
+        .stack_objects(name)
+        .filter(|o| !o.is_earlier())
+        .map(|o| o.meta().updated_at)
+        .max()?;
     Some(Arc::new(StackRevision {
         number: 1,
         origin: RevisionOrigin {

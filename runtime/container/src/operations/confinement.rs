@@ -125,7 +125,7 @@ impl Confinement {
             .map_err(ConfinementError::Root)?;
         rustix::process::fchdir(empty.as_fd()).map_err(refused("enter an empty file system"))?;
         rustix::process::chroot(".").map_err(refused("replace the root"))?;
-become_nobody()
+        become_nobody()
     }
 
     /// Kills all processes in the cgroup, and removes it.
@@ -136,12 +136,12 @@ become_nobody()
 
 /// Takes all privileges from the calling process, which must have one thread.
 pub(crate) fn become_nobody() -> Result<(), ConfinementError> {
-        capabilities::limit(0).map_err(refused("limit the capabilities"))?;
-        sys::set_ids(NOBODY, NOBODY, &[]).map_err(refused("become the user nobody"))?;
-        sys::set_capabilities(0, 0, 0).map_err(refused("drop the capabilities"))?;
-        sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1).map_err(refused("forbid new privileges"))?;
-        // Other processes of the same user cannot read its memory, and a crash writes no core file.
-        sys::hide();
-        sys::load_filter(&mut seccomp::filter(&[]), SECCOMP_FILTER_FLAG_SPEC_ALLOW)
-            .map_err(refused("load the filter for system calls (seccomp)"))
+    capabilities::limit(0).map_err(refused("limit the capabilities"))?;
+    sys::set_ids(NOBODY, NOBODY, &[]).map_err(refused("become the user nobody"))?;
+    sys::set_capabilities(0, 0, 0).map_err(refused("drop the capabilities"))?;
+    sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1).map_err(refused("forbid new privileges"))?;
+    // Other processes of the same user cannot read its memory, and a crash writes no core file.
+    sys::hide();
+    sys::load_filter(&mut seccomp::filter(&[]), SECCOMP_FILTER_FLAG_SPEC_ALLOW)
+        .map_err(refused("load the filter for system calls (seccomp)"))
 }

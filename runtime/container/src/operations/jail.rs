@@ -66,7 +66,8 @@ fn show(source: &str, target: &str) -> Step {
 fn enter(program: &str, folder: &str, place: &str, covers: &[String]) -> Step {
     sys::umask(0o022);
     fs::write("/proc/self/oom_score_adj", "1000").map_err(at("set the OOM score"))?;
-    sys::unshare(libc::CLONE_NEWNS | libc::CLONE_NEWNET | libc::CLONE_NEWIPC).map_err(at("create the namespaces"))?;
+    sys::unshare(libc::CLONE_NEWNS | libc::CLONE_NEWNET | libc::CLONE_NEWIPC)
+        .map_err(at("create the namespaces"))?;
     let alone = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     rustix::mount::mount_change("/", alone).map_err(at("separate the mounts from the host"))?;
     let view = read_only_view(Path::new(folder)).map_err(at("mount the folder"))?;
@@ -76,11 +77,15 @@ fn enter(program: &str, folder: &str, place: &str, covers: &[String]) -> Step {
     let place = format!(".{place}");
     fs::create_dir(&place).map_err(at("create a mount point"))?;
     attach(view.as_fd(), CWD, &place)?;
-    let flags = MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOEXEC | MountFlags::NOSUID | MountFlags::NODEV;
-    rustix::mount::mount_remount(place.as_str(), flags, "").map_err(at("forbid the programs of the folder"))?;
+    let flags =
+        MountFlags::BIND | MountFlags::RDONLY | MountFlags::NOEXEC | MountFlags::NOSUID | MountFlags::NODEV;
+    rustix::mount::mount_remount(place.as_str(), flags, "")
+        .map_err(at("forbid the programs of the folder"))?;
     for (number, [source, target]) in covers.as_chunks::<2>().0.iter().enumerate() {
         let copy = format!("cover-{number}");
-        fs::read(source).and_then(|data| fs::write(&copy, data)).map_err(at(format!("copy {target}")))?;
+        fs::read(source)
+            .and_then(|data| fs::write(&copy, data))
+            .map_err(at(format!("copy {target}")))?;
         rustix::mount::mount_bind(copy, format!(".{target}")).map_err(at(format!("cover {target}")))?;
     }
     show(program, PROGRAM)?;

@@ -75,7 +75,11 @@ pub(crate) async fn deploy(
     let request = request.expect("only a dry run goes on without a cluster");
     let name = request.stack.as_ref().map_or("", |stack| &stack.namespace);
     let mut before = Before::read(client, name).await?;
-    before.reading = request.stack.as_ref().map(|stack| stack.reading().into()).unwrap_or_default();
+    before.reading = request
+        .stack
+        .as_ref()
+        .map(|stack| stack.reading().into())
+        .unwrap_or_default();
     before.starts = request.stack.as_ref().and_then(|stack| stack.starts.clone());
     let reply = client.control().deploy_stack(request).await?.into_inner();
     outcome::follow(client, &before, &reply, &args.waiting).await

@@ -2,7 +2,9 @@
 
 use std::io::Read;
 
-use client::stack::{self, DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices, ProjectOptions};
+use client::stack::{
+    self, DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices, ProjectOptions,
+};
 use deploy::PullPolicy;
 use model::spec::Reading;
 use proto::control::{DeployStackRequest, ResolveImage};
@@ -48,7 +50,9 @@ pub(super) struct ManifestArgs {
 impl ManifestArgs {
     pub(super) fn choices(&self) -> Result<ManifestChoices, Fail> {
         if self.keep_secrets && self.new_secrets.iter().any(|name| name == "*") {
-            return Err(Fail::new("--keep-secrets and --new-secrets contradict each other: remove one, or write --new-secrets=NAME"));
+            return Err(Fail::new(
+                "--keep-secrets and --new-secrets contradict each other: remove one, or write --new-secrets=NAME",
+            ));
         }
         Ok(ManifestChoices {
             values: self.values.clone(),
@@ -71,8 +75,8 @@ pub(crate) struct VariableArgs {
     /// Include the services of this profile (repeatable) [default: those in COMPOSE_PROFILES]
     #[arg(long, value_name = "NAME")]
     profile: Vec<String>,
-#[command(flatten)]
-manifests: ManifestArgs,
+    #[command(flatten)]
+    manifests: Box<ManifestArgs>,
 }
 
 impl VariableArgs {
@@ -91,10 +95,13 @@ impl VariableArgs {
         {
             let mut input = std::io::stdin().lock().take(deploy::FILE_MAX as u64 + 1);
             input.read_to_end(&mut standard_input)?;
-// A cut text in UTF-16 would be short enough after its decoding.
-if standard_input.len() > deploy::FILE_MAX {
-return Err(Fail::new(format!("standard input has more than {} bytes, which is the maximum: split it into files", deploy::FILE_MAX)));
-}
+            // A cut text in UTF-16 would be short enough after its decoding.
+            if standard_input.len() > deploy::FILE_MAX {
+                return Err(Fail::new(format!(
+                    "standard input has more than {} bytes, which is the maximum: split it into files",
+                    deploy::FILE_MAX
+                )));
+            }
         }
         Ok(ProjectOptions {
             reading,
@@ -103,7 +110,7 @@ return Err(Fail::new(format!("standard input has more than {} bytes, which is th
             name: name.map(str::to_owned),
             env_files: self.env_file.clone(),
             profiles: self.profile.clone(),
-manifests: self.manifests.choices()?,
+            manifests: self.manifests.choices()?,
             ..ProjectOptions::default()
         })
     }

@@ -62,7 +62,9 @@ pub(super) fn run(args: &ConfigArgs) -> Result<(), Fail> {
         )?;
     }
     if !args.quiet && !args.services && !project.compose.manifest_files().is_empty() {
-        render::progress("The values of Secrets and binary data are not printed: write them to the files that `secrets` and `configs` name");
+        render::progress(
+            "The values of Secrets and binary data are not printed: write them to the files that `secrets` and `configs` name",
+        );
     }
     match (args.quiet, args.services) {
         (true, _) => {}

@@ -78,8 +78,8 @@ pub(crate) struct FollowArgs {
     /// Deploy a branch also after its history was rewritten
     #[arg(long)]
     allow_force_push: bool,
-#[command(flatten)]
-manifests: ManifestArgs,
+    #[command(flatten)]
+    manifests: Box<ManifestArgs>,
     #[command(flatten)]
     wait: Wait,
 }
@@ -186,7 +186,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
 pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail> {
     let (url, rest) = args.repository.split_once('#').unwrap_or((&args.repository, ""));
     let (reference, path) = rest.split_once(':').unwrap_or((rest, ""));
-let choices = args.manifests.choices()?;
+    let choices = args.manifests.choices()?;
     let repository = FollowedRepository {
         url: url.into(),
         reference: reference.into(),
@@ -201,7 +201,13 @@ let choices = args.manifests.choices()?;
         build: args.build,
         take_over: args.change_origin,
         allow_force_push: args.allow_force_push,
-values: choices.values,set: choices.set,skip: choices.skip,host: choices.host,keeps_secrets: choices.keeps_secrets,new_secrets: choices.new_secrets,    };
+        values: choices.values,
+        set: choices.set,
+        skip: choices.skip,
+        host: choices.host,
+        keeps_secrets: choices.keeps_secrets,
+        new_secrets: choices.new_secrets,
+    };
     let mut host_keys = String::new();
     if let Some(file) = &args.known_hosts {
         host_keys = crate::settings_file::read_text(file)

@@ -45,7 +45,7 @@ fn deployed() -> OpenedStack {
         std::fs::write(folder.path().join(name), text).unwrap();
     }
     let machine = Machine {
-renderer: None,
+        renderer: None,
         origin: StackOrigin::Outside { host: "h".into() },
         folder: folder.path().display().to_string(),
         home: "/root".into(),

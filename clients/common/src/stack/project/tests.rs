@@ -217,7 +217,9 @@ fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
     use crate::stack::render::{RenderCall, Renderer};
 
     fn output(number: u8) -> Vec<u8> {
-        format!("---\n# Source: shop/templates/db.yaml\n{POD}").replace("RANDOM", &format!("p{number}")).into_bytes()
+        format!("---\n# Source: shop/templates/db.yaml\n{POD}")
+            .replace("RANDOM", &format!("p{number}"))
+            .into_bytes()
     }
     struct CountingHelm(AtomicU8);
     impl Renderer for CountingHelm {
@@ -237,12 +239,22 @@ fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
             files: vec![file.into()],
             name: Some("shop".into()),
             standard_input: output(0),
-            manifests: ManifestChoices { keeps_secrets, new_secrets: Vec::from_iter(new.map(String::from)), ..ManifestChoices::default() },
+            manifests: ManifestChoices {
+                keeps_secrets,
+                new_secrets: Vec::from_iter(new.map(String::from)),
+                ..ManifestChoices::default()
+            },
             ..ProjectOptions::default()
         };
-        let mut project = FoundProject::find(&machine, &options, &Heard::default()).unwrap().load().unwrap();
+        let mut project = FoundProject::find(&machine, &options, &Heard::default())
+            .unwrap()
+            .load()
+            .unwrap();
         let secrets = project.convert(ProjectNode::Unknown, &[]).unwrap().stack.secrets;
-        assert_eq!(Vec::from_iter(secrets.iter().map(|spec| Generated::of(&spec.labels))), wanted);
+        assert_eq!(
+            Vec::from_iter(secrets.iter().map(|spec| Generated::of(&spec.labels))),
+            wanted
+        );
         assert!(!format!("{:?}", project.source(ProjectNode::Unknown, "")).contains("s3cret"));
     }
 }

@@ -10,7 +10,9 @@ use crate::state::Scratch;
 
 fn rendered(password: &str, wish: Generated) -> StackSpec {
     let mut stack = shop("one", password);
-    stack.secrets[0].labels.insert(GENERATED_LABEL.into(), wish.as_str().into());
+    stack.secrets[0]
+        .labels
+        .insert(GENERATED_LABEL.into(), wish.as_str().into());
     stack
 }
 
