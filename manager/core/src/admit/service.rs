@@ -180,6 +180,15 @@ fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
             spec.name
         ));
     }
+    let [update, rollback] =
+        [&spec.update, &spec.rollback].map(|config| spec.slots.applied_to(config, 1).order);
+    let is_written = spec.update.is_stop_first_explicit || spec.update.order == UpdateOrder::StartFirst;
+    if is_written && update != spec.update.order {
+        warnings.push(format!(
+            "service {}: the update order has no effect, because max_surge and max_unavailable choose the other one: change them in the stack file",
+            spec.name
+        ));
+    }
     if let OnDisconnect::StopAfter(after) = spec.task.on_disconnect {
         let configured = state.cluster().map_or(Duration::ZERO, |c| c.heartbeat);
         let least = heartbeat_for(configured, state.node_count()) * LEADER_CHANGE;
@@ -191,16 +200,14 @@ fn warn(state: &State, spec: &ServiceSpec, warnings: &mut Vec<String>) {
                 format_duration(least)
             ));
         }
-        if spec.update.order == UpdateOrder::StartFirst || spec.rollback.order == UpdateOrder::StartFirst {
+        if [update, rollback].contains(&UpdateOrder::StartFirst) {
             warnings.push(format!(
                 "service {}: on disconnect: stop-after prevents two live tasks in a slot, but a rollout with the order start-first runs two for a moment",
                 spec.name
             ));
         }
     }
-    if spec.update.order == UpdateOrder::StartFirst
-        && spec.endpoint.ports.iter().any(PortSpec::is_of_one_task)
-    {
+    if update == UpdateOrder::StartFirst && spec.endpoint.ports.iter().any(PortSpec::is_of_one_task) {
         warnings.push(format!(
             "service {}: only one task on a node can have a host port with a fixed number, so updates are stop-first",
             spec.name
