@@ -30,7 +30,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
 
 pub(crate) use kept_files::only_restarts;
-pub(crate) use lost::give_up;
+pub(crate) use lost::{give_up, holds_slot};
 pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use route_handover::RouteTakers;
@@ -293,7 +293,10 @@ fn leaving(scratch: &Scratch, id: ServiceId) -> BTreeSet<SlotKey> {
 
 /// Whether a task may still have a process. If so, the task that replaces it must wait.
 fn may_have_process(state: &State, task: &Task) -> bool {
-    !task.status.state.is_terminal() && task.node.is_some_and(|n| !lost::is_lost(state, n, task))
+    !task.status.state.is_terminal()
+        && task
+            .node
+            .is_some_and(|n| !lost::is_lost(state, n, task) || holds_slot(state, task))
 }
 
 #[expect(clippy::too_many_arguments, reason = "a task is made of this many things")]

@@ -18,6 +18,19 @@ pub(super) fn is_lost(state: &State, id: NodeId, task: &Task) -> bool {
     (state.node(id)).is_none_or(|n| n.status.has_lost(task.spec.on_disconnect))
 }
 
+/// Whether a task keeps its ordered slot even if it is lost: it may still run, and two members must not have one name. A lease or
+/// the home of a volume prevents that already, and has its own ways out.
+pub(crate) fn holds_slot(state: &State, task: &Task) -> bool {
+    state
+        .service(task.service)
+        .is_some_and(|s| s.spec.slots.is_ordered() && !s.is_stopped)
+        && !task.status.state.is_terminal()
+        && matches!(task.desired, DesiredState::Running | DesiredState::Shutdown)
+        && task.spec.on_disconnect == OnDisconnect::Keep
+        && task.volumes.is_empty()
+        && task.node.is_some_and(|id| state.node(id).is_some())
+}
+
 fn is_of_job(task: &Task) -> bool {
     task.iteration > 0
 }
@@ -125,12 +138,20 @@ pub(super) fn review(scratch: &mut Scratch, id: TaskId) {
     } else {
         TaskLoss::Unreachable
     };
-    if scratch.node(node).is_none() || !may_go_on(scratch, &task) {
+    let goes_on = scratch.node(node).is_some() && may_go_on(scratch, &task);
+    let desired = if goes_on {
+        task.desired
+    } else {
+        DesiredState::Shutdown
+    };
+    if !goes_on && !holds_slot(scratch, &task) {
         scratch.require_unchanged(Key::Node(node));
         give_up(scratch, id, "its node is down");
-    } else if task.loss != loss {
+    } else if (task.loss, task.desired) != (loss, desired) {
         scratch.require_unchanged(Key::Node(node));
-        scratch.edit_task(id, |t| (t.loss, t.was_lost, t.moving) = (loss, true, 0));
+        scratch.edit_task(id, |t| {
+            (t.loss, t.was_lost, t.moving, t.desired) = (loss, true, 0, desired)
+        });
     }
 }
 

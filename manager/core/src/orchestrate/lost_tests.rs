@@ -621,3 +621,33 @@ fn a_restart_keeps_the_files_on_a_node_that_is_down() {
     sim.run(5);
     assert!(sim.state.task(first).unwrap().keeps_files);
 }
+
+#[test]
+fn an_ordered_slot_waits_until_its_silent_node_returns_or_is_removed() {
+    for (image, returns) in [("a", true), ("a", false), ("b", true), ("b", false)] {
+        let (mut sim, first) = cluster(|spec| spec.slots.ordered = model::spec::SlotOrder::All);
+        set_status(&mut sim, silent(NodeState::Down, 60, false));
+        sim.update(|spec| spec.task.container.image = image.into());
+        sim.run(10);
+        assert!(sim.running().is_empty() && !has_clients(&sim, first), "{image}");
+        let reasons = shortfall::reasons(&sim.state, sim.web());
+        assert!(reasons[0].1.contains("rswarm node rm n1"), "{reasons:?}");
+        if returns {
+            set_status(&mut sim, silent(NodeState::Ready, 0, false));
+        } else {
+            sim.admit(admit::remove_nodes(&sim.state, &["n1".into()], true));
+        }
+        sim.run(20);
+        assert_eq!((sim.images(), sim.most), (vec![image], 1), "{returns}");
+        assert_eq!(has_clients(&sim, first), returns && image == "a");
+    }
+}
+
+#[test]
+fn an_ordered_slot_with_a_lease_moves_by_itself() {
+    let (mut sim, _) =
+        cluster(|spec| (spec.slots.ordered, spec.task.on_disconnect) = (model::spec::SlotOrder::All, LEASE));
+    set_status(&mut sim, silent(NodeState::Down, 60, false));
+    sim.run(10);
+    assert_eq!(sim.running()[0].node, Some(NodeId(2)));
+}

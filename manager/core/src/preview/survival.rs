@@ -16,7 +16,7 @@ use super::simulation::{Simulation, WORK_MAX};
 use super::{HOSTS_MAX, effects, services_of};
 use crate::admit::{self, Admitted, Refusal, RefusalKind, StackVerdict};
 use crate::nodes::members;
-use crate::orchestrate::dependencies;
+use crate::orchestrate::{dependencies, holds_slot};
 use crate::schedule::{explain, filter, spread};
 use crate::state::{NodeClass, State};
 use crate::txn::Action;
@@ -354,6 +354,9 @@ fn risk(
     let home = newest.and_then(|task| explain::home_of(after, task));
     let is_bound =
         !(after.nodes()).any(|node| !lost.contains(&node.id) && filter::suits(node, &service.spec.task));
+    let is_held = after
+        .tasks_of_service(service.id)
+        .any(|task| task.node.is_some_and(|node| lost.contains(&node)) && holds_slot(after, task));
     let (kind, reason) = if let Some((_, volume)) = home.filter(|(home, _)| lost.contains(home)) {
         let upkeep = after.volume(&volume).map(|known| &known.upkeep);
         let has_standby = |upkeep: &&Upkeep| upkeep.standbys.iter().any(|node| !lost.contains(node));
@@ -366,6 +369,11 @@ fn risk(
         (RiskKind::Data, format!("volume {volume} is there{way_out}"))
     } else if is_bound {
         (RiskKind::Bound, bond(after, service))
+    } else if is_held {
+        (
+            RiskKind::Bound,
+            "an ordered slot without on_disconnect.stop_after waits for its host".into(),
+        )
     } else if let Some(task) = newest {
         (RiskKind::Room, task.status.error.clone())
     } else if let Some(why) = live().find_map(|task| dependencies::task_waits(after, task)) {
