@@ -254,12 +254,12 @@ classify! {
     types::Slot { slot }
     types::Task {
         id, meta, service, service_name, slot, spec, spec_version, node, desired, run_at_ms, status, addresses, host_ports,
-        running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, service_labels, volumes, loss, spec_of,
+        running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, crashed_at_ms, service_labels, volumes, loss, spec_of,
         was_lost, must_pass_check, keeps_files, files_from
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by }
     types::ServiceSlot { service, slot }
-    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files }
+    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files, crashes, crashed_container }
     types::RoutePorts { open, closed }
     types::TaskPort { number, http2, tcp, tls }
     types::Network { id, meta, spec, subnets, vni, owner }

@@ -13,7 +13,7 @@ use crate::health::Health;
 use crate::single::{STABLE_AFTER, restart_delay};
 use crate::step::Seen;
 
-/// Shortest time for which a container must run after a crash, before it counts as ready.
+/// Shortest time for which a container must run after a crash, or without a readiness check, before it counts as ready.
 const TRIAL_MIN: Duration = Duration::from_secs(1);
 
 /// The names of the containers in the order of their starts. The first container has the empty name.
@@ -196,6 +196,21 @@ pub struct MemberRestarts {
 }
 
 impl MemberRestarts {
+    /// Before the first run. A program without a readiness check would be ready for a moment even if it crashes at once, and a
+    /// rollout would stop the old task for it.
+    pub fn new(restarts: RestartCondition, has_readiness_check: bool) -> Self {
+        let is_trusted = has_readiness_check || restarts == RestartCondition::None;
+        Self {
+            trial: if is_trusted { Duration::ZERO } else { TRIAL_MIN },
+            ..Self::default()
+        }
+    }
+
+    /// Whether [`Self::due_at`] has seen the last end.
+    pub fn is_planned(&self) -> bool {
+        self.due_at.is_some()
+    }
+
     /// When the ended container restarts. The first call after an end decides it.
     pub fn due_at(&mut self, now: Timestamp) -> Timestamp {
         if self.due_at.is_none() {
@@ -338,8 +353,9 @@ mod tests {
 
     #[test]
     fn a_crash_loop_slows_down_and_is_never_ready() {
-        let (mut restarts, mut now) = (MemberRestarts::default(), Timestamp(0));
+        let (mut restarts, mut now) = (MemberRestarts::new(Any, false), Timestamp(0));
         restarts.started_at = Some(now);
+        assert_eq!(restarts.proven_at(), Some(now + TRIAL_MIN));
         for (ran, delay, trial) in [(0, 100, 1), (2, 200, 5), (9, 400, 10), (10, 100, 0)] {
             let ended = now + Duration::from_secs(ran);
             now = restarts.due_at(ended);

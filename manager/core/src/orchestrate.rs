@@ -13,6 +13,7 @@ mod reap;
 pub(crate) mod rebalance_on_join;
 mod restart;
 pub(crate) mod revision;
+mod rollout_failures;
 mod route_handover;
 pub mod shortfall;
 pub(crate) mod sleep;

@@ -50,6 +50,8 @@ pub struct Task {
     pub running_at: Option<Timestamp>,
     /// Time when the running task stopped being ready, by the clock of the log; absent while the task is ready.
     pub unready_at: Option<Timestamp>,
+    /// When the managers learned of the last of [`Self::crashes`].
+    pub crashed_at: Option<Timestamp>,
     /// Time when the managers learned that the task ended, by the clock of the log. The clock of the node may be wrong.
     pub ended_at: Option<Timestamp>,
     /// Index of the log entry that created the task. Each new task of a slot has a higher number, so that external
@@ -111,6 +113,7 @@ impl Default for Task {
             status: TaskStatus::new(Timestamp::default()),
             running_at: None,
             unready_at: None,
+            crashed_at: None,
             ended_at: None,
             fence: 0,
             addresses: Vec::new(),
@@ -133,6 +136,12 @@ impl Task {
     pub fn has_started(&self) -> bool {
         let container = self.status.container.as_ref();
         self.running_at.is_some() || container.is_some_and(|c| c.pid != 0 || c.exit_code.is_some())
+    }
+
+    /// The number of crashes that the task has outlived, and the container of the last one. `None` without any.
+    pub fn crashes(&self) -> Option<(u32, &str)> {
+        let status = self.status.container.as_ref()?;
+        (status.crashes > 0).then_some((status.crashes, status.crashed_container.as_str()))
     }
 
     /// Whether the node has reported that the container got the files of [`Self::files_from`].
@@ -305,6 +314,10 @@ pub struct ContainerStatus {
     pub check: CheckStanding,
     /// Whether the container got the files of [`Task::files_from`].
     pub has_earlier_files: bool,
+    /// How often one of several containers has ended while the task went on. A new agent begins at 0.
+    pub crashes: u32,
+    /// Name of the container that did so last.
+    pub crashed_container: String,
 }
 
 /// What is known about the health check of a task of a Compose project. It only grows.

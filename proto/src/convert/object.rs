@@ -54,7 +54,7 @@ checked_messages! {
     t: m::Task, w::Task {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
         host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, must_pass_check, keeps_files, files_from;
-        run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, ended_at: ended_at_ms
+        run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, crashed_at: crashed_at_ms, ended_at: ended_at_ms
     }
     write { spec_of: String::new() };
 
@@ -130,7 +130,7 @@ messages! {
 
     o: m::RevisionOrigin, w::Made { by, cause; at: at_ms };
     s: m::Scaled, w::Scaled { from, to, why; at: at_ms };
-    c: m::ContainerStatus, w::ContainerStatus { id, pid, exit_code, oom_killed, check, has_earlier_files }
+    c: m::ContainerStatus, w::ContainerStatus { id, pid, exit_code, oom_killed, check, has_earlier_files, crashes, crashed_container }
     write { exposed_port: c.exposed_port.map_or(0, u32::from), route_ports: c.route_ports.as_ref().map(write_route_ports) }
     read {
         exposed_port: u16::try_from(c.exposed_port).ok().filter(|port| *port != 0),

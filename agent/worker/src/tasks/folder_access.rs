@@ -50,6 +50,9 @@ pub(super) fn give_to_group(folder: &Path, group: u32) -> io::Result<()> {
     let mut folders = vec![PathBuf::from(".")];
     while let Some(above) = folders.pop() {
         let Some(listed) = look(&above)? else { continue };
+        if !listed.metadata()?.is_dir() {
+            continue;
+        }
         for entry in fs::read_dir(path_of(&listed))? {
             let path = above.join(entry?.file_name());
             let Some(file) = look(&path)? else { continue };
@@ -124,5 +127,33 @@ mod tests {
         for subpath in ["link/new", "../other/new"] {
             assert!(create_subpath(&at("volume"), subpath).is_err() && !at("other/new").exists());
         }
+    }
+
+    #[test]
+    fn a_folder_may_become_a_link_or_a_file_during_the_walk() {
+        use rustix::fs::{CWD, RenameFlags, renameat_with};
+        let dir = tempfile::tempdir().unwrap();
+        let at = |name: &str| dir.path().join(name);
+        fs::create_dir_all(at("volume/a")).unwrap();
+        fs::create_dir(at("other")).unwrap();
+        fs::write(at("volume/file"), "").unwrap();
+        std::os::unix::fs::symlink("../other", at("volume/link")).unwrap();
+        let before = fs::metadata(at("other")).unwrap();
+        std::thread::scope(|scope| {
+            let walks = scope.spawn(|| {
+                for _ in 0..500 {
+                    fs::set_permissions(at("volume"), Permissions::from_mode(0o700)).unwrap();
+                    give_to_group(&at("volume"), before.gid()).unwrap();
+                    let _ = create_subpath(&at("volume"), "a/new");
+                }
+            });
+            while !walks.is_finished() {
+                for name in ["volume/link", "volume/file"] {
+                    renameat_with(CWD, at("volume/a"), CWD, at(name), RenameFlags::EXCHANGE).unwrap();
+                }
+            }
+        });
+        assert_eq!(fs::metadata(at("other")).unwrap().mode(), before.mode());
+        assert!(!at("other/new").exists());
     }
 }

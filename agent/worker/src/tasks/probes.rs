@@ -121,25 +121,8 @@ impl Check {
         let (started, has_started) = watch::channel(startup.is_none());
         let context = context.clone();
         let probes = background::spawn(async move {
-            if let Some(startup) = startup {
-                run(&context, &target, startup, &sender, true).await;
-                started.send_replace(true);
-            }
-            if !well
-                && counter
-                    .as_ref()
-                    .is_none_or(|counter| counter.health == Health::Healthy)
-            {
-                sender.send_replace(ProbeVerdict {
-                    health: Health::Healthy,
-                    is_success: true,
-                    ..ProbeVerdict::default()
-                });
-            }
-            if let Some(counter) = counter {
-                let counter = if well { counter.already_healthy() } else { counter };
-                run(&context, &target, counter, &sender, false).await;
-            }
+            let probe = |counter, is_startup| run(&context, &target, counter, &sender, is_startup);
+            run_in_turn(startup, counter, well, &sender, &started, probe).await;
         });
         Some(Self {
             verdict,
@@ -187,6 +170,36 @@ impl Check {
             return check.verdict.borrow_and_update().clone();
         }
         std::future::pending().await
+    }
+}
+
+/// Runs the startup check, and then opens `started` for the readiness check and runs the health check. `probe` is [`run`].
+async fn run_in_turn<F: Future<Output = ()>>(
+    startup: Option<ProbeCounter>,
+    counter: Option<ProbeCounter>,
+    well: bool,
+    sender: &watch::Sender<ProbeVerdict>,
+    started: &watch::Sender<bool>,
+    probe: impl Fn(ProbeCounter, bool) -> F,
+) {
+    if let Some(startup) = startup {
+        probe(startup, true).await;
+        started.send_replace(true);
+    }
+    if !well
+        && counter
+            .as_ref()
+            .is_none_or(|counter| counter.health == Health::Healthy)
+    {
+        sender.send_replace(ProbeVerdict {
+            health: Health::Healthy,
+            is_success: true,
+            ..ProbeVerdict::default()
+        });
+    }
+    if let Some(counter) = counter {
+        let counter = if well { counter.already_healthy() } else { counter };
+        probe(counter, false).await;
     }
 }
 
@@ -466,5 +479,38 @@ mod tests {
             closed,
             Err("the container closed the connection without an answer".into())
         );
+    }
+
+    #[tokio::test]
+    async fn the_startup_check_holds_back_both_other_checks() {
+        use Health::{Healthy, Starting};
+        for (assumes, wanted) in [(None, Healthy), (Some(true), Healthy), (Some(false), Starting)] {
+            let check = |assume_healthy| Healthcheck {
+                assume_healthy,
+                ..Healthcheck::default()
+            };
+            let startup = ProbeCounter::for_startup(check(false), boottime());
+            let counter = assumes.map(|assumes| ProbeCounter::new(check(assumes), boottime()));
+            let (sender, started) = (watch::channel(ProbeVerdict::default()).0, watch::channel(false).0);
+            let state = || (*started.borrow(), sender.borrow().health);
+            let runs = std::cell::Cell::new(0);
+            let probe = |_, is_startup| {
+                assert_eq!(
+                    state(),
+                    if is_startup {
+                        (false, Starting)
+                    } else {
+                        (true, wanted)
+                    }
+                );
+                runs.set(runs.get() + 1);
+                std::future::ready(())
+            };
+            run_in_turn(Some(startup), counter, false, &sender, &started, probe).await;
+            assert_eq!(
+                (state(), runs.get()),
+                ((true, wanted), 1 + i32::from(assumes.is_some()))
+            );
+        }
     }
 }

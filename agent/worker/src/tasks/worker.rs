@@ -297,6 +297,7 @@ impl Worker {
             route_ports: None,
             check: self.task.check_standing(),
             has_earlier_files: self.task.has_earlier_files(),
+            ..ContainerStatus::default()
         });
         match info.state {
             // The config of this container was only in the memory of the earlier agent, so the container is created
@@ -594,6 +595,7 @@ impl Worker {
                     has_earlier_files,
                     route_ports: None,
                     check: self.task.check_standing(),
+                    ..ContainerStatus::default()
                 });
                 self.local.seen = Seen::Running(Health::Starting);
                 let started = self.restarts.clone().unwrap_or_else(|| "started".into());

@@ -27,6 +27,37 @@ fn say(sim: &mut Sim, task: &Task, unready: bool) {
 }
 
 #[test]
+fn a_rollout_fails_if_a_container_crashes_in_a_task_that_goes_on() {
+    for (patient, crashes, wanted) in [
+        (false, 1, UpdateState::Paused),
+        (true, 2, UpdateState::Completed),
+        (true, 8, UpdateState::Paused),
+    ] {
+        let mut sim = Sim::new(2);
+        let mut spec = spec("a", 1);
+        spec.slots.patient = patient;
+        spec.update.monitor = Some(Duration::from_secs(30));
+        spec.update.progress_deadline = Duration::from_secs(60);
+        sim.create(spec);
+        sim.update(image("b"));
+        for count in 1..=crashes {
+            sim.run(20);
+            let mut task = Task::clone(sim.running()[0]);
+            task.status.container.get_or_insert_default().crashes = count;
+            task.status.message = "container side: exit code 3".into();
+            say(&mut sim, &task, false);
+        }
+        sim.run(40);
+        let update = sim.web().update.clone().expect("one");
+        assert_eq!(update.state, wanted, "{crashes}");
+        assert_eq!(
+            update.message.contains("side: exit code 3"),
+            wanted == UpdateState::Paused
+        );
+    }
+}
+
+#[test]
 fn a_rollout_stops_if_new_tasks_never_become_ready() {
     for (name, order, old) in [
         ("one slot is handed over before", UpdateOrder::StopFirst, 2),

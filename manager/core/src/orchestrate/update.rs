@@ -19,6 +19,9 @@ use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::revision::{self, roll_back};
+use super::rollout_failures::{
+    canaries, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window, is_patient, last_error,
+};
 use super::route_handover::{has_failed_all_routes, keeps_only_task};
 use super::slot_order::{self, is_available};
 use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process};
@@ -140,18 +143,6 @@ fn slots_of(scratch: &Scratch, id: ServiceId, wanted: &[SlotKey]) -> BTreeMap<Sl
     slots
 }
 
-/// The number of slots that may change before an operator promotes the rollout; `None`: all slots may change.
-fn canaries(status: &UpdateStatus, config: &UpdateConfig) -> Option<usize> {
-    let forward = matches!(status.state, UpdateState::Updating | UpdateState::Canary);
-    let asks = forward && config.canary > 0 && !status.promoted;
-    asks.then_some(config.canary as usize)
-}
-
-/// Whether a crash of a new task counts only at the deadline of its slot. That of a canary always counts at once.
-fn is_patient(service: &Service, status: &UpdateStatus, config: &UpdateConfig) -> bool {
-    service.spec.is_patient(config) && canaries(status, config).is_none()
-}
-
 /// Whether all canaries run, and other slots wait for the decision of an operator.
 fn canaries_are_waiting(
     status: &UpdateStatus,
@@ -269,6 +260,7 @@ fn count_failures(
             && tasks
                 .iter()
                 .any(|t| failed_in_rollout(service, &status, config, t)))
+            || tasks.iter().any(|t| crashed_inside(service, &status, config, t))
             || (is_overdue(service, &status, config, tasks, now) && !had_no_place(service, tasks));
         if failed && !status.failed_slots.contains(slot) {
             status.failed_slots.push(*slot);
@@ -296,29 +288,6 @@ fn had_no_place(service: &Service, tasks: &SlotTasks) -> bool {
     let old = tasks.iter().rev().find(|t| !service.is_current(t));
     let is_replaced = tasks.iter().all(|t| service.is_current(t) || !t.is_live());
     is_replaced && has_no_place(tasks) && old.is_some_and(|t| t.node.is_none())
-}
-
-/// The time after its start in which the end of a new task is a failure. It includes the delay, as in Docker: a rollout
-/// must not go on to the next group when the last one has crashed.
-fn failure_window(config: &UpdateConfig) -> std::time::Duration {
-    config.monitor_or_default() + config.delay
-}
-
-/// Whether a task of the new spec ended before it ran, or within the [`failure_window`]. A canary may fail at any time
-/// until it is promoted.
-fn failed_in_rollout(service: &Service, status: &UpdateStatus, config: &UpdateConfig, task: &Task) -> bool {
-    let watched =
-        |ran| task.over_at().since(ran) <= failure_window(config) || canaries(status, config).is_some();
-    ended_in_rollout(service, status, task) && task.running_at.is_none_or(watched)
-}
-
-/// Whether a task of the new spec ended by itself, and not because its work was done. Tasks that ended before the rollout
-/// was last resumed do not count.
-fn ended_in_rollout(service: &Service, status: &UpdateStatus, task: &Task) -> bool {
-    of_rollout(service, task)
-        && ended_by_itself(task)
-        && !task.is_done()
-        && task.over_at() >= status.started_at
 }
 
 /// Whether a task of the new spec has ever run in a slot.
@@ -533,18 +502,6 @@ fn deadline_failure(
     Some(format!("because {} {what}", task.name()))
 }
 
-fn last_error(scratch: &Scratch, service: &Service) -> String {
-    let failed = scratch
-        .tasks_of_service(service.id)
-        .filter(|t| t.spec_version == service.spec_version && ended_by_itself(t))
-        .max_by_key(|t| (t.over_at(), t.id));
-    match failed {
-        Some(t) if t.status.error.is_empty() => format!(": {}", t.name()),
-        Some(t) => format!(": {}: {}", t.name(), t.status.error),
-        None => String::new(),
-    }
-}
-
 /// Ends the new tasks of a rollout in all slots where the old task still runs. The old tasks continue.
 pub(crate) fn drop_prepared(scratch: &mut Scratch, service: &Service) {
     for tasks in by_slot(scratch, service.id).into_values() {
@@ -604,7 +561,11 @@ fn progress_of(service: &Service, tasks: &SlotTasks, config: &UpdateConfig, now:
     if old || fresh.status.state != TaskState::Running {
         return SlotProgress::Changing;
     }
-    let good_at = fresh.running_at.unwrap_or(fresh.status.at) + config.monitor_or_default();
+    // A crash that is no failure yet begins the watch anew.
+    let crashed_at = fresh
+        .crashed_at
+        .filter(|_| service.spec.is_patient(config) && of_rollout(service, fresh));
+    let good_at = fresh.running_at.max(crashed_at).unwrap_or(fresh.status.at) + config.monitor_or_default();
     // A task from before the rollout needs no check. Rollbacks leave such tasks running. A pause does not end a watch.
     let began = service.update.as_ref().map_or(Timestamp(0), |u| u.started_at);
     if fresh.meta.created_at < began {

@@ -112,7 +112,9 @@ fn present_loop(state: &State, survey: &SlotSurvey, now: Timestamp) -> Option<Sl
 
 /// The command that shows why the last task has failed.
 fn failure_command(survey: &SlotSurvey, name: &str) -> String {
-    if survey.is_failure_unlogged {
+    if let Some(container) = &survey.crashed_container {
+        format!("rswarm service logs --tail 50 --container {container} {name}")
+    } else if survey.is_failure_unlogged {
         format!("rswarm service ps --no-trunc {name}")
     } else {
         format!("rswarm service logs --tail 50 {name}")

@@ -18,7 +18,7 @@ const START_TIME: Duration = Duration::from_secs(120);
 const REPLACEMENT_TIME: Duration = Duration::from_secs(30);
 /// Time for which a task may lack a node, as while other tasks make room.
 const PLACEMENT_TIME: Duration = Duration::from_secs(3);
-/// A slot is in a crash loop if this many of its tasks have ended within [`CRASH_WINDOW`].
+/// A slot is in a crash loop if this many of its tasks or their containers have ended within [`CRASH_WINDOW`].
 pub(super) const CRASHES: usize = 3;
 pub(super) const CRASH_WINDOW: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of awaited volumes of one service. More of them have a common cause.
@@ -56,6 +56,8 @@ pub(super) struct SlotSurvey {
     pub(super) is_failure_unlogged: bool,
     /// Whether the program of that task has ended with exit code 0.
     pub(super) is_clean_exit: bool,
+    /// The container of the last failure, if its task has gone on.
+    pub(super) crashed_container: Option<String>,
     /// The last crashes of each slot. The history of tasks may be too short for them.
     crashes: BTreeMap<SlotKey, BTreeSet<Timestamp>>,
     /// The spec and the user's start to which the crashes belong.
@@ -117,6 +119,16 @@ impl SlotSurvey {
         self.is_failure_unlogged =
             failed.is_some_and(|t| !t.has_started() || t.status.activity == Activity::NotReady);
         self.is_clean_exit = failed.is_some_and(|t| t.status.state == TaskState::Complete);
+        let outlived = tasks
+            .iter()
+            .filter(|t| t.is_live() && t.crashed_at > failed.map(|other| other.over_at()));
+        if let Some(task) = outlived.max_by_key(|t| t.crashed_at)
+            && let Some((_, name)) = task.crashes()
+        {
+            self.last_failure = format!("the container {name} of {} has ended", task.name());
+            self.crashed_container = Some(name.to_owned());
+            self.is_clean_exit = false;
+        }
         let serves = |t: &Task| t.desired == DesiredState::Running && t.is_ready();
         let serving = tasks.iter().filter(|t| serves(t)).filter_map(|t| t.node);
         if serving.clone().all(|node| silent.contains(&node)) {
@@ -136,6 +148,7 @@ impl SlotSurvey {
                         && (t.spec_version, t.iteration) == (newest.spec_version, newest.iteration)
                 });
                 times.extend(crashed.map(|t| t.over_at()));
+                times.extend(newest.crashed_at);
                 self.note_crashes(newest.slot, times, now);
                 if !slot.iter().any(|t| serves(t)) {
                     lacking += 1;

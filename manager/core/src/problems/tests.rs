@@ -176,6 +176,23 @@ fn a_service_has_a_problem_only_if_nobody_asked_for_its_state() {
 }
 
 #[test]
+fn a_container_that_restarts_alone_can_be_in_a_crash_loop() {
+    let mut watch = Watch::new(Level::OURS);
+    watch.service(1, "shop", |_| ());
+    for _ in 0..3 {
+        watch.task(1, TaskState::Running, |t| {
+            (t.id, t.crashed_at) = (TaskId(1), Some(t.status.at));
+            let status = t.status.container.get_or_insert_default();
+            (status.crashes, status.crashed_container) = (1, "side".into());
+        });
+        watch.after(10);
+    }
+    assert_eq!(watch.after(1), [K::CrashLoop]);
+    assert!(format!("{:?}", watch.list).contains("--container side"));
+    assert!(watch.after(60).is_empty());
+}
+
+#[test]
 fn a_crash_loop_lasts_between_crashes_and_quotes_no_output() {
     let mut watch = Watch::new(Level::OURS);
     watch.service(1, "shop", |_| ());

@@ -37,6 +37,8 @@ pub(super) struct PodBoard {
     pub(super) reports: Vec<MemberReport>,
     /// Whether the holder of the namespaces has ended.
     pub(super) is_lost: bool,
+    /// Number of ends after which a member restarts alone, and the index of the last such member.
+    pub(super) crashes: (u32, usize),
 }
 
 /// The process that holds the namespaces of a pod.
@@ -80,7 +82,9 @@ pub(super) struct PodSeat {
 impl Worker {
     /// Runs until the container has ended for good, or the agent stops.
     pub(super) async fn run_member(mut self) {
-        let mut restarts = MemberRestarts::default();
+        let Some(seat) = &self.seat else { return };
+        let mut restarts =
+            MemberRestarts::new(seat.state.restarts, self.task.spec.container.readiness.is_some());
         while let Ok(has_news) = self.order.has_changed() {
             if has_news {
                 self.take_order();
@@ -113,6 +117,8 @@ impl Worker {
                         return;
                     }
                     let cause = seat.state.cause().unwrap_or_else(|| "its shim was killed".into());
+                    let is_crash = !restarts.is_planned() && matches!(seat.state.seen, Seen::Ended { .. });
+                    let (board, index) = (seat.board.clone(), seat.index);
                     let due = restarts.due_at(now);
                     if self.task.desired != DesiredState::Running {
                         pause = Some(None);
@@ -120,6 +126,12 @@ impl Worker {
                         let delay = format_duration(restarts.delay);
                         self.set_activity(Activity::NotReady, format!("restarts in {delay}: {cause}"));
                         self.report();
+                        // This follows the report, so that the managers learn the cause with the crash.
+                        if is_crash {
+                            board.send_modify(|board| {
+                                board.crashes = (board.crashes.0.saturating_add(1), index)
+                            });
+                        }
                         pause = Some(Some(due));
                     } else {
                         restarts.restarted();

@@ -212,6 +212,7 @@ impl Worker {
         let (sender, board) = watch::channel(PodBoard {
             reports: Vec::new(),
             is_lost: pid == 0,
+            crashes: (0, 0),
         });
         let (sender, mut members, mut workers) = (Arc::new(sender), Vec::new(), Vec::new());
         let is_adopted = phase != PodPhase::Preparing;
@@ -277,6 +278,10 @@ impl Worker {
         let states = states(&board);
         let first = states.iter().position(|state| state.role.is_none()).unwrap_or(0);
         self.container.clone_from(&board.reports[first].container);
+        if let (count @ 1.., index) = board.crashes {
+            let status = self.container.get_or_insert_default();
+            (status.crashes, status.crashed_container) = (count, pod.name(index).to_owned());
+        }
         self.secrets.problem = pod.first_text(&board, |report| report.problem.as_ref());
         // Later ends are the result of the stop.
         if pod.phase <= PodPhase::Running {
@@ -334,7 +339,13 @@ impl Worker {
             return;
         };
         let (activity, message) = &board.reports[index].activity;
-        let activity = if self.local.served {
+        // The cause of a crash stays visible through the steps of the restart.
+        let restart = board.reports[index]
+            .restarts
+            .as_ref()
+            .filter(|_| *activity == Activity::Other);
+        let message = restart.unwrap_or(message);
+        let activity = if self.local.served || restart.is_some() {
             Activity::NotReady
         } else {
             *activity

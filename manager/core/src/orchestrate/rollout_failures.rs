@@ -1,0 +1,99 @@
+//! Which ends of tasks and of their containers count against a rollout.
+
+use model::object::{Service, Task, UpdateState, UpdateStatus};
+use model::spec::UpdateConfig;
+
+use super::begun::of_rollout;
+use super::restart::ended_by_itself;
+use crate::state::Scratch;
+
+/// Number of crashes in one task that make a loop. Their delays give a sidecar 12 s to wait for the container that it needs.
+const LOOP_CRASHES: u32 = 8;
+
+/// The number of slots that may change before an operator promotes the rollout; `None`: all slots may change.
+pub(super) fn canaries(status: &UpdateStatus, config: &UpdateConfig) -> Option<usize> {
+    let forward = matches!(status.state, UpdateState::Updating | UpdateState::Canary);
+    let asks = forward && config.canary > 0 && !status.promoted;
+    asks.then_some(config.canary as usize)
+}
+
+/// Whether a crash of a new task counts only at the deadline of its slot. That of a canary always counts at once.
+pub(super) fn is_patient(service: &Service, status: &UpdateStatus, config: &UpdateConfig) -> bool {
+    service.spec.is_patient(config) && canaries(status, config).is_none()
+}
+
+/// The time after its start in which the end of a new task is a failure. It includes the delay, as in Docker: a rollout
+/// must not go on to the next group when the last one has crashed.
+pub(super) fn failure_window(config: &UpdateConfig) -> std::time::Duration {
+    config.monitor_or_default() + config.delay
+}
+
+/// Whether a task of the new spec ended before it ran, or within the [`failure_window`]. A canary may fail at any time
+/// until it is promoted.
+pub(super) fn failed_in_rollout(
+    service: &Service,
+    status: &UpdateStatus,
+    config: &UpdateConfig,
+    task: &Task,
+) -> bool {
+    let watched = |ran| is_watched(status, config, task.over_at().since(ran));
+    ended_in_rollout(service, status, task) && task.running_at.is_none_or(watched)
+}
+
+/// Whether a task of the new spec ended by itself, and not because its work was done. Tasks that ended before the rollout
+/// was last resumed do not count.
+pub(super) fn ended_in_rollout(service: &Service, status: &UpdateStatus, task: &Task) -> bool {
+    of_rollout(service, task)
+        && ended_by_itself(task)
+        && !task.is_done()
+        && task.over_at() >= status.started_at
+}
+
+/// Whether a new task counts as failed although it goes on, because its containers restart alone.
+pub(super) fn crashed_inside(
+    service: &Service,
+    status: &UpdateStatus,
+    config: &UpdateConfig,
+    task: &Task,
+) -> bool {
+    let Some(at) = task
+        .crashed_at
+        .filter(|at| *at >= status.started_at && task.is_live() && of_rollout(service, task))
+    else {
+        return false;
+    };
+    let is_loop = task.crashes().is_some_and(|(count, _)| count >= LOOP_CRASHES);
+    if is_patient(service, status, config) {
+        return is_loop && at >= task.meta.created_at.max(status.started_at) + config.progress_deadline;
+    }
+    is_loop
+        || task
+            .running_at
+            .is_some_and(|ran| ran < at && is_watched(status, config, at.since(ran)))
+}
+
+fn is_watched(status: &UpdateStatus, config: &UpdateConfig, age: std::time::Duration) -> bool {
+    age <= failure_window(config) || canaries(status, config).is_some()
+}
+
+/// The last failure of a new task, as the end of a message.
+pub(super) fn last_error(scratch: &Scratch, service: &Service) -> String {
+    let failed = scratch
+        .tasks_of_service(service.id)
+        .filter(|t| t.spec_version == service.spec_version)
+        .filter_map(|t| {
+            Some((
+                t,
+                ended_by_itself(t)
+                    .then(|| t.over_at())
+                    .or(t.crashed_at.filter(|_| t.is_live()))?,
+            ))
+        })
+        .max_by_key(|(t, at)| (*at, t.id));
+    match failed.map(|(t, _)| t) {
+        Some(t) if !ended_by_itself(t) => format!(": {}: {}", t.name(), t.status.message),
+        Some(t) if t.status.error.is_empty() => format!(": {}", t.name()),
+        Some(t) => format!(": {}: {}", t.name(), t.status.error),
+        None => String::new(),
+    }
+}
