@@ -6,6 +6,7 @@
 mod choice;
 mod container;
 mod decode;
+mod discovery;
 pub(crate) mod endpoint;
 pub(crate) mod file;
 pub(crate) mod form;

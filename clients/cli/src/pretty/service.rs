@@ -7,8 +7,8 @@ use client::docker;
 use client::time;
 use model::object::{Network, Service};
 use model::spec::{
-    EndpointMode, Healthcheck, Hook, ImageRef, Limits, MountKind, NetProbe, OnDisconnect, PlacementStrategy,
-    PublishMode, Rebalance, Resources, ServiceMode, TaskSpec, UpdateConfig,
+    EndpointMode, Healthcheck, Hook, ImageRef, Limits, MountKind, NameMode, NetProbe, OnDisconnect,
+    PlacementStrategy, PublishMode, Rebalance, Resources, ServiceMode, SlotOrder, TaskSpec, UpdateConfig,
 };
 use model::units::format_duration;
 use model::{Bytes, NanoCpus, NetworkId};
@@ -391,6 +391,41 @@ fn check(sheet: &mut Sheet, heading: &str, check: Option<&Healthcheck>) {
     }
 }
 
+fn names_and_slots(sheet: &mut Sheet, s: &Service) {
+    let (discovery, slots) = (&s.spec.discovery, &s.spec.slots);
+    sheet.line_if_set("Namespace", &discovery.namespace);
+    for name in &discovery.names {
+        let mode = match name.mode {
+            NameMode::Virtual => "virtual address",
+            NameMode::Ready => "ready tasks",
+            NameMode::All => "all tasks",
+        };
+        let tasks = if name.task_names { ", with task names" } else { "" };
+        sheet.line("DNS Name", format!("{} ({mode}{tasks})", name.name));
+        for port in &name.ports {
+            sheet.line(
+                " Port",
+                format!(
+                    "{}->{}/{} {}",
+                    port.port,
+                    port.target,
+                    port.protocol.as_str(),
+                    port.name
+                ),
+            );
+        }
+    }
+    let ordered = match slots.ordered {
+        SlotOrder::None => "",
+        SlotOrder::Updates => "updates",
+        SlotOrder::All => "all",
+    };
+    sheet.line_if_set("Ordered", ordered);
+    sheet.line_if_set("Patient", if slots.patient { "true" } else { "" });
+    sheet.line_if_set("Max Surge", &slots.max_surge);
+    sheet.line_if_set("Max Unavailable", &slots.max_unavailable);
+}
+
 /// Adds the fields that Docker does not have.
 fn additional_fields(sheet: &mut Sheet, s: &Service) {
     let (task, c) = (&s.spec.task, &s.spec.task.container);
@@ -415,6 +450,7 @@ fn additional_fields(sheet: &mut Sheet, s: &Service) {
     if let Some(allowed) = &s.spec.allow_from {
         sheet.line("Allow From", format!("[{}]", allowed.join(" ")));
     }
+    names_and_slots(sheet, s);
     check(sheet, "Startup Check", c.startup.as_ref());
     check(sheet, "Readiness Check", c.readiness.as_ref());
     let hooks: [(&str, &[Hook]); 3] = [

@@ -7,6 +7,7 @@ use ordered::ToMap;
 use serde_json::Value;
 
 use super::decode::{Extension, Kept, decode};
+use super::discovery::{self, DiscoveryJson, SlotRulesJson};
 use super::endpoint::{self, EndpointSpecJson};
 use super::form::{Form, forms, to_json};
 use super::job::{self, ScheduleJson};
@@ -32,6 +33,8 @@ forms! {
         routes: Option<Vec<RouteJson>>,
         logins: Option<BTreeMap<String, RouteAuthJson>>,
         allow_from: Extension<Vec<String>>,
+        discovery: Extension<DiscoveryJson>,
+        slots: Extension<SlotRulesJson>,
     }
 
     struct ServiceModeJson {
@@ -83,6 +86,8 @@ pub(crate) fn shown(spec: &ServiceSpec) -> ServiceSpecJson {
                 .to_map(),
         ),
         allow_from: spec.allow_from.clone().into(),
+        discovery: discovery::shown(&spec.discovery).into(),
+        slots: discovery::shown_slots(&spec.slots).into(),
     }
 }
 
@@ -142,8 +147,14 @@ pub fn service(
             None => old.logins.clone(),
         },
         allow_from: body.allow_from.or(old.allow_from.clone(), Ok)?,
-        discovery: old.discovery.clone(),
-        slots: old.slots.clone(),
+        discovery: body
+            .discovery
+            .or(Some(old.discovery.clone()), discovery::discovery)?
+            .unwrap_or_default(),
+        slots: body
+            .slots
+            .or(Some(old.slots.clone()), |json| discovery::slots(&json))?
+            .unwrap_or_default(),
     };
     keep_equal_parts(&mut spec, old);
     Ok(spec)

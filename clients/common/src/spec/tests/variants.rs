@@ -402,6 +402,20 @@ pub(crate) const OURS: &[(&str, Change)] = &[
 
 /// Settings that the JSON has only if they are set.
 pub(super) const OF_PODS: &[(&str, Change)] = &[("a pod", |s| {
+    s.discovery.namespace = "shop".into();
+    s.discovery.names.push(model::spec::DiscoveryName {
+        name: "peers".into(),
+        mode: model::spec::NameMode::All,
+        task_names: true,
+        ports: vec![model::spec::DiscoveryPort {
+            name: "dns".into(),
+            protocol: Protocol::Udp,
+            port: 53,
+            target: 5353,
+        }],
+    });
+    (s.slots.ordered, s.slots.patient) = (model::spec::SlotOrder::Updates, true);
+    s.slots.max_unavailable = "25%".into();
     let c = &mut s.task.container;
     let kind = MountKind::Scratch {
         name: "s".into(),
