@@ -60,7 +60,7 @@ fn convert(compose: &mut Compose, files: &dyn Files) -> Result<StackSpec, String
 }
 
 /// The warnings and the stack file, or the problems. It checks that the stack file gives the specs of the manifests.
-fn rewritten_with(text: &str, options: ManifestOptions<'_>) -> Result<String, String> {
+pub(crate) fn rewritten_with(text: &str, options: ManifestOptions<'_>) -> Result<String, String> {
     let mut compose = deploy::load_manifests(
         &sources(text),
         &ManifestOptions {

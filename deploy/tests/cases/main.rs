@@ -16,6 +16,7 @@
 mod case;
 mod companions;
 mod kubernetes;
+mod kubernetes_network;
 mod limits;
 mod real_compose;
 mod route_keys;
