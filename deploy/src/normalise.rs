@@ -16,8 +16,8 @@ use crate::healthcheck;
 use crate::node::{Position, YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
 use crate::schema::{
-    EXTERNAL, FILE_REF, HTTP, KeyRule, ON_DISCONNECT, ROUTE_TLS, SCHEDULE, SchemaKey, Shape, SwarmRule,
-    ULIMIT,
+    EXTERNAL, FILE_REF, HTTP, KeyRule, NEEDS_UP, ON_DISCONNECT, ROUTE_TLS, SCHEDULE, SchemaKey, Shape,
+    SwarmRule, ULIMIT,
 };
 pub(crate) use scalars::truth;
 use trail::KeyTrail;
@@ -169,26 +169,35 @@ fn object(node: &YamlNode, keys: &[SchemaKey], path: &KeyTrail<'_>, report: &mut
             report.problem(entry.at, &path.to_string(), format!("there is no such key{hint}"));
             continue;
         };
-        all.extend(by_rule(entry, key, &path, report).map(|n| entry.with(n)));
+        all.extend(by_rule(node, entry, key, &path, report).map(|n| entry.with(n)));
     }
     Some(YamlNode::new(node.at, YamlValue::Map(all)))
 }
 
 /// The long form of the value of a known key; `None` if the key is dropped.
-fn by_rule(entry: &YamlEntry, key: &SchemaKey, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
+fn by_rule(
+    mapping: &YamlNode,
+    entry: &YamlEntry,
+    key: &SchemaKey,
+    path: &KeyTrail<'_>,
+    report: &mut Report,
+) -> Option<YamlNode> {
     let swarm = match report.reading {
         Reading::Swarm => key.swarm,
         Reading::Compose => SwarmRule::Same,
     };
     match (swarm, &key.rule) {
         (SwarmRule::Dropped(why), _) => report.warn(entry.at, &path.to_string(), why),
+        (SwarmRule::OnlyWith(other), _) if mapping.get(other).is_none() => {
+            report.warn(entry.at, &path.to_string(), NEEDS_UP);
+        }
         (_, KeyRule::Refused(why)) => report.problem(entry.at, &path.to_string(), *why),
         _ if entry.node.value == YamlValue::Null => {}
         (_, KeyRule::Ignored(shape, why)) => {
             long_form(&entry.node, shape, path, report)?;
             report.warn(entry.at, &path.to_string(), *why);
         }
-        (SwarmRule::Same, KeyRule::Used(shape) | KeyRule::Unneeded(shape, _)) => {
+        (SwarmRule::Same | SwarmRule::OnlyWith(_), KeyRule::Used(shape) | KeyRule::Unneeded(shape, _)) => {
             return long_form(&entry.node, shape, path, report);
         }
         (SwarmRule::Lenient, KeyRule::Used(shape) | KeyRule::Unneeded(shape, _)) => {

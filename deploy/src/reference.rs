@@ -146,6 +146,7 @@ fn describe(path: &str, keys: &[SchemaKey], page: &mut String) {
             SwarmRule::Same => "",
             SwarmRule::Dropped(_) if matches!(key.rule, KeyRule::Ignored(..)) => "",
             SwarmRule::Dropped(_) => "*ignored*",
+            SwarmRule::OnlyWith(other) => &format!("*ignored* without `{other}`"),
             SwarmRule::Lenient => "a wrong value is *ignored*",
         };
         page.push_str(&format!(

@@ -151,6 +151,8 @@ pub(crate) enum SwarmRule {
     Same,
     /// The key is dropped with this warning.
     Dropped(&'static str),
+    /// The key is dropped as in Docker, unless its mapping has this key, which Docker does not know.
+    OnlyWith(&'static str),
     /// A value with problems is dropped with warnings, because `docker stack deploy` never reads it.
     Lenient,
 }

@@ -719,6 +719,7 @@ services:
   a:
     image: x
     namespace: shop
+    domainname: peers.shop.svc.cluster.local
     names:
       - {name: db, ports: [{name: sql, port: 80, target: 5432, protocol: tcp}]}
       - {name: peers, mode: all, task_names: true}

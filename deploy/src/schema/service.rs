@@ -92,7 +92,7 @@ pub(super) const SERVICE_KEYS: &[SchemaKey] = &[
     used("uts", Shape::Only(&["host"], "write host, or remove the key")),
     of_compose("container_name", Shape::Text),
     of_compose("links", Shape::Texts),
-    of_compose("domainname", Shape::Text),
+    used("domainname", Shape::Text).in_swarm(SwarmRule::OnlyWith("namespace")),
     of_compose(
         "network_mode",
         Shape::Only(

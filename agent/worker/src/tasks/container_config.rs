@@ -141,6 +141,11 @@ pub(crate) fn with_shell(mut check: Healthcheck, image: &ImageConfig) -> Healthc
     check
 }
 
+/// The kernel holds 64 bytes. A longer domain is only in `/etc/hosts`, where `hostname -f` looks.
+fn kernel_domain(name: &str) -> &str {
+    if name.len() > 64 { "" } else { name }
+}
+
 /// The stop signal if neither the spec nor the image sets a known one: SIGTERM.
 const TERM: i32 = 15;
 
@@ -337,7 +342,7 @@ pub(crate) fn container(
         docker_id,
         files: files(of, set, &hostname, facts)?,
         hostname,
-        domainname: options.domainname.clone(),
+        domainname: kernel_domain(&options.domainname).to_owned(),
         argv,
         env,
         private,
@@ -727,6 +732,11 @@ pub(super) fn ensure_volume(wanted: &VolumeRecord, volumes: &Volumes) -> Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_kernel_gets_only_a_domain_that_it_can_hold() {
+        assert_eq!([64, 65].map(|n| kernel_domain(&"a".repeat(n)).len()), [64, 0]);
+    }
 
     #[test]
     fn a_host_needs_the_folder_that_a_volume_binds() {
