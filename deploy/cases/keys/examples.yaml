@@ -792,3 +792,12 @@ secrets: {s: {content: a, generated: true}}
 services:
   a: {image: x, deploy: {install_only: maybe}}
 secrets: {s: {content: a, generated: maybe}}
+--- # right: a task without a check counts as healthy
+rules: kubernetes
+services:
+  db: {image: db, healthcheck: {disable: true}}
+  web: {image: web, depends_on: {db: {condition: service_healthy}}}
+--- # wrong: other rules
+rules: nomad
+services:
+  web: {image: web}

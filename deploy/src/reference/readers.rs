@@ -41,7 +41,7 @@ const NOT_READ: Exceptions = &[
 
 /// Keys that no file can set here. The reader also serves another mapping, which has them.
 const NOT_DECLARED: Exceptions = &[
-    (".configs", "driver driver_opts"),
+    (".configs", "driver driver_opts generated"),
     (".services.configs", "variable"),
     (
         ".services.deploy.rollback_config",
