@@ -3,22 +3,26 @@
 # quiet machine.
 #   bash tests/benches/headline.sh [STEP...]      runs these parts, `build`, `render` or `goals`; without a step, all of them
 #   bash tests/benches/headline.sh rswarm nomad docker render-peers      measures the headline, and rewrites only its tables and chart
+#   bash tests/benches/headline.sh pods kubernetes render-pods           the same beside Kubernetes
 #   bash tests/benches/headline.sh ingress render-ingress                the same for the routes
 #
 # Each part keeps its results in target/bench/headline/PART.json. A figure that a part did not deliver is shown as not measured.
-#   RSWARM=PATH   measures this program on the three hosts and in the part `ingress`, so that the part `rswarm` builds nothing
+#   RSWARM=PATH   measures this program in the parts `rswarm`, `pods` and `ingress`; the first two then build nothing
 #   NOMAD=PATH    names Nomad, if it is not on the PATH
-#   LONG=1        gives the three hosts more rounds
+#   CNI=FOLDER    names the CNI plugins for Kubernetes, if they are not in /usr/lib/cni
+#   LONG=1        gives the comparisons more rounds
 set -uo pipefail
 export LC_ALL=C.UTF-8
 # Paths of the caller must survive the change of the folder.
-for variable in RSWARM NOMAD; do
+for variable in RSWARM NOMAD CNI; do
     [[ ${!variable:-} != */* ]] || export "$variable=$(realpath -m -- "${!variable}")"
 done
 cd "$(dirname "$0")/../.." || exit
 results=target/bench/headline
 
 SYSTEMS=(rswarm nomad docker)
+# rswarm and Kubernetes with the same manifests.
+ONE_NODE=(pods kubernetes)
 # The other parts, each with the name and the options of a bench of cargo.
 declare -A BENCHES=(
     [starts]="scale"
@@ -34,8 +38,8 @@ declare -A BENCHES=(
     [ingress]="ingress"
 )
 OWN_PARTS=(starts runtime engine writes network silent scheduler nodes agents failover)
-PARTS=("${SYSTEMS[@]}" "${OWN_PARTS[@]}" ingress)
-STEPS=(build "${PARTS[@]}" render render-peers render-ingress goals)
+PARTS=("${SYSTEMS[@]}" "${ONE_NODE[@]}" "${OWN_PARTS[@]}" ingress)
+STEPS=(build "${PARTS[@]}" render render-peers render-pods render-ingress goals)
 # Seconds after which a part is ended.
 LIMIT=900
 [ -z "${LONG:-}" ] || LIMIT=3600
@@ -80,14 +84,15 @@ interrupted() {
     exit 130
 }
 
-# Runs a part on the three hosts: SYSTEM OUTPUT.
+# Runs a part of a comparison: PART OUTPUT.
 run_system() {
-    local program=${RSWARM:-}
-    if [ "$1" = rswarm ] && [ -z "$program" ]; then
+    local program=${RSWARM:-} system=${1/pods/rswarm} script=three_hosts
+    [[ " ${ONE_NODE[*]} " != *" $1 "* ]] || script=one_node
+    if [ "$system" = rswarm ] && [ -z "$program" ]; then
         [ -n "${built:-}" ] || build || return
         program=$built
     fi
-    limited "$2" env RSWARM="$program" bash tests/benches/three_hosts.sh "$1"
+    limited "$2" env RSWARM="$program" bash "tests/benches/$script.sh" "$system"
 }
 
 # Runs a bench of cargo, whose figures are one JSON object in a line: PART OUTPUT.
@@ -160,6 +165,11 @@ render_peers() {
         fill docs/performance.md peers "${SYSTEMS[@]}" && fill README.md headline "${SYSTEMS[@]}"
 }
 
+render_pods() {
+    have_run "${ONE_NODE[@]}" || return 0
+    fill docs/performance.md pods "${ONE_NODE[@]}" && fill README.md headline_pods "${ONE_NODE[@]}"
+}
+
 render_own() {
     have_run "${OWN_PARTS[@]}" || return 0
     fill docs/performance.md daily "${OWN_PARTS[@]}" && fill docs/reference/benchmarks.md figures "${OWN_PARTS[@]}"
@@ -184,7 +194,7 @@ failed=()
 for step in "$@"; do
     case $step in
     build) build || fail "the build failed" ;;
-    render) { render_peers && render_own && render_ingress; } || failed+=(render) ;;
+    render) { render_peers && render_pods && render_own && render_ingress; } || failed+=(render) ;;
     render-*) "${step/-/_}" || failed+=("$step") ;;
     goals) report goals goals "${PARTS[@]}" || failed+=(goals) ;;
     *) measure "$step" || failed+=("$step") ;;

@@ -1,4 +1,4 @@
-# The hosts of three_hosts.sh: network namespaces on one switch, with a daemon each. It runs inside `.ci/apart`, which removes them.
+# The hosts of the comparisons: network namespaces on one switch, with a daemon each. It runs inside `.ci/apart`, which removes them.
 # shellcheck shell=bash disable=SC2154 # three_hosts.sh sets `work`.
 
 address() { echo "192.0.2.$1"; }

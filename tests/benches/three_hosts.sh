@@ -34,25 +34,10 @@ work=$TMPDIR
 
 # shellcheck source=tests/benches/hosts.sh
 . "$here/hosts.sh"
+# shellcheck source=tests/benches/measures.sh
+. "$here/measures.sh"
 # shellcheck source=/dev/null
 . "$here/systems/$system.sh" || exit
-
-now_us() { echo "${EPOCHREALTIME/./}"; }
-
-# Prints the result of a round: MEASURE VALUE.
-report() {
-    echo "$1 $2"
-    echo "$system: $1 $2" >&2
-}
-
-# Reports the seconds between two times in microseconds.
-report_time() { report "$1" "$(printf '%d.%06d' $((($3 - $2) / 1000000)) $((($3 - $2) % 1000000)))"; }
-
-# Calls a function with the number of each round.
-rounds() {
-    local round end=$((SECONDS + ROUNDS_SECONDS))
-    for ((round = 1; round <= ROUNDS && SECONDS < end; round++)); do "$1" "$round"; done
-}
 
 # A task writes the time of its start into its own command line. So the script can look rarely, and the times are exact anyway.
 # The mark tells the versions of a service apart.
@@ -75,21 +60,6 @@ report_last_start() {
     await at_least "$3" "$4"
     report_time "$1" "$2" "$(starts "$4" | tail -1)"
 }
-
-# Prints the proportional set size of all processes of the orchestrator in KiB, without the programs of the tasks.
-memory_kib() {
-    local folder program key kib sum=0
-    for folder in /proc/[0-9]*; do
-        [[ " $outsiders $BASHPID $measuring " != *" ${folder#/proc/} "* ]] || continue
-        # A process may end in between.
-        {
-            read -rd '' program <"$folder/cmdline" && [ "$program" != /bin/busybox ] &&
-                while read -r key kib _; do [ "$key" != Pss: ] || sum=$((sum + kib)); done <"$folder/smaps_rollup"
-        } 2>/dev/null || true
-    done
-    echo "$sum"
-}
-mib_each() { awk -v kib="$1" -v count="$2" 'BEGIN { printf "%.3f", kib / 1024 / count }'; }
 
 measure_idle_memory() {
     sleep 3
@@ -197,22 +167,6 @@ start_cluster() {
     for host in "${HOSTS[@]}"; do start_daemon "$host"; done
     form_cluster
     await is_whole
-}
-
-# Runs a function until its first failure, and then shows what the daemons said last. `set -e` has no effect before `||`.
-attempt() {
-    local status
-    (
-        set -e
-        shopt -s inherit_errexit
-        measuring=$BASHPID
-        "$1"
-    )
-    status=$?
-    [ "$status" != 0 ] || return 0
-    echo "$system: $1 failed" >&2
-    tail -n 5 "$work"/log? | cut -c 1-300 >&2
-    return "$status"
 }
 
 for measure in "$@"; do

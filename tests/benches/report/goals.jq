@@ -12,6 +12,7 @@ def goals:
     | if $goal.peer then share_of($goal.peer; $measure) | verdict($what; {most: $goal.share}; "× \($goal.peer)")
       else figure("rswarm"; $measure) | verdict($what; $goal; $unit)
       end),
+  (pod_rows[] as $row | share_of_kubernetes($row.measure) | verdict($row.what; {most: $row.share}; "× kubernetes")),
   ((daily_rows[], sections[].rows[], route_rows[] | select(.goal)) as $row
     | title($row) as $what | figure($row.part; $row.field) | verdict($what; $row.goal; $row.unit)),
   (proxy_rows[] as $row | ($row.goals | to_entries[]) as {key: $peer, value: $goal}

@@ -51,6 +51,8 @@ def share_of($peer; $measure):
   | [figure(if $peer == "best" then "nomad", "docker" else $peer end; $measure) | values] | min
   | if $own and . and . > 0 then $own / . else null end;
 
+def share_of_kubernetes($measure): [figure("pods", "kubernetes"; $measure)] | if all then .[0] / .[1] else null end;
+
 # The name of a row, in which {FIELD} stands for another figure of its part.
 def title($row):
   . as $results

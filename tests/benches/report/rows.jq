@@ -29,6 +29,13 @@ def compared_rows: [
    method: "growth of that PSS with 51 tasks, divided by 51"}
 ];
 
+# Figures of one_node.sh. A goal bounds rswarm's share of the figure of Kubernetes.
+def pod_rows: [
+  {measure: "ready_50", unit: "s", what: "Deploy 50 pods, until all are ready", share: (1 / 20)},
+  {measure: "update_50", unit: "s", what: "Rolling update of 50 pods", share: (1 / 10)},
+  {measure: "idle_memory", unit: "MiB", what: "Memory of the idle node", share: (1 / 20)}
+];
+
 # Figures of the benches of cargo: a field in the results of a part of headline.sh. A goal has a bound, `most` or `least`.
 # {FIELD} in a text stands for another figure of the part.
 def daily_rows: [

@@ -1,5 +1,5 @@
-# Writes the blocks of README.md (`headline`), docs/performance.md (`peers`, `daily`, `proxies`) and docs/reference/benchmarks.md
-# (`figures`, `routes`).
+# Writes the blocks of README.md (`headline`, `headline_pods`), docs/performance.md (`peers`, `pods`, `daily`, `proxies`) and
+# docs/reference/benchmarks.md (`figures`, `routes`).
 include "results";
 include "rows";
 
@@ -20,6 +20,21 @@ def peers:
     "", origin,
     "Versions: \([$systems[] as {$id, $name} | "\($name / " " | first) \(part($id).version // "not measured")"] | join(", ")).",
     docker_note;
+
+def pod_columns: "rswarm", (["Kubernetes", part("kubernetes").version // empty] | join(" "));
+def pod_cells($row): $row.what, (figure("pods", "kubernetes"; $row.measure) | quantity($row.unit));
+
+def headline_pods: (["the same manifests on one node", pod_columns] | head), (pod_rows[] as $row | [pod_cells($row)] | line);
+
+def pods:
+  def peer($measure; $unit): figure("kubernetes"; $measure) | quantity($unit);
+  (["figure", pod_columns, "compared"] | head),
+  (pod_rows[] as $row | [pod_cells($row), (share_of_kubernetes($row.measure) | if . then share else "–" end)] | line),
+  "",
+  (select(figure("kubernetes"; "update_50"))
+    | "Kubernetes had created and scheduled all pods after \(peer("scheduled_50"; "s")); the rest is the work of its node.",
+      "It kept the CPUs busy for \(peer("ready_50_busy"; "%")) of the deploy and \(peer("update_50_busy"; "%")) of the update."),
+  origin;
 
 def table($rows):
   (["figure", "measured", "part", "method"] | head),

@@ -1,4 +1,4 @@
-# Drives rswarm for three_hosts.sh. The variable RSWARM names the program.
+# Drives rswarm for three_hosts.sh and one_node.sh. The variable RSWARM names the program.
 # shellcheck shell=bash disable=SC2034,SC2154 # It shares variables with three_hosts.sh.
 
 # shellcheck source=tests/benches/systems/swarm_commands.sh
@@ -13,3 +13,12 @@ run_daemon() {
     become "$1" "$RSWARM" -H "$work/$1/socket" daemon --data-dir "$work/$1/data" --dataplane "h$1" \
         --docker-socket "$work/$1/docker.sock"
 }
+
+start_node() {
+    start_daemon 1
+    await cli 1 info
+    cli 1 image load -i "$work/task.tar" >/dev/null
+    cli 1 swarm init --advertise-addr "$(address 1)" >/dev/null
+}
+apply() { cli 1 stack deploy -q -c "$1" bench; }
+delete() { cli 1 stack rm bench; }
