@@ -15,6 +15,7 @@ const TABLES: &[&[Action]] = &[
     steps::compose::STEPS,
     steps::follow::STEPS,
     steps::tenant::STEPS,
+    steps::pod::STEPS,
     steps::on_call::STEPS,
     faults::daemon::FAULTS,
     faults::host::FAULTS,

@@ -34,6 +34,13 @@ pub(crate) struct Server {
     pub(crate) pid: i32,
 }
 
+impl Server {
+    /// Whether it is a container of this service. A companion calls itself `SERVICE.NAME`.
+    pub(crate) fn belongs_to(&self, service: &str) -> bool {
+        self.service.split('.').next() == Some(service)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Cluster {
     pub(crate) hosts: Hosts,

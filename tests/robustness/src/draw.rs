@@ -47,6 +47,7 @@ pub fn draw(seed: u64) -> Schedule {
         Workload::Ledger,
         Workload::Project,
         Workload::Follow,
+        Workload::Pod,
     ]);
     let focus = [main, dice.pick(&Workload::ALL)];
 

@@ -20,7 +20,7 @@ use crate::programs::Programs;
 use crate::schedule::{Event, Schedule};
 use crate::steps::cluster::UPGRADE;
 use crate::violation::{Check, Outcome, Violation};
-use crate::workloads::{BLOG, Service, Workload};
+use crate::workloads::{Service, Workload};
 use crate::world::{World, deployed};
 use crate::{catalogue, clients, known, repository, steps};
 
@@ -105,20 +105,26 @@ fn first_program<'a>(programs: &'a Programs, schedule: &Schedule) -> &'a Path {
     }
 }
 
-/// The schedule without the followed stack and its events, if the first program cannot set that stack up.
+/// The schedule without the workloads that the first program cannot set up, and without their events.
 fn playable(programs: &Programs, schedule: &Schedule) -> Schedule {
-    let help = Command::new(first_program(programs, schedule))
-        .args(["stack", "follow", "--help"])
-        .output();
+    let program = first_program(programs, schedule);
+    let lacks = |command: &str| {
+        let help = Command::new(program)
+            .args(command.split(' '))
+            .arg("--help")
+            .output();
+        help.is_ok_and(|help| !help.status.success())
+    };
     let mut schedule = schedule.clone();
-    if help.is_ok_and(|help| !help.status.success()) {
-        schedule
-            .workloads
-            .retain(|workload| *workload != Workload::Follow);
+    for unknown in Workload::ALL {
+        if !unknown.needs().is_some_and(lacks) {
+            continue;
+        }
+        schedule.workloads.retain(|workload| *workload != unknown);
         for round in &mut schedule.rounds {
             round.retain(|event| {
                 let workload = catalogue::action_of(event).and_then(|action| action.workload);
-                workload != Some(Workload::Follow) && event.place != BLOG
+                workload != Some(unknown) && unknown.services().all(|service| event.place != service.name)
             });
         }
     }

@@ -6,6 +6,7 @@ pub(crate) mod floating;
 pub(crate) mod follow;
 pub(crate) mod ledger;
 pub(crate) mod on_call;
+pub(crate) mod pod;
 pub(crate) mod project;
 pub(crate) mod routes;
 pub(crate) mod tenant;

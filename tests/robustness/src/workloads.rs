@@ -6,6 +6,8 @@ pub(crate) const IMAGE: &str = "127.0.0.1:5000/app";
 pub(crate) const VOLUME: &str = "shop_ledger";
 /// The server of [`Workload::Follow`], and the subject of violations about its commits.
 pub(crate) const BLOG: &str = "blog_web";
+/// The service of [`Workload::Pod`].
+pub(crate) const POD: &str = "pod_app";
 /// The address of the git server, on the machine of the clients.
 pub(crate) const GIT_SERVER: &str = "10.99.0.200:8418";
 /// Makes the rest of a command line use the token of the stack `shop`.
@@ -21,6 +23,7 @@ pub(crate) const FILES: &[(&str, &str)] = &[
     ("bank.conf", ""),
     ("restic.env", "RESTIC_PASSWORD=a-long-text\n"),
     ("shop.yml", include_str!("../files/shop.yml")),
+    ("pod.yml", include_str!("../files/pod.yml")),
     ("notes/compose.yaml", include_str!("../files/notes/compose.yaml")),
     ("notes/migrations/schema", "0"),
     ("notes/photos/cat", ""),
@@ -38,10 +41,19 @@ pub(crate) enum Workload {
     Tenant,
     /// The stack `blog`, which follows a repository.
     Follow,
+    /// The stack `pod`: tasks with an init container, an early one and a sidecar.
+    Pod,
 }
 
 impl Workload {
-    pub(crate) const ALL: [Self; 5] = [Self::Web, Self::Ledger, Self::Project, Self::Tenant, Self::Follow];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Web,
+        Self::Ledger,
+        Self::Project,
+        Self::Tenant,
+        Self::Follow,
+        Self::Pod,
+    ];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -50,6 +62,16 @@ impl Workload {
             Self::Project => "project",
             Self::Tenant => "tenant",
             Self::Follow => "follow",
+            Self::Pod => "pod",
+        }
+    }
+
+    /// A command that only those releases have which can run this workload.
+    pub(crate) fn needs(self) -> Option<&'static str> {
+        match self {
+            Self::Follow => Some("stack follow"),
+            Self::Pod => Some("port-forward"),
+            Self::Web | Self::Ledger | Self::Project | Self::Tenant => None,
         }
     }
 
@@ -62,6 +84,7 @@ impl Workload {
             }
             Self::Project => format!("cd notes && VERSION={version} rswarm up"),
             Self::Tenant => format!("VERSION={version} {WITH_TOKEN} rswarm stack deploy -c shop.yml shop"),
+            Self::Pod => format!("VERSION={version} rswarm stack deploy -c pod.yml pod"),
             Self::Follow => format!(
                 "rswarm stack follow --interval 1s -e RUNS=$LAN/runs http://{GIT_SERVER}/blog.git#main:deploy blog"
             ),
@@ -78,7 +101,7 @@ impl Workload {
                 "rswarm policy allow shop --port 8004 --image 127.0.0.1:5000/app",
                 "rswarm token create ci --grant deploy:shop >$LAN/token",
             ],
-            Self::Web | Self::Project | Self::Follow => &[],
+            Self::Web | Self::Project | Self::Follow | Self::Pod => &[],
         }
     }
 
@@ -131,4 +154,5 @@ const SERVICES: &[Service] = &[
     Service { name: "notes_app",   workload: Workload::Project, replicas: 1, port: 8007, route: None,              keeps: Keeps::Place,      has_version: true },
     Service { name: "notes_front", workload: Workload::Project, replicas: 2, port: 8008, route: None,              keeps: Keeps::Nothing,    has_version: false },
     Service { name: BLOG,          workload: Workload::Follow,  replicas: 2, port: 8010, route: None,              keeps: Keeps::Nothing,    has_version: true },
+    Service { name: POD,           workload: Workload::Pod,     replicas: 2, port: 8011, route: None,              keeps: Keeps::Nothing,    has_version: true },
 ];

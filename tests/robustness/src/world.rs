@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, last_words};
 use crate::patience::Patience;
 use crate::routes::Probe;
 use crate::violation::{Check, Outcome};
-use crate::workloads::{IMAGE, Service, VOLUME, Workload};
+use crate::workloads::{IMAGE, POD, Service, VOLUME, Workload};
 
 /// The question of a fact that the kernel answers. All other questions are paths of requests.
 pub(crate) const REPLICAS: &str = "replicas";
@@ -129,6 +129,13 @@ pub(crate) fn deployed(workload: Workload, version: &str) -> Vec<Fact> {
     match workload {
         Workload::Web => facts.push(("site_web", "/call/feed", "reached".to_owned())),
         Workload::Project => facts.push(("notes_app", "/call/db", "reached".to_owned())),
+        Workload::Pod => facts.extend([
+            // The init container has run once in each task.
+            (POD, "/file/work/runs", "begun\n".to_owned()),
+            (POD, "/variable/WORD", "sesame".to_owned()),
+            (POD, "/neighbor/8081", "reached".to_owned()),
+            (POD, "/neighbor/8082", "reached".to_owned()),
+        ]),
         Workload::Ledger | Workload::Tenant | Workload::Follow => {}
     }
     facts

@@ -2,7 +2,7 @@
 //!
 //! | arguments | effect |
 //! |---|---|
-//! | `serve NAME [FOLDER]` | answers at port 8080, with the secret `pem` also by TLS at 8443, and keeps rows in the folder; `NAME` is for those who list processes |
+//! | `serve NAME [FOLDER]` | answers at port `$PORT` or 8080, with the secret `pem` also by TLS at 8443, and keeps rows in the folder; `NAME` is for those who list processes |
 //! | `copy FROM TO` | copies a file |
 //! | `count LAST` | prints the numbers up to `LAST`, each by a write of its own |
 //! | `work FILE SECONDS` | adds a line to the file, and ends after that time |
@@ -65,7 +65,7 @@ fn serve(folder: &Path) -> io::Result<()> {
     }
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
     let instance = &format!("{:x}", now.as_micros());
-    let listener = TcpListener::bind(("0.0.0.0", 8080))?;
+    let listener = TcpListener::bind(("0.0.0.0", variable("PORT").parse::<u16>().unwrap_or(8080)))?;
     println!("listening");
     std::thread::scope(|scope| {
         if let Ok(pem) = fs::read("/run/secrets/pem") {
@@ -109,6 +109,7 @@ fn answer(mut client: impl Read + Write, folder: &Path, instance: &str) -> io::R
     let path = path.unwrap_or_default().trim_start_matches('/');
     let body = match path.split_once('/').unwrap_or((path, "")) {
         ("version", _) => Ok(variable("VERSION")),
+        ("variable", name) => Ok(variable(name)),
         ("head", _) => Ok(head.join("\n")),
         ("text", _) => Ok("a line\n".repeat(100) + "the end"),
         ("file", file) => fs::read_to_string(Path::new("/").join(file)),
@@ -117,6 +118,7 @@ fn answer(mut client: impl Read + Write, folder: &Path, instance: &str) -> io::R
             append(&folder.join("log/rows"), &format!("\n{row};")).map(|()| instance.to_owned())
         }
         ("call", service) => TcpStream::connect((service, 8080)).map(|_| "reached".to_owned()),
+        ("neighbor", port) => TcpStream::connect(format!("127.0.0.1:{port}")).map(|_| "reached".to_owned()),
         ("slow", _) => {
             std::thread::sleep(if variable("MOOD") == "hang" {
                 1000 * SLOW

@@ -12,7 +12,7 @@ pub(crate) fn keep_their_processes(round: &Round, service: &Service, before: &BT
     let now = round.world.cluster.servers();
     let mut ended = before
         .difference(&now)
-        .filter(|server| server.service == service.name);
+        .filter(|server| server.belongs_to(service.name));
     match ended.find(|server| !round.may_restart(service, server.host)) {
         Some(Server { host, .. }) => Err(Check::BystandersAreSpared.broken(
             "restarted",

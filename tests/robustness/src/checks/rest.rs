@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::clients::{self, Answer, Door};
 use crate::cluster::{last_words, text};
 use crate::violation::{Check, Outcome, Violation};
-use crate::workloads::{IMAGE, Service, Workload};
+use crate::workloads::{IMAGE, POD, Service, Workload};
 use crate::world::{REPLICAS, World};
 
 /// Waits until all is as wanted twice in a row, with the same processes.
@@ -37,6 +37,7 @@ fn is_there(world: &World) -> Outcome {
         serves(world, service, world.cluster.nodes())?;
     }
     tasks_are_the_processes(world)?;
+    pods_are_whole(world)?;
     for service in world.services() {
         has_its_facts(world, service)?;
     }
@@ -158,6 +159,28 @@ fn tasks_are_the_processes(world: &World) -> Outcome {
         if listed != running {
             let seen = format!("its tasks have the processes {listed:?}, and the kernel has {running:?}");
             return Err(unhealed(world, service, "tasks-are-not-the-processes", &seen));
+        }
+    }
+    Ok(())
+}
+
+/// Each host has as many of each companion as it has first containers.
+fn pods_are_whole(world: &World) -> Outcome {
+    let servers = world.cluster.servers();
+    for host in world.cluster.nodes() {
+        let [main, early, sidecars] = ["", ".early", ".sidecar"].map(|suffix| {
+            let name = format!("{POD}{suffix}");
+            servers
+                .iter()
+                .filter(|server| server.host == host.number && server.service == name)
+                .count()
+        });
+        if early != main || sidecars != main {
+            let seen = format!(
+                "{} runs {main} first containers, {early} early ones and {sidecars} sidecars",
+                host.name
+            );
+            return Err(Check::ItHeals.broken("task-is-not-whole", POD, seen));
         }
     }
     Ok(())
