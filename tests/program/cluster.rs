@@ -16,6 +16,8 @@ mod begins;
 mod browser;
 #[path = "cluster/certificates.rs"]
 mod certificates;
+#[path = "cluster/chart.rs"]
+mod chart;
 #[path = "cluster/console_pages.rs"]
 mod console_pages;
 #[path = "cluster/console_sessions.rs"]
@@ -78,6 +80,8 @@ mod order;
 mod own_addresses;
 #[path = "cluster/placement.rs"]
 mod placement;
+#[path = "cluster/pod.rs"]
+mod pod;
 #[path = "cluster/policies.rs"]
 mod policies;
 #[path = "cluster/policy.rs"]
@@ -638,6 +642,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         hooks::hooks_run_around_a_task,
     ),
     (
+        "a task with several containers outlives its daemon",
+        Start::Cluster(1, 1),
+        pod::outlives_its_daemon,
+    ),
+    (
         "a service has the options of run",
         Start::Cluster(1, 1),
         options::a_service_has_the_options_of_run,
@@ -756,6 +765,7 @@ const ON_DATABASES: &[(&str, Start, Scenario)] = &[
         Start::Hosts(3),
         quickstart::works_as_written,
     ),
+    (chart::SCENARIO, Start::Cluster(1, 2), chart::keeps_its_rows),
     (
         "databases move under load, and stay if a move fails",
         Start::Cluster(1, 2),
@@ -844,6 +854,7 @@ fn main() -> ExitCode {
         });
         let lacks_program = [
             (traefik::SCENARIO, "traefik"),
+            (chart::SCENARIO, "helm"),
             (route_tools::GRPC_SCENARIO, "grpcurl"),
             (volume_backups::FOLDER_SCENARIO, "restic"),
             (volume_backups::S3_SCENARIO, "restic"),

@@ -14,7 +14,7 @@ use crate::registry::Registry;
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// Types a line in a folder of a host, and expects an exit code. Returns all that the command printed.
-fn typed(bed: &Bed, host: u8, folder: &Path, line: &str, code: i32) -> Result<String, Failed> {
+pub(crate) fn typed(bed: &Bed, host: u8, folder: &Path, line: &str, code: i32) -> Result<String, Failed> {
     let words: Vec<&str> = line.split(' ').collect();
     let output = bed.host(host).command(&words).current_dir(folder).output()?;
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
@@ -28,7 +28,7 @@ fn typed(bed: &Bed, host: u8, folder: &Path, line: &str, code: i32) -> Result<St
 }
 
 /// Sends a request to port 8080 of a host, and returns the body of the answer.
-fn ask(bed: &Bed, host: u8, method: &str, body: &str) -> Result<String, Failed> {
+pub(crate) fn ask(bed: &Bed, host: u8, method: &str, body: &str) -> Result<String, Failed> {
     let target = (bed.host(host).address(), 8080);
     let answer = hosts::inside(&bed.hosts.outside(), || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(target)?;
@@ -272,8 +272,8 @@ pub(crate) fn keeps_its_private_image(bed: &Bed) -> Outcome {
     equal("the version after that", version_after("")?.trim(), "2")
 }
 
-/// Copies `examples` to the folder of the hosts, and gives the first host stand-ins for the images of `examples/notes`.
-pub(crate) fn prepare_notes(bed: &Bed) -> Outcome {
+/// Copies `examples` to the folder of the hosts, and gives the first host stand-ins for the images of `notes` and `board`.
+pub(crate) fn prepare_examples(bed: &Bed) -> Outcome {
     let image = bed.hosts.dir().join("postgres");
     let copied = Command::new("cp")
         .arg("-r")
@@ -296,7 +296,7 @@ pub(crate) fn prepare_notes(bed: &Bed) -> Outcome {
 
 /// The project of `examples/notes` runs on three hosts. A new title rolls only the web servers, and a rollback brings the old one back.
 pub(crate) fn notes_outlive_changes(bed: &Bed) -> Outcome {
-    prepare_notes(bed)?;
+    prepare_examples(bed)?;
     let notes = bed.hosts.dir().join("examples/notes");
     let run = |line: &str, code| typed(bed, 1, &notes, line, code);
     let tasks = |service| {

@@ -11,7 +11,7 @@ use hosts::Host;
 use libtest_mimic::Failed;
 
 use crate::bed::{Bed, Outcome, PATIENCE, fail, until};
-use crate::project::prepare_notes;
+use crate::project::prepare_examples;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/quickstart.md");
 
@@ -96,7 +96,7 @@ impl Reader<'_> {
 
 /// Each command succeeds in the order of the page, and prints what the page shows.
 pub(crate) fn works_as_written(bed: &Bed) -> Outcome {
-    prepare_notes(bed)?;
+    prepare_examples(bed)?;
     let folder = bed.hosts.dir().to_owned();
     let page = fs::read_to_string(PAGE)?
         .replace("192.0.2.1", &bed.host(1).address().to_string())

@@ -1,0 +1,64 @@
+//! The Helm chart of `examples/board`, with PostgreSQL as a StatefulSet.
+
+use libtest_mimic::Failed;
+
+use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until};
+use crate::project::{ask, prepare_examples, typed};
+
+pub(crate) const SCENARIO: &str = "a chart of helm keeps its rows and its password";
+
+/// Runs a statement in a sidecar of the web server, so by the name of the database and with the generated password.
+fn sql(bed: &Bed, statement: &str) -> Result<String, Failed> {
+    let psql = "exec --container render board_web.1 psql -Atc";
+    until("the database answers", PATIENCE, || {
+        let said = bed.types(1, &format!("{psql} 'select 1'"))?;
+        Ok(said.ok().then_some(()).ok_or_else(|| said.all()))
+    })?;
+    Ok(bed.ok(1, &format!("{psql} \"{statement}\""))?.trim().to_owned())
+}
+
+/// An install, an upgrade, a drain and a rollback each add a row. Every host then shows all rows.
+pub(crate) fn keeps_its_rows(bed: &Bed) -> Outcome {
+    prepare_examples(bed)?;
+    let run = |line: &str| typed(bed, 1, bed.hosts.dir(), &format!("{line} --timeout 3m"), 0);
+    let database = || bed.runs(1, "board_db", 1).map(|mut tasks| tasks.remove(0));
+    let mut rows = Vec::new();
+    let mut check = |step: &'static str, title: &'static str, connections: &str| -> Outcome {
+        let setting = sql(bed, "show max_connections")?;
+        equal(
+            &format!("the setting after the {step}"),
+            setting.as_str(),
+            connections,
+        )?;
+        sql(bed, &format!("insert into messages (text) values ('{step}')"))?;
+        rows.push(step);
+        for host in 1..=3 {
+            until(&format!("h{host} shows {title} with {rows:?}"), PATIENCE, || {
+                let page = ask(bed, host, "GET", "")?;
+                let is_whole = page.contains(title) && rows.iter().all(|row| page.contains(row));
+                Ok(is_whole.then_some(()).ok_or(page))
+            })?;
+        }
+        Ok(())
+    };
+
+    run("up -f examples/board")?;
+    check("install", "Messages", "100")?;
+    let first = database()?;
+    run("up -f examples/board")?;
+    equal("the database after a second up", &database()?, &first)?;
+
+    run("up -f examples/board --set title=News --set db.maxConnections=50")?;
+    check("upgrade", "News", "50")?;
+
+    run(&format!("node drain {} --wait", first.node))?;
+    until("the database has moved", PATIENCE, || {
+        Ok(is(database()?.node == first.node, false))
+    })?;
+    bed.runs(1, "board_web", 2)?;
+    check("drain", "News", "50")?;
+
+    run("stack rollback board")?;
+    check("rollback", "Messages", "100")?;
+    contains(&bed.ok(1, "exec board_db.1 busybox hostname")?, "db-0")
+}
