@@ -199,11 +199,14 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
     placement::add(&mut draft);
     autoscalers::add(&mut draft);
     hooks::add(&mut draft);
+    // The list of warnings is bounded, so those about open ports and routes come first.
+    let of_workloads = std::mem::take(&mut log.report.borrow_mut().warnings);
     let mut routes = routes::KubeRoutes::new(services::add(&mut draft));
     ingresses::add(&mut routes, &mut draft);
     gateways::add(&mut routes, &mut draft);
     routes.finish(&mut draft);
     policies::add(&mut draft);
+    log.report.borrow_mut().warn_again(of_workloads);
 
     draft.file.put("rules", top, "kubernetes");
 

@@ -141,6 +141,13 @@ impl Report {
             Err([self.suspects, self.problems].concat())
         }
     }
+
+    /// Adds warnings that were taken out of the list.
+    pub(crate) fn warn_again(&mut self, warnings: Vec<Problem>) {
+        for entry in warnings {
+            push(&mut self.warnings, entry, self.unset);
+        }
+    }
 }
 
 /// Adds a line that the list lacks. `apart` lines of the list do not count for the bound.
