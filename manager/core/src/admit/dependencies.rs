@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use model::object::Key;
+use model::spec::{RUNS_AT_INSTALL, RUNS_LABEL};
 use model::{ServiceId, Timestamp};
 
 use super::{Refusal, RefusalKind, job};
@@ -83,8 +84,13 @@ pub(super) fn restart_dependents(
                 continue;
             };
             let asks = (service.spec.task.depends_on.iter()).any(|d| d.restart && d.service == name);
+            let is_for_install = service
+                .spec
+                .labels
+                .get(RUNS_LABEL)
+                .is_some_and(|runs| runs == RUNS_AT_INSTALL);
             // The next run of a scheduled job has new tasks anyway.
-            if !asks || has_new_spec(scratch, id) || service.spec.schedule.is_some() {
+            if !asks || is_for_install || has_new_spec(scratch, id) || service.spec.schedule.is_some() {
                 continue;
             }
             if service.rollout_waits() {

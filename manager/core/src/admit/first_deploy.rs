@@ -1,5 +1,7 @@
 //! Keeps what an earlier deploy has settled: the values of generated secrets, and jobs that have done their work.
 
+use std::sync::Arc;
+
 use model::object::{ObjectKind, Service};
 use model::spec::{
     GENERATED_LABEL, Generated, Mount, MountKind, RUNS_AT_INSTALL, RUNS_LABEL, STACK_LABEL, StackSpec,
@@ -7,8 +9,9 @@ use model::spec::{
 
 use super::Refusal;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
-use crate::stacks::{self, generated};
-use crate::state::{Kind, State};
+use crate::stacks;
+use crate::stacks::generated::{self, OUTSIDE_DATA_LABEL};
+use crate::state::{Kind, Scratch, State};
 
 /// Whether a mount has data that `down -v` leaves.
 fn outlives_stack(mount: &Mount) -> bool {
@@ -27,13 +30,13 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
     }
     let name = &stack.namespace;
     let services = stacks::remembered_services(state, name);
-    let has_past = state.has_stack(name)
-        || generated::has_volumes(state, name)
-        || services
-            .iter()
-            .flat_map(|spec| spec.task.containers())
-            .flat_map(|own| &own.mounts)
-            .any(outlives_stack);
+    let mut mounts = services
+        .iter()
+        .map(|spec| &**spec)
+        .chain(&stack.services)
+        .flat_map(|spec| spec.task.mounts());
+    let has_outside_data = mounts.any(outlives_stack);
+    let has_past = state.has_stack(name) || generated::has_volumes(state, name);
     let (mut kept, mut new, mut doubtful) = (Vec::new(), Vec::new(), Vec::new());
     for spec in &mut stack.secrets {
         let Some(wish) = Generated::of(&spec.labels) else {
@@ -41,10 +44,18 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         };
         spec.labels
             .insert(GENERATED_LABEL.into(), Generated::Keep.as_str().into());
-        if !has_past {
+        let last = generated::last_version(state, name, &spec.name);
+        let was_outside = last
+            .as_ref()
+            .is_some_and(|last| last.spec.labels.contains_key(OUTSIDE_DATA_LABEL));
+        let is_outside = has_outside_data || was_outside;
+        if is_outside {
+            spec.labels.insert(OUTSIDE_DATA_LABEL.into(), "true".into());
+        }
+        if !(has_past || (is_outside && last.is_some())) {
             continue;
         }
-        match (wish, generated::last_version(state, name, &spec.name)) {
+        match (wish, last) {
             (_, Some(last)) if last.spec.data == spec.data => {}
             (Generated::Keep, Some(last)) if !last.spec.data.is_empty() => {
                 spec.data.clone_from(&last.spec.data);
@@ -74,8 +85,32 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         .collect())
 }
 
+/// Keeps a rollback from replacing generated secrets, because the data does not go back. Returns a warning.
+///
+/// A value that the user has set since does go back, unless the stack `was_removed`, and may have been set up again with it.
+pub(super) fn keep_secrets_in_rollback(
+    state: &State,
+    stack: &mut StackSpec,
+    was_removed: bool,
+) -> Option<String> {
+    let mut kept = Vec::new();
+    for spec in &mut stack.secrets {
+        let Some(last) = generated::last_version(state, &stack.namespace, &spec.name) else {
+            continue;
+        };
+        if last.spec.labels.contains_key(GENERATED_LABEL)
+            || (was_removed && spec.labels.contains_key(GENERATED_LABEL))
+        {
+            kept.extend((last.spec.data != spec.data).then(|| spec.name.clone()));
+            *spec = (*last.spec).clone();
+        }
+    }
+    (!kept.is_empty()).then(|| format!(
+        "these generated secrets keep their present values, because a rollback does not change data: {:.1000}", kept.join(", ")))
+}
+
 /// Keeps a request from repeating the completed jobs with [`RUNS_LABEL`], unless it forces them.
-pub(super) fn keep_completed_jobs(state: &State, stack: &mut StackSpec) {
+pub(super) fn keep_completed_jobs(state: &State, scratch: &mut Scratch, stack: &mut StackSpec) {
     for spec in stack
         .services
         .iter_mut()
@@ -96,7 +131,14 @@ pub(super) fn keep_completed_jobs(state: &State, stack: &mut StackSpec) {
             continue;
         };
         if runs == RUNS_AT_INSTALL {
-            *spec = (*old.spec).clone();
+            let wanted = std::mem::replace(spec, (*old.spec).clone()).task.depends_on;
+            // The job lets go of services that the files have dropped. As an update, this would repeat it.
+            spec.task
+                .depends_on
+                .retain(|on| wanted.iter().any(|new| new.service == on.service));
+            if spec.task.depends_on != old.spec.task.depends_on {
+                scratch.edit_service(old.id, |job| job.spec = Arc::new(spec.clone()));
+            }
             spec.task.force_update = 0;
         }
         if let Some(starts) = &mut stack.starts {

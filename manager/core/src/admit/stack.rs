@@ -58,7 +58,7 @@ pub fn deploy_stack(
     super::stack_origin::keep_data_origin(state, &mut stack);
     let mut change = StackUpdate::new(state, "deploy");
     change.warnings = super::first_deploy::keep_secrets(state, &mut stack)?;
-    super::first_deploy::keep_completed_jobs(state, &mut stack);
+    super::first_deploy::keep_completed_jobs(state, &mut change.scratch, &mut stack);
     if stack.reading == Reading::Compose {
         change
             .warnings

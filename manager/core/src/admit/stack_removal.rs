@@ -63,9 +63,9 @@ fn remove(state: &State, namespaces: &[String], purge: bool) -> Result<Admitted,
             removed.push(object);
         }
         let fate = if purge {
-            "are forgotten, so a new deploy may be unable to use volumes that stay"
+            "are forgotten, so a new deploy may be unable to use data that stays"
         } else {
-            "are kept as long as it has volumes"
+            "are kept for its data: --purge forgets them"
         };
         change
             .warnings

@@ -11,7 +11,7 @@ use ordered::OrderBy;
 
 use super::secrets_and_configs::has_same_content;
 use super::stack::{StackUpdate, with_files_by_name};
-use super::{Admitted, Refusal, RefusalKind, level};
+use super::{Admitted, Refusal, RefusalKind, first_deploy, level};
 use crate::stacks::{self, StackObjects};
 use crate::state::{Kind, State, references};
 
@@ -130,12 +130,13 @@ pub fn rollback_stack(
     for service in services {
         restore_service(&mut change, &objects, &service, &mut stack);
     }
-    // After a removal, the volumes may have been set up again with other passwords.
-    if record.history.iter().any(|r| r.number > number && r.is_removed) {
-        change
-            .warnings
-            .extend(super::first_deploy::keep_secrets(state, &mut stack)?);
-    }
+    let was_removed = record.history.iter().any(|r| r.number > number && r.is_removed);
+    change.warnings.extend(first_deploy::keep_secrets_in_rollback(
+        state,
+        &mut stack,
+        was_removed,
+    ));
+    first_deploy::keep_completed_jobs(state, &mut change.scratch, &mut stack);
     change.deploy(stack, true, now, ids)?;
     Ok(change.finish())
 }
@@ -176,5 +177,7 @@ fn restore_service(
     {
         change.remove(&present);
     }
+    // In a request, this number would ask for new tasks.
+    spec.task.force_update = 0;
     stack.services.push(spec);
 }

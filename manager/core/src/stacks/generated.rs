@@ -7,6 +7,9 @@ use model::spec::GENERATED_LABEL;
 
 use crate::state::State;
 
+/// Label of a generated secret whose stack has had data in a host path or an external volume. The managers never learn of its end.
+pub(crate) const OUTSIDE_DATA_LABEL: &str = "rswarm.project.outside-data";
+
 /// Whether the managers or a node know a volume of the stack.
 pub(crate) fn has_volumes(state: &State, stack: &str) -> bool {
     let prefix = format!("{stack}_");
@@ -43,7 +46,7 @@ pub(crate) fn last_version(state: &State, stack: &str, name: &str) -> Option<Arc
         .or(stored)
 }
 
-/// Whether this is the last version of a generated secret whose stack has volumes. Only a purge deletes it.
+/// Whether this is the last version of a generated secret whose stack has volumes, or data outside them. Only a purge deletes it.
 pub(crate) fn stays_with_volumes(state: &State, key: Key) -> bool {
     let Some(object) = state.object(key) else {
         return false;
@@ -53,5 +56,5 @@ pub(crate) fn stays_with_volumes(state: &State, key: Key) -> bool {
     };
     secret.spec.labels.contains_key(GENERATED_LABEL)
         && last_stored(state, stack, object.name()).is_some_and(|last| last.id == secret.id)
-        && has_volumes(state, stack)
+        && (secret.spec.labels.contains_key(OUTSIDE_DATA_LABEL) || has_volumes(state, stack))
 }

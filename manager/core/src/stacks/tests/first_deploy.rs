@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use model::object::{Volume, VolumeOwner};
-use model::spec::{GENERATED_LABEL, Generated, VolumeScope};
+use model::spec::{
+    Dependency, DependencyCondition, GENERATED_LABEL, Generated, Mount, MountKind, RUNS_AT_INSTALL,
+    RUNS_LABEL, RUNS_ON_CHANGE, RestartCondition, Starts, VolumeScope,
+};
 
 use super::*;
 use crate::state::Scratch;
@@ -26,7 +29,10 @@ fn a_generated_secret_changes_only_on_request() {
     sim.deploys(rendered("d", Generated::Replace), false);
     assert_eq!(sim.files_of("shop_db").1, "d");
     sim.goes_back(None);
-    assert_eq!(sim.files_of("shop_db").1, "a");
+    assert_eq!(sim.files_of("shop_db").1, "d");
+    sim.deploys(shop("one", "set by mistake"), false);
+    sim.goes_back(None);
+    assert_eq!(sim.files_of("shop_db").1, "d");
 }
 
 #[test]
@@ -53,4 +59,90 @@ fn a_generated_secret_lasts_as_long_as_the_volumes() {
     assert_eq!(sim.files_of("shop_db").1, "b");
     sim.admit(admit::purge_stacks(&sim.state, &["shop".into()]));
     assert_eq!(sim.state.secrets().count(), 0);
+}
+
+#[test]
+fn a_failed_first_deploy_settles_the_password() {
+    let mut sim = Sim::new(2);
+    let mut broken = rendered("a", Generated::Keep);
+    broken.services[0].task.container.image = "missing".into();
+    sim.deploys(broken, false);
+    sim.deploys(rendered("b", Generated::Keep), false);
+    assert_eq!(sim.files_of("shop_db").1, "a");
+}
+
+#[test]
+fn with_data_in_a_host_path_a_generated_secret_outlasts_the_history() {
+    let mut sim = Sim::new(2);
+    let mut first = rendered("a", Generated::Keep);
+    first.services[1].task.container.mounts.push(Mount {
+        kind: MountKind::Bind {
+            source: "/srv".into(),
+            propagation: String::new(),
+            non_recursive: false,
+            create_source: false,
+        },
+        target: "/data".into(),
+        read_only: false,
+    });
+    sim.deploys(first, false);
+    sim.removes_shop();
+    sim.now = sim.now + STACK_HISTORY_AGE;
+    sim.run(15);
+    assert!(sim.state.stack("shop").is_none());
+    sim.deploys(rendered("b", Generated::Keep), false);
+    assert_eq!(sim.files_of("shop_db").1, "a");
+}
+
+/// The stack with a job that waits for `web`, as `up` sends it.
+fn with_job(runs: &str, site: &str) -> StackSpec {
+    let mut job = service("shop_seed");
+    job.mode = ServiceMode::ReplicatedJob {
+        completions: 1,
+        max_concurrent: 1,
+    };
+    job.labels.insert(RUNS_LABEL.into(), runs.into());
+    job.task.container.image = "exit".into();
+    job.task.restart.condition = RestartCondition::None;
+    (job.update, job.rollback) = Default::default();
+    job.task.depends_on.push(Dependency {
+        service: "shop_web".into(),
+        condition: DependencyCondition::Started,
+        optional: false,
+        restart: true,
+    });
+    let mut stack = shop(site, "key");
+    stack.starts = Some(Starts {
+        started: vec![job.name.clone()],
+        ..Starts::default()
+    });
+    stack.services.push(job);
+    stack.reading = Reading::Compose;
+    stack
+}
+
+#[test]
+fn a_completed_job_runs_again_only_as_its_label_says() {
+    for (runs, step) in [(RUNS_AT_INSTALL, 0), (RUNS_ON_CHANGE, 1)] {
+        let mut sim = Sim::new(2);
+        let count = |sim: &Sim| sim.tasks("shop_seed").iter().map(|t| t.iteration).max().unwrap();
+        sim.deploys(with_job(runs, "one"), false);
+        sim.deploys(with_job(runs, "one"), false);
+        assert_eq!(count(&sim), 1, "{runs}: the same files");
+        sim.deploys(with_job(runs, "two"), false);
+        assert_eq!(count(&sim), 1 + step, "{runs}: its dependency changes");
+
+        let mut pruned = with_job(runs, "two");
+        pruned.services.remove(0);
+        pruned.services[1].task.depends_on.clear();
+        assert!(told(&sim.deploys(pruned, true)).contains("-web"));
+        assert!(sim.spec_of("shop_seed").task.depends_on.is_empty());
+        sim.goes_back(None);
+        assert_eq!(count(&sim), 1 + 3 * step, "{runs}: a prune and its rollback");
+
+        let mut forced = with_job(runs, "two");
+        forced.services[2].task.force_update = 1;
+        sim.deploys(forced, false);
+        assert_eq!(count(&sim), 2 + 3 * step, "{runs}: --force-recreate");
+    }
 }
