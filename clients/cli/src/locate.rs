@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use ordered::OrderBy;
 
-use model::object::{Node, Object, Task};
+use model::object::{Node, Object, Service, Task};
 use model::task_state::TaskState;
 use model::{NodeId, TaskId};
 use proto::host::{Container, ContainerRequest};
@@ -163,6 +163,16 @@ pub(crate) async fn locate_in_service(client: &Client, reference: &str) -> Resul
         ))
     })?;
     locate(client, &first.id.to_string(), None).await
+}
+
+/// The service with this name or ID. A worker knows none.
+pub(crate) async fn service_named(client: &Client, reference: &str) -> Result<Option<Arc<Service>>, Fail> {
+    match client.get(Kind::Service, reference).await {
+        Ok(Object::Service(service)) => Ok(Some(service)),
+        Ok(_) => Err(Fail::new("the daemon answered another kind of object")),
+        Err(error) if matches!(error.code, Some(Code::NotFound | Code::FailedPrecondition)) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// Whether the program of a task runs. Its health check need not have passed.
@@ -326,13 +336,8 @@ pub(crate) fn choose_task(found: &[Arc<Task>], reference: &str) -> Result<Arc<Ta
 /// Returns the running tasks of a service, sorted by slot. Absent if there is no service with this name or id, or if
 /// this node is not a manager.
 pub(crate) async fn running_tasks(client: &Client, reference: &str) -> Result<Option<Vec<Arc<Task>>>, Fail> {
-    let service = match client.get(Kind::Service, reference).await {
-        Ok(Object::Service(service)) => service,
-        Ok(_) => return Err(Fail::new("the daemon answered another kind of object")),
-        Err(error) if matches!(error.code, Some(Code::NotFound | Code::FailedPrecondition)) => {
-            return Ok(None);
-        }
-        Err(error) => return Err(error),
+    let Some(service) = service_named(client, reference).await? else {
+        return Ok(None);
     };
     let mut found = client.tasks(&[format!("service={}", service.id)]).await?;
     found.retain(|t| t.status.state == TaskState::Running && t.desired.is_live() && t.node.is_some());

@@ -11,7 +11,7 @@ use crate::catalogue;
 const EXCUSED: &[(&str, &[&str])] = &[
     ("It changes nothing in a cluster.", &[
         "doctor", "info", "version", "completion", "inspect", "events", "audit", "search", "migrate", "console",
-        "ps", "wait", "logs", "diff", "export", "port", "port-forward", "stats", "top", "images", "history", "save",
+        "ps", "wait", "logs", "diff", "export", "port", "stats", "top", "images", "history", "save",
         "service ls", "service ps", "service inspect", "service history", "service diff", "service why", "service runs",
         "stack config", "stack diff", "stack history", "stack plan", "stack ls", "stack ps", "stack services",
         "route ls", "route logs", "route check", "route ca", "node ls", "node inspect", "node ps", "network ls", "network inspect",

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use model::spec::{Discovery, Protocol};
 use proto::forwarded_port::{QUEUE, carry, reset};
 use proto::host::PortData;
 use tokio::net::{TcpListener, TcpStream};
@@ -15,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Streaming};
 
 use crate::client::{Client, Fail};
-use crate::locate::{Located, locate_in_service};
+use crate::locate::{Located, locate_in_service, service_named};
 use crate::render;
 
 /// Maximum number of open connections. Each may need two of the 256 files that macOS allows, and a connection to a manager.
@@ -40,26 +41,49 @@ pub(crate) struct PortForwardArgs {
     /// Service, whose first running task is used, or one task, such as web.2, or a container
     #[arg(value_name = "TASK|SERVICE")]
     target: String,
-    /// Port in the task, after the local port if that differs; :PORT takes a free local port
-    #[arg(required = true, value_name = "[LOCAL:]PORT", value_parser = port_pair)]
-    ports: Vec<(u16, u16)>,
+    /// Number or name of a port of the service, or a port in the task, after the local port if that differs; :PORT takes a free local port
+    #[arg(required = true, value_name = "[LOCAL:]PORT")]
+    ports: Vec<String>,
 }
 
-/// Returns the local port and the port in the task.
-fn port_pair(text: &str) -> Result<(u16, u16), &'static str> {
-    let (local, port) = text.split_once(':').unwrap_or((text, text));
-    let local = if local.is_empty() { "0" } else { local };
-    match (local.parse::<u16>(), port.parse::<u16>()) {
-        (Ok(local), Ok(port @ 1..)) => Ok((local, port)),
-        _ => Err("write TCP ports from 1 to 65535, as in 80, 8080:80 or :80"),
+/// Returns the local port and the port in the task. `discovery` has the mapped and named ports of the service.
+fn port_pair(text: &str, discovery: &Discovery) -> Option<(u16, u16)> {
+    let (local, remote) = text
+        .split_once(':')
+        .map_or((None, text), |(local, remote)| (Some(local), remote));
+    let number = remote.parse::<u16>().ok().filter(|number| *number != 0);
+    let mut listed = discovery
+        .virtual_ports()
+        .chain(discovery.names.iter().flat_map(|name| &name.ports));
+    let found = listed.find(|p| {
+        p.protocol == Protocol::Tcp && !remote.is_empty() && (number == Some(p.port) || p.name == remote)
+    });
+    let (port, target) = found.map(|p| (p.port, p.target)).or(number.zip(number))?;
+    match local {
+        None => Some((port, target)),
+        Some("") => Some((0, target)),
+        Some(local) => Some((local.parse().ok()?, target)),
     }
 }
 
+/// Translates the ports of a service. Those of a task or a container stay as they are.
+async fn port_pairs(client: &Client, args: &PortForwardArgs) -> Result<Vec<(u16, u16)>, Fail> {
+    let service = service_named(client, &args.target).await?;
+    let discovery = service
+        .map(|service| service.spec.discovery.clone())
+        .unwrap_or_default();
+    let pair = |text: &String| {
+        port_pair(text, &discovery).ok_or_else(|| Fail::new(format!(
+        "cannot forward {text}: write TCP ports from 1 to 65535, as in 80, 8080:80 or :80, or a service and the name of its port")))
+    };
+    args.ports.iter().map(pair).collect()
+}
+
 /// Returns the listeners, each with its port in the task.
-async fn listen(args: &PortForwardArgs) -> Result<Vec<(TcpListener, u16)>, Fail> {
+async fn listen(hosts: &[String], ports: &[(u16, u16)]) -> Result<Vec<(TcpListener, u16)>, Fail> {
     // Each address comes with whether this machine may lack it.
     let mut addresses = Vec::new();
-    for text in &args.address {
+    for text in hosts {
         match text.parse::<IpAddr>() {
             Ok(address) => addresses.push((address, false)),
             Err(_) if text == "localhost" => addresses.extend([
@@ -74,7 +98,7 @@ async fn listen(args: &PortForwardArgs) -> Result<Vec<(TcpListener, u16)>, Fail>
         }
     }
     let mut listeners = Vec::new();
-    for (mut local, port) in args.ports.iter().copied() {
+    for (mut local, port) in ports.iter().copied() {
         for &(address, is_optional) in &addresses {
             let address = SocketAddr::new(address, local);
             match TcpListener::bind(address).await {
@@ -95,7 +119,7 @@ async fn listen(args: &PortForwardArgs) -> Result<Vec<(TcpListener, u16)>, Fail>
 }
 
 pub(crate) async fn run(client: &Client, args: PortForwardArgs) -> Result<u8, Fail> {
-    let listeners = listen(&args).await?;
+    let listeners = listen(&args.address, &port_pairs(client, &args).await?).await?;
     let located = locate_in_service(client, &args.target).await?;
     // A missing role or an older node shows now, and not at the first connection.
     call(client, located.clone(), 0).await?;
@@ -216,35 +240,47 @@ impl ForwardTarget<'_> {
 
 #[cfg(test)]
 mod tests {
+    use model::spec::{DiscoveryName, DiscoveryPort};
+
     use super::*;
 
     #[test]
     fn ports_are_written_as_for_kubectl() {
+        let port = |name: &str, protocol, port, target| DiscoveryPort {
+            name: name.into(),
+            protocol,
+            port,
+            target,
+        };
+        let mut discovery = Discovery::default();
+        discovery.names.push(DiscoveryName {
+            ports: vec![
+                port("dns", Protocol::Udp, 53, 54),
+                port("http", Protocol::Tcp, 80, 3000),
+                port("", Protocol::Tcp, 81, 82),
+            ],
+            ..DiscoveryName::default()
+        });
         assert_eq!(
-            ["80", "8080:80", ":80", "0:80"].map(port_pair),
-            [(80, 80), (8080, 80), (0, 80), (0, 80)].map(Ok)
+            ["80", "8080:80", ":http", "http", "0:53"].map(|text| port_pair(text, &discovery)),
+            [(80, 3000), (8080, 3000), (0, 3000), (80, 3000), (0, 53)].map(Some)
         );
-        for wrong in ["", "0", "80:", "80:0", "65536", "http", "53/udp", "1:2:3"] {
-            assert!(port_pair(wrong).is_err(), "{wrong}");
+        for wrong in ["", "0", "80:", "80:0", "65536", "dns", "53/udp", "1:2:3"] {
+            assert_eq!(port_pair(wrong, &discovery), None, "{wrong}");
         }
     }
 
     #[tokio::test]
     async fn localhost_is_only_loopback_and_a_used_port_is_refused() {
-        let mut args = PortForwardArgs {
-            address: vec!["localhost".into()],
-            target: "web".into(),
-            ports: vec![(0, 80)],
-        };
-        let listeners = listen(&args).await.unwrap();
+        let address = ["localhost".to_owned()];
+        let listeners = listen(&address, &[(0, 80)]).await.unwrap();
         let taken = listeners[0].0.local_addr().unwrap().port();
         for (listener, _) in &listeners {
             let address = listener.local_addr().unwrap();
             assert!(address.ip().is_loopback() && address.port() == taken);
         }
-        args.ports[0].0 = taken;
         assert!(
-            listen(&args)
+            listen(&address, &[(taken, 80)])
                 .await
                 .unwrap_err()
                 .message

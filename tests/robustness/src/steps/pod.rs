@@ -27,7 +27,28 @@ pub(crate) const STEPS: &[Action] = &[
         run: kill,
         ..Action::USUAL
     },
+    Action {
+        name: "pod-port-forward",
+        workload: Some(Workload::Pod),
+        harm: Harm::None,
+        commands: &["port-forward"],
+        run: forward,
+        ..Action::USUAL
+    },
 ];
+
+/// Asks the sidecar for its port, at the address that the command prints.
+fn forward(turn: &Turn) -> Outcome {
+    let output = turn.attempt(&format!(
+        "sh -c 'echo $$; exec rswarm port-forward --address 127.0.0.1 {POD} :8082' | \
+         (read pid && read a b address rest || exit; curl -q -sS -m 20 --noproxy '*' http://$address/variable/PORT; kill $pid)"
+    ))?;
+    let is_calm = turn.time.is_zero() && turn.round.troubles() == 0 && turn.has_its_workload_alone();
+    if is_calm && output.out.trim() != "8082" {
+        return Err(Check::ItHeals.broken("port-is-not-forwarded", POD, output.all()));
+    }
+    Ok(())
+}
 
 fn deploy(turn: &Turn) -> Outcome {
     let version = turn.world.fresh();
