@@ -1,5 +1,8 @@
 //! The Helm chart of `examples/board`, with PostgreSQL as a StatefulSet.
 
+use std::fs;
+use std::process::Command;
+
 use libtest_mimic::Failed;
 
 use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until};
@@ -17,8 +20,46 @@ fn sql(bed: &Bed, statement: &str) -> Result<String, Failed> {
     Ok(bed.ok(1, &format!("{psql} \"{statement}\""))?.trim().to_owned())
 }
 
+/// Runs `helm` as `stack follow` does. It sees the chart and the decrypted values, reads no file beside them, and writes none.
+fn renders_in_the_jail(bed: &Bed) -> Outcome {
+    let (chart, plain) = (bed.hosts.dir().join("jailed"), bed.hosts.dir().join("plain.yaml"));
+    fs::create_dir_all(chart.join("templates"))?;
+    fs::write(
+        chart.join("Chart.yaml"),
+        "{apiVersion: v2, name: a, version: 1.0.0}",
+    )?;
+    fs::write(chart.join("templates/a.yaml"), "word: {{ .Values.word }}")?;
+    fs::write(chart.join("values.yaml"), "word: encrypted")?;
+    fs::write(&plain, "word: sesame")?;
+    let folders = std::env::var("PATH")?;
+    let mut paths = std::env::split_paths(&folders).map(|folder| folder.join("helm"));
+    let helm = paths.find(|path| path.is_file()).ok_or("no helm")?;
+    for (option, wanted) in [
+        ("--skip-tests", "word: sesame"),
+        (format!("--values={}", plain.display()).as_str(), "no such file"),
+        ("--output-dir=/chart/out", "read-only file system"),
+    ] {
+        let output = Command::new(env!("CARGO_BIN_EXE_rswarm"))
+            .arg("__jail")
+            .args([&helm, &chart])
+            .arg("/chart")
+            .arg(&plain)
+            .args(["/chart/values.yaml", "--", "template", "/chart", option])
+            .env_clear()
+            .env("HOME", "/nonexistent")
+            .env("GOMAXPROCS", "2")
+            .output()?;
+        contains(
+            &String::from_utf8_lossy(&[output.stdout, output.stderr].concat()),
+            wanted,
+        )?;
+    }
+    Ok(())
+}
+
 /// An install, an upgrade, a drain and a rollback each add a row. Every host then shows all rows.
 pub(crate) fn keeps_its_rows(bed: &Bed) -> Outcome {
+    renders_in_the_jail(bed)?;
     prepare_examples(bed)?;
     let run = |line: &str| typed(bed, 1, bed.hosts.dir(), &format!("{line} --timeout 3m"), 0);
     let database = || bed.runs(1, "board_db", 1).map(|mut tasks| tasks.remove(0));

@@ -123,6 +123,12 @@ pub(super) async fn down(client: &Client, options: ProjectOptions, args: DownOpt
                 project = FoundProject::find(&machine, &options, &Terminal::default())?.load()?;
             }
             volumes.of_files = Some(project.compose.own_volumes(&project.name));
+            if args.volumes && project.depends_on_options() {
+                let services = client::stack::services_on_manager(client, &project.name).await?;
+                for service in &services {
+                    volumes.add_deployed(&project.name, &service.spec);
+                }
+            }
             project.name
         }
         // Files with a mistake must not keep a stack alive. But only they know which volumes are external.

@@ -124,6 +124,11 @@ fn rendered_sources(name: &str, output: &str) -> Vec<Source> {
     sources.collect()
 }
 
+/// Whether Helm has taken a text from the folder `crds` of a chart or subchart.
+fn is_from_crds(source: &Source) -> bool {
+    !source.name.contains("/templates/") && source.name.split('/').any(|part| part == "crds")
+}
+
 /// The texts of a project.
 #[derive(Default)]
 pub(super) struct ProjectTexts {
@@ -133,7 +138,7 @@ pub(super) struct ProjectTexts {
     pub(super) are_manifests: bool,
     /// The sources, with a second rendering of each chart.
     again: Vec<Source>,
-    has_chart: bool,
+    pub(super) has_chart: bool,
     /// Whether a file is the output of `helm template`.
     has_helm_output: bool,
 }
@@ -216,6 +221,8 @@ impl ProjectTexts {
     }
 
     fn add_rendered(&mut self, machine: &Machine, name: &str, call: &RenderCall) -> Result<(), String> {
+        let is_chart = call.program == "helm";
+        self.has_chart |= is_chart;
         self.check_size()?;
         let renderer = machine
             .renderer
@@ -236,11 +243,17 @@ impl ProjectTexts {
                 ));
             }
         }
-        let (first, is_chart) = (render()?, call.program == "helm");
-        self.again
-            .extend(if is_chart { render()? } else { first.clone() });
+        let mut first = render()?;
+        let mut second = if is_chart { render()? } else { first.clone() };
+        if is_chart && first.iter().any(is_from_crds) {
+            let why = "its folders crds/ are left out, because there is no Kubernetes API: a program that needs custom resources will not work";
+            self.warnings
+                .push(problem_of(format!("chart {name}"), why.into()));
+            first.retain(|source| !is_from_crds(source));
+            second.retain(|source| !is_from_crds(source));
+        }
+        self.again.extend(second);
         self.sources.extend(first);
-        self.has_chart |= is_chart;
         Ok(())
     }
 
@@ -358,6 +371,7 @@ impl ManifestChoices {
             arguments = vec![
                 "template".into(),
                 "--skip-tests".into(),
+                "--include-crds".into(),
                 format!("--namespace={release}"),
             ];
             // Helm reads this option as a line of CSV.

@@ -277,12 +277,26 @@ impl<'a> FoundProject<'a> {
             .and_then(|()| (found.merge(&["*".into()])).or_else(|_| found.merge(&found.profiles())));
         match merged {
             Ok(compose) => Ok(found.with_name(compose)),
+            // The files may need the `--set` or `--skip` of their deploy. They have no name and no profiles to tell.
+            Err(_) if found.has_only_manifests() => Ok(found.with_name(Compose::empty())),
             Err(error) => Err(UnreadProject {
                 name: found.given_name(),
                 has_files: true,
                 error,
             }),
         }
+    }
+
+    /// Whether the files are for Kubernetes, and no name of them is mistyped.
+    fn has_only_manifests(&self) -> bool {
+        let exists = |name: &String| {
+            if manifests::is_folder(self.machine, name) {
+                manifests::is_project(self.machine, name)
+            } else {
+                self.machine.has_file(name)
+            }
+        };
+        self.texts.are_manifests && self.files.iter().all(exists)
     }
 
     /// The profiles that the user has chosen.
@@ -398,6 +412,12 @@ impl LoadedProject<'_> {
         } else {
             self.found.options.reading
         }
+    }
+
+    /// Whether the stack may have been deployed from these files with options that give other objects.
+    pub fn depends_on_options(&self) -> bool {
+        let texts = &self.found.texts;
+        texts.has_chart || (texts.are_manifests && self.compose.service_names().is_empty())
     }
 
     /// The keys of the services whose profiles the user has not chosen.

@@ -165,6 +165,21 @@ pub struct StackVolumes {
     pub of_files: Option<ProjectVolumes>,
 }
 
+impl StackVolumes {
+    /// Counts the volumes of a deployed service as those of the files. A chart shows them only with the values of its deploy.
+    pub fn add_deployed(&mut self, stack: &str, service: &ServiceSpec) {
+        let own = declared_volumes(stack, std::iter::once(service));
+        for mount in service.task.mounts() {
+            if let MountKind::Volume { name, .. } = &mount.kind
+                && !own.contains(name)
+            {
+                self.external.insert(name.clone());
+            }
+        }
+        self.of_files.get_or_insert_default().names.extend(own);
+    }
+}
+
 /// Removes the volumes that a stack has made, on all nodes. Calls `removed` with the name of each. Returns a sentence for each volume that
 /// should go, and stays.
 ///

@@ -224,7 +224,8 @@ fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
     struct CountingHelm(AtomicU8);
     impl Renderer for CountingHelm {
         fn render(&self, _: &RenderCall) -> Result<Vec<u8>, StackError> {
-            Ok(output(self.0.fetch_add(1, Ordering::Relaxed)))
+            let crds = b"---\n# Source: shop/crds/a.yaml\nkind: CustomResourceDefinition\n";
+            Ok([crds.to_vec(), output(self.0.fetch_add(1, Ordering::Relaxed))].concat())
         }
     }
     let mut machine = Machine::of_process().unwrap();
@@ -250,11 +251,35 @@ fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
             .unwrap()
             .load()
             .unwrap();
+        let warns = project.found.warnings.iter().any(|w| w.message.contains("crds/"));
+        assert_eq!(warns, file != "-");
         let secrets = project.convert(ProjectNode::Unknown, &[]).unwrap().stack.secrets;
         assert_eq!(
             Vec::from_iter(secrets.iter().map(|spec| Generated::of(&spec.labels))),
             wanted
         );
         assert!(!format!("{:?}", project.source(ProjectNode::Unknown, "")).contains("s3cret"));
+    }
+}
+
+#[test]
+fn a_chart_that_does_not_render_still_names_its_stack_but_a_mistyped_one_does_not() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(folder.path().join("shop/empty")).unwrap();
+    std::fs::write(folder.path().join("shop/Chart.yaml"), "").unwrap();
+    let mut machine = Machine::of_process().unwrap();
+    machine.folder = folder.path().display().to_string();
+    for (file, wanted) in [
+        ("shop", Some("shop")),
+        ("shop/empty", None),
+        ("shop/none.tgz", None),
+    ] {
+        let options = ProjectOptions {
+            reading: Reading::Compose,
+            files: vec![file.into()],
+            ..ProjectOptions::default()
+        };
+        let loaded = FoundProject::load_whole(&machine, &options, &Heard::default());
+        assert_eq!(loaded.ok().map(|project| project.name).as_deref(), wanted);
     }
 }
