@@ -36,9 +36,9 @@ use crate::node::{Position, YamlNode};
 /// The merged files.
 #[derive(Debug)]
 pub(crate) struct ComposeFile {
-    /// The key of a service that has become a sidecar finds the service that it has joined.
     /// The position of `rules: kubernetes`.
     pub kubernetes: Option<Position>,
+    /// The key of a service that has become a sidecar finds the service that it has joined.
     pub services: Keyed<ComposeService>,
     pub networks: Keyed<ComposeNetwork>,
     pub volumes: Keyed<ComposeVolume>,

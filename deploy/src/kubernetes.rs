@@ -87,6 +87,7 @@ struct KubeObject<'a> {
 }
 
 /// An object with pods, and the service that it becomes.
+#[derive(Clone)]
 struct Workload<'a> {
     object: KubeObject<'a>,
     /// Key of the service in the stack file.
@@ -103,6 +104,19 @@ struct Workload<'a> {
     service: YamlNode,
 }
 
+impl Workload<'_> {
+    fn runs_to_end(&self) -> bool {
+        self.service
+            .get("deploy")
+            .and_then(|deploy| deploy.text_of("mode"))
+            == Some("replicated-job")
+    }
+
+    fn is_in_host_network(&self) -> bool {
+        self.pod.get("hostNetwork").is_true()
+    }
+}
+
 /// What the containers of a pod have in common.
 struct PodContext<'a> {
     /// The object that the pod belongs to.
@@ -117,6 +131,7 @@ struct PodContext<'a> {
 }
 
 /// An entry of `ports` of a container.
+#[derive(Clone)]
 struct PodPort<'a> {
     /// May be empty.
     name: &'a str,

@@ -213,7 +213,7 @@ fn names_and_slots(spec: &ServiceSpec, needs: &mut LevelNeeds) {
         (!spec.discovery.is_empty(), "the key names or namespace"),
         (
             spec.slots != crate::spec::SlotRules::default(),
-            "the key ordered, patient, max_surge or max_unavailable",
+            "the key ordered, patient, max_surge, max_unavailable or run_timeout",
         ),
     ] {
         needs.add_if(is_used, Level::NAMES_AND_SLOTS, setting, "ignore it");

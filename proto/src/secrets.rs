@@ -158,7 +158,7 @@ classify! {
     types::Discovery { namespace, names }
     types::DiscoveryName { name, mode, task_names, ports }
     types::DiscoveryPort { name, protocol, port, target }
-    types::SlotRules { ordered, patient, max_surge, max_unavailable }
+    types::SlotRules { ordered, patient, max_surge, max_unavailable, run_timeout_ns }
     types::Autoscale { min, max, cpu_percent, memory_percent, scale_down_after_ns, requests, idle_after_ns }
     types::ServiceMode { mode }
     types::ReplicatedJob { completions, max_concurrent }

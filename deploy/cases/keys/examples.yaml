@@ -787,10 +787,11 @@ configs: {c: {content_base64: [a]}}
 --- # right: rswarm's own keys for the first deploy
 services:
   a: {image: x, secrets: [s], deploy: {mode: replicated-job, install_only: true}}
+  b: {image: x, deploy: {mode: replicated-job, upgrade_only: true, run_timeout: 1m}}
 secrets: {s: {content: a, generated: true}}
 --- # wrong: keys for the first deploy
 services:
-  a: {image: x, deploy: {install_only: maybe}}
+  a: {image: x, deploy: {install_only: maybe, upgrade_only: maybe, run_timeout: soon}}
 secrets: {s: {content: a, generated: maybe}}
 --- # right: a task without a check counts as healthy
 rules: kubernetes

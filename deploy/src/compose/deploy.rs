@@ -21,6 +21,7 @@ pub(crate) struct ComposeDeploy {
     pub endpoint_mode: EndpointMode,
     pub labels: Labels,
     pub install_only: bool,
+    pub upgrade_only: bool,
     pub update_config: Option<ComposeUpdate>,
     pub rollback_config: Option<ComposeUpdate>,
     pub resources: ComposeResources,
@@ -32,7 +33,7 @@ pub(crate) struct ComposeDeploy {
     pub autoscale: Option<ComposeAutoscale>,
     pub priority: Option<u32>,
     pub follow_image: Option<Duration>,
-    /// The keys `ordered`, `patient`, `max_surge` and `max_unavailable`.
+    /// The keys `ordered`, `patient`, `max_surge`, `max_unavailable` and `run_timeout`.
     pub slots: SlotRules,
 }
 
@@ -57,6 +58,7 @@ impl ComposeDeploy {
             endpoint_mode: word(node, "endpoint_mode", &endpoint_modes).unwrap_or_default(),
             labels: pairs(node, "labels"),
             install_only: flag(node, "install_only"),
+            upgrade_only: flag(node, "upgrade_only"),
             update_config: node.get("update_config").map(ComposeUpdate::read),
             rollback_config: node.get("rollback_config").map(ComposeUpdate::read),
             resources: (node.get("resources"))
@@ -76,6 +78,7 @@ impl ComposeDeploy {
                 patient: flag(node, "patient"),
                 max_surge: text(node, "max_surge"),
                 max_unavailable: text(node, "max_unavailable"),
+                run_timeout: duration(node, "run_timeout").unwrap_or_default(),
             },
         }
     }

@@ -1,8 +1,8 @@
 //! Converts a service.
 
 use model::spec::{
-    Autoscale, Companion, ContainerSpec, EndpointSpec, LogDriver, Resources, SCALE_DOWN_AFTER, ServiceSpec,
-    TaskSpec,
+    Autoscale, Companion, ContainerSpec, EndpointSpec, LogDriver, RUNS_AT_INSTALL, RUNS_AT_UPGRADE,
+    RUNS_LABEL, Resources, SCALE_DOWN_AFTER, ServiceSpec, TaskSpec,
 };
 
 use super::context::StackContext;
@@ -24,17 +24,22 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
         model::object::set_follow_image(&mut labels, interval);
     }
     let mode = job::mode(deploy, &path, stack.report);
-    if deploy.install_only {
-        labels.insert(
-            model::spec::RUNS_LABEL.into(),
-            model::spec::RUNS_AT_INSTALL.into(),
-        );
-        if !mode.is_job() || deploy.schedule.is_some() {
-            let why = "is only for a job without a schedule: remove the key, or write mode: replicated-job";
-            stack
-                .report
-                .problem(service.at, &format!("{path}.deploy.install_only"), why);
-        }
+    let events = [
+        (deploy.install_only, "install_only", RUNS_AT_INSTALL),
+        (deploy.upgrade_only, "upgrade_only", RUNS_AT_UPGRADE),
+    ];
+    for (_, key, runs) in events.into_iter().filter(|event| event.0) {
+        labels.insert(RUNS_LABEL.into(), runs.into());
+        let why = if deploy.install_only && deploy.upgrade_only {
+            "install_only and upgrade_only exclude each other: remove one"
+        } else if !mode.is_job() || deploy.schedule.is_some() || (deploy.upgrade_only && mode.is_global()) {
+            "is only for a job without a schedule: remove the key, or write mode: replicated-job"
+        } else {
+            continue;
+        };
+        stack
+            .report
+            .problem(service.at, &format!("{path}.deploy.{key}"), why);
     }
     let depends_on = dependencies::dependencies(service, stack);
     let (container, resources) = with_resources(service, image, stack);

@@ -137,6 +137,18 @@ pub(super) fn of_template<'a>(claim: Field<'a>, set: KubeObject<'a>, draft: &mut
     if set.spec().get("replicas").number() > Some(1) && !candidates(claim, draft).is_empty() {
         claim.problem("several members cannot share a PersistentVolume: add --skip PersistentVolume to give each an empty volume");
     }
+    let prefix = format!("{}-{}-", name(claim), set.name);
+    for other in draft.all("PersistentVolumeClaim") {
+        if other
+            .name
+            .strip_prefix(&prefix)
+            .is_some_and(|rest| rest.parse::<u32>().is_ok())
+        {
+            other.root.problem(&format!(
+                "a member of StatefulSet/{} would get an empty volume instead of this claim: name it below volumes, and remove the claim template", set.name
+            ));
+        }
+    }
     let key = format!("{}_{}", set.name, name(claim));
     let name = format!("{}_{key}-{{{{.Task.Slot}}}}", draft.options.stack);
     declare(claim, &key, draft).put("name", claim.at(), &name);

@@ -12,7 +12,8 @@ pub(super) fn read(container: Field<'_>, pod: Field<'_>) -> YamlNode {
         container.get("image").required(),
         container.get("imagePullPolicy"),
     );
-    image.copy_to(out, "image");
+    // After a problem, any name avoids a second message.
+    out.put("image", image.at(), image.text().unwrap_or("missing"));
     let name = image.or_empty().rsplit('/').next().unwrap_or_default();
     let is_latest = !name.contains(':') || name.ends_with(":latest");
     match policy.word(&["IfNotPresent", "Always", "Never"]) {
@@ -40,6 +41,10 @@ pub(super) fn read(container: Field<'_>, pod: Field<'_>) -> YamlNode {
         let field = container.get(key);
         if !field.is_empty() {
             probe(field, container, path == "readiness", out.child(path, field.at()));
+            // A probe over the network is cheap, and early failures do not count.
+            if path != "healthcheck" && !field.get("exec").is_set() {
+                out.put_pair(path, field.at(), "start_interval", "200ms");
+            }
         }
     }
     // Kubernetes never runs the check of the image.

@@ -8,51 +8,87 @@ use crate::node::YamlValue;
 
 const COMPLETED: &str = "service_completed_successfully";
 
-pub(super) fn add(draft: &mut StackDraft<'_>) {
-    let (mut before, mut others, mut after) = (Vec::new(), Vec::new(), Vec::new());
-    for workload in &mut draft.workloads {
+/// When a workload starts in a deploy.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum HookPhase {
+    Before,
+    Regular,
+    After,
+    /// A database that is a hook itself must not wait for the job that needs it.
+    Unordered,
+}
+
+/// The phase of each workload. A hook with one phase at installs and another at upgrades becomes two jobs.
+fn phases(workloads: &mut Vec<Workload<'_>>) -> Vec<HookPhase> {
+    let (mut all, mut copies) = (Vec::new(), Vec::new());
+    for workload in workloads.iter_mut() {
         let (object, events) = (workload.object, hook_events(workload.object));
         let has = |event| events.contains(&event);
-        let (at_install, at_upgrade) = (
-            has("pre-install") || has("post-install"),
-            has("pre-upgrade") || has("post-upgrade"),
-        );
-        if !is_job(workload) || object.kind == "CronJob" {
-            // A database that is a hook itself must not wait for the job that needs it.
-            if !has("pre-install") && !has("PreSync") {
-                others.push(workload);
-            }
+        if !workload.runs_to_end() || object.kind == "CronJob" {
+            all.push(if has("pre-install") || has("PreSync") {
+                HookPhase::Unordered
+            } else {
+                HookPhase::Regular
+            });
             continue;
         }
-        if at_install && !at_upgrade {
-            workload
-                .service
-                .put("deploy.install_only", object.root.at(), "true");
+        let phase = |pre, post| {
+            let (is_before, is_after) = (has(pre) || has("PreSync"), has(post) || has("PostSync"));
+            if is_before && is_after {
+                object
+                    .root
+                    .warn("the hook runs once in a deploy, before the workloads");
+            }
+            is_before
+                .then_some(HookPhase::Before)
+                .or(is_after.then_some(HookPhase::After))
+        };
+        let (install, upgrade) = (
+            phase("pre-install", "post-install"),
+            phase("pre-upgrade", "post-upgrade"),
+        );
+        all.push(upgrade.or(install).unwrap_or(HookPhase::Regular));
+        if install == upgrade {
+            continue;
         }
-        // One order serves all deploys. It must be one with which the first deploy ends.
-        let is_before = has("pre-install") || has("PreSync");
-        if (at_upgrade && !at_install)
-            || (!is_before && has("pre-upgrade"))
-            || (is_before && (has("post-install") || has("post-upgrade")))
-        {
-            object.root.warn(&format!(
-                "the hook runs {} the workloads, both at the first deploy and at later ones",
-                if is_before { "before" } else { "after" }
-            ));
+        if let (Some(phase), Some(_)) = (install, upgrade) {
+            let mut copy = workload.clone();
+            copy.key += "_install";
+            copy.service.put("deploy.install_only", object.root.at(), "true");
+            copies.push((copy, phase));
         }
-        if is_before {
-            before.push(workload);
-        } else if at_install || at_upgrade || has("PostSync") {
-            after.push(workload);
+        let key = if upgrade.is_some() {
+            "deploy.upgrade_only"
         } else {
-            others.push(workload);
+            "deploy.install_only"
+        };
+        workload.service.put(key, object.root.at(), "true");
+    }
+    for (copy, phase) in copies {
+        workloads.push(copy);
+        all.push(phase);
+    }
+    all
+}
+
+pub(super) fn add(draft: &mut StackDraft<'_>) {
+    let (mut before, mut others, mut after) = (Vec::new(), Vec::new(), Vec::new());
+    for (phase, workload) in phases(&mut draft.workloads).into_iter().zip(&mut draft.workloads) {
+        match phase {
+            HookPhase::Before => before.push(workload),
+            HookPhase::Regular => others.push(workload),
+            HookPhase::After => after.push(workload),
+            HookPhase::Unordered => {}
         }
     }
     for hooks in [&mut before, &mut after] {
         hooks.order_by(|a, b| (weight(a), &a.key).cmp(&(weight(b), &b.key)));
         for i in 1..hooks.len() {
             let (earlier, later) = hooks.split_at_mut(i);
-            wait(later[0], &earlier[i - 1].key, COMPLETED, false);
+            // The hook just before may not run in this deploy.
+            for hook in earlier {
+                wait(later[0], &hook.key, COMPLETED, false);
+            }
         }
     }
     for workload in others.iter_mut().chain(&mut after) {
@@ -65,18 +101,10 @@ pub(super) fn add(draft: &mut StackDraft<'_>) {
             .service
             .get("deploy")
             .is_some_and(|deploy| deploy.get("install_only").is_none());
-        for workload in others.iter().filter(|workload| !is_job(workload)) {
+        for workload in others.iter().filter(|workload| !workload.runs_to_end()) {
             wait(hook, &workload.key, "service_healthy", repeats);
         }
     }
-}
-
-fn is_job(workload: &Workload<'_>) -> bool {
-    workload
-        .service
-        .get("deploy")
-        .and_then(|deploy| deploy.text_of("mode"))
-        == Some("replicated-job")
 }
 
 /// As in Helm, a weight that is no number counts as 0.

@@ -42,6 +42,13 @@ pub(super) fn read<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Ng
         UnreadAnnotations(object.annotations().entries()),
         YamlNode::mapping(object.root.at()),
     );
+    // Charts repeat annotations with the prefix of older versions.
+    let written = object.annotations().entries();
+    all.0.retain(|(key, field)| {
+        !written
+            .iter()
+            .any(|(other, same)| other.strip_prefix("nginx.") == Some(key) && same.text() == field.text())
+    });
     login(&mut all, draft, &mut route);
     limits(&mut all, &mut route);
     transport(&mut all, &mut route);

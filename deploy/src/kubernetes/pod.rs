@@ -23,6 +23,7 @@ pub(super) fn write<'a>(
     let (mut regular, inits) = (spec.get("containers").items(), spec.get("initContainers").items());
     if regular.is_empty() {
         spec.refuse("has no containers: add one below containers");
+        workload.service.put("image", spec.at(), "missing");
         return false;
     }
     let chosen = metadata

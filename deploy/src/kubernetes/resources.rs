@@ -76,11 +76,15 @@ pub(super) fn write(container: Field<'_>, out: &mut YamlNode) {
     }
     whole_to(limit(container, "memory"), out, "deploy.resources.limits.memory");
     whole_to(limit(container, "memory"), out, "memswap_limit");
-    whole_to(
-        request(container, "memory"),
-        out,
-        "deploy.resources.reservations.memory",
-    );
+    let memory = request(container, "memory");
+    if let Some(amount) = thousandths(memory) {
+        let bytes = amount.div_ceil(1000).max(model::spec::MEMORY_MIN.0.into());
+        out.put(
+            "deploy.resources.reservations.memory",
+            memory.at(),
+            &bytes.to_string(),
+        );
+    }
     whole_to(limit(container, "ephemeral-storage"), out, "storage_opt.size");
     for gpus in ["nvidia.com/gpu", "amd.com/gpu"].map(|kind| request(container, kind)) {
         if let Some(count) = gpus.number().filter(|count| *count > 0) {

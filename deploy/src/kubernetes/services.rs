@@ -4,7 +4,7 @@ use model::spec::{CLUSTER_DOMAIN, ROUTE_PORTS};
 
 use super::field::Field;
 use super::{KubeObject, StackDraft, Workload, annotations, selector};
-use crate::node::YamlNode;
+use crate::node::{YamlNode, YamlValue};
 
 /// A load balancer has an address of its own, but a node needs this port for its operators.
 const SSH_PORT: u16 = 22;
@@ -28,19 +28,6 @@ pub(super) struct KubeServicePort<'a> {
     pub protocol: &'static str,
     /// The index of each workload that has the port, and the port of its container.
     pub targets: Vec<(usize, u16)>,
-}
-
-impl Workload<'_> {
-    pub(super) fn runs_to_end(&self) -> bool {
-        self.service
-            .get("deploy")
-            .and_then(|deploy| deploy.text_of("mode"))
-            == Some("replicated-job")
-    }
-
-    pub(super) fn is_in_host_network(&self) -> bool {
-        self.pod.get("hostNetwork").is_true()
-    }
 }
 
 impl KubeServicePort<'_> {
@@ -272,7 +259,17 @@ fn publish(
             if let Some(address) = address {
                 out.put("host_ip", out.at, address);
             }
-            draft.workloads[i].service.push("ports", out);
+            // A port of all nodes includes the same `hostPort`.
+            let service = &mut draft.workloads[i].service;
+            let is_same = |own: &YamlNode| {
+                ["published", "target", "protocol", "host_ip"]
+                    .iter()
+                    .all(|key| own.text_of(key) == out.text_of(key))
+            };
+            if let YamlValue::List(ports) = &mut service.child("ports", out.at).value {
+                ports.retain(|own| own.get("mode").is_none() || !is_same(own));
+            }
+            service.push("ports", out);
         }
     }
 }

@@ -63,9 +63,9 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
         REMOVE,
     ),
     (
-        "template.spec Pod.spec Job.spec jobTemplate.spec",
+        POD,
         "activeDeadlineSeconds",
-        Ignored("a task has no time limit"),
+        Ignored("only a whole run has a time limit, so write it in the spec of a Job"),
     ),
     (
         POD,
@@ -129,7 +129,13 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
     ),
     ("postStart preStop", "httpGet tcpSocket", Refused("write exec")),
     ("volumeMounts", "recursiveReadOnly", Unneeded),
-    ("volumeMounts", "subPathExpr", Refused("write subPath")),
+    (
+        "PersistentVolume.spec",
+        "mountOptions",
+        Ignored("only nfs has options"),
+    ),
+    ("volumeClaimTemplate.spec", "selector volumeName", REMOVE),
+    ("resource.target", "value", Refused("write averageValue")),
     (
         "volumes PersistentVolume.spec",
         "awsElasticBlockStore azureDisk azureFile cephfs cinder csi fc flexVolume flocker gcePersistentDisk gitRepo glusterfs image iscsi photonPersistentDisk portworxVolume quobyte rbd scaleIO storageos vsphereVolume",

@@ -120,6 +120,21 @@ fn expand(mut text: &str, name: &str, value: &str, field: Field<'_>) -> String {
     out + text
 }
 
+/// The template for a `subPathExpr`. `container` is the container in the stack file, with its variables.
+pub(super) fn filled_path(field: Field<'_>, container: &YamlNode) -> String {
+    let mut path = quoted(field.or_empty());
+    // A value uses only earlier variables.
+    for variable in container.entries_of("environment").iter().rev() {
+        if let Some(value) = variable.node.scalar().filter(|value| !value.is_empty()) {
+            path = expand(&path, &variable.key, value, field);
+        }
+    }
+    if path.replace("$$", "").contains("$(") {
+        field.problem("uses a variable that is missing, empty or of a Secret: give it a value below env");
+    }
+    path.replace("$$", "$")
+}
+
 /// The template that gives this text.
 pub(super) fn quoted(text: &str) -> String {
     let mut text = text.to_owned();

@@ -3,7 +3,7 @@
 use std::path::{Component, Path};
 
 use super::field::Field;
-use super::variables::{own_fact, quoted};
+use super::variables::{filled_path, own_fact, quoted};
 use super::{PodContext, StackDraft, claims, data, placement, resources};
 use crate::node::YamlNode;
 
@@ -24,11 +24,8 @@ pub(super) fn write<'a>(
 ) -> bool {
     let (mut writes_claim, volumes) = (false, pod.spec.get("volumes").items());
     for mount in container.get("volumeMounts").items() {
-        let (at, name, subpath) = (
-            mount.at(),
-            mount.get("name").required().or_empty(),
-            inner_path(mount.get("subPath")),
-        );
+        let (at, name) = (mount.at(), mount.get("name").required().or_empty());
+        let subpath = &subpath(mount, out);
         let propagation = mount
             .get("mountPropagation")
             .word(&["None", "HostToContainer", "Bidirectional"]);
@@ -61,7 +58,7 @@ pub(super) fn write<'a>(
                     if host.is_set() {
                         bind(host, subpath, propagation, &mut node);
                     } else if let Some(files) = files(volume, subpath, container, pod, draft) {
-                        if place_files(&files, mount, container, out) {
+                        if place_files(&files, mount, subpath, container, out) {
                             continue;
                         }
                         for (path, text) in [("type", "tmpfs"), ("read_only", "true"), ("tmpfs.mode", "0755")]
@@ -86,6 +83,11 @@ pub(super) fn write<'a>(
             for (path, text) in [("type", "volume"), ("source", &key), ("volume.nocopy", "true")] {
                 node.put(path, at, text);
             }
+        }
+        if subpath.contains("{{") && !matches!(node.text_of("type"), Some("volume" | "bind")) {
+            mount.problem(
+                "only a claim, nfs or hostPath can have another subpath in each pod: write a fixed subPath",
+            );
         }
         if let Some(kind @ ("volume" | "scratch")) = node.text_of("type").filter(|_| !subpath.is_empty()) {
             node.put(&format!("{kind}.subpath"), at, subpath);
@@ -134,9 +136,24 @@ fn target(mount: Field<'_>) -> String {
     )
 }
 
+/// The template for `subPath` or `subPathExpr`.
+fn subpath(mount: Field<'_>, container: &YamlNode) -> String {
+    let (fixed, expression) = (mount.get("subPath"), mount.get("subPathExpr"));
+    if expression.is_empty() {
+        return quoted(inner_path(fixed));
+    }
+    if !fixed.is_empty() {
+        mount.problem("has subPath and subPathExpr: remove one of them");
+    }
+    checked_path(expression, &filled_path(expression, container)).to_owned()
+}
+
 /// A path inside a volume; empty for its top.
 fn inner_path(field: Field<'_>) -> &str {
-    let path = field.or_empty();
+    checked_path(field, field.or_empty())
+}
+
+fn checked_path<'p>(field: Field<'_>, path: &'p str) -> &'p str {
     if Path::new(path)
         .components()
         .any(|part| matches!(part, Component::RootDir | Component::ParentDir))
@@ -159,7 +176,7 @@ fn bind(host: Field<'_>, subpath: &str, propagation: &str, out: &mut YamlNode) {
         &if subpath.is_empty() {
             path
         } else {
-            format!("{path}/{}", quoted(subpath))
+            format!("{path}/{subpath}")
         },
     );
     match kind.word(&[
@@ -196,13 +213,13 @@ fn scratch(volume: Field<'_>, out: &mut YamlNode) {
 }
 
 /// The files of a volume; `None` if it is of another type.
-fn files<'a>(
+fn files<'a: 'p, 'p>(
     volume: Field<'a>,
-    subpath: &'a str,
+    subpath: &'p str,
     container: Field<'a>,
     pod: &PodContext<'a>,
     draft: &mut StackDraft<'a>,
-) -> Option<Vec<ProjectedFile<'a>>> {
+) -> Option<Vec<ProjectedFile<'p>>> {
     let types = ["projected", "configMap", "secret", "downwardAPI"].map(|key| volume.get(key));
     let mode = types
         .iter()
@@ -214,7 +231,7 @@ fn files<'a>(
     } else {
         (vec![volume], "secretName")
     };
-    let mut all: Vec<ProjectedFile<'a>> = Vec::new();
+    let mut all: Vec<ProjectedFile<'p>> = Vec::new();
     let mut add = |kind, source: Option<String>, path, own: Option<u32>| {
         if let Some(source) = source {
             all.retain(|file| file.path != path);
@@ -283,10 +300,11 @@ fn files<'a>(
 fn place_files(
     files: &[ProjectedFile<'_>],
     mount: Field<'_>,
+    subpath: &str,
     container: Field<'_>,
     out: &mut YamlNode,
 ) -> bool {
-    let (top, subpath) = (target(mount), inner_path(mount.get("subPath")));
+    let top = target(mount);
     let others = Vec::from_iter(container.get("volumeMounts").items().into_iter().map(target));
     for file in files {
         let Ok(inner) = Path::new(file.path).strip_prefix(subpath) else {

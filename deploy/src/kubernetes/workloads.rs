@@ -76,6 +76,7 @@ fn workload<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Workload<
         "Pod" => match restart.word(&["Always", "Never", "OnFailure"]) {
             "Always" => rollout(object, true, out),
             policy => {
+                time_limit(pod, out);
                 out.put("deploy.mode", at, "replicated-job");
                 out.put(
                     "deploy.restart_policy.condition",
@@ -156,7 +157,15 @@ fn job(spec: Field<'_>, out: &mut YamlNode) {
         Some(0) => out.put("deploy.restart_policy.condition", limit.at(), "none"),
         _ => limit.number_to(out, "deploy.restart_policy.max_attempts", 6),
     }
+    time_limit(spec, out);
     suspend(spec, out);
+}
+
+fn time_limit(spec: Field<'_>, out: &mut YamlNode) {
+    let limit = spec.get("activeDeadlineSeconds");
+    if !limit.is_empty() {
+        limit.seconds_to(out, "deploy.run_timeout", 0);
+    }
 }
 
 fn suspend(spec: Field<'_>, out: &mut YamlNode) {

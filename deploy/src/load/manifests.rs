@@ -6,11 +6,12 @@ use model::spec::Reading;
 
 use super::Compose;
 use super::profiles::ServiceProfiles;
-use crate::files::Source;
+use crate::convert::{ProjectNode, StackEnvironment};
+use crate::files::{Files, FolderEntry, ReadError, Source};
 use crate::kubernetes::{ManifestFile, ManifestOptions, rewrite};
 use crate::node::{Position, YamlNode};
 use crate::normalise::normalise;
-use crate::problem::{Problem, Report};
+use crate::problem::{PROBLEMS_MAX, Problem, Report};
 use crate::schema::FILE;
 
 /// Rewrites manifests into a stack file of Compose's reading. It reads no other file and no variable, and
@@ -22,12 +23,55 @@ pub fn load_manifests(sources: &[Source], options: &ManifestOptions<'_>) -> Resu
     let mut report = Report::new(Vec::new(), Reading::Compose);
     let rewritten = rewrite(sources, options, &mut report);
     let tree = normalise(&rewritten.tree, &FILE, "", &mut report).unwrap_or(rewritten.tree);
-    Ok(Compose {
+    let mut compose = Compose {
         files: report.files.clone(),
         manifest_files: rewritten.files,
-        warnings: report.finish()?,
         ..Compose::of_manifests(tree)
-    })
+    };
+    compose.warnings = report
+        .finish()
+        .map_err(|known| with_later_problems(known, &mut compose, options.stack))?;
+    Ok(compose)
+}
+
+/// Adds the problems of the conversion. Those in a line that has a problem already mostly follow from it.
+fn with_later_problems(mut known: Vec<Problem>, compose: &mut Compose, stack: &str) -> Vec<Problem> {
+    let from = StackEnvironment {
+        folder: "/",
+        home: "/",
+        vars: &|_| None,
+        files: &WithoutFiles,
+        stored: &[],
+        node: ProjectNode::Unknown,
+    };
+    if let Err(mut later) = compose.convert(stack, &from) {
+        later.retain(|new| {
+            new.line > 0
+                && !known
+                    .iter()
+                    .any(|old| (&old.file, old.line) == (&new.file, new.line))
+        });
+        later.truncate(PROBLEMS_MAX.saturating_sub(known.len()));
+        known.append(&mut later);
+    }
+    known
+}
+
+/// Manifests name no file of the user's machine.
+struct WithoutFiles;
+
+impl Files for WithoutFiles {
+    fn read(&self, _: &str, _: usize) -> Result<Vec<u8>, ReadError> {
+        Err(ReadError::Missing)
+    }
+
+    fn list(&self, _: &str) -> Result<Vec<FolderEntry>, ReadError> {
+        Err(ReadError::Missing)
+    }
+
+    fn entry(&self, _: &str) -> Result<FolderEntry, ReadError> {
+        Err(ReadError::Missing)
+    }
 }
 
 impl Compose {

@@ -31,6 +31,8 @@ pub(super) const DEPLOY: Shape = Shape::Object(&[
     used("endpoint_mode", Shape::Word(&["vip", "dnsrr"])),
     used("labels", Shape::Pairs(false)),
     used("install_only", Shape::Bool),
+    used("upgrade_only", Shape::Bool),
+    used("run_timeout", Shape::Duration),
     used("update_config", UPDATE),
     used("rollback_config", ROLLBACK),
     used("ordered", Shape::Word(&["none", "updates", "all"])),

@@ -213,3 +213,35 @@ fn only_secrets_and_annotations_may_differ_between_renderings() {
         "{file}"
     );
 }
+
+#[test]
+fn a_subpath_takes_the_variables_of_its_container() {
+    let env = "    env: [{name: N, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}, {name: D, value: logs/$(N)}, {name: UP, value: ..}]\n";
+    let claim = "persistentVolumeClaim: {claimName: c}";
+    for (path, volume, want) in [
+        ("$(D)", claim, "subpath: logs/{{.Node.Hostname}}"),
+        (
+            "$(N)",
+            "hostPath: {path: /srv}",
+            "source: /srv/{{.Node.Hostname}}",
+        ),
+        ("$(N)", "emptyDir: {}", "write a fixed subPath"),
+        ("$(UP)/a", claim, "without .."),
+        ("$(OTHER)", claim, "a variable that is missing"),
+    ] {
+        let mount = format!("    volumeMounts: [{{name: v, mountPath: /v, subPathExpr: {path}}}]\n");
+        let (Ok(got) | Err(got)) = rewritten(&format!("{POD}{env}{mount}  volumes: [{{name: v, {volume}}}]"));
+        assert!(got.contains(want), "{got}");
+    }
+}
+
+#[test]
+fn a_tiny_request_and_settings_that_are_given_twice_are_accepted() {
+    let text = POD.replace("{name: a}", "{name: a, labels: {app: a}}")
+        + "    resources: {requests: {memory: 1Mi}}\n    ports: [{containerPort: 90, hostPort: 90}]\n---\n\
+        {apiVersion: v1, kind: Service, metadata: {name: a}, spec: {type: LoadBalancer, selector: {app: a}, ports: [{port: 90}]}}\n---\n\
+        {apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a, annotations: \
+        {ingress.kubernetes.io/proxy-body-size: 1m, nginx.ingress.kubernetes.io/proxy-body-size: 1m}}}";
+    assert_eq!(rewritten(&text).unwrap().matches("published:").count(), 1);
+    assert!(rewritten(&text.replacen("1m", "2m", 1)).is_err());
+}

@@ -94,7 +94,13 @@ fn slots(spec: &ServiceSpec, out: &mut Problems<'_>) {
     }
     let starts_first =
         rules.surge(1) > 0 || [spec.update.order, spec.rollback.order].contains(&UpdateOrder::StartFirst);
-    let why = if spec.mode.is_job() && *rules != SlotRules::default() {
+    let of_job = SlotRules {
+        run_timeout: rules.run_timeout,
+        ..SlotRules::default()
+    };
+    let why = if !spec.mode.is_job() && !rules.run_timeout.is_zero() {
+        "only a job has runs: remove run_timeout"
+    } else if spec.mode.is_job() && *rules != of_job {
         "a job has no rollouts: remove ordered, patient, max_surge and max_unavailable"
     } else if rules.is_ordered() && spec.mode == ServiceMode::Global {
         "the slots of a global service have no numbers: remove ordered"

@@ -164,7 +164,7 @@ structs! {
     SecretDriver { name: "", options }
     SecretRef { id: "version", name with in_path, target: "", variable }
     TmpfsMount { size, mode with optional_octal, uid, gid, exec }
-    SlotRules { ordered, patient, max_surge, max_unavailable }
+    SlotRules { ordered, patient, max_surge, max_unavailable, run_timeout }
     Ulimit { name with in_path, soft, hard }
     UpdateConfig {
         parallelism, delay, monitor, failure_action, max_failure_ratio, order, is_stop_first_explicit, canary, progress_deadline,

@@ -13,6 +13,8 @@ pub struct SlotRules {
     pub max_surge: String,
     /// Slots without a ready task during a rollout, such as `2` or `25%`; empty: 0.
     pub max_unavailable: String,
+    /// Time in which all slots of a run of a job must complete; zero: no limit.
+    pub run_timeout: std::time::Duration,
 }
 
 /// The changes that follow the numbers of the slots.

@@ -13,12 +13,14 @@ pub const PROJECT_FILE_LABEL: &str = "rswarm.project.file";
 
 /// Label of a secret whose value was made up, as Helm charts do with passwords. Its value is a [`Generated`].
 pub const GENERATED_LABEL: &str = "rswarm.project.generated";
-/// Label of a job that `up` does not repeat after its success.
+/// Label of a job that does not run at every `up`.
 pub const RUNS_LABEL: &str = "rswarm.project.runs";
 /// Value of [`RUNS_LABEL`]: the job runs again if it changes.
 pub const RUNS_ON_CHANGE: &str = "on-change";
 /// Value of [`RUNS_LABEL`]: the job keeps the spec with which it has succeeded.
 pub const RUNS_AT_INSTALL: &str = "at-install";
+/// Value of [`RUNS_LABEL`]: the job has no tasks at the first deploy of its stack, and runs at each later one.
+pub const RUNS_AT_UPGRADE: &str = "at-upgrade";
 
 /// What a deploy does with a generated secret that has another value already. Stored secrets always have [`Self::Keep`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -30,7 +30,7 @@ checked_messages! {
     d: m::Discovery, w::Discovery { namespace, names };
     n: m::DiscoveryName, w::DiscoveryName, in "names" { name, mode, task_names, ports };
     p: m::DiscoveryPort, w::DiscoveryPort, in "names.ports" { name, protocol, port, target };
-    r: m::SlotRules, w::SlotRules { ordered, patient, max_surge, max_unavailable };
+    r: m::SlotRules, w::SlotRules { ordered, patient, max_surge, max_unavailable; run_timeout: run_timeout_ns };
 
     t: m::TaskSpec, w::TaskSpec {
         container, resources, restart, placement, networks, log, force_update, priority, host_network, no_network,

@@ -600,6 +600,20 @@ pub(super) fn volume_use(
         of.expand(name, facts)?
     };
     model::spec::check_name("volume", &name).map_err(|e| e.to_string())?;
+    let is_template = of
+        .spec
+        .containers()
+        .any(|own| own.options.create_subpaths && own.mounts.contains(mount));
+    let subpath = if is_template {
+        of.expand(subpath, facts)?
+    } else {
+        subpath.clone()
+    };
+    if is_template && (subpath.starts_with('/') || subpath.split('/').any(|part| part == "..")) {
+        return Err(format!(
+            "volume {name}: the subpath {subpath} must stay inside the volume"
+        ));
+    }
     Ok(Some(VolumeUse {
         record: VolumeRecord {
             name,
@@ -613,8 +627,8 @@ pub(super) fn volume_use(
             must_be_local: driver == model::spec::LOCAL_DRIVER,
         },
         target: of.expand(&mount.target, facts)?,
-        subpath: subpath.clone(),
         is_filled: !no_copy && subpath.is_empty(),
+        subpath,
         read_only: mount.read_only,
     }))
 }

@@ -424,6 +424,9 @@ fn names_and_slots(sheet: &mut Sheet, s: &Service) {
     sheet.line_if_set("Patient", if slots.patient { "true" } else { "" });
     sheet.line_if_set("Max Surge", &slots.max_surge);
     sheet.line_if_set("Max Unavailable", &slots.max_unavailable);
+    if !slots.run_timeout.is_zero() {
+        sheet.line("Run Timeout", format_duration(slots.run_timeout));
+    }
 }
 
 /// Adds the fields that Docker does not have.

@@ -41,6 +41,15 @@ pub(super) fn outcome(service: &Service, by_hand: bool) -> Option<Outcome> {
         return None;
     }
     let took = format_duration(ended.since(run.started_at));
+    let limit = service.spec.slots.run_timeout;
+    let late = if !limit.is_zero() && ended.since(run.started_at) >= limit {
+        format!(
+            "; it took {took}, and its time limit is {}",
+            format_duration(limit)
+        )
+    } else {
+        String::new()
+    };
     Some(match run.state {
         RunState::Completed => Outcome {
             text: format!(
@@ -51,7 +60,7 @@ pub(super) fn outcome(service: &Service, by_hand: bool) -> Option<Outcome> {
         },
         RunState::Active | RunState::Failed => Outcome {
             text: format!(
-                "job failed: {} completed, {} failed for good",
+                "job failed: {} completed, {} failed for good{late}",
                 render::tasks(run.completed as usize),
                 run.failed
             ),

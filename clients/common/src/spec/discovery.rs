@@ -43,6 +43,7 @@ forms! {
         patient: bool => patient,
         max_surge: String => max_surge,
         max_unavailable: String => max_unavailable,
+        run_timeout: u64 => run_timeout,
     }
 }
 

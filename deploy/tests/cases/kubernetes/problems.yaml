@@ -29,3 +29,19 @@ spec:
           env: [{name: A, valueFrom: {secretKeyRef: {name: a, key: other}}}]
           volumeMounts: [{name: none, mountPath: /a, subPath: ../b}, {name: disk, mountPath: /b}]
       volumes: [{name: disk, csi: {driver: x}}]
+---
+{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: data-db-0}}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: db}
+spec:
+  template: {spec: {containers: [{name: db, image: "db:1", volumeMounts: [{name: data, mountPath: /data}]}]}}
+  volumeClaimTemplates: [{metadata: {name: data}}]
+---
+apiVersion: batch/v1
+kind: CronJob
+metadata: {name: dump}
+spec:
+  schedule: often
+  jobTemplate: {}

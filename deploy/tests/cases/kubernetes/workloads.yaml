@@ -56,6 +56,7 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 0
+      activeDeadlineSeconds: 90
       template:
         spec:
           containers: [{name: a, image: "a:1", volumeMounts: [{name: d, mountPath: /d}]}]

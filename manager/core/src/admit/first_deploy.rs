@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use model::object::{ObjectKind, Service};
 use model::spec::{
-    GENERATED_LABEL, Generated, Mount, MountKind, RUNS_AT_INSTALL, RUNS_LABEL, STACK_LABEL, StackSpec,
+    GENERATED_LABEL, Generated, Mount, MountKind, RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, STACK_LABEL,
+    ServiceMode, StackSpec,
 };
 
 use super::Refusal;
@@ -109,6 +110,27 @@ pub(super) fn keep_secrets_in_rollback(
         "these generated secrets keep their present values, because a rollback does not change data: {:.1000}", kept.join(", ")))
 }
 
+/// Whether the stack has no services yet.
+pub(super) fn is_install(state: &State, stack: &StackSpec) -> bool {
+    !state
+        .services()
+        .any(|old| old.spec.labels.get(STACK_LABEL) == Some(&stack.namespace))
+}
+
+/// Lets the jobs for upgrades complete without a task.
+pub(super) fn skip_upgrade_jobs(stack: &mut StackSpec) {
+    for spec in &mut stack.services {
+        if spec
+            .labels
+            .get(RUNS_LABEL)
+            .is_some_and(|runs| runs == RUNS_AT_UPGRADE)
+            && let ServiceMode::ReplicatedJob { completions, .. } = &mut spec.mode
+        {
+            *completions = 0;
+        }
+    }
+}
+
 /// Keeps a request from repeating the completed jobs with [`RUNS_LABEL`], unless it forces them.
 pub(super) fn keep_completed_jobs(state: &State, scratch: &mut Scratch, stack: &mut StackSpec) {
     for spec in stack
@@ -116,7 +138,11 @@ pub(super) fn keep_completed_jobs(state: &State, scratch: &mut Scratch, stack: &
         .iter_mut()
         .filter(|spec| spec.mode.is_job() && spec.task.force_update == 0)
     {
-        let Some(runs) = spec.labels.get(RUNS_LABEL) else {
+        let Some(runs) = spec
+            .labels
+            .get(RUNS_LABEL)
+            .filter(|runs| *runs != RUNS_AT_UPGRADE)
+        else {
             continue;
         };
         let old = state

@@ -59,6 +59,9 @@ pub fn deploy_stack(
     let mut change = StackUpdate::new(state, "deploy");
     change.warnings = super::first_deploy::keep_secrets(state, &mut stack)?;
     super::first_deploy::keep_completed_jobs(state, &mut change.scratch, &mut stack);
+    if super::first_deploy::is_install(state, &stack) {
+        super::first_deploy::skip_upgrade_jobs(&mut stack);
+    }
     if stack.reading == Reading::Compose {
         change
             .warnings

@@ -137,6 +137,7 @@ pub fn rollback_stack(
         was_removed,
     ));
     first_deploy::keep_completed_jobs(state, &mut change.scratch, &mut stack);
+    first_deploy::skip_upgrade_jobs(&mut stack);
     change.deploy(stack, true, now, ids)?;
     Ok(change.finish())
 }

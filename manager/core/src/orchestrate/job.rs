@@ -146,10 +146,23 @@ pub(super) fn drive(
     close(scratch, &service, &open, &wanted);
     for run in open {
         let mut slots = RunSlots::of(scratch, &service, run);
-        slots.fill(scratch, &wanted, now, ids, wake);
-        let (slots, leaving) = (of_run(scratch, id, run), leaving(scratch, &service, run));
-        start_prepared(scratch, &service, slots, &leaving, now, wake);
-        settle(scratch, &service, run, &wanted, now);
+        let is_late = slots.deadline().is_some_and(|at| at <= now);
+        if is_late {
+            for task in slots.tasks.values().flatten().filter(|t| t.is_live()) {
+                if scratch.has_room(id) {
+                    scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
+                }
+            }
+        } else {
+            slots.fill(scratch, &wanted, now, ids, wake);
+            slots.tasks = of_run(scratch, id, run);
+            if let Some(at) = slots.deadline() {
+                wake.at(at);
+            }
+            let leaving = leaving(scratch, &service, run);
+            start_prepared(scratch, &service, slots.tasks, &leaving, now, wake);
+        }
+        settle(scratch, &service, run, &wanted, is_late, now);
     }
 }
 
@@ -270,6 +283,30 @@ impl<'a> RunSlots<'a> {
         }
     }
 
+    /// The end of `run_timeout`. The wait for dependencies does not count.
+    fn deadline(&self) -> Option<Timestamp> {
+        let limit = Some(self.service.spec.slots.run_timeout).filter(|limit| !limit.is_zero())?;
+        let run = self
+            .service
+            .job
+            .as_ref()?
+            .runs
+            .iter()
+            .find(|r| r.iteration == self.run)?;
+        if run.state == RunState::Failed {
+            // The run stays failed when its first tasks leave the history.
+            return Some(Timestamp(0));
+        }
+        let began = |t: &Arc<Task>| {
+            if t.spec.depends_on.is_empty() {
+                Some(t.meta.created_at)
+            } else {
+                t.running_at
+            }
+        };
+        Some(self.tasks.values().flatten().filter_map(began).min()? + limit)
+    }
+
     /// Creates tasks for the empty slots of the run. The run never has more parallel tasks than the job allows.
     fn fill(
         &mut self,
@@ -371,7 +408,14 @@ fn leaving(scratch: &Scratch, service: &Service, run: u64) -> BTreeSet<SlotKey> 
 
 /// Records the result of a run when none of its tasks will run any more. If the job is scaled up later, the run becomes
 /// active again.
-fn settle(scratch: &mut Scratch, service: &Service, run: u64, wanted: &BTreeSet<SlotKey>, now: Timestamp) {
+fn settle(
+    scratch: &mut Scratch,
+    service: &Service,
+    run: u64,
+    wanted: &BTreeSet<SlotKey>,
+    is_late: bool,
+    now: Timestamp,
+) {
     let slots = of_run(scratch, service.id, run);
     let none = Vec::new();
     let (mut failed, mut over) = (0, true);
@@ -380,7 +424,8 @@ fn settle(scratch: &mut Scratch, service: &Service, run: u64, wanted: &BTreeSet<
         if completed_in(tasks) {
             continue;
         }
-        let for_good = !tasks.iter().any(|t| t.is_live()) && restart_after(service, tasks) == Restart::Never;
+        let for_good = is_late
+            || (!tasks.iter().any(|t| t.is_live()) && restart_after(service, tasks) == Restart::Never);
         failed += u32::from(for_good);
         over &= for_good;
     }

@@ -382,6 +382,23 @@ fn parallel_runs_follow_the_rule_of_the_schedule() {
 }
 
 #[test]
+fn a_run_fails_at_its_time_limit() {
+    for (image, early, late) in [
+        ("a", RunState::Active, RunState::Failed),
+        ("exit", RunState::Completed, RunState::Completed),
+    ] {
+        let mut sim = sim(1);
+        let mut spec = job(image, 2, 1);
+        spec.slots.run_timeout = Duration::from_secs(20);
+        create(&mut sim, spec);
+        run(&mut sim, 15);
+        assert_eq!(last(&sim).state, early, "{image}");
+        run(&mut sim, 30);
+        assert_eq!((last(&sim).state, processes(&sim, 1)), (late, 0), "{image}");
+    }
+}
+
+#[test]
 fn a_manual_run_is_refused_while_another_one_is_active() {
     let mut sim = sim(1);
     create(&mut sim, job("exit", 2, 0));

@@ -1,5 +1,8 @@
 //! Which ends of tasks and of their containers count against a rollout.
 
+use std::time::Duration;
+
+use model::Timestamp;
 use model::object::{Service, Task, UpdateState, UpdateStatus};
 use model::spec::UpdateConfig;
 
@@ -9,6 +12,35 @@ use crate::state::Scratch;
 
 /// Number of crashes in one task that make a loop. Their delays give a sidecar 12 s to wait for the container that it needs.
 const LOOP_CRASHES: u32 = 8;
+
+/// A program with a wrong argument or a missing file ends within this time.
+const FIRST_WATCH: Duration = Duration::from_secs(1);
+
+/// The beginning of the watch of a running task. A crash that is no failure yet begins it anew.
+pub(super) fn watched_since(service: &Service, config: &UpdateConfig, task: &Task) -> Timestamp {
+    let crashed_at = task
+        .crashed_at
+        .filter(|_| service.spec.is_patient(config) && of_rollout(service, task));
+    task.running_at.max(crashed_at).unwrap_or(task.status.at)
+}
+
+/// The `monitor` time. A patient rollout without a readiness check takes at least [`FIRST_WATCH`], until one new task has lasted so long.
+pub(super) fn monitor_now(
+    scratch: &Scratch,
+    service: &Service,
+    config: &UpdateConfig,
+    now: Timestamp,
+) -> Option<Duration> {
+    let has_lasted = |t: &Task| {
+        service.is_current(t) && t.is_ready() && watched_since(service, config, t) + FIRST_WATCH <= now
+    };
+    let is_unproven = service.spec.is_patient(config)
+        && service.spec.task.containers().all(|own| own.readiness.is_none())
+        && !scratch.tasks_of_service(service.id).any(|t| has_lasted(t));
+    config
+        .monitor
+        .map(|time| if is_unproven { time.max(FIRST_WATCH) } else { time })
+}
 
 /// The number of slots that may change before an operator promotes the rollout; `None`: all slots may change.
 pub(super) fn canaries(status: &UpdateStatus, config: &UpdateConfig) -> Option<usize> {
@@ -24,7 +56,7 @@ pub(super) fn is_patient(service: &Service, status: &UpdateStatus, config: &Upda
 
 /// The time after its start in which the end of a new task is a failure. It includes the delay, as in Docker: a rollout
 /// must not go on to the next group when the last one has crashed.
-pub(super) fn failure_window(config: &UpdateConfig) -> std::time::Duration {
+pub(super) fn failure_window(config: &UpdateConfig) -> Duration {
     config.monitor_or_default() + config.delay
 }
 
@@ -72,7 +104,7 @@ pub(super) fn crashed_inside(
             .is_some_and(|ran| ran < at && is_watched(status, config, at.since(ran)))
 }
 
-fn is_watched(status: &UpdateStatus, config: &UpdateConfig, age: std::time::Duration) -> bool {
+fn is_watched(status: &UpdateStatus, config: &UpdateConfig, age: Duration) -> bool {
     age <= failure_window(config) || canaries(status, config).is_some()
 }
 

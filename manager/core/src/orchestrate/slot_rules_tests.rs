@@ -97,3 +97,21 @@ fn the_user_learns_that_a_surge_overrides_the_order_and_the_lease() {
         "{said}"
     );
 }
+
+#[test]
+fn a_crash_at_the_start_costs_a_patient_service_without_a_watch_no_task() {
+    for (new, want, state) in [
+        ("broken", "a", UpdateState::Updating),
+        ("b", "b", UpdateState::Completed),
+    ] {
+        let mut sim = Sim::new(2);
+        let mut spec = spec("a", 3);
+        (spec.slots.patient, spec.slots.max_surge) = (true, "1".into());
+        spec.update.monitor = Some(std::time::Duration::ZERO);
+        sim.create(spec);
+        sim.update(image(new));
+        sim.run(30);
+        let count = sim.images().into_iter().filter(|image| *image == want).count();
+        assert_eq!((count, sim.rollout()), (3, Some(state)), "{new}");
+    }
+}

@@ -289,6 +289,7 @@ impl Sim {
             TaskState::Ready if task.desired == DesiredState::Running => Some(TaskState::Starting),
             TaskState::Starting if image == "unready" => None,
             TaskState::Starting => Some(TaskState::Running),
+            TaskState::Running if image == "broken" => Some(TaskState::Failed),
             TaskState::Running if image == "crash" && old_enough => Some(TaskState::Failed),
             TaskState::Running if image == "late" && since >= Duration::from_secs(6) => {
                 Some(TaskState::Failed)

@@ -21,6 +21,7 @@ use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::revision::{self, roll_back};
 use super::rollout_failures::{
     canaries, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window, is_patient, last_error,
+    monitor_now, watched_since,
 };
 use super::route_handover::{has_failed_all_routes, keeps_only_task};
 use super::slot_order::{self, is_available};
@@ -44,7 +45,8 @@ pub(super) fn drive(
     let Some(status) = service.update.clone().filter(watches) else {
         return;
     };
-    let config = config_of(scratch, &service, &status, wanted.len());
+    let mut config = config_of(scratch, &service, &status, wanted.len());
+    config.monitor = monitor_now(scratch, &service, &config, now);
     let mut slots = slots_of(scratch, id, wanted);
     let status = count_failures(&service, status, &config, &slots, now);
     let deadlines = slots
@@ -90,7 +92,7 @@ pub(super) fn drive(
         // A new task that becomes ready after the deadline would exceed the allowed parallelism.
         drop_prepared_of(scratch, &service, &slots[slot]);
     }
-    hand_over(scratch, &service, &slots, &config);
+    hand_over(scratch, &service, &slots, &config, now, wake);
     make_room(scratch, &service, &slots, &config);
     let begun = begun(&service, &slots);
     if canaries_are_waiting(&status, &config, begun, &progress) {
@@ -561,11 +563,7 @@ fn progress_of(service: &Service, tasks: &SlotTasks, config: &UpdateConfig, now:
     if old || fresh.status.state != TaskState::Running {
         return SlotProgress::Changing;
     }
-    // A crash that is no failure yet begins the watch anew.
-    let crashed_at = fresh
-        .crashed_at
-        .filter(|_| service.spec.is_patient(config) && of_rollout(service, fresh));
-    let good_at = fresh.running_at.max(crashed_at).unwrap_or(fresh.status.at) + config.monitor_or_default();
+    let good_at = watched_since(service, config, fresh) + config.monitor_or_default();
     // A task from before the rollout needs no check. Rollbacks leave such tasks running. A pause does not end a watch.
     let began = service.update.as_ref().map_or(Timestamp(0), |u| u.started_at);
     if fresh.meta.created_at < began {
@@ -592,7 +590,13 @@ fn hand_over(
     service: &Service,
     slots: &BTreeMap<SlotKey, SlotTasks>,
     config: &UpdateConfig,
+    now: Timestamp,
+    wake: &mut Wake,
 ) {
+    // A patient rollout expects crashes, so the old task stays for a watch that the service asks for.
+    let stay = config.monitor.filter(|time| {
+        !time.is_zero() && service.spec.is_patient(config) && config.order == UpdateOrder::StartFirst
+    });
     for tasks in slots.values() {
         let fresh = tasks.iter().rev().find(|t| t.is_live() && service.is_current(t));
         // A short task may be done before the managers see it ready.
@@ -600,6 +604,11 @@ fn hand_over(
         let Some(fresh) = fresh.or_else(done) else {
             continue;
         };
+        let good_at = stay.map(|time| watched_since(service, config, fresh) + time);
+        if let Some(at) = good_at.filter(|at| *at > now && fresh.is_ready()) {
+            wake.at(at);
+            continue;
+        }
         let enough = match config.order {
             UpdateOrder::StopFirst => fresh.status.state >= TaskState::Ready,
             UpdateOrder::StartFirst => fresh.is_ready() || fresh.is_done(),

@@ -146,3 +146,12 @@ fn a_completed_job_runs_again_only_as_its_label_says() {
         assert_eq!(count(&sim), 2 + 3 * step, "{runs}: --force-recreate");
     }
 }
+
+#[test]
+fn a_job_for_upgrades_gets_no_task_at_the_first_deploy() {
+    let mut sim = Sim::new(2);
+    for wanted in [None, Some(2), Some(3)] {
+        sim.deploys(with_job(model::spec::RUNS_AT_UPGRADE, "one"), false);
+        assert_eq!(sim.tasks("shop_seed").iter().map(|t| t.iteration).max(), wanted);
+    }
+}
