@@ -4,7 +4,7 @@ use crate::node::{Position, YamlEntry, YamlNode, YamlValue};
 
 impl YamlNode {
     /// An empty mapping.
-    pub(super) fn mapping(at: Position) -> Self {
+    pub(crate) fn mapping(at: Position) -> Self {
         Self::new(at, YamlValue::Map(Vec::new()))
     }
 
