@@ -124,12 +124,35 @@ fn declare<'a, 'd>(claim: Field<'a>, key: &str, draft: &'d mut StackDraft<'a>) -
     declared
 }
 
+/// The slot of the member of a StatefulSet for which a template makes the claim with this name.
+fn slot_of(claim: &str, template: Field<'_>, set: KubeObject<'_>) -> Option<u32> {
+    let ordinal = claim.strip_prefix(&format!("{}-{}-", name(template), set.name))?;
+    ordinal.parse::<u32>().ok()?.checked_add(1)
+}
+
+/// The claim with this name, or the template that makes it, and the key of its volume.
+pub(super) fn find<'a>(wanted: &str, draft: &StackDraft<'a>) -> Option<(Field<'a>, String)> {
+    if let Some(claim) = draft.find("PersistentVolumeClaim", wanted) {
+        return Some((claim.root, claim.name.to_owned()));
+    }
+    draft.all("StatefulSet").find_map(|set| {
+        templates(set).into_iter().find_map(|template| {
+            let slot = slot_of(wanted, template, set)?;
+            Some((template, format!("{}_{}-{slot}", set.name, name(template))))
+        })
+    })
+}
+
 /// The key of the volume of a claim. If the manifests lack the claim, the volume is external.
 pub(super) fn named(name: Field<'_>, draft: &mut StackDraft<'_>) -> String {
-    match draft.find("PersistentVolumeClaim", name.or_empty()) {
-        Some(claim) => claim.name.to_owned(),
-        None => draft.external("volumes", name.or_empty(), name.at()),
+    let Some((claim, key)) = find(name.or_empty(), draft) else {
+        return draft.external("volumes", name.or_empty(), name.at());
+    };
+    // `add` declares only the claims that are objects.
+    if key != name.or_empty() {
+        declare(claim, &key, draft);
     }
+    key
 }
 
 /// The key of a volume that each member of a StatefulSet has for itself.
@@ -137,13 +160,8 @@ pub(super) fn of_template<'a>(claim: Field<'a>, set: KubeObject<'a>, draft: &mut
     if set.spec().get("replicas").number() > Some(1) && !candidates(claim, draft).is_empty() {
         claim.problem("several members cannot share a PersistentVolume: add --skip PersistentVolume to give each an empty volume");
     }
-    let prefix = format!("{}-{}-", name(claim), set.name);
     for other in draft.all("PersistentVolumeClaim") {
-        if other
-            .name
-            .strip_prefix(&prefix)
-            .is_some_and(|rest| rest.parse::<u32>().is_ok())
-        {
+        if slot_of(other.name, claim, set).is_some() {
             other.root.problem(&format!(
                 "a member of StatefulSet/{} would get an empty volume instead of this claim: name it below volumes, and remove the claim template", set.name
             ));

@@ -118,7 +118,7 @@ pub(super) fn finish<'a>(pod: &PodContext<'a>, draft: &StackDraft<'a>, service: 
         {
             volume.accept();
         } else if let Some(claim) = volume.get("persistentVolumeClaim").get("claimName").text() {
-            used.extend(draft.find("PersistentVolumeClaim", claim).map(|claim| claim.root));
+            used.extend(claims::find(claim, draft).map(|(claim, _)| claim));
         }
     }
     for volume in used

@@ -215,6 +215,20 @@ fn only_secrets_and_annotations_may_differ_between_renderings() {
 }
 
 #[test]
+fn a_pod_mounts_the_claim_of_a_member() {
+    let text = POD.to_owned()
+        + "    volumeMounts: [{name: v, mountPath: /v}]\n  volumes: [{name: v, persistentVolumeClaim: {claimName: data-db-0}}]\n---\n\
+        {apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {serviceName: db, selector: {matchLabels: {app: db}}, \
+        volumeClaimTemplates: [{metadata: {name: data}}], template: {metadata: {labels: {app: db}}, \
+        spec: {containers: [{name: db, image: db, volumeMounts: [{name: data, mountPath: /v}]}]}}}}";
+    let file = rewritten(&text).unwrap();
+    assert!(
+        file.contains("source: db_data-1") && !file.contains("external"),
+        "{file}"
+    );
+}
+
+#[test]
 fn a_subpath_takes_the_variables_of_its_container() {
     let env = "    env: [{name: N, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}, {name: D, value: logs/$(N)}, {name: UP, value: ..}]\n";
     let claim = "persistentVolumeClaim: {claimName: c}";
