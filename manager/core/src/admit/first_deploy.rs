@@ -1,11 +1,11 @@
-//! Keeps what an earlier deploy has settled: the values of generated secrets, and jobs that have done their work.
+//! Keeps what an earlier deploy has settled: the values of generated secrets, the volumes of slots, and jobs that have done their work.
 
 use std::sync::Arc;
 
 use model::object::{ObjectKind, Service};
 use model::spec::{
     GENERATED_LABEL, Generated, Mount, MountKind, RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, STACK_LABEL,
-    ServiceMode, StackSpec,
+    SecretSpec, ServiceMode, ServiceSpec, StackSpec,
 };
 
 use super::Refusal;
@@ -18,6 +18,70 @@ use crate::state::{Kind, Scratch, State};
 fn outlives_stack(mount: &Mount) -> bool {
     let is_external = matches!(&mount.kind, MountKind::Volume { name, labels, .. } if !name.is_empty() && !labels.contains_key(STACK_LABEL));
     !mount.read_only && (is_external || mount.node_path().is_some())
+}
+
+/// Refuses to take the volumes of its slots from an ordered service, or to put such volumes in place of its data.
+pub(super) fn check_slot_volumes(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
+    let is_of_slot = |mount: &Mount| mount.disk_volume().is_some_and(|v| v.is_named_by_slot());
+    for new in stack.services.iter().filter(|new| new.slots.is_ordered()) {
+        let Some(old) = state.services().find(|old| {
+            old.spec.name == new.name && old.spec.labels.get(STACK_LABEL) == Some(&stack.namespace)
+        }) else {
+            continue;
+        };
+        for was in old.spec.task.mounts() {
+            if let Some(volume) = was.disk_volume()
+                && new
+                    .task
+                    .mounts()
+                    .filter_map(Mount::disk_volume)
+                    .all(|v| v.name != volume.name)
+                && (is_of_slot(was)
+                    || new
+                        .task
+                        .mounts()
+                        .any(|is| is.target == was.target && is_of_slot(is)))
+            {
+                return Err(Refusal::invalid(format!(
+                    "stack {} was not changed: service {1} would start without the data of volume {2} at {3}. Keep that volume or claim template, or run `rswarm service rm {1}` first, which leaves the data in its volumes",
+                    stack.namespace, new.name, volume.name, was.target
+                )));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The name of a generated secret with another value, which a service with data drops while it gets `secret`.
+fn replaced_secret(
+    state: &State,
+    stack: &str,
+    secret: &SecretSpec,
+    old: &[Arc<ServiceSpec>],
+    new: &[ServiceSpec],
+) -> Option<String> {
+    let uses = |spec: &ServiceSpec, name: &str| spec.task.secrets().any(|used| used.name == name);
+    let has_data = |mount: &Mount| mount.disk_volume().is_some() || outlives_stack(mount);
+    let mut dropped = Vec::new();
+    for new in new
+        .iter()
+        .filter(|new| uses(new, &secret.name) && new.task.mounts().any(has_data))
+    {
+        let had = old
+            .iter()
+            .filter(|old| old.name == new.name)
+            .flat_map(|old| old.task.secrets());
+        dropped.extend(
+            had.filter(|was| !uses(new, &was.name))
+                .filter_map(|was| generated::last_version(state, stack, &was.name))
+                .filter(|was| was.spec.labels.contains_key(GENERATED_LABEL)),
+        );
+    }
+    let first = dropped.first()?;
+    dropped
+        .iter()
+        .all(|was| was.spec.data != secret.data)
+        .then(|| first.spec.name.clone())
 }
 
 /// Gives the generated secrets of a request the values that the stack has. Returns warnings.
@@ -55,6 +119,15 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         }
         if !(has_past || (is_outside && last.is_some())) {
             continue;
+        }
+        if last.is_none()
+            && wish != Generated::Replace
+            && let Some(was) = replaced_secret(state, name, spec, &services, &stack.services)
+        {
+            return Err(Refusal::invalid(format!(
+                "stack {name} was not changed: the generated secret {0} would replace {was}, and a database would refuse a new password. Set the old name or the old password in the values of the chart, or add --new-secrets={0}",
+                spec.name
+            )));
         }
         match (wish, last) {
             (_, Some(last)) if last.spec.data == spec.data => {}

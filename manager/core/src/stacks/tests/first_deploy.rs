@@ -94,6 +94,39 @@ fn with_data_in_a_host_path_a_generated_secret_outlasts_the_history() {
     assert_eq!(sim.files_of("shop_db").1, "a");
 }
 
+#[test]
+fn a_renamed_password_or_volume_of_slots_is_refused() {
+    let named = |secret: &str, volume: &str, wish| {
+        let mut stack = rendered(secret, wish);
+        stack.secrets[0].name = secret.into();
+        let db = &mut stack.services[1];
+        db.slots.ordered = model::spec::SlotOrder::All;
+        db.task.container.secrets[0].name = secret.into();
+        db.task.container.mounts.push(Mount {
+            kind: MountKind::Volume {
+                name: format!("shop_{volume}-{{{{.Task.Slot}}}}"),
+                no_copy: true,
+                subpath: String::new(),
+                driver: String::new(),
+                options: [].into(),
+                labels: model::spec::Labels::new(),
+            },
+            target: "/data".into(),
+            read_only: false,
+        });
+        stack
+    };
+    let mut sim = Sim::new(2);
+    sim.deploys(named("shop_a", "data", Generated::Keep), false);
+    for (secret, volume, want) in [
+        ("shop_b", "data", "--new-secrets=shop_b"),
+        ("shop_a", "pg", "service rm shop_db"),
+    ] {
+        assert!(refusal(sim.tries(named(secret, volume, Generated::Keep), false)).contains(want));
+    }
+    sim.deploys(named("shop_b", "data", Generated::Replace), false);
+}
+
 /// The stack with a job that waits for `web`, as `up` sends it.
 fn with_job(runs: &str, site: &str) -> StackSpec {
     let mut job = service("shop_seed");
