@@ -32,6 +32,30 @@ impl Health {
 /// Maximum number of bytes that are stored of a probe's output.
 pub const OUTPUT_MAX: usize = 4096;
 
+/// Minimum length in bytes of a value that is hidden. The gaps in ordinary words would reveal a shorter one.
+const SECRET_MIN: usize = 4;
+
+/// Hides the values of secrets in the output of a probe or hook, which every viewer can read in the status of the task.
+pub fn hide_secrets<'a>(output: &str, secrets: impl Iterator<Item = &'a [u8]>) -> String {
+    let mut is_secret = vec![false; output.len()];
+    for value in secrets.map(<[u8]>::trim_ascii) {
+        if (SECRET_MIN..=output.len()).contains(&value.len()) {
+            for (at, found) in output.match_indices(&*String::from_utf8_lossy(value)) {
+                is_secret[at..at + found.len()].fill(true);
+            }
+        }
+    }
+    let mut shown = String::new();
+    for (at, letter) in output.char_indices() {
+        if !is_secret[at] {
+            shown.push(letter);
+        } else if at == 0 || !is_secret[at - 1] {
+            shown.push_str("(hidden)");
+        }
+    }
+    shown
+}
+
 /// The error of a task that is stopped because its health check fails. `output` is that of the last probe, and `has_passed` tells
 /// whether the check ever succeeded.
 pub fn failure(output: &str, has_passed: bool) -> String {
@@ -220,6 +244,18 @@ impl ProbeCounter {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_output_of_a_probe_shows_no_secret() {
+        let secrets = ["shop", "shop-sesame\n", "1", ""].map(str::as_bytes);
+        for (output, wanted) in [
+            ("db://shop:shop-sesame@db", "db://(hidden):(hidden)@db"),
+            ("shop-sesame", "(hidden)"),
+            ("exit code 1", "exit code 1"),
+        ] {
+            assert_eq!(hide_secrets(output, secrets.into_iter()), wanted);
+        }
+    }
 
     #[test]
     fn a_missing_program_differs_from_a_missing_page() {

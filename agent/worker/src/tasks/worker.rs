@@ -383,7 +383,7 @@ impl Worker {
             event = self.events.1.recv() => match event {
                 Some(ContainerEvent::Ended(exit)) => self.ended(exit),
                 Some(ContainerEvent::PostStart(result)) => self.post_started(result),
-                Some(ContainerEvent::PreStopFailed(problem)) => self.pre_stop_error = Some(problem),
+                Some(ContainerEvent::PreStopFailed(problem)) => self.pre_stop_error = Some(self.without_secrets(&problem)),
                 None => return false,
             },
             verdict = self.checks.next() => self.judge(verdict),

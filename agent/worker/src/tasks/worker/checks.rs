@@ -68,7 +68,8 @@ impl Worker {
     /// Changes the state of the task according to the result of a check.
     pub(super) fn judge(&mut self, verdict: CheckVerdict) {
         match verdict {
-            CheckVerdict::Health(verdict) => {
+            CheckVerdict::Health(mut verdict) => {
+                verdict.output = self.without_secrets(&verdict.output);
                 let context = &self.context;
                 context.health.add(
                     self.task.container_number(),
@@ -109,7 +110,7 @@ impl Worker {
                 }
             }
             CheckVerdict::Readiness(health, output) => {
-                self.judge_readiness(health == Health::Healthy, output)
+                self.judge_readiness(health == Health::Healthy, self.without_secrets(&output))
             }
             CheckVerdict::Renewal(news) => self.judge_renewal(news),
             CheckVerdict::TooMuchWritten(excess) => {

@@ -134,7 +134,7 @@ impl Worker {
             let room = OUTPUT_MAX.saturating_sub(text.len());
             text.extend_from_slice(&line.text[..line.text.len().min(room)]);
         }
-        String::from_utf8_lossy(&text).trim().to_owned()
+        self.without_secrets(String::from_utf8_lossy(&text).trim())
     }
 
     /// Starts the post_start hooks of a container that has just started. The checks of the container begin after the
@@ -164,7 +164,7 @@ impl Worker {
                 self.begin_checks(false);
             }
             Err(error) => {
-                self.unhealthy = Some(format!("post_start: {error}"));
+                self.unhealthy = Some(format!("post_start: {}", self.without_secrets(&error)));
                 self.local.seen = Seen::Running(Health::Unhealthy);
             }
         }
