@@ -14,7 +14,7 @@ use crate::render;
 const REMOVED_MAX: usize = 1000;
 
 /// Makes the prefixes of log lines from tasks, nodes and options.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct LinePrefixes {
     pub(crate) tasks: BTreeMap<TaskId, Arc<Task>>,
     /// Removed tasks, the oldest first.

@@ -77,7 +77,7 @@ fn pattern(text: &str) -> Result<String, String> {
 #[derive(clap::Args, Default)]
 pub(super) struct Which {
     #[command(flatten)]
-    choice: ContainerChoice,
+    pub(super) choice: ContainerChoice,
     /// Follow log output
     #[arg(long, short)]
     follow: bool,
@@ -228,39 +228,53 @@ pub(crate) async fn service_logs(client: &Client, args: ServiceLogsArgs) -> Resu
         no_resolve: args.no_resolve,
         ..LinePrefixes::default()
     };
-    of_services(client, &[subject], &args.which, prefixes).await
+    let container = args.which.choice.container_name.clone().unwrap_or_default();
+    of_services(
+        client,
+        vec![ShownLog {
+            subject,
+            container,
+            prefixes,
+        }],
+        &args.which,
+    )
+    .await
+}
+
+/// The log of one container in each task of a subject.
+pub(super) struct ShownLog {
+    pub(super) subject: Subject,
+    /// Name of the container; empty for the first.
+    pub(super) container: String,
+    pub(super) prefixes: LinePrefixes,
 }
 
 /// Shows the logs of several services or tasks. The lines of each one are sorted by time.
-pub(super) async fn of_services(
-    client: &Client,
-    subjects: &[Subject],
-    which: &Which,
-    mut prefixes: LinePrefixes,
-) -> Result<u8, Fail> {
+pub(super) async fn of_services(client: &Client, mut logs: Vec<ShownLog>, which: &Which) -> Result<u8, Fail> {
     let mut followers = Vec::new();
-    for subject in subjects {
+    for (index, log) in logs.iter().enumerate() {
         let request = LogsRequest {
-            kept_of: subject.kept_of(),
-            companion: which.choice.container_name.clone().unwrap_or_default(),
+            kept_of: log.subject.kept_of(),
+            companion: log.container.clone(),
             ..which.request()
         };
         let patience = if which.follow { SOON } else { SORTED };
-        let follower = Follower::open(client, *subject, request, patience).await?;
+        let follower = Follower::open(client, log.subject, request, patience).await?;
         let items = stream::try_unfold(follower, |mut follower: Follower<Fail>| async move {
             let item = follower.next().await?;
             Ok::<_, Fail>(item.map(|item| (item, follower)))
         });
-        followers.push(Box::pin(items));
+        followers.push(Box::pin(items.map_ok(move |item| (index, item))));
     }
     let mut items = stream::select_all(followers);
     let mut out = Output::new(which.timestamps);
-    let mut lines = WholeLines::default();
+    let mut lines = Vec::from_iter(logs.iter().map(|_| WholeLines::default()));
     let mut warnings = std::collections::BTreeSet::new();
-    while let Some(item) = items.try_next().await? {
+    while let Some((index, item)) = items.try_next().await? {
+        let prefixes = &mut logs[index].prefixes;
         match item {
             LogItem::Line(_, entry) => {
-                if lines
+                if lines[index]
                     .take(entry)
                     .is_some_and(|line| !prefixes.print(&line, &mut out))
                 {
@@ -269,7 +283,7 @@ pub(super) async fn of_services(
             }
             LogItem::Warning(text) => {
                 // The followers of several services find the same lost node.
-                if warnings.insert(text.clone()) || subjects.len() == 1 {
+                if warnings.insert(text.clone()) || logs.len() == 1 {
                     render::warn(&text);
                 }
             }
@@ -285,10 +299,12 @@ pub(super) async fn of_services(
             LogItem::Idle => out.flush(),
         }
     }
-    let _ = lines.rest().all(|line| prefixes.print(&line, &mut out));
+    for (log, open) in logs.iter_mut().zip(&mut lines) {
+        let _ = open.rest().all(|line| log.prefixes.print(&line, &mut out));
+    }
     out.flush();
     // A warning is an error only for a single task, because its log is then missing completely.
     Ok(u8::from(
-        !warnings.is_empty() && subjects.iter().any(|subject| subject.task.is_some()),
+        !warnings.is_empty() && logs.iter().any(|log| log.subject.task.is_some()),
     ))
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 use client::logs::Subject;
 use client::stack::ProjectOptions;
 use model::object::Task;
-use model::spec::{Mount, MountKind};
+use model::spec::{Mount, MountKind, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use ordered::OrderBy;
 use proto::host::change_container_request::Change;
@@ -173,6 +173,7 @@ pub(super) async fn cp(
 
 #[derive(clap::Args)]
 #[command(mut_arg("details", |details| details.hide(true)))]
+#[command(mut_arg("container_name", |name| name.help("Show only the containers with this name [default: all]")))]
 pub(super) struct ComposeLogsArgs {
     #[command(flatten)]
     which: logs::Which,
@@ -190,23 +191,58 @@ pub(super) struct ComposeLogsArgs {
     services: Vec<String>,
 }
 
+/// The containers of a task whose logs are shown. An empty name means the first.
+fn logged_containers<'a>(spec: &'a TaskSpec, chosen: Option<&str>) -> Vec<&'a str> {
+    let others = spec.companions.iter().map(|other| other.name.as_str());
+    let mut names = Vec::from_iter(std::iter::once("").chain(others));
+    if let Some(chosen) = chosen {
+        names.retain(|name| spec.chosen_companion(chosen).is_ok_and(|found| found == *name));
+    }
+    names
+}
+
 pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsArgs) -> Result<u8, Fail> {
     let mut prefixes = LinePrefixes {
         raw: args.no_log_prefix,
         ..LinePrefixes::default()
     };
-    let mut subjects = Vec::new();
-    for member in project.with_stand_ins(&args.services, false)? {
+    let members = project.with_stand_ins(&args.services, false)?;
+    prefixes
+        .keys
+        .extend(members.iter().map(|m| (m.service.id, m.key.clone())));
+    let chosen = args.which.choice.container_name.as_deref();
+    let mut shown = Vec::new();
+    for member in members {
         let (service, mut task) = (member.service.id, None);
         if let Some(index) = args.index {
             let found = member.tasks(client, args.index).await?.pop();
             let missing = || Fail::new(format!("service \"{}\" has no container #{index}", member.key));
-            task = Some(found.ok_or_else(missing)?.id);
+            task = Some(found.ok_or_else(missing)?);
         }
-        prefixes.keys.insert(service, member.key.clone());
-        subjects.push(Subject { service, task });
+        let (task, names) = match &task {
+            Some(task) => (Some(task.id), logged_containers(&task.spec, chosen)),
+            None => (None, logged_containers(&member.service.spec.task, chosen)),
+        };
+        for name in names {
+            let mut prefixes = prefixes.clone();
+            if !name.is_empty() {
+                prefixes.keys.insert(service, format!("{}/{name}", member.key));
+            }
+            shown.push(logs::ShownLog {
+                subject: Subject { service, task },
+                container: name.to_owned(),
+                prefixes,
+            });
+        }
     }
-    logs::of_services(client, &subjects, &args.which, prefixes).await
+    if let Some(name) = chosen
+        && shown.is_empty()
+    {
+        return Err(Fail::new(format!(
+            "these services have no container {name}: leave out --container to see the logs of all"
+        )));
+    }
+    logs::of_services(client, shown, &args.which).await
 }
 
 #[derive(clap::Args)]
@@ -269,6 +305,19 @@ pub(super) async fn signal(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_logs_of_a_project_include_companions() {
+        let mut spec = TaskSpec::default();
+        spec.companions.push(model::spec::Companion {
+            name: "app".into(),
+            ..Default::default()
+        });
+        assert_eq!(logged_containers(&spec, None), ["", "app"]);
+        assert_eq!(logged_containers(&spec, Some("main")), [""]);
+        assert_eq!(logged_containers(&spec, Some("app")), ["app"]);
+        assert!(logged_containers(&spec, Some("other")).is_empty());
+    }
 
     #[test]
     fn a_copy_to_a_stopped_service_must_reach_its_next_task() {
