@@ -197,6 +197,13 @@ impl Group<'_> {
                 "{host} has newer files of volume {name} than the volume's node, because the managers have missed a change. To use them, scale its services to 0, run `rswarm volume adopt {name} {host}`, and scale them up again"
             ));
         }
+        // A folder has the writes that its copies lack.
+        if let Some(doubt) = self
+            .doubt_about_files()
+            .filter(|_| self.returned_folder().is_some())
+        {
+            return Some(format!("{lost}. {doubt}"));
+        }
         let way_out = match self.best_copy(None) {
             Ok(copy) => format!(
                 "The {} on {} lacks up to {} of writes{}. To use it: rswarm volume promote {name} --accept-loss",
@@ -266,7 +273,10 @@ impl Group<'_> {
             ));
         }
         all.extend(self.unfit_standbys(volume));
-        let away = upkeep.standbys.iter().filter(|node| self.is_away(**node));
+        let away = upkeep
+            .standbys
+            .iter()
+            .filter(|node| self.state.node(**node).is_some() && self.is_away(**node));
         all.extend(away.map(|node| {
             format!(
                 "the standby on {} is down: start it, or wait until another node replaces it",

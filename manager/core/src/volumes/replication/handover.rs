@@ -173,7 +173,7 @@ impl Group<'_> {
     ) -> Result<(u64, NodeId), String> {
         self.check_no_handover()?;
         let live = self.home().filter(|home| !self.is_away(*home));
-        if let Some(doubt) = self.doubt_about_life().filter(|_| target.is_none()) {
+        if let Some(doubt) = self.doubt_about_files().filter(|_| target.is_none()) {
             return Err(doubt);
         }
         let target = target.or(live).map_or_else(|| self.choose_node(), Ok)?;

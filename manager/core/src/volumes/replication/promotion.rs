@@ -206,25 +206,56 @@ impl Group<'_> {
         ))
     }
 
-    /// The choice that an operator has, if the home is removed and a node has a folder of another life.
-    pub(super) fn doubt_about_life(&self) -> Option<String> {
+    /// The choice that an operator has, if the home is removed and a node has files that may be newer than each backup.
+    pub(super) fn doubt_about_files(&self) -> Option<String> {
         if self.loss_of_home() != Some(HomeLoss::Removed) {
             return None;
         }
-        self.volumes.iter().find_map(|volume| {
+        let of_other_life = self.volumes.iter().find_map(|volume| {
             let name = &volume.name;
             let (node, _) = self.reports.nodes_with(name).find(|(_, r)| is_of_other_life(volume, r.folder_epoch))?;
             let host = self.host(node);
             Some(format!(
                 "{host} has a folder of volume {name} from an earlier restore of the cluster: if that was a drill, run `rswarm volume rm {name}` on {host}; if it was the successor, run `rswarm volume adopt {name} {host}`"
             ))
+        });
+        of_other_life.or_else(|| {
+            let found = self.returned_folder().or_else(|| self.returned_copy())?;
+            Some(format!(
+                "{found}. To use a backup instead, give `rswarm volume restore` a node with --node"
+            ))
         })
+    }
+
+    /// How to use the newest folder on a host that has joined again, unless a copy shows that the volume has left it.
+    pub(super) fn returned_folder(&self) -> Option<String> {
+        self.volumes.iter().find_map(|volume| {
+            let name = &volume.name;
+            let copies = (self.reports.nodes_with(name)).filter_map(|(node, _)| self.point_in_time_on(node, volume));
+            let epoch = copies.map(|moment| moment.epoch).fold(volume.epoch, u64::max);
+            let (node, _) = (self.reports.nodes_with(name))
+                .filter(|(node, r)| !self.is_away(*node) && r.folder == FolderState::Claimed && r.folder_epoch >= epoch)
+                .max_by_key(|(_, r)| r.folder_epoch)?;
+            let host = self.host(node);
+            Some(format!("{host} still has the files of volume {name}: use them with `rswarm volume adopt {name} {host}`"))
+        })
+    }
+
+    /// How to use the newest copy on a host that has joined again. The host is a new node, so no list shows it as a standby.
+    fn returned_copy(&self) -> Option<String> {
+        let is_unlisted = |copy: &BestCopy| self.first().upkeep.other_nodes().all(|node| node != copy.node);
+        let copy = self.usable_copies().into_iter().find(is_unlisted)?;
+        let (name, host) = (self.name(), self.host(copy.node));
+        Some(format!(
+            "{host} has a copy of volume {name} that lacks up to {} of writes: use it with `rswarm volume promote {name} {host} --accept-loss`",
+            in_seconds(copy.loss)
+        ))
     }
 
     /// What an operator can do about a lost home without a copy.
     pub(super) fn last_resort(&self) -> String {
         let name = self.name();
-        if let Some(doubt) = self.doubt_about_life() {
+        if let Some(doubt) = self.doubt_about_files() {
             return doubt;
         }
         let Some(saved) = self.volumes.iter().find(|v| v.backup().is_some()) else {

@@ -1,7 +1,7 @@
 //! Tests of lost homes: promotion, failover, and hosts that join again.
 
 use model::Timestamp;
-use model::object::{Object, WorkKind};
+use model::object::{Object, RestoreSource, WorkKind};
 
 use super::*;
 
@@ -262,6 +262,24 @@ fn a_volume_finds_its_folder_on_a_host_that_has_joined_again() {
                 "rswarm volume adopt data n4",
             ),
         }
+    }
+}
+
+#[test]
+fn a_restore_does_not_pass_over_the_files_of_a_host_that_has_joined_again() {
+    // Node 3 comes with the disk of the home, or with that of the standby.
+    for (former, way_out) in [(1, "volume adopt data n3"), (2, "volume promote data")] {
+        let mut hosts = Hosts::with(3, database("standby.copies=1"));
+        let (now, disk) = (hosts.now, hosts.disks[&former].clone());
+        (1..=2).for_each(|node| hosts.remove_node(node, true).unwrap());
+        hosts.reports.record(NodeId(3), disk, now);
+        let sources = BTreeMap::from(["data", "wal"].map(|name| (name.to_owned(), RestoreSource::default())));
+        let refused = hosts.command(|group| group.begin_restore(&sources, None));
+        assert_has(&refused.unwrap_err(), way_out);
+        assert_has(&hosts.described().1.problems[0], way_out);
+        hosts
+            .command(|group| group.begin_restore(&sources, Some(NodeId(3))))
+            .unwrap();
     }
 }
 
