@@ -218,6 +218,7 @@ fn names_of_a_stack_follow_their_modes_and_stay_inside_it() {
         net.srv_records[&key("_www._tcp.peers")],
         [(full.to_owned(), 8080)]
     );
+    assert_eq!(net.srv_records[&key("peers.ns")], [(full.to_owned(), 8080)]);
     assert_eq!(net.srv_records[&key("_www._tcp.api")][0].1, 80);
     assert!(
         net.names_for_task[&(TaskId(1), "s3".to_owned())].is_empty(),

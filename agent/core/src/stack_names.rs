@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use model::TaskId;
 use model::assignment::{AssignmentSet, Backend, ServiceEndpoints, ServiceNetwork};
-use model::spec::{CLUSTER_DOMAIN, DiscoveryName, NameMode};
+use model::spec::{CLUSTER_DOMAIN, DiscoveryName, DiscoveryPort, NameMode};
 use model::task_state::DesiredState;
 
 /// The lowest number of a scope. Networks of the cluster and of this host have far lower ones.
@@ -21,7 +21,7 @@ pub(crate) struct StackNames<'a> {
     scopes: Vec<(&'a str, u32)>,
     /// Scope and name → addresses.
     pub(crate) names: BTreeMap<(u32, String), Vec<IpAddr>>,
-    /// Scope and name of a port → names and ports.
+    /// Scope and name, also that of a port → names and ports.
     pub(crate) srv_records: BTreeMap<(u32, String), Vec<(String, u16)>>,
     /// Addresses of tasks with their full names.
     pub(crate) reverse: Vec<(IpAddr, String)>,
@@ -114,17 +114,18 @@ impl<'a> StackNames<'a> {
             addresses.extend(own);
         }
         put(&name.name, &addresses);
-        for port in name.ports.iter().filter(|port| !port.name.is_empty()) {
-            let number = if is_virtual { port.port } else { port.target };
-            for form in discovery.forms(&format!(
-                "_{}._{}.{}",
-                port.name,
-                port.protocol.as_str(),
-                name.name
-            )) {
+        let mut locate = |name: &str, port: u16| {
+            for form in discovery.forms(name) {
                 let records = self.srv_records.entry((scope, form)).or_default();
-                records.extend(targets.iter().map(|target| (target.clone(), number)));
+                records.extend(targets.iter().map(|target| (target.clone(), port)));
             }
+        };
+        let number = |port: &DiscoveryPort| if is_virtual { port.port } else { port.target };
+        // Members of a database ask for the SRV records of the name itself, to learn the names of their peers.
+        locate(&name.name, name.ports.first().map_or(0, number));
+        for port in name.ports.iter().filter(|port| !port.name.is_empty()) {
+            let of_port = format!("_{}._{}.{}", port.name, port.protocol.as_str(), name.name);
+            locate(&of_port, number(port));
         }
     }
 }

@@ -66,11 +66,9 @@ pub(crate) fn decide(query: &Message, container: &str, zone: &Zone, turn: usize)
         }
         return Verdict::Answer(reply);
     }
-    let mut srv = (networks.iter()).filter_map(|network| zone.srv.get(&(*network, text.to_owned())));
-    if let Some(first) = srv.next() {
-        if question.query_type() == RecordType::SRV {
-            add_srv(&mut reply, question.name(), first.iter());
-        }
+    let srv = (networks.iter()).find_map(|network| zone.srv.get(&(*network, text.to_owned())));
+    if let Some(targets) = srv.filter(|_| question.query_type() == RecordType::SRV) {
+        add_srv(&mut reply, question.name(), targets.iter());
         return Verdict::Answer(reply);
     }
     if let Some(addresses) = lookup(zone, (container, networks), text, question.query_type()) {
@@ -84,6 +82,9 @@ pub(crate) fn decide(query: &Message, container: &str, zone: &Zone, turn: usize)
                 reply.add_answer(Record::from_rdata(question.name().clone(), ttl, data));
             }
         }
+        return Verdict::Answer(reply);
+    }
+    if srv.is_some() {
         return Verdict::Answer(reply);
     }
     let is_ours = text
@@ -275,6 +276,7 @@ mod tests {
                 (ip(3), (1, "web.2.4omde25qfptotfu3aquf3whkw".into())),
             ]),
             srv: BTreeMap::from([
+                ((1, "web".into()), vec![one("web.1", 80)]),
                 ((1, "_http._tcp.web".into()), vec![one("web", 8080)]),
                 (
                     (1, "_http._tcp.tasks.web".into()),
@@ -288,6 +290,7 @@ mod tests {
         let nibbles = format!("c.4.0.0.b.a.0.0.{}0.0.d.f.ip6.arpa.", "0.".repeat(20));
         let all: &[(&str, &str, RecordType, Want<'_>)] = &[
             ("a", "web.", A, Some((NoError, &["10.0.0.9"]))),
+            ("a", "web.", SRV, Some((NoError, &["0 0 80 web.1."]))),
             ("a", "WEB.", A, Some((NoError, &["10.0.0.9"]))),
             ("a", "tasks.web.", A, Some((NoError, &["10.0.0.2", "10.0.0.3"]))),
             ("a", "web.", AAAA, Some((NoError, &[]))),
