@@ -32,6 +32,9 @@ pub(super) fn read(container: Field<'_>, pod: Field<'_>) -> YamlNode {
     pod.get("hostIPC").flag_to(out, "ipc", "host");
     security(container.get("securityContext"), pod.get("securityContext"), out);
     resources::write(container, out);
+    // A manifest cannot ask for open files, and the default of 1,024 is too few for a database. The hard limit is the default one.
+    out.put("ulimits.nofile.soft", container.at(), "65536");
+    out.put("ulimits.nofile.hard", container.at(), "524288");
     lifecycle(container.get("lifecycle"), out);
     for (key, path) in [
         ("livenessProbe", "healthcheck"),

@@ -129,10 +129,16 @@ fn take_on(
 ) -> Result<Never, LaunchFailure> {
     apparmor::apply_at_exec(&process.apparmor)?;
     if !process.ulimits.iter().any(|l| l.resource == libc::RLIMIT_NOFILE) {
-        default_files().map_err(at("set the limit of open files"))?;
+        default_files(FILES.0).map_err(at("set the limit of open files"))?;
     }
     for limit in &process.ulimits {
-        sys::set_rlimit(0, limit.resource, limit.soft, limit.hard).map_err(at("set a resource limit"))?;
+        let set = if limit.resource == libc::RLIMIT_NOFILE && limit.hard == FILES.1 && limit.soft < limit.hard
+        {
+            default_files(limit.soft)
+        } else {
+            sys::set_rlimit(0, limit.resource, limit.soft, limit.hard)
+        };
+        set.map_err(at("set a resource limit"))?;
     }
     let user = UserSpec::parse(&process.user).map_err(|e| e.to_string())?;
     let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
@@ -195,8 +201,9 @@ fn take_on(
     Err(LaunchFailure::of_program(&program, &error, ""))
 }
 
-fn default_files() -> std::io::Result<()> {
-    let (soft, hard) = FILES;
+/// Sets a soft limit of open files below the default hard limit.
+fn default_files(soft: u64) -> std::io::Result<()> {
+    let hard = FILES.1;
     if sys::set_rlimit(0, libc::RLIMIT_NOFILE, soft, hard).is_ok() {
         return Ok(());
     }
