@@ -167,6 +167,10 @@ render_peers() {
 
 render_pods() {
     have_run "${ONE_NODE[@]}" || return 0
+    if [ "$(report tables has_pods "${ONE_NODE[@]}")" != true ]; then
+        echo "== the comparison with Kubernetes lacks a figure, so its tables stay" >&2
+        return 0
+    fi
     fill docs/performance.md pods "${ONE_NODE[@]}" && fill README.md headline_pods "${ONE_NODE[@]}"
 }
 

@@ -21,6 +21,7 @@ def peers:
     "Versions: \([$systems[] as {$id, $name} | "\($name / " " | first) \(part($id).version // "not measured")"] | join(", ")).",
     docker_note;
 
+def has_pods: [pod_rows[] as $row | share_of_kubernetes($row.measure)] | all;
 def pod_columns: "rswarm", (["Kubernetes", part("kubernetes").version // empty] | join(" "));
 def pod_cells($row): $row.what, (figure("pods", "kubernetes"; $row.measure) | quantity($row.unit));
 
@@ -28,6 +29,10 @@ def headline_pods: (["the same manifests on one node", pod_columns] | head), (po
 
 def pods:
   def peer($measure; $unit): figure("kubernetes"; $measure) | quantity($unit);
+  "## Compared with Kubernetes",
+  "",
+  "Both get [one node and the same manifests](reference/benchmarks.md#how-kubernetes-is-compared). A figure is a median.",
+  "",
   (["figure", pod_columns, "compared"] | head),
   (pod_rows[] as $row | [pod_cells($row), (share_of_kubernetes($row.measure) | if . then share else "–" end)] | line),
   "",
