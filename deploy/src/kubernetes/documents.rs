@@ -10,16 +10,17 @@ const UNRENDERED: &str =
 
 /// Whether a text has Kubernetes manifests, and is no stack file. It may have mistakes.
 pub fn is_manifests(text: &str) -> bool {
-    if !text.contains("apiVersion") {
+    if !text.contains("apiVersion") && !text.contains("metadata") {
         return false;
     }
     let begins_line = |key| text.split(['\n', '\r']).any(|line| line.starts_with(key));
     let mut report = Report::default();
     report.of_manifests = true;
-    begins_line("apiVersion:")
-        || documents(0, text, &mut report)
-            .iter()
-            .any(|tree| tree.get("apiVersion").is_some())
+    let is_manifest = |tree: &YamlNode| {
+        let has = |key: &str| tree.get(key).is_some();
+        has("apiVersion") || (has("kind") && has("metadata") && !has("services"))
+    };
+    begins_line("apiVersion:") || documents(0, text, &mut report).iter().any(is_manifest)
 }
 
 fn documents(file: usize, text: &str, report: &mut Report) -> Vec<YamlNode> {

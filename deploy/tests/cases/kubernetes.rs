@@ -144,6 +144,8 @@ fn all_forms_of_a_manifest_mean_the_same() {
         assert!(is_manifests(&text), "{text}");
         assert_eq!(rewritten(&text), Ok(rewritten(POD).unwrap()), "{text:.200}");
     }
+    let misspelt = POD.replace("apiVersion", "apiversion");
+    assert!(is_manifests(&misspelt) && rewritten(&misspelt).unwrap_err().contains("lacks apiVersion"));
     assert!(!is_manifests(
         "configs:\n  a:\n    content: |\n      apiVersion: v1\n      kind: Pod\n"
     ));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use model::spec::{Discovery, Protocol};
+use model::spec::{Discovery, DiscoveryPort, Protocol};
 use proto::forwarded_port::{QUEUE, carry, reset};
 use proto::host::PortData;
 use tokio::net::{TcpListener, TcpStream};
@@ -46,18 +46,37 @@ pub(crate) struct PortForwardArgs {
     ports: Vec<String>,
 }
 
+fn tcp_ports(discovery: &Discovery) -> impl Iterator<Item = &DiscoveryPort> {
+    let of_names = discovery.names.iter().flat_map(|name| &name.ports);
+    discovery
+        .virtual_ports()
+        .chain(of_names)
+        .filter(|port| port.protocol == Protocol::Tcp)
+}
+
+/// Says which names a user can write in place of a number.
+fn name_advice(discovery: &Discovery) -> String {
+    let mut names = Vec::new();
+    for name in tcp_ports(discovery).map(|port| port.name.as_str()) {
+        if !name.is_empty() && !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    if names.is_empty() {
+        "has no named ports".into()
+    } else {
+        format!("has these named ports: {}", names.join(", "))
+    }
+}
+
 /// Returns the local port and the port in the task. `discovery` has the mapped and named ports of the service.
 fn port_pair(text: &str, discovery: &Discovery) -> Option<(u16, u16)> {
     let (local, remote) = text
         .split_once(':')
         .map_or((None, text), |(local, remote)| (Some(local), remote));
     let number = remote.parse::<u16>().ok().filter(|number| *number != 0);
-    let mut listed = discovery
-        .virtual_ports()
-        .chain(discovery.names.iter().flat_map(|name| &name.ports));
-    let found = listed.find(|p| {
-        p.protocol == Protocol::Tcp && !remote.is_empty() && (number == Some(p.port) || p.name == remote)
-    });
+    let found =
+        tcp_ports(discovery).find(|p| !remote.is_empty() && (number == Some(p.port) || p.name == remote));
     let (port, target) = found.map(|p| (p.port, p.target)).or(number.zip(number))?;
     match local {
         None => Some((port, target)),
@@ -73,8 +92,13 @@ async fn port_pairs(client: &Client, args: &PortForwardArgs) -> Result<Vec<(u16,
         .map(|service| service.spec.discovery.clone())
         .unwrap_or_default();
     let pair = |text: &String| {
-        port_pair(text, &discovery).ok_or_else(|| Fail::new(format!(
-        "cannot forward {text}: write TCP ports from 1 to 65535, as in 80, 8080:80 or :80, or a service and the name of its port")))
+        port_pair(text, &discovery).ok_or_else(|| {
+            Fail::new(format!(
+                "cannot forward {text}: write TCP ports from 1 to 65535, as in 80, 8080:80 or :80; {} {}",
+                args.target,
+                name_advice(&discovery)
+            ))
+        })
     };
     args.ports.iter().map(pair).collect()
 }
@@ -240,7 +264,7 @@ impl ForwardTarget<'_> {
 
 #[cfg(test)]
 mod tests {
-    use model::spec::{DiscoveryName, DiscoveryPort};
+    use model::spec::DiscoveryName;
 
     use super::*;
 
@@ -265,6 +289,7 @@ mod tests {
             ["80", "8080:80", ":http", "http", "0:53"].map(|text| port_pair(text, &discovery)),
             [(80, 3000), (8080, 3000), (0, 3000), (80, 3000), (0, 53)].map(Some)
         );
+        assert_eq!(name_advice(&discovery), "has these named ports: http");
         for wrong in ["", "0", "80:", "80:0", "65536", "dns", "53/udp", "1:2:3"] {
             assert_eq!(port_pair(wrong, &discovery), None, "{wrong}");
         }

@@ -315,5 +315,16 @@ fn judge(change: &Change, (was, is): (&Neighbourhood<'_>, &Neighbourhood<'_>), v
     if !is_known && !is.has_name(name) && !allows(is.state, is.stack, S::Name, name) {
         found.insert((S::Name, name.to_owned()));
     }
+    if let Object::Service(service) = object
+        && !service.spec.task.companions.is_empty()
+    {
+        for (container, spec, resources) in service.spec.task.named_containers() {
+            let own = violations::of_container(is, name, spec, resources).into_iter();
+            verdict.add(
+                &format!("container {container} of service {name}"),
+                own.filter(|one| found.contains(one)),
+            );
+        }
+    }
     verdict.add(&format!("{} {name}", kind.as_str()), found);
 }

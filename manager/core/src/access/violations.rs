@@ -73,6 +73,19 @@ pub(super) fn of_task(around: &Neighbourhood<'_>, service: &str, spec: &TaskSpec
     found.all
 }
 
+/// As [`of_object`], for one container of the service with this name.
+pub(super) fn of_container(
+    around: &Neighbourhood<'_>,
+    service: &str,
+    spec: &ContainerSpec,
+    resources: &Resources,
+) -> BTreeSet<Violation> {
+    let mut found = Inspection::new(around, service);
+    found.container(spec);
+    found.resources(resources);
+    found.all
+}
+
 /// As [`of_object`], for an image.
 pub(super) fn of_image(around: &Neighbourhood<'_>, image: &str) -> BTreeSet<Violation> {
     let mut found = Inspection::new(around, "");

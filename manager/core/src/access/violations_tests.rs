@@ -242,6 +242,19 @@ fn a_companion_needs_the_same_exceptions() {
 }
 
 #[test]
+fn a_refusal_names_the_container() {
+    let (mut wanted, mut container) = (stack("shop"), spec("a", 1).task.container);
+    container.options.privileged = true;
+    wanted.services[0].task.companions = vec![Companion {
+        name: "side".into(),
+        container,
+        ..Companion::default()
+    }];
+    let said = cluster().deploy_as("deploy:shop", &wanted);
+    assert!(said.contains("container side of service shop_"), "{said}");
+}
+
+#[test]
 fn an_exception_covers_no_more_than_it_says() {
     type Edit = fn(&mut ServiceSpec);
     #[rustfmt::skip]

@@ -141,9 +141,6 @@ impl<'a> ServiceDemand<'a> {
             if self.specs.iter().any(|spec| !spec.companions.is_empty()) {
                 reason += " for each container";
             }
-            if resource == QuotaResource::Memory && self.specs.iter().any(|spec| in_scratch(spec).is_none()) {
-                reason += ", because a scratch folder in memory has no size";
-            }
         } else if resource != QuotaResource::Tasks {
             reason += &format!(" of {}", resource.show(each));
         }
@@ -180,16 +177,22 @@ impl<'a> ServiceDemand<'a> {
 /// container that wrote them.
 fn most_memory(spec: &TaskSpec) -> Option<u64> {
     let limit = Some(spec.limits().memory.0).filter(|limit| *limit > 0)?;
-    let shared = if spec.companions.is_empty() {
-        0
+    // With companions, the node gives a folder the task's limit as its default size. Without, only hooks can leave files behind.
+    let (shared, default_size) = if spec.companions.is_empty() {
+        let hooks: usize = spec.containers().map(|own| own.pre_start.len()).sum();
+        (0, limit.saturating_mul(hooks as u64))
     } else {
-        spec.container.options.shm_size.0
+        (spec.container.options.shm_size.0, limit)
     };
-    Some(limit.saturating_add(shared).saturating_add(in_scratch(spec)?))
+    Some(
+        limit
+            .saturating_add(shared)
+            .saturating_add(in_scratch(spec, default_size)),
+    )
 }
 
-/// The sum of the sizes of the scratch folders in memory; `None` if one has no size.
-fn in_scratch(spec: &TaskSpec) -> Option<u64> {
+/// The sum of the sizes of the scratch folders in memory.
+fn in_scratch(spec: &TaskSpec, default_size: u64) -> u64 {
     let (mut seen, mut sum) = (Vec::new(), 0_u64);
     for mount in spec.mounts() {
         if let MountKind::Scratch {
@@ -201,10 +204,10 @@ fn in_scratch(spec: &TaskSpec) -> Option<u64> {
             && !seen.contains(&name)
         {
             seen.push(name);
-            sum = sum.saturating_add(Some(size.0).filter(|size| *size > 0)?);
+            sum = sum.saturating_add(if size.0 == 0 { default_size } else { size.0 });
         }
     }
-    Some(sum)
+    sum
 }
 
 /// The number of slots that run two tasks in a rollout or a rollback. A canary takes the place of an old task.
@@ -237,7 +240,7 @@ mod tests {
         for (of_sidecar, in_memory, size, most) in [
             (5, false, 0, Some(15)),
             (5, true, 7, Some(22)),
-            (5, true, 0, None),
+            (5, true, 0, Some(30)),
             (0, true, 7, None),
         ] {
             let mut spec = TaskSpec {
