@@ -61,7 +61,7 @@ pub use service::{create_service, remove_services, scale_services, update_servic
 pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{deploy_stack, deploy_stack_in_its_reading};
 pub use stack_origin::{RemovedProject, check_down, is_other_project};
-pub use stack_removal::{purge_stacks, remove_stacks};
+pub use stack_removal::{purge_stacks, remove_stacks, take_down_stacks};
 pub use stack_rollback::{
     find_revision, require_stack_history, require_stack_sources, rollback_stack, stack_record,
 };

@@ -24,6 +24,8 @@ pub struct Admitted {
     pub warnings: Vec<String>,
     /// For a stack: what happens to each object.
     pub changes: Vec<StackChange>,
+    /// The volumes that the client removes next, so that their protection needs no warning.
+    pub leaving_volumes: Vec<String>,
 }
 
 impl Admitted {

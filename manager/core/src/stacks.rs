@@ -259,7 +259,7 @@ fn unneeded_versions(state: &State) -> BTreeSet<Key> {
             unneeded.remove(&key);
         }
     }
-    unneeded.retain(|key| !generated::stays_with_volumes(state, *key));
+    unneeded.retain(|key| !generated::stays_with_volumes(state, *key, &[]));
     unneeded
 }
 

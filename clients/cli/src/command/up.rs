@@ -123,11 +123,17 @@ pub(super) async fn down(client: &Client, options: ProjectOptions, args: DownOpt
                 project = FoundProject::find(&machine, &options, &Terminal::default())?.load()?;
             }
             volumes.of_files = Some(project.compose.own_volumes(&project.name));
+            // Files that declare a volume of the stack still guard its data.
+            let is_unrelated =
+                project.may_be_unrelated() && (!args.volumes || volumes.known(client).await?.is_empty());
             if args.volumes && project.depends_on_options() {
                 let services = client::stack::services_on_manager(client, &project.name).await?;
                 for service in &services {
                     volumes.add_deployed(&project.name, &service.spec);
                 }
+            }
+            if is_unrelated {
+                (removed, volumes.of_files) = (None, None);
             }
             project.name
         }

@@ -420,6 +420,15 @@ impl LoadedProject<'_> {
         texts.has_chart || (texts.are_manifests && self.compose.service_names().is_empty())
     }
 
+    /// Whether the user has named a stack and no files, and the folder happens to have manifests.
+    pub fn may_be_unrelated(&self) -> bool {
+        let found = &self.found;
+        found.texts.are_manifests
+            && found.options.name.is_some()
+            && found.options.files.is_empty()
+            && found.variable("COMPOSE_FILE").is_none()
+    }
+
     /// The keys of the services whose profiles the user has not chosen.
     pub fn inactive_services(&self) -> BTreeSet<String> {
         self.compose.inactive_services(&self.found.profiles())

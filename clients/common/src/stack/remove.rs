@@ -166,6 +166,32 @@ pub struct StackVolumes {
 }
 
 impl StackVolumes {
+    /// The volumes that the managers know, and that the files do not exclude.
+    ///
+    /// # Errors
+    /// The manager does not answer.
+    pub async fn known<E: CallError>(&self, client: &Client<E>) -> Result<Vec<String>, E> {
+        let all = cluster_volumes(client).await?.into_iter();
+        let mut names = Vec::from_iter(all.map(|volume| volume.name));
+        names.retain(|name| {
+            !self.external.contains(name)
+                && self
+                    .of_files
+                    .as_ref()
+                    .is_none_or(|own| own.has(name, &Labels::new()))
+        });
+        Ok(names)
+    }
+
+    /// Whether a volume is one of [`Self::declared`], whose names may be templates.
+    pub fn declares(&self, name: &str) -> bool {
+        let own = ProjectVolumes {
+            names: self.declared.iter().cloned().collect(),
+            ..ProjectVolumes::default()
+        };
+        own.has(name, &Labels::new())
+    }
+
     /// Counts the volumes of a deployed service as those of the files. A chart shows them only with the values of its deploy.
     pub fn add_deployed(&mut self, stack: &str, service: &ServiceSpec) {
         let own = declared_volumes(stack, std::iter::once(service));

@@ -23,6 +23,11 @@ fn parts(name: &str) -> Option<(&str, u64, &str)> {
     (hash.len() == HASH_DIGITS && hash.bytes().all(|b| b.is_ascii_hexdigit())).then_some((stem, number, slot))
 }
 
+/// Whether this is the name of an anonymous volume, or of one that an image declares.
+pub(super) fn is_anonymous(name: &str) -> bool {
+    parts(name).is_some()
+}
+
 /// The anonymous volumes that a service has for each of its slots.
 fn of_service(spec: &ServiceSpec) -> impl Iterator<Item = (&str, u64)> {
     let volumes = spec.task.mounts().filter_map(Mount::disk_volume);

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use model::object::{ObjectKind, Service};
+use model::object::{ObjectKind, Service, Stack};
 use model::spec::{
     GENERATED_LABEL, Generated, Mount, MountKind, RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, STACK_LABEL,
     SecretSpec, ServiceMode, ServiceSpec, StackSpec,
 };
 
 use super::Refusal;
+use super::anonymous_volumes::is_anonymous;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::stacks;
 use crate::stacks::generated::{self, OUTSIDE_DATA_LABEL};
@@ -22,7 +23,11 @@ fn outlives_stack(mount: &Mount) -> bool {
 
 /// Refuses to take the volumes of its slots from an ordered service, or to put such volumes in place of its data.
 pub(super) fn check_slot_volumes(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
-    let is_of_slot = |mount: &Mount| mount.disk_volume().is_some_and(|v| v.is_named_by_slot());
+    let is_of_slot = |mount: &Mount| {
+        mount
+            .disk_volume()
+            .is_some_and(|v| v.is_named_by_slot() && !is_anonymous(v.name))
+    };
     for new in stack.services.iter().filter(|new| new.slots.is_ordered()) {
         let Some(old) = state.services().find(|old| {
             old.spec.name == new.name && old.spec.labels.get(STACK_LABEL) == Some(&stack.namespace)
@@ -161,13 +166,17 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
 
 /// Keeps a rollback from replacing generated secrets, because the data does not go back. Returns a warning.
 ///
-/// A value that the user has set since does go back, unless the stack `was_removed`, and may have been set up again with it.
+/// A value that the user has set since does go back, and so does one that the last change has replaced, if only that change is undone.
+/// Neither does after a removal of the stack, whose data may have been set up again.
 pub(super) fn keep_secrets_in_rollback(
     state: &State,
     stack: &mut StackSpec,
-    was_removed: bool,
+    record: &Stack,
+    number: u64,
 ) -> Option<String> {
-    let mut kept = Vec::new();
+    let was_removed = record.history.iter().any(|r| r.number > number && r.is_removed);
+    let is_undo = !was_removed && record.previous().is_some_and(|r| r.number == number);
+    let mut differing = Vec::new();
     for spec in &mut stack.secrets {
         let Some(last) = generated::last_version(state, &stack.namespace, &spec.name) else {
             continue;
@@ -175,23 +184,39 @@ pub(super) fn keep_secrets_in_rollback(
         if last.spec.labels.contains_key(GENERATED_LABEL)
             || (was_removed && spec.labels.contains_key(GENERATED_LABEL))
         {
-            kept.extend((last.spec.data != spec.data).then(|| spec.name.clone()));
-            *spec = (*last.spec).clone();
+            let differs = last.spec.data != spec.data;
+            differing.extend(differs.then(|| spec.name.clone()));
+            if !(is_undo && differs) {
+                *spec = (*last.spec).clone();
+            }
         }
     }
-    (!kept.is_empty()).then(|| format!(
-        "these generated secrets keep their present values, because a rollback does not change data: {:.1000}", kept.join(", ")))
+    let fate = if is_undo {
+        "get their earlier values back (if a database already has the new ones, roll back once more)"
+    } else {
+        "keep their present values, because a rollback does not change data"
+    };
+    (!differing.is_empty()).then(|| format!("these generated secrets {fate}: {:.1000}", differing.join(", ")))
 }
 
-/// Whether the stack has no services yet.
-pub(super) fn is_install(state: &State, stack: &StackSpec) -> bool {
-    !state
+/// Skips the jobs for upgrades if the stack has no services yet. Returns a warning if it has data.
+///
+/// Such a job cannot run even then: it may need a database that waits for its completion.
+pub(super) fn skip_upgrade_jobs_at_install(state: &State, stack: &mut StackSpec) -> Option<String> {
+    if state
         .services()
         .any(|old| old.spec.labels.get(STACK_LABEL) == Some(&stack.namespace))
+    {
+        return None;
+    }
+    let skipped = skip_upgrade_jobs(stack).join(", ");
+    (!skipped.is_empty() && generated::has_volumes(state, &stack.namespace)).then(|| format!(
+        "stack {} has volumes but no services, so this deploy is an install, and skips these jobs for upgrades: {skipped:.1000}. If the data needs them, deploy once more", stack.namespace))
 }
 
-/// Lets the jobs for upgrades complete without a task.
-pub(super) fn skip_upgrade_jobs(stack: &mut StackSpec) {
+/// Lets the jobs for upgrades complete without a task. Returns their names.
+pub(super) fn skip_upgrade_jobs(stack: &mut StackSpec) -> Vec<String> {
+    let mut skipped = Vec::new();
     for spec in &mut stack.services {
         if spec
             .labels
@@ -200,8 +225,10 @@ pub(super) fn skip_upgrade_jobs(stack: &mut StackSpec) {
             && let ServiceMode::ReplicatedJob { completions, .. } = &mut spec.mode
         {
             *completions = 0;
+            skipped.push(spec.name.clone());
         }
     }
+    skipped
 }
 
 /// Keeps a request from repeating the completed jobs with [`RUNS_LABEL`], unless it forces them.

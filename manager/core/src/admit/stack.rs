@@ -60,9 +60,8 @@ pub fn deploy_stack(
     let mut change = StackUpdate::new(state, "deploy");
     change.warnings = super::first_deploy::keep_secrets(state, &mut stack)?;
     super::first_deploy::keep_completed_jobs(state, &mut change.scratch, &mut stack);
-    if super::first_deploy::is_install(state, &stack) {
-        super::first_deploy::skip_upgrade_jobs(&mut stack);
-    }
+    let skipped = super::first_deploy::skip_upgrade_jobs_at_install(state, &mut stack);
+    change.warnings.extend(skipped);
     if stack.reading == Reading::Compose {
         change
             .warnings
@@ -228,6 +227,7 @@ impl<'a> StackUpdate<'a> {
             keys: self.changes.iter().map(|c| c.key).collect(),
             warnings: self.warnings,
             changes: self.changes,
+            ..Admitted::default()
         }
     }
 

@@ -14,9 +14,24 @@ use crate::txn::Action;
 /// # Errors
 /// [`Refusal`] if a stack has no objects, or if a service outside the stack uses one of its objects.
 pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, Refusal> {
-    let mut admitted = remove(state, namespaces, false)?;
+    take_down_stacks(state, namespaces, false, &[])
+}
+
+/// As [`remove_stacks`] or [`purge_stacks`], for a client that goes on to remove the volumes `leaving`. They change only the warnings.
+///
+/// # Errors
+/// As for [`remove_stacks`].
+pub fn take_down_stacks(
+    state: &State,
+    namespaces: &[String],
+    purge: bool,
+    leaving: &[String],
+) -> Result<Admitted, Refusal> {
+    let mut admitted = remove(state, namespaces, purge, leaving)?;
+    admitted.leaving_volumes = leaving.to_vec();
     for action in admitted.txn.actions.iter().rev() {
         if let Action::Put(Object::Stack(stack)) = action
+            && !purge
             && stack.history.last().is_some_and(|r| r.number > stack.oldest)
         {
             let (name, days) = (&stack.name, REMOVED_STACK_AGE.as_secs() / (24 * 3600));
@@ -33,10 +48,15 @@ pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, R
 /// # Errors
 /// As for [`remove_stacks`].
 pub fn purge_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, Refusal> {
-    remove(state, namespaces, true)
+    take_down_stacks(state, namespaces, true, &[])
 }
 
-fn remove(state: &State, namespaces: &[String], purge: bool) -> Result<Admitted, Refusal> {
+fn remove(
+    state: &State,
+    namespaces: &[String],
+    purge: bool,
+    leaving: &[String],
+) -> Result<Admitted, Refusal> {
     let mut change = StackUpdate::new(state, "rm");
     let mut removed = Vec::new();
     for namespace in namespaces {
@@ -53,8 +73,8 @@ fn remove(state: &State, namespaces: &[String], purge: bool) -> Result<Admitted,
         }
         let mut has_generated = false;
         for object in state.stack_objects(namespace) {
-            let stays = generated::stays_with_volumes(state, object.key());
-            has_generated |= stays;
+            let stays = generated::stays_with_volumes(state, object.key(), &[]);
+            has_generated |= generated::stays_with_volumes(state, object.key(), leaving);
             if stays && !purge {
                 stacks::retire(&mut change.scratch, object.key());
             } else {

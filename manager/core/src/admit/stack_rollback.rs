@@ -130,11 +130,8 @@ pub fn rollback_stack(
     for service in services {
         restore_service(&mut change, &objects, &service, &mut stack);
     }
-    let was_removed = record.history.iter().any(|r| r.number > number && r.is_removed);
     change.warnings.extend(first_deploy::keep_secrets_in_rollback(
-        state,
-        &mut stack,
-        was_removed,
+        state, &mut stack, record, number,
     ));
     first_deploy::keep_completed_jobs(state, &mut change.scratch, &mut stack);
     first_deploy::skip_upgrade_jobs(&mut stack);

@@ -12,8 +12,13 @@ pub(crate) const OUTSIDE_DATA_LABEL: &str = "rswarm.project.outside-data";
 
 /// Whether the managers or a node know a volume of the stack.
 pub(crate) fn has_volumes(state: &State, stack: &str) -> bool {
+    has_volumes_except(state, stack, &[])
+}
+
+fn has_volumes_except(state: &State, stack: &str, leaving: &[String]) -> bool {
     let prefix = format!("{stack}_");
     let is_own = |name: &str, owner: Option<&VolumeOwner>| match owner {
+        _ if leaving.iter().any(|other| other == name) => false,
         Some(owner) => owner.borrowed().stack() == Some(stack),
         None => name.starts_with(&prefix),
     };
@@ -47,7 +52,8 @@ pub(crate) fn last_version(state: &State, stack: &str, name: &str) -> Option<Arc
 }
 
 /// Whether this is the last version of a generated secret whose stack has volumes, or data outside them. Only a purge deletes it.
-pub(crate) fn stays_with_volumes(state: &State, key: Key) -> bool {
+/// The volumes that are `leaving` do not count.
+pub(crate) fn stays_with_volumes(state: &State, key: Key, leaving: &[String]) -> bool {
     let Some(object) = state.object(key) else {
         return false;
     };
@@ -56,5 +62,5 @@ pub(crate) fn stays_with_volumes(state: &State, key: Key) -> bool {
     };
     secret.spec.labels.contains_key(GENERATED_LABEL)
         && last_stored(state, stack, object.name()).is_some_and(|last| last.id == secret.id)
-        && (secret.spec.labels.contains_key(OUTSIDE_DATA_LABEL) || has_volumes(state, stack))
+        && (secret.spec.labels.contains_key(OUTSIDE_DATA_LABEL) || has_volumes_except(state, stack, leaving))
 }

@@ -56,7 +56,7 @@ impl ClusterVolumes {
     pub(crate) fn reviewed(&self, state: &State, mut admitted: Admitted) -> Result<Admitted, Refusal> {
         let used = |volume: &Volume| Some(self.reports().get(volume.home?, &volume.name)?.used);
         admit::check_sizes(state, &admitted, |volume| used(volume).unwrap_or_default())?;
-        let mut weakened = replication::weakened(state, &admitted.txn);
+        let mut weakened = replication::weakened(state, &admitted.txn, &admitted.leaving_volumes);
         weakened.retain(|text| !admitted.warnings.contains(text));
         admitted.warnings.extend(weakened);
         Ok(admitted)

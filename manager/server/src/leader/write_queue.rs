@@ -253,6 +253,7 @@ fn repeated((request, (index, answer)): (RequestId, (u64, &Arc<Answer>))) -> Req
         keys: answer.keys.clone(),
         warnings: answer.warnings.clone(),
         changes: answer.changes.clone(),
+        leaving_volumes: Vec::new(),
     };
     RequestOutcome::Repeated(admitted, index)
 }

@@ -106,8 +106,11 @@ pub(super) async fn run(
     options.selection.keys.push(key.clone());
     options.selection.no_deps = args.no_deps;
     options.selection.job = Some(key.clone());
-    let named = FoundProject::load_whole(&Machine::of_process()?, &options, &NoMessages)
-        .map(|project| (project.compose.volume_names(&project.name), project.name));
+    let mut is_unrelated = false;
+    let named = FoundProject::load_whole(&Machine::of_process()?, &options, &NoMessages).map(|project| {
+        is_unrelated = project.may_be_unrelated() && !project.compose.service_names().contains(&key);
+        (project.compose.volume_names(&project.name), project.name)
+    });
     if info.manager && !args.stands_in {
         let name = match &named {
             Ok((_, name)) => name.clone(),
@@ -119,14 +122,14 @@ pub(super) async fn run(
             || options.folder.is_some()
             || !options.files.is_empty()
             || !options.env_files.is_empty();
-        let has_no_files = named.as_ref().is_err_and(|unread| !unread.has_files);
+        let has_no_files = is_unrelated || named.as_ref().is_err_and(|unread| !unread.has_files);
         if !wants_files && (has_no_files || options.selection.no_recreate) {
             let project = Deployed::read(client, &options, true).await?;
             let members = project.choose(&[], false)?;
             if let Some(own) = members.iter().find(|member| member.key == key) {
                 let mounts = members.iter().flat_map(|m| m.service.spec.task.mounts());
-                let volumes = named.map_or_else(
-                    |_| one_off::mounted_volumes(&project.name, mounts),
+                let volumes = named.ok().filter(|_| !is_unrelated).map_or_else(
+                    || one_off::mounted_volumes(&project.name, mounts),
                     |(volumes, _)| volumes,
                 );
                 return run_as_deployed(client, volumes, &project, own, &args).await;

@@ -18,7 +18,7 @@ pub(crate) struct PurgeArgs {
 
 /// Removes the objects of stacks. Their tasks stop in the background.
 pub(super) async fn remove(client: &Client, stacks: &[String], args: &PurgeArgs) -> Result<(), Fail> {
-    remove_objects(client, stacks, None, args).await?;
+    remove_objects(client, stacks, None, Vec::new(), args).await?;
     Ok(())
 }
 
@@ -27,12 +27,14 @@ async fn remove_objects(
     client: &Client,
     stacks: &[String],
     project: Option<RemovedProject>,
+    leaving_volumes: Vec<String>,
     args: &PurgeArgs,
 ) -> Result<Vec<String>, Fail> {
     let request = RemoveStacksRequest {
         namespaces: stacks.to_vec(),
         purge: args.purge,
         project,
+        leaving_volumes,
     };
     let reply = client.control().remove_stacks(request).await?.into_inner();
     reply.changes.iter().for_each(print_change);
@@ -47,12 +49,18 @@ pub(crate) async fn down(
     client: &Client,
     name: &str,
     project: Option<RemovedProject>,
-    volumes: Option<StackVolumes>,
+    mut volumes: Option<StackVolumes>,
     args: &PurgeArgs,
 ) -> Result<(), Fail> {
     let services = stack::services_on_manager(client, name).await?;
     let declared = stack::declared_volumes(name, services.iter().map(|service| &*service.spec));
-    let notes = match remove_objects(client, &[name.to_owned()], project, args).await {
+    let mut leaving = Vec::new();
+    if let Some(volumes) = &mut volumes {
+        volumes.declared.clone_from(&declared);
+        leaving = volumes.known(client).await?;
+        leaving.retain(|name| volumes.declares(name));
+    }
+    let notes = match remove_objects(client, &[name.to_owned()], project, leaving, args).await {
         Err(error) if error.code == Some(tonic::Code::NotFound) => {
             render::progress(&format!("Stack {name} is not deployed"));
             Vec::new()
@@ -74,7 +82,6 @@ pub(crate) async fn down(
         }
         return Ok(());
     };
-    let volumes = StackVolumes { declared, ..volumes };
     let print = |volume: &str| render::line(format!("Removing volume {volume}"));
     let stay = stack::remove_volumes(client, name, &volumes, &Terminal::default(), print).await?;
     if stay.is_empty() {

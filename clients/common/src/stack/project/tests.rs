@@ -283,3 +283,24 @@ fn a_chart_that_does_not_render_still_names_its_stack_but_a_mistyped_one_does_no
         assert_eq!(loaded.ok().map(|project| project.name).as_deref(), wanted);
     }
 }
+
+#[test]
+fn manifests_that_nobody_has_named_may_be_unrelated_to_a_named_stack() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("pod.yml"), POD).unwrap();
+    let mut machine = Machine::of_process().unwrap();
+    machine.folder = folder.path().display().to_string();
+    for (name, file, wanted) in [
+        (Some("k"), None, true),
+        (Some("k"), Some("pod.yml"), false),
+        (None, None, false),
+    ] {
+        let options = ProjectOptions {
+            name: name.map(String::from),
+            files: Vec::from_iter(file.map(String::from)),
+            ..ProjectOptions::default()
+        };
+        let project = FoundProject::load_whole(&machine, &options, &Heard::default()).unwrap();
+        assert_eq!(project.may_be_unrelated(), wanted);
+    }
+}

@@ -28,10 +28,14 @@ fn a_generated_secret_changes_only_on_request() {
     assert!(refusal(sim.tries(rendered("c", Generated::Ask), false)).contains("--keep-secrets"));
     sim.deploys(rendered("d", Generated::Replace), false);
     assert_eq!(sim.files_of("shop_db").1, "d");
-    sim.goes_back(None);
-    assert_eq!(sim.files_of("shop_db").1, "d");
+    for wanted in ["a", "d"] {
+        sim.goes_back(None);
+        assert_eq!(sim.files_of("shop_db").1, wanted);
+    }
     sim.deploys(shop("one", "set by mistake"), false);
     sim.goes_back(None);
+    assert_eq!(sim.files_of("shop_db").1, "d");
+    sim.goes_back(Some(StackPoint::Revision(1)));
     assert_eq!(sim.files_of("shop_db").1, "d");
 }
 
@@ -51,7 +55,23 @@ fn a_generated_secret_lasts_as_long_as_the_volumes() {
         ..crate::state::volumes::blank(&sim.state, "data".into())
     })));
     sim.admit(Ok(Admitted::new(scratch, Vec::new())));
+    for (leaving, is_told) in [("other", true), ("data", false)] {
+        let down = admit::take_down_stacks(&sim.state, &["shop".into()], false, &[leaving.into()]);
+        assert_eq!(
+            down.unwrap().warnings.concat().contains("kept for its data"),
+            is_told
+        );
+    }
     sim.removes_shop();
+    sim.run(15);
+    let install = sim.tries(with_job(model::spec::RUNS_AT_UPGRADE, "one"), false);
+    assert!(
+        install
+            .unwrap()
+            .warnings
+            .concat()
+            .contains("for upgrades: shop_seed")
+    );
     sim.now = sim.now + STACK_HISTORY_AGE;
     sim.run(15);
     assert!(sim.state.stack("shop").is_none());
@@ -125,6 +145,12 @@ fn a_renamed_password_or_volume_of_slots_is_refused() {
         assert!(refusal(sim.tries(named(secret, volume, Generated::Keep), false)).contains(want));
     }
     sim.deploys(named("shop_b", "data", Generated::Replace), false);
+
+    // After `up -V`, an anonymous volume has another name than in the request.
+    let mut sim = Sim::new(2);
+    for volume in ["db-0123456789ab-r2", "db-0123456789ab"] {
+        sim.deploys(named("shop_a", volume, Generated::Keep), false);
+    }
 }
 
 /// The stack with a job that waits for `web`, as `up` sends it.

@@ -18,7 +18,8 @@ use crate::volumes::users::Users;
 const WARNINGS_MAX: usize = 20;
 
 /// A warning for each protection that a transaction ends, weakens or keeps from working. The manager calls this for every request.
-pub fn weakened(before: &State, txn: &Txn) -> Vec<String> {
+/// The volumes that are `leaving` get none.
+pub fn weakened(before: &State, txn: &Txn, leaving: &[String]) -> Vec<String> {
     let keys = txn.actions.iter().filter_map(|action| match action {
         Action::Put(object) => Some(object.key()),
         Action::Delete(key) => Some(*key),
@@ -37,7 +38,12 @@ pub fn weakened(before: &State, txn: &Txn) -> Vec<String> {
         v.upkeep.protection != Protection::default()
             || v.home.is_some_and(|home| keys.contains(&Key::Node(home)))
     };
-    let volumes = Vec::from_iter(before.volumes().map(|v| &**v).filter(|v| is_at_stake(v)));
+    let volumes = Vec::from_iter(
+        before
+            .volumes()
+            .map(|v| &**v)
+            .filter(|v| is_at_stake(v) && !leaving.contains(&v.name)),
+    );
     if volumes.is_empty() {
         return Vec::new();
     }

@@ -107,11 +107,6 @@ impl ControlRpc {
 }
 
 pub(super) fn removal_decision(mut request: wire::RemoveStacksRequest, rights: Rights) -> Decision {
-    let remove = if request.purge {
-        admit::purge_stacks
-    } else {
-        admit::remove_stacks
-    };
     let project = request.project.take().map(|project| admit::RemovedProject {
         source: project.source.unwrap_or_default().into(),
         images: project.images,
@@ -124,7 +119,12 @@ pub(super) fn removal_decision(mut request: wire::RemoveStacksRequest, rights: R
             (request.namespaces.iter())
                 .try_for_each(|name| admit::check_down(state, name, project, request.purge))?;
         }
-        remove(state, &request.namespaces)
+        admit::take_down_stacks(
+            state,
+            &request.namespaces,
+            request.purge,
+            &request.leaving_volumes,
+        )
     })
 }
 

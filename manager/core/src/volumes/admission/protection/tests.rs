@@ -251,7 +251,8 @@ fn the_volume_of_each_slot_needs_stop_after_for_failover_auto() {
 #[test]
 fn each_request_that_weakens_a_protection_says_so() {
     let said = |sim: &Sim, made: Result<Admitted, Refusal>| {
-        crate::volumes::replication::weakened(&sim.state, &made.unwrap().txn).join("\n")
+        let made = made.unwrap();
+        crate::volumes::replication::weakened(&sim.state, &made.txn, &made.leaving_volumes).join("\n")
     };
     let backup = |more: &str| format!("{BACKUP} {more}");
     let standby = |more: &str| format!("data standby.copies=1 {more}");
@@ -290,6 +291,8 @@ fn each_request_that_weakens_a_protection_says_so() {
     sim.run(10);
     let (state, home) = (&sim.state, sim.state.volume("data").unwrap().home.unwrap());
     let home = [volumes::host_name(state, home)];
+    let with_data = admit::take_down_stacks(state, &["shop".into()], false, &["data".into()]);
+    assert_eq!(said(&sim, with_data), "");
     for (made, wanted) in [
         (
             admit::rollback_service(state, "web", None, None, sim.now),
