@@ -1,4 +1,4 @@
-//! Decides for a pod, which is a task with several containers: which of them run, which restart alone, and when the task ends.
+//! Decides for a pod, which is a task with companions or scratch folders: which containers run, which restart alone, and when the task ends.
 //!
 //! The containers are its members. Each list of members has the order of [`start_order`].
 
@@ -65,14 +65,13 @@ impl PodMember {
     /// A container of `task` that does not exist yet.
     pub fn new(task: &Task, role: Option<CompanionRole>) -> Self {
         let policy = &task.spec.restart;
-        let is_only = (task.spec.companions.iter()).all(|c| c.role == CompanionRole::Init);
         // Only the managers count attempts, and they count tasks.
         let is_counted = task.iteration > 0 || policy.max_attempts > 0;
         Self {
             role,
             restarts: match role {
                 Some(CompanionRole::Early) => RestartCondition::Any,
-                Some(CompanionRole::Sidecar) | None if !is_only && !is_counted => policy.condition,
+                Some(CompanionRole::Sidecar) | None if task.spec.is_pod() && !is_counted => policy.condition,
                 Some(CompanionRole::Init | CompanionRole::Sidecar) | None => RestartCondition::None,
             },
             seen: Seen::Nothing,
@@ -241,7 +240,7 @@ impl MemberRestarts {
 mod tests {
     use std::sync::Arc;
 
-    use model::spec::Companion;
+    use model::spec::{Companion, Mount, MountKind};
 
     use super::*;
     use CompanionRole::{Early, Init, Sidecar};
@@ -325,13 +324,29 @@ mod tests {
             iteration: 1,
             ..task(&[Early, Sidecar], OnFailure)
         };
+        let (plain, mut with_scratch) = (task(&[], Any), task(&[], Any));
+        Arc::make_mut(&mut with_scratch.spec)
+            .container
+            .mounts
+            .push(Mount {
+                kind: MountKind::Scratch {
+                    name: "work".into(),
+                    in_memory: false,
+                    size: model::Bytes(0),
+                    subpath: String::new(),
+                },
+                target: "/work".into(),
+                read_only: false,
+            });
         let mut counted = several.clone();
         Arc::make_mut(&mut counted.spec).restart.max_attempts = 3;
         for (task, phase, states, ends, waits) in [
             (&only, Running, "rp", None, Some(0)),
             (&only, Running, "0r", None, None),
             (&only, Running, "1p", Some(0), Some(0)),
-            (&only, Running, "00", Some(1), Some(1)),
+            (&only, Running, "00", None, Some(1)),
+            (&plain, Running, "1", Some(0), Some(0)),
+            (&with_scratch, Running, "1", None, Some(0)),
             (&several, Preparing, "ppp", None, None),
             (&several, Preparing, "ppn", Some(2), Some(2)),
             (&several, Running, "0rn", None, Some(2)),

@@ -4,7 +4,8 @@ use std::iter::once;
 use std::time::Duration;
 
 use super::{
-    ConfigRef, ContainerSpec, Limits, Mount, Reservations, Resources, SecretRef, ServiceSpec, TaskSpec,
+    ConfigRef, ContainerSpec, Limits, Mount, MountKind, Reservations, Resources, SecretRef, ServiceSpec,
+    TaskSpec,
 };
 use crate::{Bytes, NanoCpus};
 
@@ -73,6 +74,12 @@ impl TaskSpec {
             return MAIN_CONTAINER;
         }
         &self.container_name
+    }
+
+    /// Whether the task outlives the runs of its containers, which restart in it. Companions and scratch folders need that.
+    pub fn is_pod(&self) -> bool {
+        let is_scratch = |mount: &Mount| matches!(mount.kind, MountKind::Scratch { .. });
+        !self.companions.is_empty() || self.mounts().any(is_scratch)
     }
 
     /// The first container, and then the companions.

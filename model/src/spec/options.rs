@@ -73,7 +73,7 @@ pub struct ContainerOptions {
     pub fs_group: Option<u32>,
     /// Whether the start fails if the user is root.
     pub non_root: bool,
-    /// Whether a missing subpath of a volume is created.
+    /// Whether a missing subpath of a volume is created, and every user can write to a new volume that the image does not fill.
     pub create_subpaths: bool,
 }
 

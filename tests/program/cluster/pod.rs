@@ -25,6 +25,10 @@ services:
         command: sh /lab/run tunnel
         startup: {test: [CMD, cat, /name], interval: 200ms, retries: 300}
       - {<<: *container, name: side, command: sh /lab/run side}
+  alone:
+    <<: *container
+    command: sh /lab/alone
+    deploy: {placement: {constraints: [node.hostname==h2]}}
 secrets:
   word: {content: sesame}
 ";
@@ -39,6 +43,14 @@ echo "this is $1"
 [ "$1" != side ] || httpd -p 127.0.0.1:9000 -h /work
 until busybox rm "/lab/end-$1" 2>/dev/null; do sleep 0.1; done
 "#;
+
+/// The program of a task's only container. It counts its runs in the scratch folder.
+const ALONE: &str = "
+trap exit TERM
+echo run >>/work/runs
+until busybox rm /lab/end-alone 2>/dev/null; do sleep 0.1; done
+exit 1
+";
 
 /// Gets the page that the sidecar serves only on its loopback, through the other host.
 fn forwards_a_port(bed: &Bed) -> Outcome {
@@ -105,6 +117,7 @@ pub(crate) fn outlives_its_daemon(bed: &Bed) -> Outcome {
     let (worker, lab) = (bed.host(2), bed.hosts.dir().join("lab"));
     fs::create_dir_all(&lab)?;
     fs::write(lab.join("run"), PROGRAM)?;
+    fs::write(lab.join("alone"), ALONE)?;
     fs::write(lab.join("events"), "")?;
     fs::write(
         lab.join("stack.yml"),
@@ -143,6 +156,7 @@ pub(crate) fn outlives_its_daemon(bed: &Bed) -> Outcome {
     let spec = bed.ok(1, "service inspect pod_app")?;
     equal("the spec shows the secret", spec.contains("sesame"), false)?;
 
+    let alone = bed.runs(1, "pod_alone", 1)?;
     end_without_daemon("side")?;
     then("start side,")?;
     until("the new sidecar serves the old folder", PATIENCE, || {
@@ -150,6 +164,21 @@ pub(crate) fn outlives_its_daemon(bed: &Bed) -> Outcome {
         Ok((said.out == "sesame\n").then_some(()).ok_or_else(|| said.all()))
     })?;
     equal("the tasks", bed.runs(1, "pod_app", 1)?, tasks)?;
+
+    fs::write(lab.join("end-alone"), "")?;
+    until(
+        "the only container keeps its folder after a crash",
+        PATIENCE,
+        || {
+            let said = bed.types(1, "exec pod_alone.1 cat /work/runs")?;
+            Ok(said
+                .out
+                .starts_with("run\nrun\n")
+                .then_some(())
+                .ok_or_else(|| said.all()))
+        },
+    )?;
+    equal("the task with one container", bed.runs(1, "pod_alone", 1)?, alone)?;
 
     bed.ok(1, "stack rm pod")?;
     then("stop main,stop side,stop tunnel,")?;

@@ -64,11 +64,11 @@ impl LaterRuns {
     }
 }
 
-/// Whether a container is one of several in a task that goes on.
+/// Whether a container belongs to a pod that goes on.
 fn may_restart(host: &HostService, id: &str) -> bool {
     let task = task_of(id).and_then(|task| host.containers.task(&task.to_string()));
     task.is_some_and(|task| {
-        !task.spec.companions.is_empty()
+        task.spec.is_pod()
             && host
                 .runtime
                 .has_folder(&format!("{}{}", task.id, runtime::HOLDER_SUFFIX))

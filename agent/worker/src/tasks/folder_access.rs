@@ -70,6 +70,17 @@ pub(super) fn give_to_group(folder: &Path, group: u32) -> io::Result<()> {
     set_access(&top, None, group, root.mode() | FOLDER_BITS)
 }
 
+/// Lets every user write to `folder`, if it is empty and has the owner and the permissions of a new volume.
+pub(super) fn open_if_new(folder: &Path) -> io::Result<()> {
+    let top = File::open(folder)?;
+    let root = top.metadata()?;
+    let is_unchanged = root.uid() == rustix::process::geteuid().as_raw() && root.mode() & 0o7777 == 0o755;
+    if is_unchanged && fs::read_dir(path_of(&top))?.next().is_none() {
+        top.set_permissions(Permissions::from_mode(0o777))?;
+    }
+    Ok(())
+}
+
 /// Creates the missing folders of a path in `folder`, with the owner and the permissions of `folder`.
 pub(super) fn create_subpath(folder: &Path, subpath: &str) -> io::Result<()> {
     let top = File::open(folder)?;
@@ -102,6 +113,17 @@ pub(super) fn create_subpath(folder: &Path, subpath: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_new_volume_is_opened_to_every_user() {
+        for (mode, content, wanted) in [(0o755, "", 0o777), (0o755, "data", 0o755), (0o700, "", 0o700)] {
+            let dir = tempfile::tempdir().unwrap();
+            fs::create_dir_all(dir.path().join(content)).unwrap();
+            fs::set_permissions(dir.path(), Permissions::from_mode(mode)).unwrap();
+            open_if_new(dir.path()).unwrap();
+            assert_eq!(fs::metadata(dir.path()).unwrap().mode() & 0o7777, wanted);
+        }
+    }
 
     #[test]
     fn nothing_behind_a_link_is_changed_or_created() {

@@ -38,7 +38,7 @@ pub(crate) async fn stop_containers(context: &Arc<TaskContext>, singles: Vec<(St
         }
         let task =
             task_of(container.id.trim_end_matches(HOLDER_SUFFIX)).and_then(|id| set.tasks.get(&id).cloned());
-        if let Some(pod) = task.as_ref().filter(|task| !task.spec.companions.is_empty()) {
+        if let Some(pod) = task.as_ref().filter(|task| task.spec.is_pod()) {
             if pods.insert(pod.id) {
                 stops.start(stop_pod(context.clone(), pod.clone()));
             }

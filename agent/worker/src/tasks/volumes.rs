@@ -95,6 +95,9 @@ impl TaskContext {
         if let Some(group) = options.fs_group.filter(|_| !wanted.read_only) {
             self.give_to_group(name, of.number(), group)
                 .map_err(|e| format!("cannot give its files to the group {group} (fs_group): {e}"))?;
+        } else if options.create_subpaths && !wanted.read_only && !wanted.is_filled {
+            self.open_if_new(name)
+                .map_err(|e| format!("cannot let every user write to it: {e}"))?;
         }
         if options.create_subpaths && !folder[0].exists() {
             folder_access::create_subpath(&self.volumes.path(name), &wanted.subpath)
@@ -109,9 +112,8 @@ impl TaskContext {
         Ok(())
     }
 
-    /// Gives a mounted volume to a group, unless it is a folder of the host or of a file server. This happens once for a task, so that
-    /// the permissions that an init container sets stay.
-    fn give_to_group(&self, name: &str, task: TaskId, group: u32) -> io::Result<()> {
+    /// Whether a volume is a folder of the host or of a file server, whose permissions must stay.
+    fn is_outside_folder(&self, name: &str) -> io::Result<bool> {
         // An existing volume may have other options than the spec.
         let record = self
             .volumes
@@ -121,6 +123,21 @@ impl TaskContext {
             && let Some(mount) = volume_mount(&record.options).map_err(io::Error::other)?
             && (mount.is_bind() || !(mount.device.starts_with("/dev/") || mount.device == "tmpfs"))
         {
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    fn open_if_new(&self, name: &str) -> io::Result<()> {
+        if self.is_outside_folder(name)? {
+            return Ok(());
+        }
+        folder_access::open_if_new(&self.volumes.path(name))
+    }
+
+    /// Gives a mounted volume to a group. This happens once for a task, so that the permissions that an init container sets stay.
+    fn give_to_group(&self, name: &str, task: TaskId, group: u32) -> io::Result<()> {
+        if self.is_outside_folder(name)? {
             return Ok(());
         }
         let done = scratch::of_task(&self.host.scratch, task)

@@ -228,7 +228,7 @@ pub(crate) fn is_lost_unwritten(state: &State, volume: &Volume) -> bool {
 fn may_have_written(task: &Task) -> bool {
     let never_started = task.status.state == TaskState::Rejected
         && task.spec.container.pre_start.is_empty()
-        && task.spec.companions.is_empty();
+        && !task.spec.is_pod();
     task.running_at.is_some() || (task.status.state.is_terminal() && !never_started)
 }
 

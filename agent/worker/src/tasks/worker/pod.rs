@@ -1,4 +1,4 @@
-//! The worker of a pod, which is a task with several containers. It gives orders to one further worker for each container, and sums
+//! The worker of a pod, which is a task with companions or scratch folders. It gives orders to one further worker for each container, and sums
 //! up their reports as the state of the task.
 
 use std::sync::Arc;
@@ -38,7 +38,7 @@ pub(super) struct Pod {
     _holder_watch: AbortOnDropHandle<()>,
 }
 
-/// Waits for a report of a member. Waits for ever in a task with one container.
+/// Waits for a report of a member. Waits for ever in a task that is no pod.
 pub(super) async fn news(pod: &mut Option<Box<Pod>>) {
     if let Some(pod) = pod
         && pod.board.changed().await.is_ok()
@@ -97,7 +97,7 @@ impl Pod {
 impl Worker {
     /// Whether this worker leads other workers, and has no container itself.
     pub(super) fn is_pod(&self) -> bool {
-        self.seat.is_none() && !self.task.spec.companions.is_empty()
+        self.seat.is_none() && self.task.spec.is_pod()
     }
 
     fn holder_id(&self) -> String {

@@ -177,17 +177,16 @@ impl<'a> ServiceDemand<'a> {
 /// container that wrote them.
 fn most_memory(spec: &TaskSpec) -> Option<u64> {
     let limit = Some(spec.limits().memory.0).filter(|limit| *limit > 0)?;
-    // With companions, the node gives a folder the task's limit as its default size. Without, only hooks can leave files behind.
-    let (shared, default_size) = if spec.companions.is_empty() {
-        let hooks: usize = spec.containers().map(|own| own.pre_start.len()).sum();
-        (0, limit.saturating_mul(hooks as u64))
+    let shared = if spec.is_pod() {
+        spec.container.options.shm_size.0
     } else {
-        (spec.container.options.shm_size.0, limit)
+        0
     };
+    // The node gives a folder the task's limit as its default size.
     Some(
         limit
             .saturating_add(shared)
-            .saturating_add(in_scratch(spec, default_size)),
+            .saturating_add(in_scratch(spec, limit)),
     )
 }
 
