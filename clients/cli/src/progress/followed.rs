@@ -115,6 +115,21 @@ impl Followed {
             }
             ends.insert((task.over_at(), task.id));
         }
+        if let Some(at) = task.crashed_at
+            && task.is_live()
+            && self.service.is_current(&task)
+            && self
+                .tasks
+                .get(&task.id)
+                .is_some_and(|known| known.crashed_at != task.crashed_at)
+        {
+            // A container restarts in its task within moments, so only the time since its first crash makes a loop.
+            let ends = self.crashes.entry(task.slot).or_default();
+            if ends.len() > 1 {
+                ends.pop_last();
+            }
+            ends.insert((at, task.id));
+        }
         self.tasks.insert(task.id, task);
     }
 
@@ -137,7 +152,11 @@ impl Followed {
             ends.len() >= CRASHES_MAX || span >= Some(limit)
         };
         let runs = |slot: SlotKey| {
-            let has_begun = |t: &Task| t.is_live() && t.status.state >= TaskState::Starting;
+            let has_begun = |t: &Task| {
+                t.is_live()
+                    && t.status.state >= TaskState::Starting
+                    && (t.crashed_at.is_none() || t.is_ready())
+            };
             (self.tasks.values()).any(|t| t.slot == slot && has_begun(t) && self.service.is_current(t))
         };
         self.crashes
@@ -392,7 +411,9 @@ impl Followed {
     }
 
     pub(super) fn has_failures(&self) -> bool {
-        self.tasks.values().any(has_failed)
+        self.tasks
+            .values()
+            .any(|t| has_failed(t) || t.crashed_at.is_some())
     }
 
     /// Whether all tasks of the service have done their work.

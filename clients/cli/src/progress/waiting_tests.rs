@@ -342,6 +342,28 @@ fn the_wait_for_the_crashing_successor_of_a_route_ends_after_its_deadline() {
 }
 
 #[test]
+fn a_container_that_restarts_in_its_task_for_a_minute_is_a_crash_loop() {
+    let service = services((Any, 0), None).remove(0);
+    let target = Target {
+        service: "db",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    let mut followed = Followed::new(service.clone(), &target);
+    for seconds in 0..=61 {
+        assert!(!followed.is_crashing(), "{seconds}");
+        if let Object::Task(own) = task(&service, 1, Starting, seconds) {
+            followed.put_task(Task {
+                crashed_at: Some(own.status.at),
+                ..(*own).clone()
+            });
+        }
+    }
+    assert!(followed.is_crashing());
+}
+
+#[test]
 fn up_waits_for_the_end_of_a_migration_but_not_for_a_program_that_ends_again_and_again() {
     for on_crashes in [OnCrashes::GiveUp, OnCrashes::GiveUpUnlessStarted] {
         let mut all = services((OnFailure, 0), Some(Completed));
