@@ -391,8 +391,14 @@ fn start_prepared(
         // Another task may have started with the files while this one waited.
         let holder = kept_files::holder(&tasks).filter(|t| t.has_earlier_files());
         let files_from = waiting.files_from.map(|named| holder.map_or(named, |t| t.id));
+        // The time limit of a run counts from the end of this wait.
+        let run_at = if service.spec.slots.run_timeout.is_zero() {
+            waiting.run_at
+        } else {
+            now
+        };
         scratch.edit_task(waiting.id, |t| {
-            (t.desired, t.files_from) = (DesiredState::Running, files_from)
+            (t.desired, t.files_from, t.run_at) = (DesiredState::Running, files_from, run_at)
         });
     }
 }

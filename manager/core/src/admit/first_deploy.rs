@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::job::RunState;
 use model::object::{ObjectKind, Service, Stack};
 use model::spec::{
     GENERATED_LABEL, Generated, Mount, MountKind, RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, STACK_LABEL,
@@ -229,6 +230,46 @@ pub(super) fn skip_upgrade_jobs(stack: &mut StackSpec) -> Vec<String> {
         }
     }
     skipped
+}
+
+/// Whether a job with [`RUNS_LABEL`] has done its work, so that a stop, start or restart of its stack must not repeat it.
+pub(super) fn is_settled(service: &Service) -> bool {
+    let last = service.job.as_ref().and_then(|job| job.runs.last());
+    service.spec.labels.contains_key(RUNS_LABEL)
+        && service.spec.schedule.is_none()
+        && !service.is_stopped
+        && last.is_some_and(|run| run.state == RunState::Completed)
+}
+
+/// Skips new jobs for installs if the request drops a completed one, because charts put their version in such names. Returns a warning.
+pub(super) fn skip_renamed_install_jobs(state: &State, stack: &mut StackSpec) -> Option<String> {
+    let is_for_install = |spec: &ServiceSpec| {
+        spec.labels
+            .get(RUNS_LABEL)
+            .is_some_and(|runs| runs == RUNS_AT_INSTALL)
+    };
+    let dropped = state.services().find(|old| {
+        is_for_install(&old.spec)
+            && is_settled(old)
+            && old.spec.labels.get(STACK_LABEL) == Some(&stack.namespace)
+            && stack.services.iter().all(|new| new.name != old.spec.name)
+            && stack
+                .starts
+                .iter()
+                .all(|starts| !starts.kept.contains(&old.spec.name))
+    })?;
+    let mut skipped = Vec::new();
+    for spec in &mut stack.services {
+        if is_for_install(spec)
+            && spec.task.force_update == 0
+            && state.named(Kind::Service, &spec.name).is_none()
+            && let ServiceMode::ReplicatedJob { completions, .. } = &mut spec.mode
+        {
+            *completions = 0;
+            skipped.push(spec.name.clone());
+        }
+    }
+    (!skipped.is_empty()).then(|| format!("job {} has completed the install, so these new jobs for installs are skipped (--force-recreate runs them): {:.1000}", dropped.spec.name, skipped.join(", ")))
 }
 
 /// Keeps a request from repeating the completed jobs with [`RUNS_LABEL`], unless it forces them.

@@ -62,6 +62,9 @@ pub fn deploy_stack(
     super::first_deploy::keep_completed_jobs(state, &mut change.scratch, &mut stack);
     let skipped = super::first_deploy::skip_upgrade_jobs_at_install(state, &mut stack);
     change.warnings.extend(skipped);
+    change
+        .warnings
+        .extend(super::first_deploy::skip_renamed_install_jobs(state, &mut stack));
     if stack.reading == Reading::Compose {
         change
             .warnings

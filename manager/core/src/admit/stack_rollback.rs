@@ -135,6 +135,9 @@ pub fn rollback_stack(
     ));
     first_deploy::keep_completed_jobs(state, &mut change.scratch, &mut stack);
     first_deploy::skip_upgrade_jobs(&mut stack);
+    change
+        .warnings
+        .extend(first_deploy::skip_renamed_install_jobs(state, &mut stack));
     change.deploy(stack, true, now, ids)?;
     Ok(change.finish())
 }

@@ -301,7 +301,11 @@ impl<'a> RunSlots<'a> {
             if t.spec.depends_on.is_empty() {
                 Some(t.meta.created_at)
             } else {
-                t.running_at
+                // A task whose init container hangs never counts as running.
+                let was_started = t.desired == DesiredState::Running
+                    || t.running_at.is_some()
+                    || t.status.state == TaskState::Failed;
+                was_started.then_some(t.run_at.max(t.meta.created_at))
             }
         };
         Some(self.tasks.values().flatten().filter_map(began).min()? + limit)

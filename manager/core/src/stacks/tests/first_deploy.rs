@@ -214,3 +214,40 @@ fn a_job_for_upgrades_gets_no_task_at_the_first_deploy() {
         assert_eq!(sim.tasks("shop_seed").iter().map(|t| t.iteration).max(), wanted);
     }
 }
+
+#[test]
+fn neither_a_stop_nor_a_new_name_repeats_a_job_for_installs() {
+    let mut sim = Sim::new(2);
+    sim.deploys(with_job(RUNS_AT_INSTALL, "one"), false);
+    for switch in [admit::Switch::Stop, admit::Switch::Start, admit::Switch::Restart] {
+        sim.finishes(admit::switch_services(
+            &sim.state,
+            &["shop_seed".into()],
+            switch,
+            sim.now,
+        ));
+        sim.deploys(with_job(RUNS_AT_INSTALL, "one"), false);
+        assert_eq!(
+            sim.tasks("shop_seed").iter().map(|t| t.iteration).max(),
+            Some(1),
+            "{switch:?}"
+        );
+    }
+    for _ in 0..2 {
+        let mut renamed = with_job(RUNS_AT_INSTALL, "one");
+        renamed.services[2].name = "shop_seed-2".into();
+        sim.deploys(renamed, true);
+        assert!(sim.tasks("shop_seed-2").is_empty());
+    }
+}
+
+#[test]
+fn the_time_limit_of_a_hook_includes_its_start() {
+    let (mut sim, mut stack) = (Sim::new(2), with_job(RUNS_ON_CHANGE, "one"));
+    stack.services[2].task.container.image = "unready".into();
+    stack.services[2].slots.run_timeout = Duration::from_secs(5);
+    sim.deploys(stack, false);
+    sim.run(20);
+    let tasks = sim.tasks("shop_seed");
+    assert!(tasks.len() == 1 && !tasks[0].is_live());
+}
