@@ -277,9 +277,13 @@ fn a_restore_does_not_pass_over_the_files_of_a_host_that_has_joined_again() {
         let refused = hosts.command(|group| group.begin_restore(&sources, None));
         assert_has(&refused.unwrap_err(), way_out);
         assert_has(&hosts.described().1.problems[0], way_out);
-        hosts
-            .command(|group| group.begin_restore(&sources, Some(NodeId(3))))
-            .unwrap();
+        // A named node gets the backup, but never in place of the folder.
+        let named = hosts.command(|group| group.begin_restore(&sources, Some(NodeId(3))));
+        if former == 1 {
+            assert_has(&named.unwrap_err(), "stray folder");
+        } else {
+            named.unwrap();
+        }
     }
 }
 
