@@ -293,8 +293,8 @@ impl<'a> RunSlots<'a> {
             .runs
             .iter()
             .find(|r| r.iteration == self.run)?;
-        if run.state == RunState::Failed {
-            // The run stays failed when its first tasks leave the history.
+        if run.failed > 0 {
+            // The run stays late while its tasks stop, and when they leave the history.
             return Some(Timestamp(0));
         }
         let began = |t: &Arc<Task>| {
@@ -457,7 +457,7 @@ fn settle(
     } else {
         result.ended_at = None;
         result.state = RunState::Active;
-        (result.completed, result.failed) = (0, 0);
+        (result.completed, result.failed) = (0, if is_late { failed } else { 0 });
     }
     if found == Some(&result) {
         return;
