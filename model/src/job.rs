@@ -48,7 +48,7 @@ pub struct JobRun {
     pub state: RunState,
     /// Number of slots that completed. It is set when the run ends.
     pub completed: u32,
-    /// Number of slots that failed and get no more restarts. It is set when the run ends.
+    /// Number of slots that failed and get no more restarts. It is set when the run ends or exceeds its time limit.
     pub failed: u32,
 }
 
