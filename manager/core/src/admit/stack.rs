@@ -55,16 +55,16 @@ pub fn deploy_stack(
     level::require_all(state, &what, model::level_needs::of_reading(stack.reading))?;
     externals(state, &stack)?;
     super::stack_origin::check_deploy(state, &stack)?;
-    super::first_deploy::check_slot_volumes(state, &stack)?;
+    super::kept_volumes::check_slot_volumes(state, &stack)?;
     super::stack_origin::keep_data_origin(state, &mut stack);
     let mut change = StackUpdate::new(state, "deploy");
-    change.warnings = super::first_deploy::keep_secrets(state, &mut stack)?;
-    super::first_deploy::keep_completed_jobs(state, &mut change.scratch, &mut stack);
-    let skipped = super::first_deploy::skip_upgrade_jobs_at_install(state, &mut stack);
+    change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;
+    super::hook_jobs::keep_completed_jobs(state, &mut change.scratch, &mut stack);
+    let skipped = super::hook_jobs::skip_upgrade_jobs_at_install(state, &mut stack);
     change.warnings.extend(skipped);
     change
         .warnings
-        .extend(super::first_deploy::skip_renamed_install_jobs(state, &mut stack));
+        .extend(super::hook_jobs::skip_renamed_install_jobs(state, &mut stack));
     if stack.reading == Reading::Compose {
         change
             .warnings

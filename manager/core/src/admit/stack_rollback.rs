@@ -11,7 +11,7 @@ use ordered::OrderBy;
 
 use super::secrets_and_configs::has_same_content;
 use super::stack::{StackUpdate, with_files_by_name};
-use super::{Admitted, Refusal, RefusalKind, first_deploy, level};
+use super::{Admitted, Refusal, RefusalKind, generated_secrets, hook_jobs, level};
 use crate::stacks::{self, StackObjects};
 use crate::state::{Kind, State, references};
 
@@ -130,14 +130,16 @@ pub fn rollback_stack(
     for service in services {
         restore_service(&mut change, &objects, &service, &mut stack);
     }
-    change.warnings.extend(first_deploy::keep_secrets_in_rollback(
-        state, &mut stack, record, number,
-    ));
-    first_deploy::keep_completed_jobs(state, &mut change.scratch, &mut stack);
-    first_deploy::skip_upgrade_jobs(&mut stack);
     change
         .warnings
-        .extend(first_deploy::skip_renamed_install_jobs(state, &mut stack));
+        .extend(generated_secrets::keep_secrets_in_rollback(
+            state, &mut stack, record, number,
+        ));
+    hook_jobs::keep_completed_jobs(state, &mut change.scratch, &mut stack);
+    hook_jobs::skip_upgrade_jobs(&mut stack);
+    change
+        .warnings
+        .extend(hook_jobs::skip_renamed_install_jobs(state, &mut stack));
     change.deploy(stack, true, now, ids)?;
     Ok(change.finish())
 }

@@ -4,7 +4,7 @@ use model::object::{Key, Service, UpdateState};
 use model::spec::DependencyCondition;
 use model::{Level, ServiceId, Timestamp};
 
-use super::{Admitted, Refusal, RefusalKind, dependencies, first_deploy, level, service};
+use super::{Admitted, Refusal, RefusalKind, dependencies, hook_jobs, level, service};
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{is_paused_by_failure, job, only_restarts, revision};
 use crate::state::{Kind, Scratch, State};
@@ -52,8 +52,8 @@ pub fn switch_services(
                 stop(&mut scratch, id, now)?;
                 force_update(&mut scratch, found, now)?;
             }
-            Switch::Stop if first_deploy::is_settled(found) => {}
-            Switch::Start | Switch::Restart | Switch::RestartAlone if first_deploy::is_settled(found) => warnings.push(format!(
+            Switch::Stop if hook_jobs::is_settled(found) => {}
+            Switch::Start | Switch::Restart | Switch::RestartAlone if hook_jobs::is_settled(found) => warnings.push(format!(
                 "job {} has done its work, so it is left out: `rswarm up --force-recreate SERVICE` repeats it",
                 found.spec.name
             )),

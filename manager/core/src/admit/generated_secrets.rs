@@ -1,0 +1,161 @@
+//! Keeps the values of generated secrets across deploys and rollbacks.
+
+use std::sync::Arc;
+
+use model::object::Stack;
+use model::spec::{
+    GENERATED_LABEL, Generated, Mount, MountKind, STACK_LABEL, SecretSpec, ServiceSpec, StackSpec,
+};
+
+use super::Refusal;
+use crate::stacks;
+use crate::stacks::generated::{self, OUTSIDE_DATA_LABEL};
+use crate::state::State;
+
+/// Whether a mount has data that `down -v` leaves.
+fn outlives_stack(mount: &Mount) -> bool {
+    let is_external = matches!(&mount.kind, MountKind::Volume { name, labels, .. } if !name.is_empty() && !labels.contains_key(STACK_LABEL));
+    !mount.read_only && (is_external || mount.node_path().is_some())
+}
+
+/// The name of a generated secret with another value, which a service with data drops while it gets `secret`.
+fn replaced_secret(
+    state: &State,
+    stack: &str,
+    secret: &SecretSpec,
+    old: &[Arc<ServiceSpec>],
+    new: &[ServiceSpec],
+) -> Option<String> {
+    let uses = |spec: &ServiceSpec, name: &str| spec.task.secrets().any(|used| used.name == name);
+    let has_data = |mount: &Mount| mount.disk_volume().is_some() || outlives_stack(mount);
+    let mut dropped = Vec::new();
+    for new in new
+        .iter()
+        .filter(|new| uses(new, &secret.name) && new.task.mounts().any(has_data))
+    {
+        let had = old
+            .iter()
+            .filter(|old| old.name == new.name)
+            .flat_map(|old| old.task.secrets());
+        dropped.extend(
+            had.filter(|was| !uses(new, &was.name))
+                .filter_map(|was| generated::last_version(state, stack, &was.name))
+                .filter(|was| was.spec.labels.contains_key(GENERATED_LABEL)),
+        );
+    }
+    let first = dropped.first()?;
+    dropped
+        .iter()
+        .all(|was| was.spec.data != secret.data)
+        .then(|| first.spec.name.clone())
+}
+
+/// Gives the generated secrets of a request the values that the stack has. Returns warnings.
+pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<String>, Refusal> {
+    if stack
+        .secrets
+        .iter()
+        .all(|spec| Generated::of(&spec.labels).is_none())
+    {
+        return Ok(Vec::new());
+    }
+    let name = &stack.namespace;
+    let services = stacks::remembered_services(state, name);
+    let mut mounts = services
+        .iter()
+        .map(|spec| &**spec)
+        .chain(&stack.services)
+        .flat_map(|spec| spec.task.mounts());
+    let has_outside_data = mounts.any(outlives_stack);
+    let has_past = state.has_stack(name) || generated::has_volumes(state, name);
+    let (mut kept, mut new, mut doubtful) = (Vec::new(), Vec::new(), Vec::new());
+    for spec in &mut stack.secrets {
+        let Some(wish) = Generated::of(&spec.labels) else {
+            continue;
+        };
+        spec.labels
+            .insert(GENERATED_LABEL.into(), Generated::Keep.as_str().into());
+        let last = generated::last_version(state, name, &spec.name);
+        let was_outside = last
+            .as_ref()
+            .is_some_and(|last| last.spec.labels.contains_key(OUTSIDE_DATA_LABEL));
+        let is_outside = has_outside_data || was_outside;
+        if is_outside {
+            spec.labels.insert(OUTSIDE_DATA_LABEL.into(), "true".into());
+        }
+        if !(has_past || (is_outside && last.is_some())) {
+            continue;
+        }
+        if last.is_none()
+            && wish != Generated::Replace
+            && let Some(was) = replaced_secret(state, name, spec, &services, &stack.services)
+        {
+            return Err(Refusal::invalid(format!(
+                "stack {name} was not changed: the generated secret {0} would replace {was}, and a database would refuse a new password. Set the old name or the old password in the values of the chart, or add --new-secrets={0}",
+                spec.name
+            )));
+        }
+        match (wish, last) {
+            (_, Some(last)) if last.spec.data == spec.data => {}
+            (Generated::Keep, Some(last)) if !last.spec.data.is_empty() => {
+                spec.data.clone_from(&last.spec.data);
+                kept.push(spec.name.clone());
+            }
+            (Generated::Keep, _) => new.push(spec.name.clone()),
+            (Generated::Ask, Some(_)) => doubtful.push(spec.name.clone()),
+            (Generated::Ask, None) | (Generated::Replace, _) => {}
+        }
+    }
+    if !doubtful.is_empty() {
+        return Err(Refusal::invalid(format!(
+            "stack {name} was not changed: Helm may have made up the new values of the secrets {:.1000}, and a database would refuse a new password. Add --keep-secrets or --new-secrets, or deploy the folder of the chart",
+            doubtful.join(", ")
+        )));
+    }
+    let told = [
+        (kept, "keep their values (--new-secrets=NAME replaces one)"),
+        (
+            new,
+            "are new, and may not fit the data and the other secrets that the stack has",
+        ),
+    ];
+    let told = told.iter().filter(|(names, _)| !names.is_empty());
+    Ok(told
+        .map(|(names, what)| format!("these generated secrets {what}: {:.1000}", names.join(", ")))
+        .collect())
+}
+
+/// Keeps a rollback from replacing generated secrets, because the data does not go back. Returns a warning.
+///
+/// A value that the user has set since does go back, and so does one that the last change has replaced, if only that change is undone.
+/// Neither does after a removal of the stack, whose data may have been set up again.
+pub(super) fn keep_secrets_in_rollback(
+    state: &State,
+    stack: &mut StackSpec,
+    record: &Stack,
+    number: u64,
+) -> Option<String> {
+    let was_removed = record.history.iter().any(|r| r.number > number && r.is_removed);
+    let is_undo = !was_removed && record.previous().is_some_and(|r| r.number == number);
+    let mut differing = Vec::new();
+    for spec in &mut stack.secrets {
+        let Some(last) = generated::last_version(state, &stack.namespace, &spec.name) else {
+            continue;
+        };
+        if last.spec.labels.contains_key(GENERATED_LABEL)
+            || (was_removed && spec.labels.contains_key(GENERATED_LABEL))
+        {
+            let differs = last.spec.data != spec.data;
+            differing.extend(differs.then(|| spec.name.clone()));
+            if !(is_undo && differs) {
+                *spec = (*last.spec).clone();
+            }
+        }
+    }
+    let fate = if is_undo {
+        "get their earlier values back (if a database already has the new ones, roll back once more)"
+    } else {
+        "keep their present values, because a rollback does not change data"
+    };
+    (!differing.is_empty()).then(|| format!("these generated secrets {fate}: {:.1000}", differing.join(", ")))
+}
