@@ -18,12 +18,16 @@ const TRIAL_MIN: Duration = Duration::from_secs(1);
 
 /// The names of the containers in the order of their starts. The first container has the empty name.
 pub fn start_order(spec: &TaskSpec) -> Vec<&str> {
-    let names = |are_sidecars: bool| {
+    let names = |roles: &'static [CompanionRole]| {
         let all = spec.companions.iter();
-        all.filter(move |c| (c.role == CompanionRole::Sidecar) == are_sidecars)
+        all.filter(move |c| roles.contains(&c.role))
             .map(|c| c.name.as_str())
     };
-    names(false).chain([""]).chain(names(true)).collect()
+    names(&[CompanionRole::Init, CompanionRole::Early])
+        .chain([""])
+        .chain(names(&[CompanionRole::Sidecar]))
+        .chain(names(&[CompanionRole::Late]))
+        .collect()
 }
 
 /// The grace period of a container whose task began to stop `elapsed` ago.
@@ -71,8 +75,14 @@ impl PodMember {
             role,
             restarts: match role {
                 Some(CompanionRole::Early) => RestartCondition::Any,
-                Some(CompanionRole::Sidecar) | None if task.spec.is_pod() && !is_counted => policy.condition,
-                Some(CompanionRole::Init | CompanionRole::Sidecar) | None => RestartCondition::None,
+                Some(CompanionRole::Sidecar | CompanionRole::Late) | None
+                    if task.spec.is_pod() && !is_counted =>
+                {
+                    policy.condition
+                }
+                Some(CompanionRole::Init | CompanionRole::Sidecar | CompanionRole::Late) | None => {
+                    RestartCondition::None
+                }
             },
             seen: Seen::Nothing,
             has_run: false,
@@ -122,6 +132,10 @@ impl PodMember {
         self.has_succeeded() && !self.will_restart()
     }
 
+    fn is_late(&self) -> bool {
+        self.role == Some(CompanionRole::Late)
+    }
+
     fn runs(&self) -> bool {
         matches!(self.seen, Seen::Running(_) | Seen::Stopping)
     }
@@ -131,7 +145,7 @@ impl PodMember {
         match self.role {
             Some(CompanionRole::Init) => self.has_succeeded(),
             Some(CompanionRole::Early) => self.seen == Seen::Running(Health::Healthy),
-            Some(CompanionRole::Sidecar) | None => true,
+            Some(CompanionRole::Sidecar | CompanionRole::Late) | None => true,
         }
     }
 }
@@ -145,8 +159,10 @@ pub fn desired_of(members: &[PodMember], index: usize, phase: PodPhase) -> Desir
     let has_turn = members[reached.min(index)..index]
         .iter()
         .all(PodMember::lets_pass);
+    let is_healthy_first = |m: &PodMember| m.role.is_none() && m.seen == Seen::Running(Health::Healthy);
+    let awaits_first = own.is_late() && !own.has_run && !members.iter().any(is_healthy_first);
     match phase {
-        PodPhase::Running if has_turn => DesiredState::Running,
+        PodPhase::Running if has_turn && !awaits_first => DesiredState::Running,
         PodPhase::Preparing | PodPhase::Running => DesiredState::Ready,
         // A running program continues in the state Ready, but an ended one does not restart.
         PodPhase::Draining if own.runs() => DesiredState::Ready,
@@ -163,7 +179,9 @@ pub fn deciding(members: &[PodMember], phase: PodPhase, condition: RestartCondit
         let is_harmless = member.will_restart() || (may_end && member.has_succeeded());
         has_ended && (phase == PodPhase::Preparing || !is_harmless)
     };
-    let is_done = (members.iter()).all(|m| m.role == Some(CompanionRole::Early) || m.is_complete());
+    // A late container cannot start after the end of the first one.
+    let is_dispensable = |m: &PodMember| m.role == Some(CompanionRole::Early) || (m.is_late() && !m.has_run);
+    let is_done = members.iter().all(|m| is_dispensable(m) || m.is_complete());
     let first = members.iter().position(|member| member.role.is_none());
     members.iter().position(ends_task).or(first.filter(|_| is_done))
 }
@@ -173,7 +191,9 @@ pub fn awaited(members: &[PodMember], phase: PodPhase) -> Option<usize> {
     let holds_back = |member: &PodMember| match member.role {
         _ if phase == PodPhase::Preparing => member.seen != Seen::Prepared,
         Some(CompanionRole::Init) => !member.has_succeeded(),
-        Some(CompanionRole::Early | CompanionRole::Sidecar) => !member.is_ready && !member.is_complete(),
+        Some(CompanionRole::Early | CompanionRole::Sidecar | CompanionRole::Late) => {
+            !member.is_ready && !member.is_complete()
+        }
         None => !member.is_ready,
     };
     // A crash often is the reason why the others are not ready.
@@ -286,6 +306,23 @@ mod tests {
             .zip(states.chars())
             .map(one)
             .collect()
+    }
+
+    #[test]
+    fn a_late_container_starts_when_the_first_is_healthy() {
+        let task = task(&[CompanionRole::Late, Sidecar], OnFailure);
+        assert_eq!(start_order(&task.spec), ["", "b", "a"]);
+        for (states, runs) in [
+            ("ppp", false),
+            ("srp", false),
+            ("1rp", false),
+            ("rsp", true),
+            ("1rr", true),
+        ] {
+            let desired = desired_of(&members(&task, states), 2, Running);
+            assert_eq!(desired == DesiredState::Running, runs, "{states}");
+        }
+        assert_eq!(deciding(&members(&task, "00p"), Running, OnFailure), Some(0));
     }
 
     #[test]

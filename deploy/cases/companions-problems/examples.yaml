@@ -2,7 +2,7 @@
 services:
   a: {image: x}
   b: {image: x, network_mode: "service:a", ports: [80], deploy: {replicas: 2}, working_dir: here}
-  c: {image: x, network_mode: "service:a", pid: "service:a", depends_on: {a: {condition: service_healthy}}}
+  c: {image: x, network_mode: "service:a", pid: "service:a", depends_on: {b: {condition: service_healthy}}}
   d: {image: x, network_mode: "service:b"}
   e: {image: x, ipc: "service:a", depends_on: {b: {condition: service_completed_successfully}}}
 --- # wrong: the joined service is not active

@@ -5,14 +5,17 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use model::spec::COMPANIONS_MAX;
+
 use crate::compose::WAS_SERVICE;
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
 use crate::schema::is_task_key;
 
 /// The conditions of `depends_on`, from the one that holds first.
-const CONDITIONS: [&str; 3] = [STARTED, "service_healthy", COMPLETED];
+const CONDITIONS: [&str; 3] = [STARTED, HEALTHY, COMPLETED];
 const STARTED: &str = "service_started";
+const HEALTHY: &str = "service_healthy";
 const COMPLETED: &str = "service_completed_successfully";
 
 /// The key of each service that becomes a sidecar, with that of the service that it joins.
@@ -116,10 +119,36 @@ fn task(
         }
         set(&mut node, "share_processes", YamlValue::Bool(true));
     }
-    companions.extend(guests.iter().map(|guest| sidecar(guest, host, report)));
+    let late = late_guests(&host.key, guests);
+    for guest in guests {
+        let mut companion = sidecar(guest, host, report);
+        if late.contains(&guest.key.as_str()) {
+            companion.set_default("role", "late");
+        }
+        companions.push(companion);
+    }
     set(&mut node, "companions", YamlValue::List(companions));
     node.set_default("main_container", &host.key);
     host.with(node)
+}
+
+/// The guests that wait until `host` is healthy, by themselves or through other guests.
+fn late_guests<'a>(host: &str, guests: &[&'a YamlEntry]) -> Vec<&'a str> {
+    let mut late: Vec<&'a str> = Vec::new();
+    // A task with more guests is refused.
+    let guests = &guests[..guests.len().min(COMPANIONS_MAX)];
+    for _ in guests {
+        let waits = |on: &YamlEntry| {
+            late.contains(&on.key.as_str())
+                || (on.key == host && on.node.text_of("condition") == Some(HEALTHY))
+        };
+        let waiting = guests
+            .iter()
+            .copied()
+            .filter(|guest| guest.node.entries_of("depends_on").iter().any(waits));
+        late = waiting.map(|guest| guest.key.as_str()).collect();
+    }
+    late
 }
 
 /// Adds the `depends_on` of one member of the service `own` to those of its task.
@@ -136,9 +165,9 @@ fn add_dependencies(
         let condition = entry.node.text_of("condition").unwrap_or(STARTED);
         let path = format!("services.{}.depends_on.{name}", member.key);
         if task == own && name != member.key {
-            if condition != STARTED {
+            if condition != STARTED && (name, condition) != (own, HEALTHY) {
                 let message = format!(
-                    "{} and {name} are containers of one task, and start together: write {STARTED}, or make {name} a companion with the role early or init",
+                    "{} and {name} are containers of one task, in which only the health of {own} can be awaited: write {STARTED}, or make {name} a companion with the role early or init",
                     member.key
                 );
                 report.problem(entry.at, &path, message);

@@ -6,7 +6,7 @@ use super::{KeyRule, Shape, used};
 /// The keys that only a companion has.
 pub(crate) const COMPANION: Shape = Shape::Object(&[
     used("name", Shape::Text),
-    used("role", Shape::Word(&["init", "early", "sidecar"])),
+    used("role", Shape::Word(&["init", "early", "sidecar", "late"])),
 ]);
 
 /// The keys of a service that describe one container, with spaces between them. Of `deploy`, only `resources` does.

@@ -54,3 +54,25 @@ fn a_sidecar_is_no_service_of_the_project() {
     assert_eq!(compose.service_names(), ["db", "user", "vpn"]);
     assert!(!compose.has_inline_secrets());
 }
+
+#[test]
+fn a_sidecar_may_wait_until_the_joined_service_is_healthy() {
+    let case = case("sidecars").with_text(
+        "services:
+  a: {image: x, network_mode: 'service:vpn', depends_on: [b]}
+  b: {image: x, network_mode: 'service:vpn', depends_on: {vpn: {condition: service_healthy}}}
+  c: {image: x, network_mode: 'service:vpn', depends_on: [vpn]}
+  vpn: {image: x}",
+    );
+    let mut compose = case.load(Reading::Compose, FOLDER).unwrap();
+    let stack = case
+        .convert(&mut compose, Reading::Compose, FOLDER)
+        .unwrap()
+        .stack;
+    let roles = stack.services[0]
+        .task
+        .companions
+        .iter()
+        .map(|other| other.role.as_str());
+    assert_eq!(Vec::from_iter(roles), ["late", "late", "sidecar"]);
+}

@@ -173,7 +173,7 @@ structs! {
 }
 
 enums! {
-    CompanionRole { "init" = Init, "early" = Early, "sidecar" = Sidecar }
+    CompanionRole { "init" = Init, "early" = Early, "sidecar" = Sidecar, "late" = Late }
     Concurrency { "forbid" = Forbid, "allow" = Allow, "replace" = Replace }
     DependencyCondition { "started" = Started, "healthy" = Healthy, "completed" = Completed }
     EndpointMode { "vip" = Vip, "dnsrr" = DnsRr }

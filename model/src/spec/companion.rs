@@ -39,11 +39,13 @@ pub enum CompanionRole {
     /// It runs beside the first container.
     #[default]
     Sidecar,
+    /// It is a sidecar that starts when the first container is healthy.
+    Late,
 }
 
 impl CompanionRole {
     /// All roles.
-    pub const ALL: [Self; 3] = [Self::Init, Self::Early, Self::Sidecar];
+    pub const ALL: [Self; 4] = [Self::Init, Self::Early, Self::Sidecar, Self::Late];
 
     /// Name of the role in stack files.
     pub const fn as_str(self) -> &'static str {
@@ -51,6 +53,7 @@ impl CompanionRole {
             Self::Init => "init",
             Self::Early => "early",
             Self::Sidecar => "sidecar",
+            Self::Late => "late",
         }
     }
 }
@@ -222,7 +225,7 @@ impl TaskSpec {
             match companion.role {
                 CompanionRole::Init => at_start = at_start.max(early.saturating_add(own)),
                 CompanionRole::Early => early = early.saturating_add(own),
-                CompanionRole::Sidecar => later = later.saturating_add(own),
+                CompanionRole::Sidecar | CompanionRole::Late => later = later.saturating_add(own),
             }
         }
         at_start.max(early.saturating_add(later))

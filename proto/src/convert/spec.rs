@@ -116,7 +116,7 @@ messages! {
 }
 
 enums! {
-    m::CompanionRole, w::CompanionRole { Sidecar: Sidecar, Init: Init, Early: Early }
+    m::CompanionRole, w::CompanionRole { Sidecar: Sidecar, Init: Init, Early: Early, Late: Late }
     m::FailureAction, w::FailureAction { Pause: Pause, Continue: Continue, Rollback: Rollback }
     m::Reading, w::Reading { Swarm: Swarm, Compose: Compose }
     m::UpdateOrder, w::UpdateOrder { StopFirst: StopFirst, StartFirst: StartFirst }

@@ -46,7 +46,7 @@ pub(crate) struct ServiceExecArgs {
 #[derive(clap::Args)]
 pub(super) struct ExecOptions {
     #[command(flatten)]
-    choice: ContainerChoice,
+    pub(super) choice: ContainerChoice,
     /// Connect standard input to the command
     #[arg(long, short)]
     pub(super) interactive: bool,

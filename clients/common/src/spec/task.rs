@@ -26,10 +26,11 @@ const CONDITIONS: [(&str, RestartCondition); 3] = [
     ("none", RestartCondition::None),
 ];
 
-const ROLES: [(&str, CompanionRole); 3] = [
+const ROLES: [(&str, CompanionRole); 4] = [
     ("sidecar", CompanionRole::Sidecar),
     ("init", CompanionRole::Init),
     ("early", CompanionRole::Early),
+    ("late", CompanionRole::Late),
 ];
 
 forms! {

@@ -46,7 +46,7 @@ pub(super) struct ComposeExecArgs {
 }
 
 pub(super) async fn exec(client: &Client, project: &Deployed, mut args: ComposeExecArgs) -> Result<u8, Fail> {
-    let key = args.words.remove(0);
+    let key = project.resolve(&args.words.remove(0), &mut args.how.choice.container_name);
     let tasks = project.some_running(client, &key, args.index).await?;
     args.how.tty &= !args.no_tty && !args.detach && is_at_terminal();
     let located = container_of(client, &tasks[0]).await?;
@@ -113,13 +113,14 @@ pub(super) async fn cp(
     client: &Client,
     project: &Deployed,
     options: ProjectOptions,
-    args: ComposeCpArgs,
+    mut args: ComposeCpArgs,
 ) -> Result<u8, Fail> {
-    let (key, path, is_destination) = (args.copy.container()).ok_or_else(|| {
+    let written = args.copy.clone();
+    let (key, path, is_destination) = written.container().ok_or_else(|| {
         Fail::new("write exactly one side of the copy as SERVICE:PATH, such as web:/etc/hosts")
     })?;
     let mut tasks = Vec::new();
-    let keys = [key.to_owned()];
+    let keys = [project.resolve(key, &mut args.copy.choice.container_name)];
     let chosen = args.copy.choice.container_name.as_deref();
     let members = if is_destination {
         project.choose(&keys, args.all)?
@@ -206,7 +207,10 @@ pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsA
         raw: args.no_log_prefix,
         ..LinePrefixes::default()
     };
-    let members = project.with_stand_ins(&args.services, false)?;
+    let mut containers = vec![args.which.choice.container_name.clone(); args.services.len()];
+    let named = args.services.iter().zip(&mut containers);
+    let keys = Vec::from_iter(named.map(|(name, container)| project.resolve(name, container)));
+    let members = project.with_stand_ins(&keys, false)?;
     prefixes
         .keys
         .extend(members.iter().map(|m| (m.service.id, m.key.clone())));
@@ -223,7 +227,14 @@ pub(super) async fn logs(client: &Client, project: &Deployed, args: ComposeLogsA
             Some(task) => (Some(task.id), logged_containers(&task.spec, chosen)),
             None => (None, logged_containers(&member.service.spec.task, chosen)),
         };
-        for name in names {
+        let is_named = |name: &&str| {
+            let mut own = keys
+                .iter()
+                .zip(&containers)
+                .filter(|(key, _)| **key == member.key);
+            keys.is_empty() || own.any(|(_, only)| [chosen, Some(*name)].contains(&only.as_deref()))
+        };
+        for name in names.into_iter().filter(is_named) {
             let mut prefixes = prefixes.clone();
             if !name.is_empty() {
                 prefixes.keys.insert(service, format!("{}/{name}", member.key));

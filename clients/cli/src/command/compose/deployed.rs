@@ -204,19 +204,39 @@ impl Deployed {
             .map(|m| m.key.as_str()))
     }
 
-    /// Returns the services with these keys, or all without keys. With `one_offs`, also their jobs of `compose run`.
-    pub(super) fn choose(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
-        let is_known = |key: &String| self.keys.contains(key) || self.members.iter().any(|m| m.key == *key);
-        if let Some(key) = keys.iter().find(|key| !is_known(key)) {
-            let has_sidecar = |m: &&Member| {
-                m.service
+    fn is_known(&self, key: &str) -> bool {
+        self.keys.iter().any(|own| own == key) || self.members.iter().any(|m| m.key == key)
+    }
+
+    /// The services that have a companion with this name.
+    fn hosts_of(&self, name: &str) -> Vec<&Member> {
+        let has_it = |m: &&Member| {
+            !m.is_one_off()
+                && m.service
                     .spec
                     .task
                     .companions
                     .iter()
-                    .any(|other| other.name == *key)
-            };
-            if let Some(host) = self.members.iter().find(has_sidecar) {
+                    .any(|other| other.name == name)
+        };
+        self.members.iter().filter(has_it).collect()
+    }
+
+    /// The key of the service that a name means. The name of a companion also chooses the `container`, unless the user has.
+    pub(super) fn resolve(&self, name: &str, container: &mut Option<String>) -> String {
+        match self.hosts_of(name)[..] {
+            [host] if !self.is_known(name) => {
+                container.get_or_insert_with(|| name.to_owned());
+                host.key.clone()
+            }
+            _ => name.to_owned(),
+        }
+    }
+
+    /// Returns the services with these keys, or all without keys. With `one_offs`, also their jobs of `compose run`.
+    pub(super) fn choose(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
+        if let Some(key) = keys.iter().find(|key| !self.is_known(key)) {
+            if let Some(host) = self.hosts_of(key).first() {
                 return Err(Fail::new(format!(
                     "{key} is a container of the service {0}: name {0}; logs, exec and cp choose it with --container {key}",
                     host.key
@@ -287,6 +307,40 @@ impl Deployed {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_name_of_a_companion_means_its_container_if_it_is_unique() {
+        let member = |key: &str, names: [&str; 2]| {
+            let mut service = Service::default();
+            service
+                .spec
+                .task
+                .companions
+                .extend(names.map(|name| model::spec::Companion {
+                    name: name.into(),
+                    ..Default::default()
+                }));
+            Member {
+                key: key.into(),
+                service: Arc::new(service),
+            }
+        };
+        let project = Deployed {
+            name: "shop".into(),
+            keys: Vec::new(),
+            inactive: Ok(BTreeSet::new()),
+            members: vec![member("vpn", ["app", "log"]), member("db", ["vpn", "log"])],
+        };
+        for (name, key, wanted) in [
+            ("app", "vpn", Some("app")),
+            ("vpn", "vpn", None),
+            ("log", "log", None),
+        ] {
+            let mut container = None;
+            assert_eq!(project.resolve(name, &mut container), key);
+            assert_eq!(container.as_deref(), wanted);
+        }
+    }
 
     #[test]
     fn with_broken_files_the_services_must_be_named() {

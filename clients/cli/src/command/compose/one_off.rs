@@ -117,7 +117,7 @@ pub(super) fn job(
         .for_each(|dependency| dependency.restart = false);
     // A sidecar would keep the job from ending, and write to its volumes a second time.
     task.companions
-        .retain(|other| other.role != CompanionRole::Sidecar);
+        .retain(|other| matches!(other.role, CompanionRole::Init | CompanionRole::Early));
     let container = &mut task.container;
     container.healthcheck = Some(Healthcheck {
         test: vec!["NONE".into()],
