@@ -120,6 +120,13 @@ impl StackDraft<'_> {
         // A stack refuses a secret from an empty file.
         if data.is_empty() {
             declared.put("content", at, "");
+        } else if section == "secrets" {
+            // A file in the project would be committed, or packaged with the chart.
+            declared.put(
+                "file",
+                at,
+                &format!("~/.local/share/rswarm/secrets/{}/{key}", self.options.stack),
+            );
         } else {
             declared.put("file", at, &format!("./{section}/{key}"));
         }

@@ -16,10 +16,10 @@ struct ValueFiles<'a>(&'a [deploy::kubernetes::ManifestFile]);
 
 impl Files for ValueFiles<'_> {
     fn read(&self, path: &str, _: usize) -> Result<Vec<u8>, ReadError> {
-        let found = self
-            .0
-            .iter()
-            .find(|file| path == format!("/src/{}/{}", file.section, file.key));
+        let found = self.0.iter().find(|file| match file.section {
+            "secrets" => path == format!("/.local/share/rswarm/secrets/st/{}", file.key),
+            section => path == format!("/src/{section}/{}", file.key),
+        });
         found.map(|file| file.data.clone()).ok_or(ReadError::Missing)
     }
 
