@@ -57,6 +57,19 @@ impl Machine {
         matches!(self.origin, StackOrigin::Commit { .. })
     }
 
+    /// A path for messages. The reader of those about a commit has no working folder, so it begins at the root of the repository.
+    pub(super) fn shown(&self, name: &str) -> String {
+        let StackOrigin::Commit { path, .. } = &self.origin else {
+            return name.to_owned();
+        };
+        let parts = path.split('/').chain(name.split('/'));
+        let parts = Vec::from_iter(parts.filter(|part| !matches!(*part, "" | ".")));
+        if parts.is_empty() {
+            return "the root of the repository".into();
+        }
+        parts.join("/")
+    }
+
     /// Makes a path of the command line absolute.
     pub(super) fn path(&self, name: &str) -> String {
         let path: std::path::PathBuf = Path::new(&self.folder).join(name).components().collect();

@@ -162,17 +162,18 @@ impl ProjectTexts {
         stack: &str,
         choices: &ManifestChoices,
     ) -> bool {
+        let shown = machine.shown(name);
         let (verb, added) = match program_for(machine, name) {
             Some((program, path)) => (
                 "render",
-                self.add_rendered(machine, name, &choices.call(machine, program, path, stack)),
+                self.add_rendered(machine, &shown, &choices.call(machine, program, path, stack)),
             ),
             None if is_folder(machine, name) => ("read", self.add_folder(machine, name)),
             None => return false,
         };
         self.are_manifests = true;
         self.problems
-            .extend(added.err().map(|why| problem_of(format!("{verb} {name}"), why)));
+            .extend(added.err().map(|why| problem_of(format!("{verb} {shown}"), why)));
         true
     }
 

@@ -304,3 +304,19 @@ fn manifests_that_nobody_has_named_may_be_unrelated_to_a_named_stack() {
         assert_eq!(project.may_be_unrelated(), wanted);
     }
 }
+
+#[test]
+fn a_problem_of_a_commit_names_the_path_in_the_repository() {
+    let mut machine = Machine::of_process().unwrap();
+    machine.renderer = None;
+    machine.origin = model::spec::StackOrigin::Commit {
+        repository: String::new(),
+        reference: String::new(),
+        path: "charts/shop/".into(),
+        commit: String::new(),
+    };
+    assert_eq!(machine.shown("."), "charts/shop");
+    let mut texts = ProjectTexts::default();
+    texts.add_other(&machine, "./a.tgz", "shop", &ManifestChoices::default());
+    assert_eq!(texts.problems[0].file, "render charts/shop/a.tgz");
+}
