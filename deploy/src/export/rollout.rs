@@ -3,7 +3,7 @@
 use model::NanoCpus;
 use model::spec::{
     EndpointMode, FailureAction, Placement, Resources, RestartCondition, RestartPolicy, ServiceMode,
-    ServiceSpec, UpdateConfig, UpdateOrder,
+    ServiceSpec, SlotOrder, SlotRules, UpdateConfig, UpdateOrder,
 };
 
 use super::mapping::{YamlMapping, duration, labels, size};
@@ -26,9 +26,31 @@ pub(super) fn deploy(spec: &ServiceSpec) -> YamlMapping {
         .with("labels", labels(&spec.labels))
         .with("placement", placement(&spec.task.placement))
         .with("resources", resources(&spec.task.resources))
+        .and(slots(&spec.slots))
         .with("update_config", update(&spec.update))
         .with("rollback_config", update(&spec.rollback))
         .with("restart_policy", restart(&spec.task.restart, &spec.mode))
+}
+
+fn slots(rules: &SlotRules) -> YamlMapping {
+    let SlotRules {
+        ordered,
+        patient,
+        max_surge,
+        max_unavailable,
+        run_timeout,
+    } = rules;
+    let ordered = match ordered {
+        SlotOrder::None => "",
+        SlotOrder::Updates => "updates",
+        SlotOrder::All => "all",
+    };
+    YamlMapping::default()
+        .with("ordered", ordered)
+        .with("patient", *patient)
+        .with("max_surge", max_surge.as_str())
+        .with("max_unavailable", max_unavailable.as_str())
+        .duration("run_timeout", *run_timeout)
 }
 
 fn placement(rules: &Placement) -> YamlMapping {

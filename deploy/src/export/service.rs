@@ -1,8 +1,8 @@
 //! Writes a service of a stack file.
 
 use model::spec::{
-    Companion, ContainerSpec, HOST_NETWORK, Healthcheck, NetProbe, PortSpec, Protocol, PublishMode,
-    ServiceSpec, TaskSpec,
+    Companion, ContainerSpec, DiscoveryName, HOST_NETWORK, Healthcheck, NameMode, NetProbe, PortSpec,
+    Protocol, PublishMode, ServiceSpec, TaskSpec,
 };
 use serde_yaml::Value;
 
@@ -23,13 +23,21 @@ pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarat
     let logging = YamlMapping::default()
         .with("driver", spec.task.log.name.as_str())
         .with("options", pairs(&spec.task.log.options));
+    // Swarm's reading has this key only beside `namespace`.
+    let domain = (!spec.discovery.namespace.is_empty()).then_some(container.options.domainname.as_str());
     process(container)
         .with("ports", spec.endpoint.ports.iter().map(port).collect::<Vec<_>>())
         .with("routes", routes::routes(&spec.routes, declarations))
         .with("logins", routes::logins(spec, declarations))
         .maybe("allow_from", spec.allow_from.clone())
         .maybe("networks", networks(&spec.task, key, declarations))
+        .with("namespace", spec.discovery.namespace.as_str())
+        .with(
+            "names",
+            Vec::from_iter(spec.discovery.names.iter().map(discovery_name)),
+        )
         .with("hostname", container.hostname.as_str())
+        .with("domainname", domain.unwrap_or_default())
         .with("extra_hosts", hosts.collect::<Vec<_>>())
         .with("dns", container.dns.servers.clone())
         .with("dns_search", container.dns.search.clone())
@@ -41,6 +49,32 @@ pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarat
         .with("main_container", spec.task.container_name.as_str())
         .with("share_processes", spec.task.share_processes)
         .with("companions", companions)
+}
+
+fn discovery_name(own: &DiscoveryName) -> YamlMapping {
+    let DiscoveryName {
+        name,
+        mode,
+        task_names,
+        ports,
+    } = own;
+    let mode = match mode {
+        NameMode::Virtual => "",
+        NameMode::Ready => "ready",
+        NameMode::All => "all",
+    };
+    let ports = ports.iter().map(|port| {
+        YamlMapping::default()
+            .with("name", port.name.as_str())
+            .with("port", port.port)
+            .unless("target", port.target, &port.port)
+            .unless("protocol", port.protocol.as_str(), &"tcp")
+    });
+    YamlMapping::default()
+        .with("name", name.as_str())
+        .with("mode", mode)
+        .with("task_names", *task_names)
+        .with("ports", Vec::from_iter(ports))
 }
 
 fn companion(other: &Companion, declarations: &mut Declarations<'_>) -> YamlMapping {

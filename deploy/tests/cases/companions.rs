@@ -76,3 +76,27 @@ fn a_sidecar_may_wait_until_the_joined_service_is_healthy() {
         .map(|other| other.role.as_str());
     assert_eq!(Vec::from_iter(roles), ["late", "late", "sidecar"]);
 }
+
+#[test]
+fn the_export_has_names_and_the_rules_for_slots() {
+    let read = |text: &str| {
+        let case = case("sidecars").with_text(text);
+        let mut compose = case.load(Reading::Swarm, FOLDER).unwrap();
+        case.convert(&mut compose, Reading::Swarm, FOLDER).unwrap().stack
+    };
+    for keys in [
+        "namespace: shop, domainname: db.shop, names: [{name: db, mode: all, task_names: true}]",
+        "names: [{name: dns, ports: [{name: dns, port: 53, target: 5353, protocol: udp}]}]",
+        "deploy: {ordered: all, patient: true}",
+        "deploy: {max_surge: 25%, max_unavailable: '1'}",
+        "deploy: {mode: replicated-job, run_timeout: 1m, install_only: true}",
+    ] {
+        let stack = read(&format!("services: {{a: {{image: x, {keys}}}}}"));
+        let again = read(&stack_file(&stack));
+        assert_eq!(
+            comparable(&again.services[0]),
+            comparable(&stack.services[0]),
+            "{keys}"
+        );
+    }
+}
