@@ -768,7 +768,7 @@ services:
     fs_group: staff
     non_root: maybe
     create_subpaths: maybe
-    companions: [{name: [b], role: late}, {imag: x, ports: [80], deploy: {replicas: 2}}, b]
+    companions: [{name: [b], role: last}, {imag: x, ports: [80], deploy: {replicas: 2}}, b]
     secrets: [{source: s, variable: [S]}]
     volumes:
       - {type: scratch, source: w, target: /w, scratch: {memory: maybe, size: big, subpath: [a]}}

@@ -311,10 +311,8 @@ mod tests {
     #[test]
     fn the_name_of_a_companion_means_its_container_if_it_is_unique() {
         let member = |key: &str, names: [&str; 2]| {
-            let mut service = Service::default();
-            service
-                .spec
-                .task
+            let mut spec = model::spec::ServiceSpec::default();
+            spec.task
                 .companions
                 .extend(names.map(|name| model::spec::Companion {
                     name: name.into(),
@@ -322,7 +320,7 @@ mod tests {
                 }));
             Member {
                 key: key.into(),
-                service: Arc::new(service),
+                service: Arc::new(Service::new(model::ServiceId(1), Default::default(), spec)),
             }
         };
         let project = Deployed {
