@@ -313,6 +313,8 @@ pub struct Backend {
 /// A published port, and the container port on which a task with an earlier spec expects its connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EarlierPort {
+    /// Whether `published` is a port of the virtual address, and not of the nodes.
+    pub is_virtual: bool,
     /// Protocol of the port: TCP or UDP.
     pub protocol: Protocol,
     /// Port that is published on the nodes.

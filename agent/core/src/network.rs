@@ -27,8 +27,8 @@ pub struct WantedNetwork {
     /// Virtual address of a service → number of its network, and the task addresses that receive the connections. They
     /// are IPv6 addresses if the virtual address is one, and otherwise IPv4 addresses.
     pub vips: BTreeMap<IpAddr, (u32, Vec<IpAddr>)>,
-    /// Ports of virtual addresses, each followed by the other port at which the tasks listen.
-    pub mapped_ports: Vec<(IpAddr, Protocol, u16, u16)>,
+    /// Mapped ports. Each has an entry for the virtual address, and one for each backend with the port at which that backend listens.
+    pub mapped_ports: BTreeMap<(IpAddr, Protocol, u16), u16>,
     /// Published port → addresses and ports of the tasks that receive the connections.
     pub ports: BTreeMap<(Protocol, u16), Vec<(IpAddr, u16)>>,
     /// Published ports that use the PROXY protocol, which tells a task the address of its client → addresses and ports
@@ -630,10 +630,32 @@ fn earlier(service: &ServiceEndpoints) -> BTreeMap<TaskId, &[EarlierPort]> {
 fn target(earlier: &BTreeMap<TaskId, &[EarlierPort]>, task: TaskId, port: &PortSpec) -> u16 {
     let own = earlier.get(&task).into_iter().copied().flatten();
     let is = |e: &&EarlierPort| {
-        (e.protocol, e.published) == (port.protocol, port.published)
+        !e.is_virtual
+            && (e.protocol, e.published) == (port.protocol, port.published)
             && (e.address.is_none() || e.address == port.own_address())
     };
     own.into_iter().find(is).map_or(port.target, |e| e.target)
+}
+
+/// Adds the ports of the virtual addresses of one network for which one of the tasks `behind` them listens at another port.
+fn map_ports(net: &mut WantedNetwork, service: &ServiceEndpoints, vips: &[IpAddr], behind: &[IpAddr]) {
+    for port in service.access.discovery.virtual_ports() {
+        let is_it =
+            |e: &&EarlierPort| e.is_virtual && (e.protocol, e.published) == (port.protocol, port.port);
+        let mut moved: BTreeMap<IpAddr, u16> = BTreeMap::new();
+        for task in service.tasks() {
+            if let Some(was) = task.earlier.iter().find(is_it) {
+                moved.extend(task.addresses.iter().map(|(_, address)| (*address, was.target)));
+            }
+        }
+        if port.port != port.target || !moved.is_empty() {
+            for address in vips.iter().chain(behind) {
+                let target = moved.get(address).copied().unwrap_or(port.target);
+                net.mapped_ports
+                    .insert((*address, port.protocol, port.port), target);
+            }
+        }
+    }
 }
 
 /// Adds a published port, even if no task can receive its connections. If the port is open on only one address of the
@@ -785,16 +807,10 @@ fn add_service(
             EndpointMode::Vip => &network.vips,
             EndpointMode::DnsRr => &[],
         };
+        map_ports(net, service, vips, &behind);
         for vip in vips {
             let servers = behind.iter().copied().filter(|a| a.is_ipv4() == vip.is_ipv4());
             net.vips.insert(*vip, (here, servers.collect()));
-            let mapped = service
-                .access
-                .discovery
-                .virtual_ports()
-                .filter(|p| p.port != p.target);
-            net.mapped_ports
-                .extend(mapped.map(|p| (*vip, p.protocol, p.port, p.target)));
             net.reverse.insert(*vip, (here, service.name.clone()));
         }
         // The service has joined this network, but none of its tasks has. Clients that share another network with them

@@ -205,7 +205,27 @@ fn names_of_a_stack_follow_their_modes_and_stay_inside_it() {
     let foreign = network(&set);
     assert_eq!(foreign.dns_clients[&TaskId(1)].0, [7]);
     assert_eq!(foreign.names[&(7, "s3".to_owned())], [ip("10.0.0.4")]);
-    assert_eq!(foreign.mapped_ports, [(vip, Protocol::Tcp, 80, 8080)]);
+    assert_eq!(foreign.mapped_ports[&(vip, Protocol::Tcp, 80)], 8080);
+
+    let mut rolling = set.clone();
+    let api = edit(&mut rolling, API);
+    api.access.discovery.names[0].ports[0].target = 80;
+    api.backends.append(&mut api.others);
+    for old in &mut api.backends {
+        old.earlier.push(model::assignment::EarlierPort {
+            is_virtual: true,
+            protocol: Protocol::Tcp,
+            published: 80,
+            address: None,
+            target: 8080,
+        });
+    }
+    let mapped = network(&rolling).mapped_ports;
+    assert_eq!(
+        [vip, member].map(|own| mapped[&(own, Protocol::Tcp, 80)]),
+        [80, 8080],
+        "an old task keeps its port"
+    );
 
     edit(&mut set, DB).stack = "shop".into();
     let net = network(&set);

@@ -598,6 +598,7 @@ fn tasks_of_an_earlier_spec_are_reached_at_their_earlier_port() {
     ];
     for old in &mut all[..2] {
         old.earlier = vec![EarlierPort {
+            is_virtual: false,
             protocol: Protocol::Tcp,
             published: 8080,
             address: None,

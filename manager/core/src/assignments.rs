@@ -511,7 +511,7 @@ fn hostname(state: &State, task: &Task) -> String {
     name.and_then(Result::ok).unwrap_or_default()
 }
 
-/// Published ports for which a task with an earlier spec listens on another container port than the current spec says.
+/// Published and virtual ports for which a task with an earlier spec listens on another container port than the current spec says.
 fn earlier(service: &Service, task: &Task) -> Vec<EarlierPort> {
     if task.spec_version == service.spec_version || !service.is_between_specs() || service.is_current(task) {
         return Vec::new();
@@ -531,15 +531,29 @@ fn earlier(service: &Service, task: &Task) -> Vec<EarlierPort> {
         };
         let is_at = |a: &PortSpec, b: &PortSpec| a.has_number_of(b) && a.own_address() == b.own_address();
         let has_moved = |was: &&PortSpec| !service.endpoint.ports.iter().any(|p| is_at(p, was));
-        let was = (before().find(|was| is_at(was, now))).or_else(|| before().find(has_moved))?;
-        (was.target != now.target).then_some(EarlierPort {
+        let was = (before().find(|was| is_at(was, now))).or_else(|| before().find(has_moved));
+        let target = was
+            .map(|was| was.target)
+            .or_else(|| service.spec.moved_target(spec, now))?;
+        (target != now.target).then_some(EarlierPort {
+            is_virtual: false,
             protocol: now.protocol,
             published: now.published,
             address: now.own_address(),
-            target: was.target,
+            target,
         })
     });
-    differs.collect()
+    let of_names = service.spec.discovery.virtual_ports().filter_map(|now| {
+        let target = spec.discovery.target_of(now)?;
+        (target != now.target).then_some(EarlierPort {
+            is_virtual: true,
+            protocol: now.protocol,
+            published: now.port,
+            address: None,
+            target,
+        })
+    });
+    differs.chain(of_names).collect()
 }
 
 /// The difference between the old and the new assignments of a node.

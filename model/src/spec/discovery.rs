@@ -1,6 +1,6 @@
 //! Names of a service inside its stack, and the ports behind them.
 
-use super::Protocol;
+use super::{PortSpec, Protocol, ServiceSpec};
 
 /// The domain of the names with a namespace, as in Kubernetes.
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
@@ -31,6 +31,14 @@ impl Discovery {
         names.flat_map(|name| &name.ports)
     }
 
+    /// The port of the tasks behind the same port of the virtual address.
+    pub fn target_of(&self, port: &DiscoveryPort) -> Option<u16> {
+        let same = self
+            .virtual_ports()
+            .find(|own| (own.protocol, own.port) == (port.protocol, port.port));
+        same.map(|own| own.target)
+    }
+
     /// The longest form of a name.
     pub fn full_name(&self, name: &str) -> String {
         self.forms(name).pop().unwrap_or_default()
@@ -48,6 +56,25 @@ impl Discovery {
             format!("{name}.{namespace}.svc"),
             format!("{name}.{namespace}.svc.{CLUSTER_DOMAIN}"),
         ]
+    }
+}
+
+impl ServiceSpec {
+    /// The other target that a published port had `before`, if the cluster chooses its number. Such a port is known only by its
+    /// target, but a port of the virtual address shows where that has moved.
+    pub fn moved_target(&self, before: &Self, port: &PortSpec) -> Option<u16> {
+        let has = |spec: &Self, target: u16| {
+            spec.endpoint
+                .ports
+                .iter()
+                .any(|own| (own.protocol, own.published, own.target) == (port.protocol, 0, target))
+        };
+        let is_new = has(self, port.target) && !has(before, port.target);
+        self.discovery
+            .virtual_ports()
+            .filter(|own| is_new && (own.protocol, own.target) == (port.protocol, port.target))
+            .filter_map(|own| before.discovery.target_of(own))
+            .find(|was| has(before, *was) && !has(self, *was))
     }
 }
 

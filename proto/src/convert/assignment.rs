@@ -30,7 +30,7 @@ checked_messages! {
             .collect::<Result<_, _>>()?
     };
     b: m::Backend, w::Backend, in "services.backends" { task, node, name, hostname, addresses, earlier, is_early };
-    p: m::EarlierPort, w::EarlierPort, in "services.backends.earlier" { published, target }
+    p: m::EarlierPort, w::EarlierPort, in "services.backends.earlier" { published, target, is_virtual }
     write { udp: p.protocol == Protocol::Udp, address: p.address.to_wire() }
     read { protocol: if p.udp { Protocol::Udp } else { Protocol::Tcp }, address: p.address.parse().ok() };
 }

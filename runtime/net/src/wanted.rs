@@ -41,8 +41,8 @@ pub struct Wanted {
     pub endpoints: BTreeMap<IpAddr, Endpoint>,
     /// Virtual addresses, each with its network and its backends.
     pub vips: BTreeMap<IpAddr, (u32, Vec<IpAddr>)>,
-    /// Ports of virtual addresses, each followed by the port of the backends. All other ports stay as they are.
-    pub mapped_ports: Vec<(IpAddr, Protocol, u16, u16)>,
+    /// Mapped ports. Each has an entry for the virtual address, and one for each backend with the port at which that backend listens.
+    pub mapped_ports: BTreeMap<(IpAddr, Protocol, u16), u16>,
     /// Published ports, each with the address and port of its backends. The kernel leads IPv6 clients
     /// to the backends with an IPv6 address; without one, this process connects TCP clients to the others.
     pub ports: BTreeMap<(Protocol, u16), Vec<(IpAddr, u16)>>,
@@ -111,7 +111,7 @@ impl Wanted {
     pub(crate) fn without_ipv6(mut self) -> Self {
         self.endpoints.retain(|address, _| address.is_ipv4());
         self.vips.retain(|address, _| address.is_ipv4());
-        self.mapped_ports.retain(|(address, ..)| address.is_ipv4());
+        self.mapped_ports.retain(|(address, ..), _| address.is_ipv4());
         self.bound.retain(|_, address| address.is_ipv4());
         self.published.retain(|(address, ..)| address.is_ipv4());
         self.open_to_host.retain(IpAddr::is_ipv4);

@@ -31,7 +31,9 @@ fn closed(host: u8, clients: &[u8]) -> Wanted {
     let (servers, allowed, others) = (1, 2, 2 | 1 << 127);
     for (ip, _) in FAMILIES {
         wanted.vips.insert(ip(100), (1, vec![ip(3)]));
-        wanted.mapped_ports.push((ip(100), Protocol::Tcp, 88, PORT));
+        wanted
+            .mapped_ports
+            .extend([100, 3].map(|own| ((ip(own), Protocol::Tcp, 88), PORT)));
         wanted.access.closed.insert(ip(3));
         wanted.access.groups.extend([(ip(3), servers), (ip(5), others)]);
         (wanted.access.groups).extend(clients.iter().map(|client| (ip(*client), allowed)));

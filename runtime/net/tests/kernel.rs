@@ -153,7 +153,9 @@ fn wanted(port: u16) -> Wanted {
             (ip(4), endpoint(2, true)),
         ]),
         vips: BTreeMap::from([(ip(100), (1, vec![ip(2), ip(3)])), (ip(101), (1, vec![]))]),
-        mapped_ports: [100, 101].map(|vip| (ip(vip), Protocol::Tcp, 88, 8080)).into(),
+        mapped_ports: [(100, 9090), (101, 9090), (2, 8080), (3, 8080)]
+            .map(|(own, target)| ((ip(own), Protocol::Tcp, 88), target))
+            .into(),
         ports: BTreeMap::from([((Protocol::Tcp, port), vec![(ip(2), 8080), (ip(3), 8080)])]),
         zone: Zone {
             containers: BTreeMap::from([("a".into(), asker(&[1], false)), ("c".into(), asker(&[2], true))]),

@@ -90,8 +90,8 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
         mapped_ports: net
             .mapped_ports
             .into_iter()
-            .filter_map(|(vip, p, port, target)| Some((vip, protocol(p)?, port, target)))
-            .collect(),
+            .filter_map(|((address, p, port), target)| Some(((address, protocol(p)?, port), target)))
+            .to_map(),
         ports: net
             .ports
             .into_iter()

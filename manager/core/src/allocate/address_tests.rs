@@ -562,3 +562,49 @@ fn connections_reach_tasks_with_an_older_spec_on_their_own_port() {
     sim.run(60);
     assert_eq!(listens(&sim), [8000, 8000]);
 }
+
+#[test]
+fn old_tasks_keep_their_port_behind_a_name_and_a_chosen_number() {
+    use model::spec::{DiscoveryName, DiscoveryPort, PortSpec};
+    let listen = |s: &mut ServiceSpec, target: u16| {
+        s.endpoint.ports = vec![PortSpec {
+            published: 0,
+            ..web_port(target)
+        }];
+        s.discovery.names = vec![DiscoveryName {
+            name: "web".into(),
+            ports: vec![DiscoveryPort {
+                port: 80,
+                target,
+                ..Default::default()
+            }],
+            ..Default::default()
+        }];
+    };
+    let mut sim = dual_sim(1);
+    let mut cluster = sim.state.cluster().expect("a cluster").clone();
+    Arc::make_mut(&mut cluster).level = Level::READY_ROUTES;
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions: vec![Action::Put(Object::Cluster(cluster))],
+    });
+    make(&mut sim, dual("back", &[])).unwrap();
+    let mut web = in_network("web", "back", 2);
+    listen(&mut web, 8080);
+    sim.create(web);
+    sim.run(10);
+    let number = told(&sim).ports[0].published;
+    sim.update(|s| {
+        (s.update.canary, s.task.container.image) = (1, "c".into());
+        listen(s, 9090);
+    });
+    sim.run(60);
+    let earlier = Vec::from_iter(
+        told(&sim)
+            .backends
+            .iter()
+            .flat_map(|b| &b.earlier)
+            .map(|e| (e.is_virtual, e.published, e.target)),
+    );
+    assert_eq!(earlier, [(false, number, 8080), (true, 80, 8080)]);
+}

@@ -193,11 +193,16 @@ pub(crate) fn endpoint(
         if ports[at].published != 0 || ports[at].mode == PublishMode::Host {
             continue;
         }
+        let moved = state
+            .service(id)
+            .and_then(|old| spec.moved_target(&old.spec, &ports[at]));
         let (target, protocol) = (ports[at].target, ports[at].protocol);
         let used = |p: &PortSpec| p.protocol == protocol && p.published != 0;
         let taken: Vec<u16> = ports.iter().filter(|p| used(p)).map(|p| p.published).collect();
         let kept = have.ports.iter().find(|p| {
-            let same = p.target == target && p.protocol == protocol && p.mode == PublishMode::Ingress;
+            let same = (p.target == target || Some(p.target) == moved)
+                && p.protocol == protocol
+                && p.mode == PublishMode::Ingress;
             same && !taken.contains(&p.published)
         });
         ports[at].published = match kept {

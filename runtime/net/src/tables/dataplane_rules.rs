@@ -265,15 +265,20 @@ fn balance_mapped_ports(b: &mut Batch, family: Family) {
     // The backend and its port stand behind the longest key, which has six words.
     let (second, backend) = (after_address(family, W0), W0 + 8);
     let port = after_address(family, backend);
-    let find_port = [
+    let is_mapped = [
         destination(family, W0),
         protocol(second),
         destination_port(second + 1),
         look_up(MAPPED, W0, port),
     ];
     b.chain(TO_MAPPED);
-    b.rule(TO_VIP, &[&find_port[..], &[Expression::Jump(TO_MAPPED)]].concat());
+    b.rule(TO_VIP, &[&is_mapped[..], &[Expression::Jump(TO_MAPPED)]].concat());
     let find_backend = [destination(family, W0), look_up(ENDPOINTS, W0, backend)];
+    let find_port = [
+        protocol(port),
+        destination_port(port + 1),
+        look_up(MAPPED, backend, port),
+    ];
     let rewrite = Expression::DestinationNat {
         family,
         address: backend,

@@ -65,9 +65,9 @@ pub(crate) fn wanted_elements(wanted: &Wanted, now: &Elements) -> Elements {
             put((family, ENDPOINTS), key, Some(value));
         }
     }
-    for (vip, protocol, port, target) in &wanted.mapped_ports {
-        let key = [octets(*vip), port_key(*protocol, *port)].concat();
-        put((Family::of(*vip), MAPPED), key, Some(port_word(*target).to_vec()));
+    for ((ip, protocol, port), target) in &wanted.mapped_ports {
+        let key = [octets(*ip), port_key(*protocol, *port)].concat();
+        put((Family::of(*ip), MAPPED), key, Some(port_word(*target).to_vec()));
     }
     for (ip, protocol, port) in &wanted.published {
         let key = [octets(*ip), port_key(*protocol, *port)].concat();
@@ -279,14 +279,11 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
             (new.ports.iter()).filter(|(_, behind)| behind.iter().any(|(b, _)| reweighted.contains(b)));
         ports.extend(of_ports.map(|(port, _)| *port));
     }
+    let mapped: BTreeSet<_> = differing_keys(&old.mapped_ports, &new.mapped_ports).collect();
     let part = |of: &Wanted, other: &Wanted| Wanted {
         endpoints: select(&of.endpoints, &addresses),
         vips: select(&of.vips, &vips),
-        mapped_ports: if old.mapped_ports == new.mapped_ports {
-            Vec::new()
-        } else {
-            of.mapped_ports.clone()
-        },
+        mapped_ports: select(&of.mapped_ports, &mapped),
         ports: select(&of.ports, &ports),
         published: of.published.difference(&other.published).copied().collect(),
         proxied: of.proxied.clone(),
@@ -687,10 +684,10 @@ mod tests {
                 drop(w.vips.insert(ip(9), (1, vec![ip(2)])))
             }),
             ("a port is mapped", |w, ip| {
-                w.mapped_ports = vec![(ip(9), Protocol::Tcp, 80, 8080)]
+                w.mapped_ports = [((ip(9), Protocol::Tcp, 80), 8080)].into()
             }),
             ("it gets another target", |w, ip| {
-                w.mapped_ports = vec![(ip(9), Protocol::Tcp, 80, 81)]
+                w.mapped_ports = [((ip(9), Protocol::Tcp, 80), 81)].into()
             }),
             ("a virtual address goes", |w, ip| drop(w.vips.remove(&ip(9)))),
             ("a port comes", |w, ip| {

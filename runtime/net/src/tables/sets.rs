@@ -23,7 +23,7 @@ pub(crate) type Layout = (u32, u32);
 pub(crate) const VIPS: &str = "vips";
 /// The backend behind each slot of a virtual address.
 pub(crate) const ENDPOINTS: &str = "eps";
-/// The port of the backends for a port of a virtual address, if the two differ.
+/// The port of each backend for a port of its virtual address. Only ports with an entry for the virtual address itself are mapped.
 pub(crate) const MAPPED: &str = "mapped";
 /// The number of slots of each published port.
 pub(crate) const OPEN: &str = "open";

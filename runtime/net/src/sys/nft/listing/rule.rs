@@ -212,7 +212,12 @@ impl<'a> Rule<'a> {
             parts.push(match (value.constant, value.lookup) {
                 (Some(bytes), _) => kind.show(&bytes),
                 (None, lookup) => {
-                    assert_eq!(value.kind, *kind, "the type of {} in a key of @{set}", value.text);
+                    // The value of a map has no type of its own.
+                    assert!(
+                        lookup.is_some() || value.kind == *kind,
+                        "the type of {} in a key of @{set}",
+                        value.text
+                    );
                     // nft has no syntax for a lookup inside a key.
                     match lookup {
                         Some(_) => format!("({})", value.text),
