@@ -31,7 +31,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
 
 pub(crate) use kept_files::only_restarts;
-pub(crate) use lost::{give_up, holds_slot};
+pub(crate) use lost::{give_up, has_run, holds_slot};
 pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use route_handover::RouteTakers;

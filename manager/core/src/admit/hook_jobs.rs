@@ -3,48 +3,104 @@
 use std::sync::Arc;
 
 use model::job::RunState;
-use model::object::{ObjectKind, Service};
-use model::spec::{
-    RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, STACK_LABEL, ServiceMode, ServiceSpec, StackSpec,
-};
+use model::object::{ObjectKind, Service, SourceRole};
+use model::spec::{RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, ServiceMode, ServiceSpec, StackSpec};
 
-use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
+use crate::orchestrate::dependencies::runs_for_upgrade;
+use crate::orchestrate::has_run;
 use crate::stacks::generated;
 use crate::state::{Kind, Scratch, State};
 
-/// Skips the jobs for upgrades if the stack has no services yet. Returns a warning if it has data.
-///
-/// Such a job cannot run even then: it may need a database that waits for its completion.
-pub(super) fn skip_upgrade_jobs_at_install(state: &State, stack: &mut StackSpec) -> Option<String> {
-    if state
-        .services()
-        .any(|old| old.spec.labels.get(STACK_LABEL) == Some(&stack.namespace))
-    {
-        return None;
+/// Chooses the jobs that a deploy runs. Returns a warning.
+pub(super) fn choose(state: &State, scratch: &mut Scratch, stack: &mut StackSpec) -> Option<String> {
+    keep_completed_jobs(state, scratch, stack);
+    let own = Vec::from_iter(
+        state
+            .stack_objects(&stack.namespace)
+            .filter(|o| !o.is_one_off())
+            .filter_map(Service::of),
+    );
+    if is_install(state, &own, stack) {
+        // Such a job cannot run even on old data: it may need a database that waits for its completion.
+        let skipped = skip(stack, |spec| runs_at(spec, RUNS_AT_UPGRADE));
+        let has_past = !own.is_empty() || generated::has_volumes(state, &stack.namespace);
+        return (has_past && !skipped.is_empty()).then(|| format!(
+            "this deploy installs stack {}, and skips these jobs for upgrades: {skipped:.1000}. If the data needs them, deploy once more after the install", stack.namespace));
     }
-    let skipped = skip_upgrade_jobs(stack).join(", ");
-    (!skipped.is_empty() && generated::has_volumes(state, &stack.namespace)).then(|| format!(
-        "stack {} has volumes but no services, so this deploy is an install, and skips these jobs for upgrades: {skipped:.1000}. If the data needs them, deploy once more", stack.namespace))
+    // A job that the user has forced may try again after a failure.
+    let has_begun = |spec: &ServiceSpec| {
+        own.iter()
+            .any(|old| old.spec.name == spec.name && (is_settled(old) || is_unfinished(old)))
+    };
+    let skipped = skip(stack, |spec| {
+        runs_at(spec, RUNS_AT_INSTALL) && spec.task.force_update == 0 && !has_begun(spec)
+    });
+    (!skipped.is_empty()).then(|| format!(
+        "stack {} is installed already, so these new jobs for installs are skipped (--force-recreate runs them): {skipped:.1000}", stack.namespace))
 }
 
-/// Lets the jobs for upgrades complete without a task. Returns their names.
-pub(super) fn skip_upgrade_jobs(stack: &mut StackSpec) -> Vec<String> {
+/// As [`choose`], but a rollback runs no job for upgrades.
+pub(super) fn choose_in_rollback(
+    state: &State,
+    scratch: &mut Scratch,
+    stack: &mut StackSpec,
+) -> Option<String> {
+    skip(stack, |spec| runs_at(spec, RUNS_AT_UPGRADE));
+    choose(state, scratch, stack)
+}
+
+/// Whether a request begins or continues the install of a stack with the services `own`. Every other request is an upgrade.
+fn is_install(state: &State, own: &[Arc<Service>], stack: &StackSpec) -> bool {
+    let adds_job = stack
+        .services
+        .iter()
+        .any(|new| runs_at(new, RUNS_AT_INSTALL) && own.iter().all(|old| old.spec.name != new.name));
+    if own.is_empty() || (adds_job && was_deployed_only_in_parts(state, &stack.namespace)) {
+        return true;
+    }
+    let is_sent = |old: &Service| stack.services.iter().any(|new| new.name == old.spec.name);
+    let retries_job = own
+        .iter()
+        .any(|old| is_unfinished(old) && (adds_job || is_sent(old)));
+    let workloads = || own.iter().filter(|old| !old.spec.mode.is_job());
+    let tasks = || workloads().flat_map(|old| state.tasks_of_service(old.id));
+    // Services that are scaled to 0 have no tasks that could tell.
+    let has_never_run =
+        (tasks().next().is_some() || workloads().any(|old| old.is_stopped)) && !tasks().any(|t| has_run(t));
+    (retries_job || has_never_run) && !own.iter().any(|old| runs_for_upgrade(old))
+}
+
+/// Whether each deploy since the creation or the last removal of a stack has left out services, as `up db` does.
+fn was_deployed_only_in_parts(state: &State, name: &str) -> bool {
+    let Some(record) = state.stack(name).filter(|record| record.source().is_some()) else {
+        return false;
+    };
+    let last = record
+        .history
+        .iter()
+        .rfind(|r| r.is_removed || r.source_role != SourceRole::Bypassed);
+    last.map_or(record.oldest <= 1, |r| r.is_removed)
+}
+
+fn runs_at(spec: &ServiceSpec, event: &str) -> bool {
+    spec.labels.get(RUNS_LABEL).is_some_and(|runs| runs == event)
+}
+
+/// Lets jobs complete without a task. Returns their names as a text.
+fn skip(stack: &mut StackSpec, is_meant: impl Fn(&ServiceSpec) -> bool) -> String {
     let mut skipped = Vec::new();
     for spec in &mut stack.services {
-        if spec
-            .labels
-            .get(RUNS_LABEL)
-            .is_some_and(|runs| runs == RUNS_AT_UPGRADE)
+        if is_meant(spec)
             && let ServiceMode::ReplicatedJob { completions, .. } = &mut spec.mode
         {
             *completions = 0;
             skipped.push(spec.name.clone());
         }
     }
-    skipped
+    skipped.join(", ")
 }
 
-/// Whether a job with [`RUNS_LABEL`] has done its work, so that a stop, start or restart of its stack must not repeat it.
+/// Whether a job with [`RUNS_LABEL`] has done its work.
 pub(super) fn is_settled(service: &Service) -> bool {
     let last = service.job.as_ref().and_then(|job| job.runs.last());
     service.spec.labels.contains_key(RUNS_LABEL)
@@ -53,39 +109,17 @@ pub(super) fn is_settled(service: &Service) -> bool {
         && last.is_some_and(|run| run.state == RunState::Completed)
 }
 
-/// Skips new jobs for installs if the request drops a completed one, because charts put their version in such names. Returns a warning.
-pub(super) fn skip_renamed_install_jobs(state: &State, stack: &mut StackSpec) -> Option<String> {
-    let is_for_install = |spec: &ServiceSpec| {
-        spec.labels
-            .get(RUNS_LABEL)
-            .is_some_and(|runs| runs == RUNS_AT_INSTALL)
-    };
-    let dropped = state.services().find(|old| {
-        is_for_install(&old.spec)
-            && is_settled(old)
-            && old.spec.labels.get(STACK_LABEL) == Some(&stack.namespace)
-            && stack.services.iter().all(|new| new.name != old.spec.name)
-            && stack
-                .starts
-                .iter()
-                .all(|starts| !starts.kept.contains(&old.spec.name))
-    })?;
-    let mut skipped = Vec::new();
-    for spec in &mut stack.services {
-        if is_for_install(spec)
-            && spec.task.force_update == 0
-            && state.named(Kind::Service, &spec.name).is_none()
-            && let ServiceMode::ReplicatedJob { completions, .. } = &mut spec.mode
-        {
-            *completions = 0;
-            skipped.push(spec.name.clone());
-        }
-    }
-    (!skipped.is_empty()).then(|| format!("job {} has completed the install, so these new jobs for installs are skipped (--force-recreate runs them): {:.1000}", dropped.spec.name, skipped.join(", ")))
+/// Whether a job for installs was neither skipped nor completed.
+fn is_unfinished(service: &Service) -> bool {
+    let is_skipped = matches!(
+        service.spec.mode,
+        ServiceMode::ReplicatedJob { completions: 0, .. }
+    );
+    runs_at(&service.spec, RUNS_AT_INSTALL) && !is_skipped && !is_settled(service)
 }
 
 /// Keeps a request from repeating the completed jobs with [`RUNS_LABEL`], unless it forces them.
-pub(super) fn keep_completed_jobs(state: &State, scratch: &mut Scratch, stack: &mut StackSpec) {
+fn keep_completed_jobs(state: &State, scratch: &mut Scratch, stack: &mut StackSpec) {
     for spec in stack
         .services
         .iter_mut()
@@ -104,9 +138,7 @@ pub(super) fn keep_completed_jobs(state: &State, scratch: &mut Scratch, stack: &
         let old = old
             .filter(|old| old.stack() == Some(stack.namespace.as_str()))
             .and_then(Service::of);
-        let Some(old) =
-            old.filter(|old| !old.is_stopped && has_ended(state, old) && !has_failed_for_good(state, old))
-        else {
+        let Some(old) = old.filter(|old| is_settled(old)) else {
             continue;
         };
         if runs == RUNS_AT_INSTALL {

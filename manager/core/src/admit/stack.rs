@@ -59,12 +59,8 @@ pub fn deploy_stack(
     super::stack_origin::keep_data_origin(state, &mut stack);
     let mut change = StackUpdate::new(state, "deploy");
     change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;
-    super::hook_jobs::keep_completed_jobs(state, &mut change.scratch, &mut stack);
-    let skipped = super::hook_jobs::skip_upgrade_jobs_at_install(state, &mut stack);
+    let skipped = super::hook_jobs::choose(state, &mut change.scratch, &mut stack);
     change.warnings.extend(skipped);
-    change
-        .warnings
-        .extend(super::hook_jobs::skip_renamed_install_jobs(state, &mut stack));
     if stack.reading == Reading::Compose {
         change
             .warnings

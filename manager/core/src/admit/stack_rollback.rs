@@ -135,11 +135,8 @@ pub fn rollback_stack(
         .extend(generated_secrets::keep_secrets_in_rollback(
             state, &mut stack, record, number,
         ));
-    hook_jobs::keep_completed_jobs(state, &mut change.scratch, &mut stack);
-    hook_jobs::skip_upgrade_jobs(&mut stack);
-    change
-        .warnings
-        .extend(hook_jobs::skip_renamed_install_jobs(state, &mut stack));
+    let skipped = hook_jobs::choose_in_rollback(state, &mut change.scratch, &mut stack);
+    change.warnings.extend(skipped);
     change.deploy(stack, true, now, ids)?;
     Ok(change.finish())
 }

@@ -5,6 +5,7 @@ use model::spec::DependencyCondition;
 use model::{Level, ServiceId, Timestamp};
 
 use super::{Admitted, Refusal, RefusalKind, dependencies, hook_jobs, level, service};
+use crate::orchestrate::dependencies::serves_upgrade_job;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{is_paused_by_failure, job, only_restarts, revision};
 use crate::state::{Kind, Scratch, State};
@@ -151,8 +152,9 @@ pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Res
             job::begin(scratch, &found, runs, None, now);
         }
     }
-    // No task is left to replace, and a rollout would start the earlier spec first.
+    // No task is left to replace, and a rollout would start the earlier spec first. Only a job for upgrades needs that.
     if found.is_stopped
+        && !serves_upgrade_job(scratch, &found)
         && update.as_ref().is_some_and(|u| u.state.is_active())
         && !scratch.tasks_of_service(id).any(|t| t.is_live())
     {

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use model::ServiceId;
 use model::job::RunState;
 use model::object::{Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
-use model::spec::{Dependency, DependencyCondition, RestartCondition, ServiceMode, TaskSpec};
+use model::spec::{
+    Dependency, DependencyCondition, RUNS_AT_UPGRADE, RUNS_LABEL, RestartCondition, ServiceMode, TaskSpec,
+};
 use model::task_state::{DesiredState, TaskState};
 
 use super::restart::{Restart, ended_by_itself, restart_after};
@@ -54,8 +56,32 @@ fn check_start(state: &State, id: ServiceId, spec: &TaskSpec) -> Result<Vec<Key>
     }
     let has_run = (state.tasks_of_service(id))
         .any(|t| t.running_at.is_some() && t.desired != DesiredState::Remove && t.spec.runs_like(spec));
-    let is_awaited = |dependency: &&Dependency| !has_run || is_on_its_way(state, dependency);
+    let serves_jobs = state.service(id).is_some_and(|s| serves_upgrade_job(state, s));
+    let is_awaited = |dependency: &&Dependency| {
+        let is_served = serves_jobs && dependency.condition == DependencyCondition::Completed;
+        !has_run || (!is_served && is_on_its_way(state, dependency))
+    };
     check_all(state, spec.depends_on.iter().filter(is_awaited))
+}
+
+/// Whether this is a job for upgrades that the last deploy has not skipped.
+pub(crate) fn runs_for_upgrade(job: &Service) -> bool {
+    job.spec
+        .labels
+        .get(RUNS_LABEL)
+        .is_some_and(|runs| runs == RUNS_AT_UPGRADE)
+        && matches!(job.spec.mode, ServiceMode::ReplicatedJob { completions: 1.., .. })
+}
+
+/// Whether a service waits for a job for upgrades. Such a job may need the service as it was, so only a new spec waits.
+pub(crate) fn serves_upgrade_job(state: &State, service: &Service) -> bool {
+    let mut awaited = service
+        .spec
+        .task
+        .depends_on
+        .iter()
+        .filter_map(|on| named(state, &on.service));
+    awaited.any(|job| runs_for_upgrade(job))
 }
 
 fn is_rolling(service: &Service) -> bool {

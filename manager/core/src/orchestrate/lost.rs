@@ -195,7 +195,7 @@ fn may_go_on(state: &State, task: &Task) -> bool {
 }
 
 /// Whether a task has started. A short one may end before the managers see it run.
-fn has_run(task: &Task) -> bool {
+pub(crate) fn has_run(task: &Task) -> bool {
     task.running_at.is_some() || matches!(task.status.state, TaskState::Complete | TaskState::Failed)
 }
 

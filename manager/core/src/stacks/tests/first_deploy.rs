@@ -251,3 +251,59 @@ fn the_time_limit_of_a_hook_includes_its_start() {
     let tasks = sim.tasks("shop_seed");
     assert!(tasks.len() == 1 && !tasks[0].is_live());
 }
+
+#[test]
+fn an_install_lasts_until_its_jobs_have_completed() {
+    for (image, wanted) in [("exit", [false, true]), ("broken", [true, false])] {
+        let (mut sim, mut stack) = (Sim::new(2), with_job(RUNS_AT_INSTALL, "one"));
+        stack.services[2].task.container.image = image.into();
+        sim.deploys(stack.clone(), false);
+        let added = [
+            ("shop_install", RUNS_AT_INSTALL),
+            ("shop_upgrade", model::spec::RUNS_AT_UPGRADE),
+        ];
+        for (name, runs) in added {
+            let mut job = with_job(runs, "one").services.remove(2);
+            job.name = name.into();
+            stack.services.push(job);
+        }
+        sim.deploys(stack, false);
+        assert_eq!(
+            added.map(|(name, _)| !sim.tasks(name).is_empty()),
+            wanted,
+            "{image}"
+        );
+    }
+}
+
+#[test]
+fn a_stopped_database_runs_as_it_was_until_the_job_for_upgrades_completes() {
+    for (job, database, wanted) in [("endless", "a", "a"), ("endless", "b", "a"), ("exit", "b", "b")] {
+        let (mut sim, mut stack) = (Sim::new(2), with_job(model::spec::RUNS_AT_UPGRADE, "one"));
+        stack.services[2].task.container.image = job.into();
+        stack.services[1].task.depends_on.push(Dependency {
+            service: "shop_seed".into(),
+            condition: DependencyCondition::Completed,
+            optional: false,
+            restart: false,
+        });
+        stack.starts.as_mut().unwrap().started.push("shop_db".into());
+        sim.deploys(stack.clone(), false);
+        sim.finishes(admit::switch_services(
+            &sim.state,
+            &["shop_db".into()],
+            admit::Switch::Stop,
+            sim.now,
+        ));
+        stack.services[1].task.container.image = database.into();
+        sim.deploys(stack, false);
+        sim.run(15);
+        let tasks = sim.tasks("shop_db");
+        let running = tasks.iter().find(|t| t.is_running());
+        assert_eq!(
+            running.map(|t| t.spec.container.image.as_str()),
+            Some(wanted),
+            "{job} {database}"
+        );
+    }
+}
