@@ -1,43 +1,86 @@
 //! Refuses a deploy that would put an empty volume in place of data.
 
-use model::spec::{Mount, STACK_LABEL, StackSpec};
+use std::sync::Arc;
+
+use model::spec::{ServiceSpec, StackSpec};
+use model::{ServiceId, template};
 
 use super::Refusal;
 use super::anonymous_volumes::is_anonymous;
-use crate::state::State;
+use crate::stacks::remembered_services;
+use crate::state::{Kind, State};
 
-/// Refuses to take the volumes of its slots from an ordered service, or to put such volumes in place of its data.
-pub(super) fn check_slot_volumes(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
-    let is_of_slot = |mount: &Mount| {
-        mount
-            .disk_volume()
-            .is_some_and(|v| v.is_named_by_slot() && !is_anonymous(v.name))
+/// Checks the services with ordered slots or a namespace, whose volumes have names that a chart may change unnoticed.
+pub(super) fn check(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
+    let is_checked = |spec: &&ServiceSpec| spec.slots.is_ordered() || !spec.discovery.namespace.is_empty();
+    let checked = Vec::from_iter(stack.services.iter().filter(is_checked));
+    if stack.changes_origin || checked.is_empty() {
+        return Ok(());
+    }
+    let remembered = remembered_services(state, &stack.namespace);
+    let is_dropped = |old: &&Arc<ServiceSpec>| {
+        stack.services.iter().all(|new| new.name != old.name)
+            && stack.starts.iter().all(|starts| !starts.kept.contains(&old.name))
     };
-    for new in stack.services.iter().filter(|new| new.slots.is_ordered()) {
-        let Some(old) = state.services().find(|old| {
-            old.spec.name == new.name && old.spec.labels.get(STACK_LABEL) == Some(&stack.namespace)
-        }) else {
-            continue;
+    let dropped = Vec::from_iter(remembered.iter().filter(is_dropped));
+    for new in checked {
+        let left = match remembered.iter().find(|old| old.name == new.name) {
+            Some(old) => left_behind(state, old, new),
+            // The service may have got another name.
+            None => dropped.iter().find_map(|old| left_behind(state, old, new)),
         };
-        for was in old.spec.task.mounts() {
-            if let Some(volume) = was.disk_volume()
-                && new
-                    .task
-                    .mounts()
-                    .filter_map(Mount::disk_volume)
-                    .all(|v| v.name != volume.name)
-                && (is_of_slot(was)
-                    || new
-                        .task
-                        .mounts()
-                        .any(|is| is.target == was.target && is_of_slot(is)))
-            {
-                return Err(Refusal::invalid(format!(
-                    "stack {} was not changed: service {1} would start without the data of volume {2} at {3}. Keep that volume or claim template, or run `rswarm service rm {1}` first, which leaves the data in its volumes",
-                    stack.namespace, new.name, volume.name, was.target
-                )));
-            }
+        if let Some(left) = left {
+            return Err(Refusal::invalid(format!(
+                "stack {} was not changed: service {} would start without the data of {left}. Keep the earlier names of the workload and its claims, or add --change-origin to start empty, which leaves the data in that volume",
+                stack.namespace, new.name
+            )));
         }
     }
     Ok(())
+}
+
+/// A volume that the files name.
+struct NamedVolume<'a> {
+    /// The name for the first slot.
+    name: String,
+    target: &'a str,
+    is_of_slot: bool,
+}
+
+fn named_volumes(spec: &ServiceSpec) -> Vec<NamedVolume<'_>> {
+    let named = spec.task.mounts().filter_map(|mount| {
+        let volume = mount.disk_volume().filter(|v| !is_anonymous(v.name))?;
+        Some(NamedVolume {
+            name: template::volume_name_in(volume.name, ServiceId::NIL, spec, 1)?,
+            target: &mount.target,
+            is_of_slot: volume.is_named_by_slot(),
+        })
+    });
+    named.collect()
+}
+
+/// Describes a volume of `old` that `new` replaces with an empty one, or that the slots lose. A change to an existing volume is a choice.
+fn left_behind(state: &State, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+    let exists = |name: &str| match state.volume(name) {
+        Some(volume) => !volume.is_removed(),
+        None => state
+            .nodes()
+            .flat_map(|node| node.description.volumes.iter())
+            .any(|(other, _)| other == name),
+    };
+    let wanted = named_volumes(new);
+    let was = named_volumes(old).into_iter().find(|was| {
+        let starts_empty = || match wanted.iter().find(|is| is.target == was.target) {
+            Some(is) => !exists(&is.name),
+            None => was.is_of_slot && old.name == new.name,
+        };
+        // A node may not have reported the volume of a present service yet.
+        wanted.iter().all(|is| is.name != was.name)
+            && starts_empty()
+            && (state.named(Kind::Service, &old.name).is_some() || exists(&was.name))
+    })?;
+    Some(format!(
+        "volume {}, which {} had at {}",
+        was.name, old.name, was.target
+    ))
 }

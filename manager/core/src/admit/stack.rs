@@ -55,7 +55,7 @@ pub fn deploy_stack(
     level::require_all(state, &what, model::level_needs::of_reading(stack.reading))?;
     externals(state, &stack)?;
     super::stack_origin::check_deploy(state, &stack)?;
-    super::kept_volumes::check_slot_volumes(state, &stack)?;
+    super::kept_volumes::check(state, &stack)?;
     super::stack_origin::keep_data_origin(state, &mut stack);
     let mut change = StackUpdate::new(state, "deploy");
     change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;

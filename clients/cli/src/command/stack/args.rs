@@ -218,7 +218,7 @@ pub(crate) struct ChangeArgs {
     /// Let a stack that `stack deploy` made be read as a Compose project, or the other way round; some values may change
     #[arg(long)]
     change_reading: bool,
-    /// Deploy a Compose project from this folder although its data is in another folder or on another node, or another project has its name
+    /// Deploy a Compose project from this folder although its data is in another folder or volume or on another node, or another project has its name
     #[arg(long)]
     change_origin: bool,
     /// Take the routes and logins of the files from other services that have them, and change the tls of a shared host for all stacks

@@ -140,7 +140,7 @@ fn a_renamed_password_or_volume_of_slots_is_refused() {
     sim.deploys(named("shop_a", "data", Generated::Keep), false);
     for (secret, volume, want) in [
         ("shop_b", "data", "--new-secrets=shop_b"),
-        ("shop_a", "pg", "service rm shop_db"),
+        ("shop_a", "pg", "--change-origin"),
     ] {
         assert!(refusal(sim.tries(named(secret, volume, Generated::Keep), false)).contains(want));
     }
@@ -305,5 +305,46 @@ fn a_stopped_database_runs_as_it_was_until_the_job_for_upgrades_completes() {
             Some(wanted),
             "{job} {database}"
         );
+    }
+}
+
+#[test]
+fn a_renamed_claim_or_workload_starts_empty_only_on_request() {
+    let claiming = |name: &str, volume: &str| {
+        let mut stack = shop("one", "key");
+        let db = &mut stack.services[1];
+        (db.name, db.discovery.namespace) = (name.into(), "shop".into());
+        db.task.container.mounts.push(Mount {
+            kind: MountKind::Volume {
+                name: volume.into(),
+                no_copy: true,
+                subpath: String::new(),
+                driver: String::new(),
+                options: [].into(),
+                labels: [(model::spec::VOLUME_SCOPE_LABEL.into(), "cluster".into())].into(),
+            },
+            target: "/data".into(),
+            read_only: false,
+        });
+        stack
+    };
+    for (name, slot, is_down) in [
+        ("shop_db", "-{{.Task.Slot}}", true),
+        ("shop_pg", "-{{.Task.Slot}}", false),
+        ("shop_db", "", false),
+        ("shop_pg", "", true),
+    ] {
+        let mut sim = Sim::new(2);
+        sim.deploys(claiming("shop_db", &format!("shop_old{slot}")), true);
+        if is_down {
+            sim.removes_shop();
+            sim.run(15);
+        }
+        let mut renamed = claiming(name, &format!("shop_new{slot}"));
+        assert!(refusal(sim.tries(renamed.clone(), true)).contains("volume shop_old"));
+        for is_meant in [true, false] {
+            renamed.changes_origin = is_meant;
+            sim.deploys(renamed.clone(), true);
+        }
     }
 }
