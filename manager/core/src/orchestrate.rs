@@ -25,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Meta, Object, Service, SlotKey, Task, TaskStatus};
+use model::object::{Meta, Object, Service, SlotKey, Task, TaskLoss, TaskStatus};
 use model::spec::{ServiceMode, ServiceSpec, SlotOrder, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
@@ -199,7 +199,12 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) -> 
         if wanted.contains(&slot) || !scratch.has_room(service.id) {
             continue;
         }
-        if service.spec.slots.ordered == SlotOrder::All && leaving(scratch, service.id).last() > Some(&slot) {
+        // A lost task holds only its own slot.
+        let closes_first =
+            |t: &Arc<Task>| t.slot > slot && is_leaving(scratch, t) && t.loss == TaskLoss::None;
+        if service.spec.slots.ordered == SlotOrder::All
+            && scratch.tasks_of_service(service.id).any(closes_first)
+        {
             return false;
         }
         // A global service keeps its task on a paused node. Tasks that ended on a removed node are history.
@@ -287,9 +292,13 @@ fn retire_ended(scratch: &mut Scratch, tasks: &[Arc<Task>]) {
 fn leaving(scratch: &Scratch, id: ServiceId) -> BTreeSet<SlotKey> {
     scratch
         .tasks_of_service(id)
-        .filter(|t| t.desired == DesiredState::Remove && may_have_process(scratch, t))
+        .filter(|t| is_leaving(scratch, t))
         .map(|t| t.slot)
         .collect()
+}
+
+fn is_leaving(state: &State, task: &Task) -> bool {
+    task.desired == DesiredState::Remove && may_have_process(state, task)
 }
 
 /// Whether a task may still have a process. If so, the task that replaces it must wait.

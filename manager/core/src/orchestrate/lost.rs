@@ -25,7 +25,7 @@ pub(crate) fn holds_slot(state: &State, task: &Task) -> bool {
         .service(task.service)
         .is_some_and(|s| s.spec.slots.is_ordered() && !s.is_stopped)
         && !task.status.state.is_terminal()
-        && matches!(task.desired, DesiredState::Running | DesiredState::Shutdown)
+        && task.desired >= DesiredState::Running
         && task.spec.on_disconnect == OnDisconnect::Keep
         && task.volumes.is_empty()
         && task.node.is_some_and(|id| state.node(id).is_some())
@@ -142,7 +142,7 @@ pub(super) fn review(scratch: &mut Scratch, id: TaskId) {
     let desired = if goes_on {
         task.desired
     } else {
-        DesiredState::Shutdown
+        task.desired.max(DesiredState::Shutdown)
     };
     if !goes_on && !holds_slot(scratch, &task) {
         scratch.require_unchanged(Key::Node(node));

@@ -651,3 +651,19 @@ fn an_ordered_slot_with_a_lease_moves_by_itself() {
     sim.run(10);
     assert_eq!(sim.running()[0].node, Some(NodeId(2)));
 }
+
+#[test]
+fn an_ordered_slot_that_is_scaled_away_and_back_still_waits_for_its_node() {
+    let (mut sim, first) = cluster(|spec| spec.slots.ordered = model::spec::SlotOrder::All);
+    set_status(&mut sim, silent(NodeState::Down, 60, false));
+    for replicas in [0, 1] {
+        sim.scale(replicas);
+        sim.run(10);
+    }
+    assert!(sim.running().is_empty());
+    let reasons = shortfall::reasons(&sim.state, sim.web());
+    assert!(reasons[0].1.contains("rswarm node rm n1"), "{reasons:?}");
+    set_status(&mut sim, silent(NodeState::Ready, 0, false));
+    sim.run(20);
+    assert!(sim.running().len() == 1 && sim.state.task(first).is_none());
+}

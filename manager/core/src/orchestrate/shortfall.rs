@@ -118,7 +118,10 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
             "the task is on {host}, which is down, and may have done its work: the job waits for that node, or fails after `rswarm node rm {}`",
             node_argument(state, live.node?)
         )
-    } else if let Some(old) = tasks.iter().find(|t| is_down(t) && lost::holds_slot(state, t)) {
+    } else if let Some(old) = state
+        .tasks_of_slot(service.id, live.slot)
+        .find(|t| is_down(t) && lost::holds_slot(state, t))
+    {
         format!(
             "a task of this ordered slot may still run on {}, which is down: start that node, or switch it off and run `rswarm node rm {}`",
             host_name(state, old.node?),

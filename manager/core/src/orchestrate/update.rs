@@ -679,7 +679,9 @@ fn begin(
             scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
         }
         // An earlier task of the slot may still be stopping on a drained node.
-        let is_busy = slots[&slot].iter().any(|t| may_have_process(scratch, t));
+        let is_busy = scratch
+            .tasks_of_slot(service.id, slot)
+            .any(|t| may_have_process(scratch, t));
         let takes_turns = slot_order::takes_turns(service, &slots[&slot]);
         let desired = if config.order == UpdateOrder::StopFirst && (is_busy || takes_turns) {
             DesiredState::Ready
