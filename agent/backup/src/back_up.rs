@@ -19,7 +19,7 @@ use crate::repository::OpenRepository;
 use crate::request::{NewBackup, StoredBackup};
 use crate::source::{SourceCounts, SourceFolder};
 use crate::store::DAMAGE_MARK;
-use crate::{read_back, tags};
+use crate::{read_back, stack_secrets, tags};
 
 /// Longest wait for the exclusive lock of another program.
 const LOCK_WAIT: Duration = Duration::from_secs(if cfg!(test) { 0 } else { 60 });
@@ -178,7 +178,13 @@ fn store(
         snapshot.tags.add(format!("{}{}", tags::LIFE, new.author.life));
     }
     snapshot.tags.add(format!("{}{}", tags::SPACE, found.space));
-    let sealed = repository.cipher.seal_json(&snapshot)?;
+    if !new.secrets.is_empty() {
+        snapshot
+            .tags
+            .add(format!("{}{}", tags::SECRETS, new.secrets.len()));
+    }
+    let record = stack_secrets::record(&snapshot, &new.secrets)?;
+    let sealed = repository.cipher.seal_json(&record)?;
     snapshot.id = id_of(&sealed).into();
     lock.check()?;
     activity.step()?;

@@ -11,8 +11,8 @@ use sha2::{Digest, Sha256};
 const NONCE_SIZE: usize = 16;
 /// The first byte of a compressed file.
 const COMPRESSED: u8 = 2;
-/// Maximum size of the JSON of [`Cipher::open_json`], in bytes. A lock has 200.
-const JSON_MAX: usize = 64 << 10;
+/// Maximum size of the JSON of [`Cipher::open_json`], in bytes. A snapshot may have 500 KiB of secrets, in Base64.
+const JSON_MAX: usize = 2 << 20;
 
 /// The key of a repository.
 #[derive(Clone)]

@@ -19,6 +19,7 @@ mod backend;
 mod cipher;
 mod lock;
 mod repository;
+mod stack_secrets;
 mod tags;
 mod trees;
 
@@ -43,6 +44,6 @@ mod tests;
 pub use process::{BackupProcessError, ask_repository, run_backup_process};
 pub use request::{
     BackupAuthor, NewBackup, RepositoryAnswer, RepositoryOperation, RepositoryRequest, Retention,
-    StoredBackup,
+    StackSecret, StoredBackup,
 };
 pub use space::{SpaceError, check_space};

@@ -4,7 +4,7 @@ use crate::activity::Activity;
 use crate::lock::RepositoryLock;
 use crate::repository::RepositoryPlace;
 use crate::request::{RepositoryAnswer, RepositoryOperation, RepositoryRequest};
-use crate::{back_up, read_back, restore, retention, tags};
+use crate::{back_up, read_back, restore, retention, stack_secrets, tags};
 
 /// Maximum number of backups in an answer, so that it fits into one message between nodes.
 const LISTED_MAX: usize = 10_000;
@@ -17,6 +17,7 @@ pub(crate) fn perform(request: &RepositoryRequest, activity: &Activity) -> Resul
             .open()?
             .ok_or_else(|| "there is no repository: check the place and the name of the volume".to_owned())
     };
+    let mut secrets = Vec::new();
     let (mut backups, damaged) = match &request.operation {
         RepositoryOperation::BackUp(new) => {
             let repository = match new.has_repository {
@@ -34,6 +35,12 @@ pub(crate) fn perform(request: &RepositoryRequest, activity: &Activity) -> Resul
                 .unwrap_or_default();
             (all.iter().map(tags::describe).collect(), damaged)
         }
+        RepositoryOperation::Secrets { id } => {
+            let repository = existing()?;
+            let snapshot = restore::find(&repository, id)?;
+            secrets = stack_secrets::read(&repository, &snapshot)?;
+            (vec![tags::describe(&snapshot)], 0)
+        }
         RepositoryOperation::Restore { id, into } => {
             let repository = existing()?;
             // A restore checks all that it reads. So it does without a lock if its key may not write, or if a lost host has left one.
@@ -48,5 +55,9 @@ pub(crate) fn perform(request: &RepositoryRequest, activity: &Activity) -> Resul
         }
     };
     backups.drain(..backups.len().saturating_sub(LISTED_MAX));
-    Ok(RepositoryAnswer { backups, damaged })
+    Ok(RepositoryAnswer {
+        backups,
+        damaged,
+        secrets,
+    })
 }

@@ -103,7 +103,10 @@ pub fn ask_repository(
     );
     // With an arena for each thread, glibc would keep the freed packs of each.
     command.env("TZ", "UTC0").env("MALLOC_ARENA_MAX", "2");
-    if matches!(request.operation, RepositoryOperation::List) {
+    if matches!(
+        request.operation,
+        RepositoryOperation::List | RepositoryOperation::Secrets { .. }
+    ) {
         // A list reads many small files, and rustic asks for one in each thread.
         command.env("RAYON_NUM_THREADS", "16");
     }

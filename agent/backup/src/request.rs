@@ -24,6 +24,11 @@ pub enum RepositoryOperation {
     ThinOut(Retention),
     /// Returns the newest 10,000 backups, oldest first. A repository that does not exist has none.
     List,
+    /// Returns one backup with its generated secrets.
+    Secrets {
+        /// The ID of the backup, or the start of restic's ID.
+        id: String,
+    },
     /// Writes the files of a backup to the disk, syncs them, and returns the backup. After a failure, the caller removes the folder.
     Restore {
         /// The ID of the backup, or the start of restic's ID.
@@ -78,6 +83,25 @@ pub struct NewBackup {
     /// The number of entries below the folder, and the sum of the lengths of its regular files, each inode once. With other
     /// numbers, the backup fails.
     pub expected: Option<(u64, u64)>,
+    /// The generated secrets of the volume's stack.
+    pub secrets: Vec<StackSecret>,
+}
+
+/// A generated secret, without which the files may be of no use. The `Debug` output has only its name.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StackSecret {
+    /// Name of its stack.
+    pub stack: String,
+    /// Name of the secret.
+    pub name: String,
+    /// Content of the secret.
+    pub value: Vec<u8>,
+}
+
+impl std::fmt::Debug for StackSecret {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.write_str(&self.name)
+    }
 }
 
 /// Which backups of a volume stay.
@@ -110,6 +134,8 @@ pub struct StoredBackup {
     pub lineage: Option<u64>,
     /// The life of the cluster that made it; empty: it names none.
     pub life: String,
+    /// Whether it has generated secrets.
+    pub has_secrets: bool,
 }
 
 /// The result of an operation that succeeded.
@@ -119,4 +145,6 @@ pub struct RepositoryAnswer {
     pub backups: Vec<StoredBackup>,
     /// Number of damaged snapshots, which a list lacks.
     pub damaged: usize,
+    /// The result of [`RepositoryOperation::Secrets`].
+    pub secrets: Vec<StackSecret>,
 }

@@ -14,6 +14,8 @@ pub(crate) const LINEAGE: &str = "rswarm-lineage=";
 pub(crate) const LIFE: &str = "rswarm-life=";
 /// The bytes that the files took on the disk.
 pub(crate) const SPACE: &str = "rswarm-space=";
+/// The number of generated secrets that the snapshot has.
+pub(crate) const SECRETS: &str = "rswarm-secrets=";
 
 fn text<'a>(snapshot: &'a SnapshotFile, tag: &str) -> Option<&'a str> {
     snapshot.tags.iter().find_map(|text| text.strip_prefix(tag))
@@ -33,6 +35,7 @@ pub(crate) fn describe(snapshot: &SnapshotFile) -> StoredBackup {
         added: summary.map_or(0, |summary| summary.data_added_packed),
         lineage: number(snapshot, LINEAGE),
         life: text(snapshot, LIFE).unwrap_or_default().to_owned(),
+        has_secrets: text(snapshot, SECRETS).is_some(),
         restic_id,
     }
 }

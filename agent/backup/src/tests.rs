@@ -144,6 +144,7 @@ impl Bench {
             at_ms: days * DAY_MS,
             has_repository: false,
             expected: None,
+            secrets: Vec::new(),
         }
     }
 
@@ -198,6 +199,23 @@ fn keep_last(count: u32, newest: &str) -> Retention {
         counts: [count, 0, 0, 0, 0, 0],
         timezone: String::new(),
     }
+}
+
+#[test]
+fn generated_secrets_outlast_a_rewrite_by_restic_and_are_no_files() {
+    let bench = Bench::new();
+    let (repository, mut new) = (bench.open(), bench.new_backup("one", 1));
+    new.secrets.push(StackSecret {
+        stack: "shop".into(),
+        name: "shop_db".into(),
+        value: b"a \xff\n".to_vec(),
+    });
+    assert!(back_up::back_up(&repository, &new).unwrap().has_secrets);
+    bench.restic("tag --add checked").unwrap();
+    let snapshot = restore::find(&repository, "one").unwrap();
+    assert_eq!(stack_secrets::read(&repository, &snapshot), Ok(new.secrets));
+    restore::restore(&repository, "one", &bench.path("back")).unwrap();
+    bench.assert_restored("back");
 }
 
 #[test]

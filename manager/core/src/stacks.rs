@@ -1,6 +1,7 @@
 //! Reads earlier revisions of stacks, and forgets the revisions and versions that nothing needs.
 
 pub(crate) mod generated;
+pub(crate) mod restore_marks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -8,11 +8,11 @@ use model::Bytes;
 use model::object::{LATEST, RestoreSource};
 use model::spec::BackupSpec;
 use model::volume_duty::VolumeDuty;
-use proto::copies::ListSavedRequest;
+use proto::copies::{ListSavedReply, ListSavedRequest, SavedSecret};
 use proto::types::{SavedContents, SavedKind};
 use volume_backup::{
     BackupAuthor, NewBackup, RepositoryAnswer, RepositoryOperation, RepositoryRequest, Retention,
-    StoredBackup, ask_repository,
+    StackSecret, StoredBackup, ask_repository,
 };
 use volume_copies::Replica;
 
@@ -46,8 +46,8 @@ fn ask(
     ask_repository(&request, watcher).map_err(|why| format!("{}: {}", request.repository, causes::chain(why)))
 }
 
-/// Adds the backups to `all`, if the request asks for them. After an error, it may have added those that can be read.
-pub(super) fn list_backups(request: &ListSavedRequest, all: &mut Vec<SavedContents>) -> Result<(), String> {
+/// Adds the backups to `reply`, if the request asks for them. After an error, it may have added those that can be read.
+pub(super) fn list_backups(request: &ListSavedRequest, reply: &mut ListSavedReply) -> Result<(), String> {
     let Some(spec) = &request.backup else {
         return Ok(());
     };
@@ -59,22 +59,36 @@ pub(super) fn list_backups(request: &ListSavedRequest, all: &mut Vec<SavedConten
     let (place, name) = ((&spec, request.volume.as_str()), spec.repository(&request.volume));
     let began = Instant::now();
     let is_in_time = |_: u64, _: u64| began.elapsed() < LIST_LIMIT;
-    let answer = ask(place, &request.secret, RepositoryOperation::List, &is_in_time);
+    let operation = match request.secrets_of.as_str() {
+        "" => RepositoryOperation::List,
+        id => RepositoryOperation::Secrets { id: id.into() },
+    };
+    let answer = ask(place, &request.secret, operation, &is_in_time);
     if answer.is_err() && began.elapsed() >= LIST_LIMIT {
         return Err(format!("{name} does not answer in time: check it"));
     }
-    let RepositoryAnswer { backups, damaged } = answer?;
-    all.extend(backups.into_iter().map(|backup| SavedContents {
-        note: backup.lineage.map_or("made by another program", |_| "").into(),
-        id: backup.id,
-        kind: SavedKind::Backup.into(),
-        at_ms: backup.at_ms,
-        bytes: backup.bytes,
-        restic_id: backup.restic_id,
-        life: backup.life,
-        lineage: Some(backup.lineage.unwrap_or_default()),
-        ..SavedContents::default()
-    }));
+    let RepositoryAnswer {
+        backups,
+        damaged,
+        secrets,
+    } = answer?;
+    reply.has_secrets = backups.iter().any(|backup| backup.has_secrets);
+    for StackSecret { stack, name, value } in secrets {
+        reply.secrets.push(SavedSecret { stack, name, value });
+    }
+    reply
+        .saved
+        .extend(backups.into_iter().map(|backup| SavedContents {
+            note: backup.lineage.map_or("made by another program", |_| "").into(),
+            id: backup.id,
+            kind: SavedKind::Backup.into(),
+            at_ms: backup.at_ms,
+            bytes: backup.bytes,
+            restic_id: backup.restic_id,
+            life: backup.life,
+            lineage: Some(backup.lineage.unwrap_or_default()),
+            ..SavedContents::default()
+        }));
     match damaged {
         0 => Ok(()),
         count => Err(format!(
@@ -111,6 +125,11 @@ impl RunningStep {
         let mut mirror = Replica::open(&self.store().lent_folder(name, number)).map_err(copy_failure)?;
         let whole = mirror.verify(&self.progress).map_err(proof_failure)?;
         let totals = mirror.status().totals;
+        let secrets = duty.generated_secrets.iter().map(|secret| StackSecret {
+            stack: secret.owner.clone().unwrap_or_default(),
+            name: secret.spec.name.clone(),
+            value: secret.spec.data.clone(),
+        });
         let new = RepositoryOperation::BackUp(NewBackup {
             id: id.into(),
             volume: name.into(),
@@ -119,6 +138,7 @@ impl RunningStep {
             at_ms: whole.label.at_ms,
             has_repository: duty.volume.upkeep.has_repository(),
             expected: Some((totals.entries, totals.bytes)),
+            secrets: secrets.collect(),
         });
         let made = self.ask(duty, (spec, name), new).map_err(lasting)?;
         crash::point("volume.after_backup");

@@ -88,12 +88,12 @@ impl Copies for CopiesService {
         let saved = self.keeper.store().saved(&request.volume);
         let list = move || {
             let _turn = turn;
-            let mut saved = saved.list().map_err(Status::internal)?;
-            let backup_problem = list_backups(&request, &mut saved).err().unwrap_or_default();
-            Ok::<_, Status>(w::ListSavedReply {
-                saved,
-                backup_problem,
-            })
+            let mut reply = w::ListSavedReply {
+                saved: saved.list().map_err(Status::internal)?,
+                ..Default::default()
+            };
+            reply.backup_problem = list_backups(&request, &mut reply).err().unwrap_or_default();
+            Ok::<_, Status>(reply)
         };
         blocking(list).await?.map(Response::new)
     }

@@ -159,3 +159,14 @@ pub(super) fn keep_secrets_in_rollback(
     };
     (!differing.is_empty()).then(|| format!("these generated secrets {fate}: {:.1000}", differing.join(", ")))
 }
+
+/// Refuses to give services the values that a restore is about to replace.
+pub(super) fn check_no_restore(state: &State, stack: &str) -> Result<(), Refusal> {
+    match stacks::restore_marks::awaited(state, stack).first() {
+        None => Ok(()),
+        Some(secret) => Err(Refusal::not_now(format!(
+            "stack {stack} was not changed: the restore of a volume is bringing back its secret {}. Try again when `rswarm volume ls --cluster` shows that it has ended",
+            secret.spec.name
+        ))),
+    }
+}

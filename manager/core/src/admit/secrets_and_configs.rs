@@ -105,6 +105,8 @@ where
     let same = same.or_else(|| {
         let stack = spec.labels.get(STACK_LABEL).map(String::as_str);
         let versions = (scratch.objects_of(kind)).filter(|o| o.name() == spec.name && o.stack() == stack);
+        let versions =
+            versions.filter(|o| !matches!(o, Object::Secret(s) if stacks::restore_marks::is_set_aside(s)));
         (versions.filter_map(stored)).find(|(_, old)| has_same_content(&old.spec, &spec))
     });
     let Some((key, old)) = same else {

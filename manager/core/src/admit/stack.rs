@@ -254,6 +254,7 @@ impl<'a> StackUpdate<'a> {
         now: Timestamp,
         ids: &mut dyn IdSource,
     ) -> Result<(), Refusal> {
+        super::generated_secrets::check_no_restore(self.state, &stack.namespace)?;
         claim_names(self.state, &mut stack)?;
         let external: BTreeSet<Key> = (external_names(&stack))
             .filter_map(|(kind, name)| self.state.named(kind, name))

@@ -2,10 +2,17 @@
 
 use std::sync::Arc;
 
+use model::Timestamp;
 use model::object::{Key, Object, ObjectKind, Secret, VolumeOwner};
-use model::spec::GENERATED_LABEL;
+use model::spec::{GENERATED_LABEL, SECRET_MAX};
+use ordered::OrderBy;
 
-use crate::state::State;
+use super::restore_marks as marks;
+use crate::state::volumes::owner;
+use crate::state::{Scratch, State};
+
+/// Maximum number of secrets in a backup. A restore writes them in one entry.
+pub(crate) const SAVED_MAX: usize = 1_000;
 
 /// Label of a generated secret whose stack has had data in a host path or an external volume. The managers never learn of its end.
 pub(crate) const OUTSIDE_DATA_LABEL: &str = "rswarm.project.outside-data";
@@ -30,10 +37,10 @@ fn has_volumes_except(state: &State, stack: &str, leaving: &[String]) -> bool {
 }
 
 /// The current version of a secret of a stack, or else the stored one that was current last.
-fn last_stored(state: &State, stack: &str, name: &str) -> Option<Arc<Secret>> {
-    let versions = state
-        .secrets()
-        .filter(|s| s.spec.name == name && Object::Secret(Arc::clone(s)).stack() == Some(stack));
+pub(crate) fn last_stored(state: &State, stack: &str, name: &str) -> Option<Arc<Secret>> {
+    let versions = state.secrets().filter(|s| {
+        s.spec.name == name && !marks::is_set_aside(s) && Object::Secret(Arc::clone(s)).stack() == Some(stack)
+    });
     versions.max_by_key(|s| (!s.is_earlier, s.meta.version)).cloned()
 }
 
@@ -45,7 +52,9 @@ pub(crate) fn last_version(state: &State, stack: &str, name: &str) -> Option<Arc
         .flat_map(|revision| &revision.before)
         .cloned()
         .filter_map(Secret::of);
-    let current = stored.clone().filter(|s| !s.is_earlier);
+    let current = stored
+        .clone()
+        .filter(|s| !s.is_earlier || s.spec.labels.contains_key(marks::RESTORED));
     current
         .or_else(|| replaced.rfind(|s| !s.is_earlier && s.spec.name == name))
         .or(stored)
@@ -60,7 +69,58 @@ pub(crate) fn stays_with_volumes(state: &State, key: Key, leaving: &[String]) ->
     let (Object::Secret(secret), Some(stack)) = (&object, object.stack()) else {
         return false;
     };
+    if marks::is_set_aside(secret) {
+        return marks::is_needed(state, secret, leaving);
+    }
     secret.spec.labels.contains_key(GENERATED_LABEL)
         && last_stored(state, stack, object.name()).is_some_and(|last| last.id == secret.id)
         && (secret.spec.labels.contains_key(OUTSIDE_DATA_LABEL) || has_volumes_except(state, stack, leaving))
+}
+
+/// The generated secrets of a stack for its backups, the smallest first. Together they have at most the size of one secret, because one
+/// message has the duties of a node for all its volumes.
+pub(crate) fn of_stack(state: &State, stack: &str) -> Vec<Arc<Secret>> {
+    let is_generated = |s: &Secret| {
+        s.owner.as_deref() == Some(stack)
+            && s.spec.labels.contains_key(GENERATED_LABEL)
+            && !s.spec.data.is_empty()
+    };
+    let versions = state.secrets().filter(|s| is_generated(s));
+    let last = versions.filter_map(|s| last_version(state, stack, &s.spec.name));
+    let mut all = Vec::from_iter(last.filter(|s| is_generated(s)));
+    all.order_by_key(|s| (s.spec.data.len(), s.id));
+    all.dedup_by_key(|s| s.id);
+    all.truncate(SAVED_MAX);
+    let mut bytes = 0;
+    all.retain(|s| {
+        bytes += s.spec.data.len();
+        bytes <= SECRET_MAX
+    });
+    all
+}
+
+/// Gives a stack the secrets that wait for the restore of a volume, in the entry that ends its handover. The former contents end at `until`.
+pub(crate) fn complete_restore(scratch: &mut Scratch, volume: &str, until: Timestamp) {
+    let Some(stack) = owner::of(scratch, volume).stack().map(str::to_owned) else {
+        return;
+    };
+    for new in marks::awaited(scratch, &stack) {
+        let mark = marks::get(&new, marks::AWAITED);
+        let Some((number, volumes)) = mark.filter(|(_, all)| all.iter().any(|own| own == volume)) else {
+            continue;
+        };
+        let mut new = Arc::unwrap_or_clone(new);
+        if let Some(old) = last_stored(scratch, &stack, &new.spec.name) {
+            let mut old = Arc::unwrap_or_clone(old);
+            // A current version would make a removed stack exist again.
+            new.is_earlier = std::mem::replace(&mut old.is_earlier, true);
+            Arc::make_mut(&mut new.spec)
+                .labels
+                .extend(old.spec.labels.clone());
+            marks::set(Arc::make_mut(&mut old.spec), marks::REPLACED, until.0, &volumes);
+            scratch.put(old.into_object());
+        }
+        marks::set(Arc::make_mut(&mut new.spec), marks::RESTORED, number, &volumes);
+        scratch.put(new.into_object());
+    }
 }

@@ -5,6 +5,7 @@ pub(crate) mod history;
 pub(crate) mod home;
 pub(crate) mod owner;
 pub(crate) mod restore;
+mod restore_secrets;
 pub(crate) mod work;
 
 // The checks of the volumes in the specs of services.

@@ -99,6 +99,14 @@ fn without_backups(sources: HistorySources) -> HistorySources {
     }
 }
 
+fn only_backups(sources: HistorySources) -> HistorySources {
+    HistorySources {
+        nodes: Vec::new(),
+        node_problems: Vec::new(),
+        ..sources
+    }
+}
+
 impl VolumesRpc {
     pub(crate) fn new(manager: Manager) -> Self {
         Self {
@@ -169,6 +177,30 @@ impl VolumesRpc {
             (name, history.into())
         });
         Ok(join_all(collected).await.into_iter().to_map())
+    }
+
+    /// Adds the generated secrets of the backup that a restore will choose.
+    async fn with_secrets(
+        &self,
+        call: &VolumeCall,
+        request: &RestoreRequest,
+        histories: Result<VolumeHistories, Refusal>,
+    ) -> Result<VolumeHistories, Refusal> {
+        let (mut all, name) = (histories?, &request.name);
+        let Some(id) = request.backup_with_secrets(&call.state, &call.volumes(request), &all)? else {
+            return Ok(all);
+        };
+        let narrow = |sources| HistorySources {
+            secrets_of: id.clone(),
+            ..only_backups(sources)
+        };
+        let mut read = self
+            .histories(call, (Role::Deploy, vec![name.clone()]), request, narrow)
+            .await?;
+        all.entry(name.clone())
+            .or_default()
+            .take_secrets(name, read.remove(name).unwrap_or_default())?;
+        Ok(all)
     }
 
     /// Writes the decision that begins a work of one of these kinds, if the user has `role` for the volume `name`.
@@ -385,6 +417,7 @@ impl Volumes for VolumesRpc {
                 node,
                 from,
                 secret,
+                keep_secrets,
             },
         ) = self.call(request, |r| vec![&r.name, &r.to]).await?;
         let request = RestoreRequest {
@@ -394,6 +427,7 @@ impl Volumes for VolumesRpc {
             only,
             node,
             backups: BackupChoice { from, secret },
+            keep_secrets,
         };
         let needs = || (Role::Deploy, call.volumes(&request));
         let mut histories = Ok(VolumeHistories::new());
@@ -412,11 +446,6 @@ impl Volumes for VolumesRpc {
                 .is_some_and(|own| own.saved.iter().any(|line| line.id == request.id))
         };
         if histories.as_ref().is_ok_and(|all| !has_id(all)) {
-            let only_backups = |sources| HistorySources {
-                nodes: Vec::new(),
-                node_problems: Vec::new(),
-                ..sources
-            };
             let backups = self.histories(&call, needs(), &request, only_backups).await;
             histories = histories.and_then(|mut on_nodes| {
                 let mut all = backups?;
@@ -428,6 +457,7 @@ impl Volumes for VolumesRpc {
                 Ok(all)
             });
         }
+        let histories = self.with_secrets(&call, &request, histories).await;
         let needs = (Role::Deploy, request.name.clone());
         let decide = move |state: &State, reports: &VolumeReports, now| {
             admit::restore_volume(

@@ -155,6 +155,9 @@ pub(crate) struct RestoreArgs {
     /// Restore only this volume, and not the other volumes of its services
     #[arg(long)]
     only: bool,
+    /// Restore only the files, even if they were set up with other generated secrets than the stack has
+    #[arg(long)]
+    keep_secrets: bool,
     /// Restore on this node [default: the volume's node, or the managers choose]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
@@ -315,6 +318,7 @@ pub(super) async fn run(client: &Client, command: CopyCommand) -> Result<u8, Fai
                 id: args.id.unwrap_or_default(),
                 to: args.to.unwrap_or_default(),
                 only: args.only,
+                keep_secrets: args.keep_secrets,
                 node: args.node.unwrap_or_default(),
                 from: args.place.from.unwrap_or_default(),
                 secret: args.place.secret.unwrap_or_default(),
@@ -487,6 +491,7 @@ async fn restore_lost(client: &Client, args: &RestoreArgs) -> Result<u8, Fail> {
             id: "latest".into(),
             node: args.node.clone().unwrap_or_default(),
             secret: args.place.secret.clone().unwrap_or_default(),
+            keep_secrets: args.keep_secrets,
             ..RestoreVolumeRequest::default()
         };
         match client.volumes().restore_volume(request).await {

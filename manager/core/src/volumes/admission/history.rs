@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 pub use model::object::LATEST;
 use model::object::{Key, Secret};
-use model::spec::{BackupSpec, VolumeScope, check_name};
+use model::spec::{BackupSpec, SecretSpec, VolumeScope, check_name};
 use model::{Level, NodeId, Timestamp};
 
 use super::home::missing;
@@ -49,9 +49,29 @@ pub struct VolumeHistory {
     pub has_unread_backups: bool,
     /// The IDs of the backups that the user may not read.
     pub hidden_ids: Vec<String>,
+    /// Whether any backup has generated secrets.
+    pub has_secrets: bool,
+    /// The generated secrets of the backup that a restore has chosen, each with the label of its stack.
+    pub secrets: Vec<SecretSpec>,
 }
 
 impl VolumeHistory {
+    /// Takes the secrets from the answer to [`HistorySources::secrets_of`].
+    ///
+    /// # Errors
+    /// [`Refusal`] if the backup could not be read, or has lost its secrets.
+    pub fn take_secrets(&mut self, name: &str, answer: Self) -> Result<(), Refusal> {
+        if answer.saved.is_empty() || answer.has_secrets && answer.secrets.is_empty() {
+            return Err(answer.lacks(
+                name,
+                "generated secrets for this backup",
+                "restore only the files with --keep-secrets",
+            ));
+        }
+        self.secrets = answer.secrets;
+        Ok(())
+    }
+
     /// The lines that an ID means. The contents on nodes come before backups.
     pub(super) fn find(&self, id: &str) -> Vec<&SavedVolume> {
         let rules: [&dyn Fn(&SavedVolume) -> bool; 3] = [
@@ -138,6 +158,8 @@ pub struct HistorySources {
     pub expects_backups: bool,
     /// The user may read only the backups of the volume that was created at this time.
     pub hidden_before: Option<Timestamp>,
+    /// restic's ID of the only backup to list, with its generated secrets; empty: all are listed, without secrets.
+    pub secrets_of: String,
 }
 
 /// The node that a request names; `None` if the text is empty.

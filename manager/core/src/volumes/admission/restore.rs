@@ -9,6 +9,7 @@ use ordered::MapOf;
 
 use super::history::{BackupChoice, LATEST, SavedVolume, VolumeHistory, named_node};
 use super::protection;
+use super::restore_secrets;
 use super::work::{BegunWork, WorkDecision, begun, group};
 use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
 use crate::state::State;
@@ -31,6 +32,8 @@ pub struct RestoreRequest {
     pub node: String,
     /// The backups that count.
     pub backups: BackupChoice,
+    /// Whether the stack keeps its generated secrets, even if the contents were set up with others.
+    pub keep_secrets: bool,
 }
 
 /// The history of each volume, by its name.
@@ -47,6 +50,28 @@ impl RestoreRequest {
             .flat_map(|group| group.names())
             .filter(|name| *name != self.name);
         [self.name.clone()].into_iter().chain(others).collect()
+    }
+
+    /// restic's ID of the backup whose generated secrets the decision needs. `names` are those of [`Self::volumes`].
+    ///
+    /// # Errors
+    /// [`Refusal`] if a volume lacks the contents.
+    pub fn backup_with_secrets(
+        &self,
+        state: &State,
+        names: &[String],
+        histories: &VolumeHistories,
+    ) -> Result<Option<String>, Refusal> {
+        if self.keep_secrets || histories.get(&self.name).is_none_or(|own| !own.has_secrets) {
+            return Ok(None);
+        }
+        let choice = ContentsChoice {
+            state,
+            request: self,
+            histories,
+        };
+        let (line, _) = choice.sources(names, named_node(state, &self.name, &self.node)?)?;
+        Ok(line.node.is_none().then(|| line.restic_id.clone()))
     }
 }
 
@@ -296,7 +321,18 @@ pub fn restore_volume(
             line.id
         ));
     }
-    let (admitted, work) = begun(group, target, work);
+    let (mut admitted, work) = begun(group, target, work);
+    if !request.keep_secrets {
+        let contents = (line, histories[name].secrets.as_slice());
+        warnings.extend(restore_secrets::admit(
+            state,
+            (name, to),
+            contents,
+            &work,
+            &mut admitted.txn,
+            now,
+        )?);
+    }
     Ok((Admitted { warnings, ..admitted }, work))
 }
 

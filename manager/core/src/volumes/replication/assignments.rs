@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::NodeId;
-use model::object::{Key, NodeState, Object, Secret, Service, SlotKey, Task, Volume};
+use model::object::{Key, NodeState, Object, Secret, Service, SlotKey, Task, Volume, WorkKind};
 use model::spec::TaskSpec;
 use model::volume_duty::VolumeDuty;
 use ordered::OrderBy;
 
 use crate::network::routes::secret_named;
-use crate::state::volumes::on_disk;
+use crate::stacks::generated;
+use crate::state::volumes::{on_disk, owner};
 use crate::state::{State, has_replication};
 use crate::txn::Changes;
 use crate::volumes::users::Users;
@@ -64,6 +65,7 @@ pub fn assignments(state: &State, node: NodeId) -> Vec<VolumeDuty> {
                 .map(|home| home.description.address.clone())
                 .unwrap_or_default(),
             secret: secret_for(state, volume, node).cloned(),
+            generated_secrets: secrets_to_save(state, volume, node),
             tasks: tasks.flat_map(|user| demands(&user.service, user.slot)).collect(),
             is_home_away: volume.home.is_some() && home.is_none_or(|home| home.status.is_away()),
             images: BTreeSet::from_iter(images)
@@ -97,6 +99,16 @@ fn secret_for<'a>(state: &'a State, volume: &Volume, node: NodeId) -> Option<&'a
     let read = restore.and_then(|handover| handover.restore.as_ref()?.backup.as_ref());
     let place = read.or(volume.backup().filter(|_| writes))?;
     secret_named(state, &place.secret)
+}
+
+/// The generated secrets for the backup that a node must write now.
+fn secrets_to_save(state: &State, volume: &Volume, node: NodeId) -> Vec<Arc<Secret>> {
+    let mut orders = volume.upkeep.orders.iter();
+    if volume.home != Some(node) || !orders.any(|order| order.kind == WorkKind::Backup) {
+        return Vec::new();
+    }
+    let stack = owner::of(state, &volume.name).stack();
+    stack.map_or_else(Vec::new, |stack| generated::of_stack(state, stack))
 }
 
 /// The nodes whose assignments a log entry may have changed. `state` contains the entry.

@@ -13,6 +13,7 @@ use model::volume_duty::{FolderState, VolumeReport};
 use model::{Bytes, Level, NodeId, ServiceId, TaskId, Timestamp};
 
 use super::reports::VolumeReports;
+use crate::stacks::generated;
 use crate::state::volumes::{self, host_name};
 use crate::state::{Scratch, State, has_replication, is_closed};
 use crate::volumes::users::{Users, VolumeUser};
@@ -453,6 +454,12 @@ impl Decision {
             let has_new_tasks =
                 |old: &Volume| old.epoch != volume.epoch || is_closed(old) && !is_closed(&volume);
             has_reopened |= old.as_deref().is_some_and(has_new_tasks);
+            let handover = old.as_ref().and_then(|old| old.upkeep.handover.as_ref());
+            if handover.is_some_and(|h| volume.upkeep.origin == Some(Origin::Restored(h.number))) {
+                // The snapshot with the former contents has the time of their seal, by the clock of their node.
+                let sealed_at = volume.upkeep.ancestry.last().map(|moment| moment.at);
+                generated::complete_restore(scratch, &volume.name, sealed_at.unwrap_or(self.now));
+            }
             if self.effects.deletes {
                 scratch.delete(Key::Volume(volume.id));
             } else if old.as_deref() != Some(&volume) {

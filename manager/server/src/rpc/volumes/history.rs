@@ -6,10 +6,11 @@ use futures::future::{OptionFuture, join_all};
 use manager_core::State;
 use manager_core::admit::{HistorySources, SavedVolume, VolumeHistory};
 use manager_core::state::volumes::host_name;
+use model::spec::{STACK_LABEL, SecretSpec};
 use model::{NodeId, Timestamp};
 use ordered::OrderBy;
 use proto::copies::copies_client::CopiesClient;
-use proto::copies::{ListSavedReply, ListSavedRequest};
+use proto::copies::{ListSavedReply, ListSavedRequest, SavedSecret};
 use proto::types;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
@@ -36,6 +37,8 @@ pub(super) struct CollectedHistory {
     pub(super) problems: Vec<String>,
     has_unread_backups: bool,
     hidden_ids: Vec<String>,
+    has_secrets: bool,
+    secrets: Vec<SecretSpec>,
 }
 
 impl CollectedHistory {
@@ -59,6 +62,8 @@ impl From<CollectedHistory> for VolumeHistory {
             problems,
             has_unread_backups,
             hidden_ids,
+            has_secrets,
+            secrets,
         }: CollectedHistory,
     ) -> Self {
         let read = |(node, line): (_, types::SavedContents)| SavedVolume {
@@ -73,6 +78,8 @@ impl From<CollectedHistory> for VolumeHistory {
             problems,
             has_unread_backups,
             hidden_ids,
+            has_secrets,
+            secrets,
         }
     }
 }
@@ -115,6 +122,7 @@ impl HistoryReader {
                     let request = ListSavedRequest {
                         backup: Some(backup.into()),
                         secret: secret.spec.data.clone(),
+                        secrets_of: sources.secrets_of.clone(),
                         ..request()
                     };
                     in_time(began, REPOSITORY_LIMIT, async {
@@ -157,10 +165,16 @@ impl HistoryReader {
                 },
             );
             let (lines, problem) = match reply {
-                Ok(reply) => (
-                    reply.saved,
-                    Some(reply.backup_problem).filter(|why| !why.is_empty()),
-                ),
+                Ok(reply) => {
+                    if is_repository {
+                        history.has_secrets = reply.has_secrets;
+                        history.secrets = reply.secrets.into_iter().map(spec_of).collect();
+                    }
+                    (
+                        reply.saved,
+                        Some(reply.backup_problem).filter(|why| !why.is_empty()),
+                    )
+                }
                 Err(why) => (Vec::new(), Some(why)),
             };
             if let Some(why) = problem {
@@ -187,6 +201,16 @@ impl HistoryReader {
         history.lines.order_by_key(|(_, line)| line.at_ms);
         history
     }
+}
+
+fn spec_of(saved: SavedSecret) -> SecretSpec {
+    let mut spec = SecretSpec {
+        name: saved.name,
+        data: saved.value,
+        ..SecretSpec::default()
+    };
+    spec.labels.insert(STACK_LABEL.into(), saved.stack);
+    spec
 }
 
 async fn in_time<T>(

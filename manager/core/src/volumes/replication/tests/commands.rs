@@ -1,6 +1,7 @@
 //! The commands of users: their refusals, the contents that a restore chooses, and the volumes of a restored cluster.
 
 use model::object::{NodeDescription, WorkKind};
+use model::spec::{GENERATED_LABEL, Generated, STACK_LABEL, SecretSpec, StackSpec};
 use model::{Level, Timestamp};
 
 use super::*;
@@ -11,12 +12,28 @@ use crate::admit::{
 
 const BACKUP: &str = "backup.to=/backups,backup.secret=key";
 
+fn password(stack: &str, value: &str) -> SecretSpec {
+    let mut spec = SecretSpec {
+        name: "shop_password".into(),
+        data: value.into(),
+        ..SecretSpec::default()
+    };
+    spec.labels.insert(STACK_LABEL.into(), stack.into());
+    spec.labels
+        .insert(GENERATED_LABEL.into(), Generated::Keep.as_str().into());
+    spec
+}
+
 /// Histories such as `data:b1 data:s1@2 wal:?`: a backup, a snapshot on node 2, and a problem. The digits of a word are its time.
-/// A life follows after `/`.
+/// A life follows after `/`. `data:shop=a` gives the backup a generated secret of the stack `shop`.
 fn histories(text: &str) -> VolumeHistories {
     let mut all = VolumeHistories::new();
     for (at, (name, word)) in (0..).zip(text.split(' ').filter_map(|word| word.split_once(':'))) {
         let history = all.entry(name.into()).or_default();
+        if let Some((stack, value)) = word.split_once('=') {
+            history.secrets.push(password(stack, value));
+            continue;
+        }
         let (word, life) = word.split_once('/').unwrap_or((word, ""));
         let (id, node) = word
             .split_once('@')
@@ -81,6 +98,7 @@ fn decide(hosts: &Hosts, line: &str) -> WorkDecision {
                 only,
                 node: flag("node"),
                 backups,
+                keep_secrets: flags.contains_key("keep"),
             };
             admit::restore_volume(state, reports, &request, &all, now)
         }
@@ -218,6 +236,60 @@ fn volumes_that_are_restored_one_by_one_get_one_home() {
     check(&hosts, &[("restore two latest from=/b secret=key | two:b1", "ok two b1 on 3")]);
     hosts.add(service("other", 0, &["one", "two"]));
     check(&hosts, &[("restore data b1 to=two | data:b1", "ok two b1 on 3")]);
+}
+
+/// Deploys the stack `shop` with a new password, and returns the one that it gets.
+fn deploy_shop(hosts: &mut Hosts) -> Result<Vec<u8>, Refusal> {
+    let stack = StackSpec {
+        namespace: "shop".into(),
+        secrets: vec![password("shop", "new")],
+        ..StackSpec::default()
+    };
+    let sim = &mut hosts.sim;
+    let made = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids)?;
+    sim.admit(Ok(made));
+    let current = crate::network::routes::secret_named(&sim.state, "shop_password");
+    Ok(current.unwrap().spec.data.clone())
+}
+
+#[test]
+#[rustfmt::skip]
+fn generated_secrets_change_together_with_the_files() {
+    let mut hosts = with_backups();
+    let restore = |name: &str, flags: &str, saved: &str| format!("restore {name} b1 from=/b secret=key node=n1 {flags} | {name}:b1 {name}:{saved}");
+    carry_out(&mut hosts, &restore("shop_a", "", "shop=a"));
+    assert!(deploy_shop(&mut hosts).is_err());
+    hosts.steps(10);
+    for (line, wanted) in [
+        (restore("shop_b", "", "shop=a"), "ok shop_b"),
+        (restore("shop_b", "", "shop=b"), "Choose backups of the same time"),
+        (restore("shop_b", "keep=", "shop=b"), "ok shop_b"),
+        (restore("shop_b", "", "b0"), "the backup has no generated secrets"),
+        (restore("blog_a", "", "shop=a"), "does not own the volume"),
+        (restore("shop_a", "to=copy", "shop=a"), "ok copy"),
+        (restore("shop_a", "to=drill_a", "shop=a"), "to no other stack"),
+    ] {
+        check(&hosts, &[(line.as_str(), wanted)]);
+    }
+    assert_eq!(deploy_shop(&mut hosts).unwrap(), b"a");
+    let other = restore("shop_a", "", "shop=b");
+    for (lines, wanted) in [
+        (vec![other.as_str(), "cancel shop_a"], b"a"),
+        (vec![other.as_str()], b"b"),
+        (vec!["restore shop_a before | shop_a:before@1"], b"a"),
+    ] {
+        for line in lines {
+            carry_out(&mut hosts, line);
+        }
+        hosts.steps(10);
+        assert_eq!(deploy_shop(&mut hosts).unwrap(), wanted);
+    }
+    let saved = |hosts: &Hosts| assignments(&hosts.state, NodeId(1)).iter().map(|duty| duty.generated_secrets.len()).sum::<usize>();
+    carry_out(&mut hosts, "update shop_a backup.to=/b backup.secret=key");
+    for (line, count) in [("backup data", 0), ("backup shop_a", 1)] {
+        carry_out(&mut hosts, line);
+        assert_eq!(saved(&hosts), count);
+    }
 }
 
 #[test]
