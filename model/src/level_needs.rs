@@ -193,6 +193,8 @@ pub fn setting_of_pods(task: &TaskSpec) -> Option<&'static str> {
         (c.options.fs_group.is_some(), "fs_group"),
         (c.options.non_root, "non_root"),
         (c.options.create_subpaths, "create_subpaths"),
+        (c.options.open_new_volumes, "open_new_volumes"),
+        (c.options.primary_group.is_some(), "primary_group"),
         (c.startup.is_some(), "a startup check"),
         (
             checks().any(|h| !h.delay.is_zero() || h.assume_healthy || h.successes > 0),

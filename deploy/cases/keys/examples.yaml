@@ -742,6 +742,8 @@ services:
     fs_group: 2000
     non_root: true
     create_subpaths: true
+    open_new_volumes: true
+    primary_group: 3000
     companions: [{name: b, role: init, image: x}]
     secrets: [{source: s, variable: S}, t]
     configs: [c]
@@ -768,6 +770,8 @@ services:
     fs_group: staff
     non_root: maybe
     create_subpaths: maybe
+    open_new_volumes: maybe
+    primary_group: staff
     companions: [{name: [b], role: last}, {imag: x, ports: [80], deploy: {replicas: 2}}, b]
     secrets: [{source: s, variable: [S]}]
     volumes:

@@ -32,6 +32,8 @@ pub(super) fn read(node: &YamlNode) -> ContainerOptions {
         fs_group: parsed(node, "fs_group"),
         non_root: flag(node, "non_root"),
         create_subpaths: flag(node, "create_subpaths"),
+        open_new_volumes: flag(node, "open_new_volumes"),
+        primary_group: parsed(node, "primary_group"),
         ..ContainerOptions::default()
     }
 }

@@ -116,6 +116,7 @@ fn contents(container: &ContainerSpec, declarations: &mut Declarations<'_>) -> Y
     let configs: Vec<Value> = configs.collect();
     mounts::mounts(&container.mounts, declarations)
         .with("create_subpaths", container.options.create_subpaths)
+        .with("open_new_volumes", container.options.open_new_volumes)
         .with("secrets", secrets)
         .with("configs", configs)
         .maybe("healthcheck", container.healthcheck.as_ref().map(healthcheck))
@@ -142,6 +143,7 @@ fn process(container: &ContainerSpec) -> YamlMapping {
         .with("user", container.user.as_str())
         .with("group_add", container.groups.clone())
         .maybe("fs_group", container.options.fs_group)
+        .maybe("primary_group", container.options.primary_group)
         .with("non_root", container.options.non_root)
         .maybe("init", container.init)
         .with("tty", container.tty)

@@ -69,15 +69,11 @@ fn security<'a>(own: Field<'a>, of_pod: Field<'a>, out: &mut YamlNode) {
         of_pod.accept();
         own
     };
-    let (user, group) = (inherited("runAsUser"), inherited("runAsGroup"));
-    match (user.number(), group.number()) {
-        (Some(uid), Some(gid)) => out.put("user", user.at(), &format!("{uid}:{gid}")),
-        (Some(uid), None) => out.put("user", user.at(), &uid.to_string()),
-        (None, Some(gid)) => {
-            group.warn("is only a further group of the image's user: add runAsUser to make it the first");
-            out.push_text("group_add", group.at(), &gid.to_string());
+    for (key, path) in [("runAsUser", "user"), ("runAsGroup", "primary_group")] {
+        let field = inherited(key);
+        if let Some(id) = field.number() {
+            out.put(path, field.at(), &id.to_string());
         }
-        (None, None) => {}
     }
     for gid in of_pod
         .get("supplementalGroups")

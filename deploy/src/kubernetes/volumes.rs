@@ -92,9 +92,9 @@ pub(super) fn write<'a>(
         if let Some(kind @ ("volume" | "scratch")) = node.text_of("type").filter(|_| !subpath.is_empty()) {
             node.put(&format!("{kind}.subpath"), at, subpath);
             out.put("create_subpaths", at, "true");
-        } else if node.text_of("type") == Some("volume") {
-            // This also lets every user write to a new volume.
-            out.put("create_subpaths", at, "true");
+        }
+        if node.text_of("type") == Some("volume") {
+            out.put("open_new_volumes", at, "true");
         }
         out.push("volumes", node);
     }

@@ -36,6 +36,8 @@ pub(super) const SERVICE_KEYS: &[SchemaKey] = &[
     used("fs_group", Shape::Id),
     used("non_root", Shape::Bool),
     used("create_subpaths", Shape::Bool),
+    used("open_new_volumes", Shape::Bool),
+    used("primary_group", Shape::Id),
     used("labels", Shape::Pairs(false)),
     used("label_file", Shape::TextOrTexts),
     used("logging", LOGGING),

@@ -261,3 +261,9 @@ fn a_tiny_request_and_settings_that_are_given_twice_are_accepted() {
     assert_eq!(rewritten(&text).unwrap().matches("published:").count(), 1);
     assert!(rewritten(&text.replacen("1m", "2m", 1)).is_err());
 }
+
+#[test]
+fn a_group_needs_no_user() {
+    let got = rewritten(&format!("{POD}    securityContext: {{runAsGroup: 7}}\n")).unwrap();
+    assert!(got.contains("primary_group:") && !got.contains("user:"), "{got}");
+}

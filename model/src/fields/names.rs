@@ -118,7 +118,7 @@ structs! {
         privileged, devices, device_rules: "device_cgroup_rules", pid, ipc, uts_of_host, cgroups_of_host, cgroup_parent, seccomp,
         apparmor, unmasked, domainname, shm_size, cpu_shares, cpuset_cpus, cpuset_mems, memory_reservation, memory_swappiness,
         oom_kill_disable, disk_weight, disks, mac_address, volumes_from, links, image_mounts, expand_variables, fs_group, non_root,
-        create_subpaths
+        create_subpaths, open_new_volumes, primary_group
     }
     Autoscale { min, max, cpu, memory, requests, idle_after, scale_down_after }
     Companion { name with in_path, role, container: "", resources }

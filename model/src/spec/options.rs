@@ -73,8 +73,12 @@ pub struct ContainerOptions {
     pub fs_group: Option<u32>,
     /// Whether the start fails if the user is root.
     pub non_root: bool,
-    /// Whether a missing subpath of a volume is created, and every user can write to a new volume that the image does not fill.
+    /// Whether a missing subpath of a volume is created. Such a subpath may be a template.
     pub create_subpaths: bool,
+    /// Whether every user can write to a new volume that the image does not fill.
+    pub open_new_volumes: bool,
+    /// The first group of the process. Unlike a group in `user`, it leaves the user its groups from the image.
+    pub primary_group: Option<u32>,
 }
 
 impl ContainerOptions {
@@ -112,6 +116,8 @@ impl ContainerOptions {
                 fs_group,
                 non_root,
                 create_subpaths,
+                open_new_volumes,
+                primary_group,
             } = options;
             let word = |is_set: &bool, word: &str| if *is_set { word } else { "" }.to_owned();
             let of_disks = |limit: fn(&DiskLimits) -> u64| {
@@ -155,6 +161,8 @@ impl ContainerOptions {
                 ("fs_group", list(fs_group)),
                 ("non_root", non_root.to_string()),
                 ("create_subpaths", create_subpaths.to_string()),
+                ("open_new_volumes", open_new_volumes.to_string()),
+                ("primary_group", list(primary_group)),
             ]
         };
         if *self == Self::default() {
@@ -172,6 +180,8 @@ impl ContainerOptions {
         self.fs_group = from.fs_group;
         self.non_root = from.non_root;
         self.create_subpaths = from.create_subpaths;
+        self.open_new_volumes = from.open_new_volumes;
+        self.primary_group = from.primary_group;
     }
 
     /// The flags of the settings that a service cannot have, because they name one container or one image of one node.
@@ -224,9 +234,11 @@ impl ContainerOptions {
                 "the swappiness of the memory must be a number from 0 to {SWAPPINESS_MAX}"
             )));
         }
-        // chown(2) takes this number for "no change".
-        if self.fs_group == Some(u32::MAX) {
-            return Err(InvalidValue(format!("fs_group must be below {}", u32::MAX)));
+        // The kernel takes this number for "no change".
+        for (key, group) in [("fs_group", self.fs_group), ("primary_group", self.primary_group)] {
+            if group == Some(u32::MAX) {
+                return Err(InvalidValue(format!("{key} must be below {}", u32::MAX)));
+            }
         }
         if self.uts_of_host && !self.domainname.is_empty() {
             return Err(

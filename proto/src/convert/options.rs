@@ -13,7 +13,7 @@ classify! {
         privileged, devices, device_rules, pid, ipc, uts, shm_bytes, cpu_shares, cpuset_cpus, cpuset_mems,
         memory_reservation_bytes, oom_kill_disable, volumes_from, links, domainname, seccomp, unmasked, cgroup_parent,
         mac_address, disk_weight, disks, memory_swappiness, cgroupns, apparmor, image_mounts, expand_variables, fs_group,
-        non_root, create_subpaths
+        non_root, create_subpaths, open_new_volumes, primary_group
     }
     w::ImageMount { image, subpath, target, image_id }
     w::DiskLimits { path, weight, read_bytes, write_bytes, read_operations, write_operations }
@@ -24,7 +24,7 @@ checked_messages! {
     o: m::ContainerOptions, w::HostOptions, in "options" {
         privileged, devices, device_rules, pid, ipc, cgroup_parent, seccomp, apparmor, unmasked, domainname, cpu_shares,
         cpuset_cpus, cpuset_mems, memory_swappiness, oom_kill_disable, disk_weight, disks, mac_address, volumes_from,
-        links, image_mounts, expand_variables, fs_group, non_root, create_subpaths;
+        links, image_mounts, expand_variables, fs_group, non_root, create_subpaths, open_new_volumes, primary_group;
         shm_size: shm_bytes, memory_reservation: memory_reservation_bytes
     }
     write { uts: namespace(o.uts_of_host), cgroupns: namespace(o.cgroups_of_host) }

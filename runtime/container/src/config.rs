@@ -123,6 +123,9 @@ pub struct ContainerConfig {
     /// Whether the start fails if the user of the program is root.
     #[serde(default)]
     pub non_root: bool,
+    /// Replaces the first group of the user, whose other groups stay.
+    #[serde(default)]
+    pub primary_group: Option<u32>,
     /// The arguments and variables with the values of secrets in them.
     #[serde(skip)]
     pub private: Option<PrivateWords>,

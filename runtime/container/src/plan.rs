@@ -121,6 +121,9 @@ pub(crate) struct ProcessPlan {
     /// Whether the process must not be root.
     #[serde(default)]
     pub(crate) non_root: bool,
+    /// Replaces the first group of the user, whose other groups stay.
+    #[serde(default)]
+    pub(crate) primary_group: Option<u32>,
     /// Whether only the shim has all variables, because some contain secrets.
     #[serde(default)]
     pub(crate) has_private_env: bool,
@@ -365,6 +368,7 @@ fn process(config: &ContainerConfig, facts: &HostFacts, found: &Findings) -> Res
         filter,
         apparmor: config.apparmor.clone(),
         non_root: config.non_root,
+        primary_group: config.primary_group,
         has_private_env: config.private.is_some(),
     })
 }

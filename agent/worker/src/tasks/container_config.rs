@@ -347,6 +347,7 @@ pub(crate) fn container(
         env,
         private,
         non_root: options.non_root,
+        primary_group: options.primary_group,
         cwd: given(spec.dir.clone(), image.config.working_dir.clone()),
         user: given(spec.user.clone(), image.config.user.clone()),
         groups: spec.groups.clone(),
@@ -474,6 +475,7 @@ pub(crate) fn step(
     (c.tty, c.open_stdin) = (false, false);
     c.labels.remove(ATTACHED_LABEL);
     c.env.extend(hook.env.iter().cloned());
+    c.options.primary_group.take_if(|_| !hook.user.is_empty());
     for (own, of_step) in [(&mut c.user, &hook.user), (&mut c.dir, &hook.dir)] {
         if !of_step.is_empty() {
             own.clone_from(of_step);

@@ -95,7 +95,7 @@ impl TaskContext {
         if let Some(group) = options.fs_group.filter(|_| !wanted.read_only) {
             self.give_to_group(name, of.number(), group)
                 .map_err(|e| format!("cannot give its files to the group {group} (fs_group): {e}"))?;
-        } else if options.create_subpaths && !wanted.read_only && !wanted.is_filled {
+        } else if options.open_new_volumes && !wanted.read_only && !wanted.is_filled {
             self.open_if_new(name)
                 .map_err(|e| format!("cannot let every user write to it: {e}"))?;
         }

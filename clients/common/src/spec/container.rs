@@ -56,12 +56,16 @@ forms! {
         startup: Extension<HealthConfigJson>,
         #[serde(skip_serializing_if = "Extension::has_no_value")]
         fs_group as "FSGroup": Extension<u32>,
+        #[serde(skip_serializing_if = "Extension::has_no_value")]
+        primary_group: Extension<u32>,
         #[serde(skip_serializing_if = "Kept::is_zero")]
         expand_variables: Kept<bool> => options.expand_variables,
         #[serde(skip_serializing_if = "Kept::is_zero")]
         non_root: Kept<bool> => options.non_root,
         #[serde(skip_serializing_if = "Kept::is_zero")]
         create_subpaths: Kept<bool> => options.create_subpaths,
+        #[serde(skip_serializing_if = "Kept::is_zero")]
+        open_new_volumes: Kept<bool> => options.open_new_volumes,
         pre_start: Kept<Vec<HookJson>> => pre_start,
         post_start: Kept<Vec<HookJson>> => post_start,
         pre_stop: Kept<Vec<HookJson>> => pre_stop,
@@ -137,6 +141,7 @@ pub(super) fn shown(spec: &ContainerSpec) -> ContainerSpecJson {
         readiness: spec.readiness.as_ref().map(health::shown).into(),
         startup: spec.startup.as_ref().map(health::shown).into(),
         fs_group: spec.options.fs_group.into(),
+        primary_group: spec.options.primary_group.into(),
         hosts: hosts.map(|(name, address)| format!("{address} {name}")).collect(),
         secrets: spec.secrets.iter().map(Into::into).collect(),
         configs: spec.configs.iter().map(Into::into).collect(),
@@ -160,6 +165,7 @@ pub(super) fn container(
     tied.set_command(json.command);
     options.copy_settings_of_pods(&tied.options);
     options.fs_group = json.fs_group.or(old.options.fs_group, Ok)?;
+    options.primary_group = json.primary_group.or(old.options.primary_group, Ok)?;
     let mut stored = Vec::from_iter(&old.secrets);
     let secrets = json.secrets.into_iter();
     let configs = json.configs.into_iter();

@@ -571,7 +571,7 @@ impl<'a> Inspection<'a> {
             unmasked, cpu_shares, memory_reservation, oom_kill_disable, disk_weight, disks,
             domainname: _, shm_size: _, cpuset_cpus: _, cpuset_mems: _, memory_swappiness: _, expand_variables: _, non_root: _,
             // They change only volumes that the policy lets the container write to.
-            fs_group: _, create_subpaths: _,
+            fs_group: _, create_subpaths: _, open_new_volumes: _, primary_group: _,
             // No service can have these.
             mac_address: _, volumes_from: _, links: _, image_mounts: _,
         } = options;

@@ -143,7 +143,8 @@ fn take_on(
     let user = UserSpec::parse(&process.user).map_err(|e| e.to_string())?;
     let passwd = fs::read_to_string("/etc/passwd").unwrap_or_default();
     let group = fs::read_to_string("/etc/group").unwrap_or_default();
-    let ids = user.resolve(&passwd, &group).map_err(|e| e.to_string())?;
+    let mut ids = user.resolve(&passwd, &group).map_err(|e| e.to_string())?;
+    ids.gid = process.primary_group.unwrap_or(ids.gid);
     if process.non_root && ids.uid == 0 {
         let text = "its user is root, which non_root (runAsNonRoot) forbids: set another user";
         return Err(text.to_owned().into());

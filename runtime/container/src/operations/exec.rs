@@ -336,6 +336,7 @@ fn start(
     process.tty = config.tty.is_some();
     if !config.user.is_empty() {
         process.user.clone_from(&config.user);
+        process.primary_group = None;
     }
     if !config.cwd.is_empty() {
         process.cwd.clone_from(&config.cwd);

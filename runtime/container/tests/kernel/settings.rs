@@ -1,4 +1,4 @@
-//! Tests of variables with secrets, of the rule against root, and of mounts in read-only folders.
+//! Tests of variables with secrets, of users other than root, and of mounts in read-only folders.
 
 use libtest_mimic::Failed;
 use runtime::{ExecConfig, MountConfig, MountSource, PrivateWords, TmpfsOptions};
@@ -11,6 +11,7 @@ pub(crate) const TESTS: &[(&str, Test)] = &[
         private_words,
     ),
     ("root is refused on request", non_root),
+    ("a primary group leaves the groups of the image", primary_group),
     ("a read-only folder in memory can contain a mount", nested),
 ];
 
@@ -57,4 +58,11 @@ fn nested(host: Host) -> Result<(), Failed> {
         });
     }
     equal(host.run(config)?.0, Some(0))
+}
+
+fn primary_group(host: Host) -> Result<(), Failed> {
+    std::fs::write(host.dir.path().join("layer/etc/group"), "extra:x:2000:app\n")?;
+    let mut config = host.sh("a", "id");
+    (config.user, config.primary_group) = ("1000".into(), Some(7));
+    contains(&host.run(config)?.1, "gid=7 groups=7,2000(extra)")
 }

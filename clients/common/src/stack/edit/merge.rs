@@ -56,7 +56,8 @@ structs! {
     fn options: ContainerOptions {
         privileged, devices, device_rules, pid, ipc, uts_of_host, cgroups_of_host, cgroup_parent, seccomp, apparmor, unmasked,
         domainname, shm_size, cpu_shares, cpuset_cpus, cpuset_mems, memory_reservation, memory_swappiness, oom_kill_disable,
-        disk_weight, disks, mac_address, volumes_from, links, image_mounts, expand_variables, fs_group, non_root, create_subpaths
+        disk_weight, disks, mac_address, volumes_from, links, image_mounts, expand_variables, fs_group, non_root, create_subpaths,
+        open_new_volumes, primary_group
     }
     fn companion: Companion { name, role, container: container, resources: resources }
     fn check: Healthcheck { test, net, interval, timeout, retries, start_period, start_interval, delay, assume_healthy, successes }
