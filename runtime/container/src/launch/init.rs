@@ -174,6 +174,7 @@ fn take_on(
     own_stdio(ids.uid);
     if process.no_new_privileges {
         sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1).map_err(at("forbid new privileges"))?;
+        sys::prctl(libc::PR_SET_KEEPCAPS, 1).map_err(at("keep capabilities"))?;
     }
     // The filter must be loaded while the process has CAP_SYS_ADMIN. Otherwise only a process with no_new_privs may
     // load one.
@@ -183,8 +184,14 @@ fn take_on(
     let parent_dies = sys::parent_death_signal();
     sys::set_ids(ids.uid, ids.gid, &groups).map_err(at("set the user"))?;
     // Users other than root start without capabilities, as in Docker.
-    let kept = if ids.uid == 0 { kept } else { 0 };
-    sys::set_capabilities(kept, kept, 0).map_err(at("drop capabilities"))?;
+    let effective = if ids.uid == 0 { kept } else { 0 };
+    // With no_new_privs, a file gives only capabilities that were permitted before. execve(2) drops all that the file lacks.
+    let permitted = if process.no_new_privileges {
+        kept
+    } else {
+        effective
+    };
+    sys::set_capabilities(effective, permitted, 0).map_err(at("drop capabilities"))?;
     // The kernel resets this signal when the user changes (prctl(2)). Without it, a probe that exceeds its time
     // limit would run forever.
     if let Ok(signal @ 1..) = u64::try_from(parent_dies) {

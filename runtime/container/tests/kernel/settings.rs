@@ -12,6 +12,10 @@ pub(crate) const TESTS: &[(&str, Test)] = &[
     ),
     ("root is refused on request", non_root),
     ("a primary group leaves the groups of the image", primary_group),
+    (
+        "without new privileges, a program has only the capabilities of its file",
+        file_capabilities,
+    ),
     ("a read-only folder in memory can contain a mount", nested),
 ];
 
@@ -65,4 +69,24 @@ fn primary_group(host: Host) -> Result<(), Failed> {
     let mut config = host.sh("a", "id");
     (config.user, config.primary_group) = ("1000".into(), Some(7));
     contains(&host.run(config)?.1, "gid=7 groups=7,2000(extra)")
+}
+
+fn file_capabilities(host: Host) -> Result<(), Failed> {
+    let bin = host.dir.path().join("layer/bin");
+    let capable = bin.join("busybox-bind");
+    std::fs::copy(bin.join("busybox"), &capable)?;
+    // Revision 2 with the effective bit, and CAP_NET_BIND_SERVICE.
+    let value = [0x0200_0001_u32, 1 << 10, 0, 0, 0].map(u32::to_le_bytes).concat();
+    rustix::fs::setxattr(
+        &capable,
+        "security.capability",
+        &value,
+        rustix::fs::XattrFlags::empty(),
+    )?;
+    for (id, program, wanted) in [("a", "/bin/busybox-bind", 1 << 10), ("b", "/bin/busybox", 0)] {
+        let mut config = host.container(id, &[program, "cat", "/proc/self/status"]);
+        (config.user, config.no_new_privileges) = ("app".into(), true);
+        contains(&host.run(config)?.1, &format!("CapPrm:\t{wanted:016x}"))?;
+    }
+    Ok(())
 }
