@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::Timestamp;
+use model::{TaskId, Timestamp};
 use parking_lot::{Condvar, Mutex};
 
 use crate::clock::boottime;
@@ -93,9 +93,16 @@ impl VolumeWriters {
             .extend(containers.iter().map(|id| (id.clone(), until)));
     }
 
-    /// Whether a snapshot has paused a container at or after a time of [`boottime`].
+    /// Whether a snapshot has paused a container, or another one of its task, at or after a time of [`boottime`]. The probe of a
+    /// sidecar often needs the first container.
     pub(crate) fn has_paused(&self, container: &str, since: Timestamp) -> bool {
-        (self.state.lock().paused_until.get(container)).is_some_and(|until| *until >= since)
+        let task_of = |id: &str| TaskId::of_runtime_id(id).map(|(task, _)| task);
+        let (task, state) = (task_of(container), self.state.lock());
+        let is_related = |id: &str| id == container || (task.is_some() && task_of(id) == task);
+        state
+            .paused_until
+            .iter()
+            .any(|(id, until)| *until >= since && is_related(id))
     }
 }
 
@@ -123,5 +130,20 @@ mod tests {
             let _arrival = arrived.recv().unwrap();
             assert!(writers.has_arrivals(&names("data")));
         });
+    }
+
+    #[test]
+    fn a_pause_excuses_all_containers_of_the_task() {
+        let (writers, task) = (VolumeWriters::default(), TaskId(1));
+        writers.note_pause(&[task.to_string(), "a.b".into()], Timestamp(5));
+        for (id, since, wanted) in [
+            (format!("{task}-side"), 5, true),
+            (format!("{task}-side"), 6, false),
+            (TaskId(2).to_string(), 5, false),
+            ("a.b".into(), 5, true),
+            ("c.d".into(), 5, false),
+        ] {
+            assert_eq!(writers.has_paused(&id, Timestamp(since)), wanted, "{id}");
+        }
     }
 }
