@@ -257,7 +257,7 @@ classify! {
         running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, crashed_at_ms, service_labels, volumes, loss, spec_of,
         was_lost, must_pass_check, keeps_files, files_from
     }
-    types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by }
+    types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, quote_text, quote_output: nothing }
     types::ServiceSlot { service, slot }
     types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files, crashes, crashed_container }
     types::RoutePorts { open, closed }
@@ -363,7 +363,7 @@ classify! {
         network, name, address, prefix, gateway, address6, prefix6, gateway6, aliases, mac, gw_priority, driver_options
     }
     host::MountPoint { kind, name, source, target, driver, read_only, propagation, mode }
-    host::HealthResult { started_at_ms, ended_at_ms, exit_code, output }
+    host::HealthResult { started_at_ms, ended_at_ms, exit_code, output: nothing }
     host::HostNetwork { id, spec, subnets, gateways, created_at_ms, members, number }
     host::HostNetworkMember { container, name, address, address6, mac }
     host::ListHostNetworksReply { networks }

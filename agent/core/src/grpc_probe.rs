@@ -64,7 +64,7 @@ fn frame(kind: u8, flags: u8, content: &[u8]) -> Vec<u8> {
 /// Evaluates the bytes that the server has sent so far.
 pub fn read_reply(mut bytes: &[u8]) -> HttpReply {
     const PADDED: u8 = 8;
-    let refused = |why: &str| HttpReply::Refused(why.to_owned());
+    let refused = |why: &str| HttpReply::Refused(why.to_owned().into());
     if bytes.get(3).is_some_and(|kind| *kind != SETTINGS) {
         return refused("the answer is not HTTP/2 without TLS");
     }

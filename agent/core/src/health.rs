@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::CheckStanding;
+use model::object::{CheckStanding, QuotedText};
 use model::spec::Healthcheck;
 
 /// Result of the health check of a running container.
@@ -32,43 +32,19 @@ impl Health {
 /// Maximum number of bytes that are stored of a probe's output.
 pub const OUTPUT_MAX: usize = 4096;
 
-/// Minimum length in bytes of a value that is hidden. The gaps in ordinary words would reveal a shorter one.
-const SECRET_MIN: usize = 4;
-
-/// Hides the values of secrets in the output of a probe or hook, which every viewer can read in the status of the task.
-pub fn hide_secrets<'a>(output: &str, secrets: impl Iterator<Item = &'a [u8]>) -> String {
-    let mut is_secret = vec![false; output.len()];
-    for value in secrets.map(<[u8]>::trim_ascii) {
-        if (SECRET_MIN..=output.len()).contains(&value.len()) {
-            for (at, found) in output.match_indices(&*String::from_utf8_lossy(value)) {
-                is_secret[at..at + found.len()].fill(true);
-            }
-        }
-    }
-    let mut shown = String::new();
-    for (at, letter) in output.char_indices() {
-        if !is_secret[at] {
-            shown.push(letter);
-        } else if at == 0 || !is_secret[at - 1] {
-            shown.push_str("(hidden)");
-        }
-    }
-    shown
-}
-
-/// The error of a task that is stopped because its health check fails. `output` is that of the last probe, and `has_passed` tells
+/// The error of a task that is stopped because its health check fails. `probe` is the last result, and `has_passed` tells
 /// whether the check ever succeeded.
-pub fn failure(output: &str, has_passed: bool) -> String {
+pub fn failure(probe: QuotedText, has_passed: bool) -> QuotedText {
     // The advice comes first, because tables cut long texts.
     let what = if has_passed {
         "unhealthy container"
     } else {
         "unhealthy container: its health check never passed; if it needs longer to start, raise start_period"
     };
-    match (output.is_empty(), has_passed) {
-        (true, _) => what.to_owned(),
-        (false, true) => format!("{what}: {output}"),
-        (false, false) => format!("{what}. Last probe: {output}"),
+    if has_passed || probe == QuotedText::default() {
+        probe.about(what)
+    } else {
+        probe.about(&format!("{what}. Last probe"))
     }
 }
 
@@ -244,18 +220,6 @@ impl ProbeCounter {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_output_of_a_probe_shows_no_secret() {
-        let secrets = ["shop", "shop-sesame\n", "1", ""].map(str::as_bytes);
-        for (output, wanted) in [
-            ("db://shop:shop-sesame@db", "db://(hidden):(hidden)@db"),
-            ("shop-sesame", "(hidden)"),
-            ("exit code 1", "exit code 1"),
-        ] {
-            assert_eq!(hide_secrets(output, secrets.into_iter()), wanted);
-        }
-    }
 
     #[test]
     fn a_missing_program_differs_from_a_missing_page() {

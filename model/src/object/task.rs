@@ -240,6 +240,8 @@ pub struct TaskStatus {
     pub activity: Activity,
     /// The slot with a higher priority for which the task was stopped. `error` says the same in words.
     pub preempted_by: Option<(ServiceId, SlotKey)>,
+    /// The last failure of a probe or hook, if it had output. `message` and `error` never contain the output.
+    pub quote: Option<Box<super::quoted_text::QuotedText>>,
 }
 
 /// The subject of the message in a task's status. Code uses this value and never the words of the message.
@@ -272,6 +274,8 @@ impl TaskStatus {
             unready,
             activity,
             preempted_by,
+            // Other output alone is not worth a log entry.
+            quote: _,
         } = self;
         let told = (&known.state, &known.message, &known.error, &known.container);
         let flags = (known.unready, known.activity, known.preempted_by);
@@ -289,6 +293,7 @@ impl TaskStatus {
             unready: false,
             activity: Activity::Other,
             preempted_by: None,
+            quote: None,
         }
     }
 }

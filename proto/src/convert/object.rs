@@ -61,9 +61,11 @@ checked_messages! {
     s: m::TaskStatus, w::TaskStatus, in "status" { state, message, error, container, unready; at: at_ms }
     write {
         activity: w::Activity::from(s.activity).into(),
+        quote_text: s.quote.as_ref().map(|quote| quote.text.clone()).unwrap_or_default(),
+        quote_output: s.quote.as_ref().map(|quote| quote.output.clone()).unwrap_or_default(),
         preempted_by: s.preempted_by.map(|(id, slot)| w::ServiceSlot { service: id.to_string(), slot: slot.to_wire() })
     }
-    read { activity: activity(&s), preempted_by: preempted_by(&s)? };
+    read { activity: activity(&s), quote: quote(&s), preempted_by: preempted_by(&s)? };
 
     n: m::Network, w::Network { id, meta, owner, spec, subnets, vni };
 
@@ -301,6 +303,11 @@ fn activity(status: &w::TaskStatus) -> m::Activity {
     }
 }
 
+fn quote(status: &w::TaskStatus) -> Option<Box<m::QuotedText>> {
+    (!status.quote_output.is_empty())
+        .then(|| Box::new(m::QuotedText::new(&status.quote_text, &status.quote_output)))
+}
+
 /// Returns the slot of a service for which a task was stopped (preempted). Builds up to format level 3 send only an
 /// error text, whose wording never changes in those builds. The result is then replica 0, which no service has.
 fn preempted_by(status: &w::TaskStatus) -> Result<Option<(ServiceId, m::SlotKey)>, WireError> {
@@ -443,6 +450,7 @@ mod tests {
         assert_eq!(of("", "exit code 1").preempted_by, None);
         let today = m::TaskStatus {
             activity: m::Activity::Hook,
+            quote: Some(Box::new(m::QuotedText::new("not ready", "busy"))),
             preempted_by: Some((ServiceId(7), m::SlotKey::Replica(2))),
             ..m::TaskStatus::new(Timestamp(1))
         };

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use agent_core::health::Health;
 use model::TaskId;
+use model::object::QuotedText;
 use parking_lot::Mutex;
 use proto::host as w;
 
@@ -23,7 +24,7 @@ pub(crate) struct ProbeVerdict {
     /// Whether the container lacks the program of the probe.
     pub(crate) lacks_program: bool,
     /// The output of the probe, or why it failed.
-    pub(crate) output: String,
+    pub(crate) output: QuotedText,
     /// Start of the probe, in milliseconds since 1970. Zero: the health is assumed, without a probe.
     pub(crate) started_ms: u64,
 }
@@ -34,7 +35,7 @@ impl Default for ProbeVerdict {
             health: Health::Starting,
             is_success: false,
             lacks_program: false,
-            output: String::new(),
+            output: QuotedText::default(),
             started_ms: 0,
         }
     }
@@ -100,7 +101,7 @@ impl HealthReports {
                 started_at_ms: verdict.started_ms,
                 ended_at_ms: now().0,
                 exit_code: i32::from(!verdict.is_success),
-                output: verdict.output.clone(),
+                output: verdict.output.whole(),
             }));
         drop(reports);
         if before != Some(verdict.health) && verdict.health != Health::Starting {

@@ -10,6 +10,7 @@ use agent_core::health::{Health, OUTPUT_MAX, ProbeCounter};
 use agent_core::http_probe::{HttpReply, read_reply, request};
 use agent_core::variables::expand_words;
 use model::TaskId;
+use model::object::QuotedText;
 use model::spec::{ContainerSpec, Healthcheck, LogTls, NetProbe};
 use runtime::{ExecConfig, ExecSession};
 use rustls::pki_types::ServerName;
@@ -224,6 +225,7 @@ async fn run(
                 .map(|(code, said)| {
                     has_passed |= code == 0;
                     lacks_program = !has_passed && agent_core::health::lacks_program(code, &said);
+                    let said = QuotedText::new("", said);
                     if code == 0 { Ok(said) } else { Err(said) }
                 }),
             // Dropping a slow probe also ends its connection.
@@ -239,7 +241,8 @@ async fn run(
                 format!(
                     "the probe took longer than {}",
                     model::units::format_duration(limit)
-                ),
+                )
+                .into(),
             ),
         };
         if !is_success && context.writers.has_paused(&target.container, began) {
@@ -249,10 +252,10 @@ async fn run(
         if is_startup && counter.health == Health::Healthy {
             return;
         }
-        let output = match (is_startup && !is_success, output.as_str()) {
-            (false, _) => output,
-            (true, "") => "the startup check failed".to_owned(),
-            (true, said) => format!("the startup check failed: {said}"),
+        let output = if is_startup && !is_success {
+            output.about("the startup check failed")
+        } else {
+            output
         };
         let result = ProbeVerdict {
             health: counter.health,
@@ -266,11 +269,15 @@ async fn run(
 }
 
 /// Sends one probe through the network. Returns its output, or as an error why it failed.
-async fn ask(context: &TaskContext, target: &ProbeTarget, probe: &NetProbe) -> Result<String, String> {
+async fn ask(
+    context: &TaskContext,
+    target: &ProbeTarget,
+    probe: &NetProbe,
+) -> Result<QuotedText, QuotedText> {
     match probe {
         NetProbe::Tcp { port } => {
             connect(context, target, *port).await?;
-            Ok(String::new())
+            Ok(QuotedText::default())
         }
         NetProbe::Http {
             port,
@@ -288,14 +295,14 @@ async fn ask(context: &TaskContext, target: &ProbeTarget, probe: &NetProbe) -> R
             } else {
                 ("http", get(stream, &request, status).await)
             };
-            said.map_err(|problem| format!("GET {scheme}://{address}{path}: {problem}"))?;
-            Ok(String::new())
+            said.map_err(|problem| problem.about(&format!("GET {scheme}://{address}{path}")))?;
+            Ok(QuotedText::default())
         }
         NetProbe::Grpc { port, service } => {
             let (stream, address) = (connect(context, target, *port).await?, target.at(*port));
             let said = call(stream, &grpc_probe::request(address, service)).await;
-            said.map_err(|problem| format!("gRPC health check at {address}: {problem}"))?;
-            Ok(String::new())
+            said.map_err(|problem| problem.about(&format!("gRPC health check at {address}")))?;
+            Ok(QuotedText::default())
         }
     }
 }
@@ -311,7 +318,7 @@ async fn get_with_tls(
     stream: TcpStream,
     request: &str,
     status: &std::ops::RangeInclusive<u16>,
-) -> Result<(), String> {
+) -> Result<(), QuotedText> {
     let config = client_config(&LogTls {
         skips_verification: true,
         ..LogTls::default()
@@ -322,7 +329,7 @@ async fn get_with_tls(
 }
 
 /// Sends the call of a gRPC probe, and evaluates its reply.
-async fn call(mut stream: TcpStream, request: &[u8]) -> Result<(), String> {
+async fn call(mut stream: TcpStream, request: &[u8]) -> Result<(), QuotedText> {
     stream.write_all(request).await.map_err(chain)?;
     let (mut stream, mut reply) = (stream.take(OUTPUT_MAX as u64), Vec::<u8>::new());
     loop {
@@ -330,7 +337,9 @@ async fn call(mut stream: TcpStream, request: &[u8]) -> Result<(), String> {
         match grpc_probe::read_reply(&reply) {
             HttpReply::Accepted => return Ok(()),
             HttpReply::Refused(problem) => return Err(problem),
-            HttpReply::Incomplete if read == 0 => return Err("the answer is incomplete or too long".into()),
+            HttpReply::Incomplete if read == 0 => {
+                return Err("the answer is incomplete or too long".to_owned().into());
+            }
             HttpReply::Incomplete if read == reply.len() => {
                 stream
                     .get_mut()
@@ -347,7 +356,7 @@ async fn get(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     request: &str,
     status: &std::ops::RangeInclusive<u16>,
-) -> Result<(), String> {
+) -> Result<(), QuotedText> {
     stream.write_all(request.as_bytes()).await.map_err(chain)?;
     stream.flush().await.map_err(chain)?;
     let mut text = Vec::new();
@@ -358,7 +367,9 @@ async fn get(
             HttpReply::Refused(_) => break,
             HttpReply::Incomplete => {
                 if stream.read_buf(&mut text).await.map_err(chain)? == 0 {
-                    return Err("the container closed the connection without an answer".into());
+                    return Err("the container closed the connection without an answer"
+                        .to_owned()
+                        .into());
                 }
             }
         }
@@ -458,7 +469,7 @@ mod tests {
         let stream = TcpStream::connect(address).await.unwrap();
         let said = get(stream, &request(address, "/", &[]), &(200..=399)).await;
         server.abort();
-        said
+        said.map_err(|problem| problem.whole())
     }
 
     #[tokio::test]

@@ -94,6 +94,7 @@ mod tests {
                     unready: false,
                     activity: Default::default(),
                     preempted_by: None,
+                    quote: None,
                 };
                 queue.add(&Task::default(), status);
             }

@@ -30,7 +30,7 @@ use agent_core::single::{Event, LOST_EXIT};
 use agent_core::step::{RETRY, restart_at, without_container};
 use agent_core::{LocalTask, Seen, Step, is_unready, keeps_files, next_step, state_of};
 use model::assignment::AssignmentSet;
-use model::object::{Activity, ContainerStatus, Task, TaskStatus};
+use model::object::{Activity, ContainerStatus, QuotedText, Task, TaskStatus};
 use model::spec::{OnDisconnect, RestartPolicy, SecretRef};
 use model::task_state::{DesiredState, TaskState};
 use model::{TaskId, Timestamp};
@@ -88,9 +88,9 @@ impl TaskOrder {
 enum ContainerEvent {
     Ended(Option<ExitStatus>),
     /// All post_start hooks succeeded, or one failed.
-    PostStart(Result<(), String>),
+    PostStart(Result<(), QuotedText>),
     /// A pre_stop hook failed with this error.
-    PreStopFailed(String),
+    PreStopFailed(QuotedText),
 }
 
 /// Result of the preparation of a container.
@@ -121,7 +121,9 @@ pub(super) struct Worker {
     secrets: secrets::TaskSecrets,
     post_start: Option<tokio::task::AbortHandle>,
     /// The error of a pre_stop hook that failed.
-    pre_stop_error: Option<String>,
+    pre_stop_error: Option<QuotedText>,
+    /// The last failure of a probe or hook, with its output.
+    quote: Option<Box<QuotedText>>,
     /// Why the task is not ready: the first failure since the task was last ready.
     not_ready: Option<String>,
     /// Whether this agent has already got a result of the readiness check.
@@ -176,6 +178,7 @@ impl Worker {
         Self {
             absence: context.contact.absence(),
             last_gap: None,
+            quote: task.status.quote.clone(),
             ports: ports::PortProbes::of(&task),
             context,
             id,
@@ -383,7 +386,7 @@ impl Worker {
             event = self.events.1.recv() => match event {
                 Some(ContainerEvent::Ended(exit)) => self.ended(exit),
                 Some(ContainerEvent::PostStart(result)) => self.post_started(result),
-                Some(ContainerEvent::PreStopFailed(problem)) => self.pre_stop_error = Some(self.without_secrets(&problem)),
+                Some(ContainerEvent::PreStopFailed(problem)) => self.pre_stop_error = Some(problem),
                 None => return false,
             },
             verdict = self.checks.next() => self.judge(verdict),
@@ -734,7 +737,9 @@ impl Worker {
         self.local.seen = Seen::Ended { code, reason };
         self.local.offline.ended_at = Some(boottime());
         let finished = match self.pre_stop_error.take() {
-            Some(problem) => format!("finished; pre_stop: {problem}"),
+            // The output of the check that ended the task matters more.
+            Some(problem) if activity == Activity::NotReady => problem.about("finished; pre_stop").text,
+            Some(problem) => self.keep_output(problem.about("finished; pre_stop")),
             None => "finished".into(),
         };
         self.set_activity(activity, finished);
@@ -855,6 +860,7 @@ impl Worker {
             activity,
             // Only a manager knows this and fills it in.
             preempted_by: None,
+            quote: self.quote.clone(),
             error,
             container: self.container_status(),
         };

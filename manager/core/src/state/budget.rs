@@ -122,7 +122,11 @@ impl Budget {
 fn without_spec(task: &Task) -> usize {
     let status = &task.status;
     let container = status.container.as_ref().map_or(0, |c| c.id.len());
-    let texts = task.service_name.len() + status.message.len() + status.error.len() + container;
+    let quote = status
+        .quote
+        .as_ref()
+        .map_or(0, |quote| quote.text.len() + quote.output.len());
+    let texts = task.service_name.len() + quote + status.message.len() + status.error.len() + container;
     let claims: usize = task.volumes.iter().map(|claim| claim.name.len()).sum();
     let items = task.addresses.len() + task.volumes.len();
     TASK_BYTES

@@ -54,6 +54,15 @@ impl TaskReports {
         self.sessions.check(node, session)?;
         let state = self.log.read();
         let changes = updates.into_iter().filter_map(|(task, mut status)| {
+            // Older managers cannot store the output apart.
+            if let Some(quote) = status.quote.take_if(|_| state.level() < Level::COMPANIONS) {
+                quote.complete(&mut status.message);
+                quote.complete(&mut status.error);
+            }
+            if let Some(quote) = &mut status.quote {
+                shorten(&mut quote.text);
+                shorten(&mut quote.output);
+            }
             shorten(&mut status.message);
             shorten(&mut status.error);
             if let Some(container) = &mut status.container

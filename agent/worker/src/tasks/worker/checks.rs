@@ -3,7 +3,7 @@
 use agent_core::Seen;
 use agent_core::health::{Health, excuse, failure};
 use agent_core::readiness::WINDOW;
-use model::object::CheckStanding;
+use model::object::{CheckStanding, QuotedText};
 use model::spec::RestartCondition;
 use model::units::format_duration;
 
@@ -25,7 +25,7 @@ pub(super) struct Checks {
 /// A new result of a check. For readiness, the text is the output of the last probe.
 pub(super) enum CheckVerdict {
     Health(ProbeVerdict),
-    Readiness(Health, String),
+    Readiness(Health, QuotedText),
     TooMuchWritten(disk_limit::Excess),
     Renewal(RenewalNews),
 }
@@ -68,8 +68,7 @@ impl Worker {
     /// Changes the state of the task according to the result of a check.
     pub(super) fn judge(&mut self, verdict: CheckVerdict) {
         match verdict {
-            CheckVerdict::Health(mut verdict) => {
-                verdict.output = self.without_secrets(&verdict.output);
+            CheckVerdict::Health(verdict) => {
                 let context = &self.context;
                 context.health.add(
                     self.task.container_number(),
@@ -98,19 +97,20 @@ impl Worker {
                     if health == Health::Unhealthy {
                         // The task stops in any case, so a later success must not give it connections again.
                         self.checks.health = None;
-                        self.unhealthy = Some(if lacks_program && self.task.must_pass_check {
-                            format!(
-                                "unhealthy container: {}. Last probe: {output}",
+                        let why = if lacks_program && self.task.must_pass_check {
+                            output.about(&format!(
+                                "unhealthy container: {}. Last probe",
                                 CheckStanding::ADVICE
-                            )
+                            ))
                         } else {
-                            failure(&output, has_passed)
-                        });
+                            failure(output, has_passed)
+                        };
+                        self.unhealthy = Some(self.keep_output(why));
                     }
                 }
             }
             CheckVerdict::Readiness(health, output) => {
-                self.judge_readiness(health == Health::Healthy, self.without_secrets(&output))
+                self.judge_readiness(health == Health::Healthy, output)
             }
             CheckVerdict::Renewal(news) => self.judge_renewal(news),
             CheckVerdict::TooMuchWritten(excess) => {
@@ -126,28 +126,32 @@ impl Worker {
         }
     }
 
-    fn judge_readiness(&mut self, passes: bool, output: String) {
+    /// Keeps the output of a failed probe or hook for the next report, and returns the text that every role may read.
+    pub(super) fn keep_output(&mut self, failure: QuotedText) -> String {
+        let text = failure.text.clone();
+        self.quote = (!failure.output.is_empty()).then(|| Box::new(failure));
+        text
+    }
+
+    fn judge_readiness(&mut self, passes: bool, output: QuotedText) {
         self.has_readiness_verdict = true;
         let (now, readiness) = (boottime(), &mut self.local.readiness);
         let was = readiness.is_ready(now);
         readiness.observe(passes, now);
         // Every new text causes a report. So the text of the first failure stays, even if later failures differ.
-        if passes || !(was || self.not_ready.is_none()) {
+        if passes || self.unhealthy.is_some() || !(was || self.not_ready.is_none()) {
             return;
         }
-        let said = if output.is_empty() {
-            "not ready".to_owned()
-        } else {
-            format!("not ready: {output}")
-        };
-        self.not_ready = Some(match readiness.return_delay() {
-            Some((times, held)) => format!(
-                "{said} (it was not ready {times} times in {}, so it gets no connections for at least {})",
+        let mut why = output.about("not ready");
+        if let Some((times, held)) = readiness.return_delay() {
+            why.text = format!(
+                "{} (it was not ready {times} times in {}, so it gets no connections for at least {})",
+                why.text,
                 format_duration(WINDOW),
                 format_duration(held)
-            ),
-            None => said,
-        });
+            );
+        }
+        self.not_ready = Some(self.keep_output(why));
     }
 
     /// Why a running container is not ready. `None` if it is ready, or if the reason is not known yet.

@@ -7,7 +7,7 @@ use agent_core::Seen;
 use agent_core::health::{Health, OUTPUT_MAX};
 use agent_core::hooks::pre_stop_limit;
 use image::Image;
-use model::object::{Activity, Task};
+use model::object::{Activity, QuotedText, Task};
 use model::spec::Hook;
 use model::units::format_duration;
 use runtime::{ExecConfig, LogQuery, NetworkNamespace};
@@ -104,7 +104,10 @@ impl Worker {
                     let code = exit.ok().and_then(|e| e.code);
                     return match code {
                         Some(0) => Preparation::Done,
-                        Some(code) => Preparation::Failed(said(&format!("exit code {code}"), &self.last_lines(name).await)),
+                        Some(code) => {
+                            let why = QuotedText::new(format!("exit code {code}"), self.last_lines(name).await);
+                            Preparation::Failed(self.keep_output(why))
+                        }
                         None => Preparation::Failed("the exit code of the hook is unknown".into()),
                     };
                 }
@@ -134,7 +137,7 @@ impl Worker {
             let room = OUTPUT_MAX.saturating_sub(text.len());
             text.extend_from_slice(&line.text[..line.text.len().min(room)]);
         }
-        self.without_secrets(String::from_utf8_lossy(&text).trim())
+        String::from_utf8_lossy(&text).trim().to_owned()
     }
 
     /// Starts the post_start hooks of a container that has just started. The checks of the container begin after the
@@ -154,7 +157,7 @@ impl Worker {
     }
 
     /// Reacts to the end of the post_start hooks: begins the checks, or lets the task fail.
-    pub(super) fn post_started(&mut self, result: Result<(), String>) {
+    pub(super) fn post_started(&mut self, result: Result<(), QuotedText>) {
         if !matches!(self.local.seen, Seen::Running(_)) {
             return;
         }
@@ -164,7 +167,7 @@ impl Worker {
                 self.begin_checks(false);
             }
             Err(error) => {
-                self.unhealthy = Some(format!("post_start: {}", self.without_secrets(&error)));
+                self.unhealthy = Some(self.keep_output(error.about("post_start")));
                 self.local.seen = Seen::Running(Health::Unhealthy);
             }
         }
@@ -183,7 +186,7 @@ pub(crate) async fn pre_stop(
     context: &TaskContext,
     task: &Task,
     grace: Duration,
-) -> (Duration, Option<String>) {
+) -> (Duration, Option<QuotedText>) {
     let hooks = &task.spec.container.pre_stop;
     let limit = pre_stop_limit(grace);
     if hooks.is_empty() || limit.is_zero() {
@@ -191,17 +194,17 @@ pub(crate) async fn pre_stop(
     }
     let began = Instant::now();
     let done = tokio::time::timeout(limit, run(context, task, hooks)).await;
-    let done =
-        done.unwrap_or_else(|_| Err(format!("the hooks did not end within {}", format_duration(limit))));
+    let done = done
+        .unwrap_or_else(|_| Err(format!("the hooks did not end within {}", format_duration(limit)).into()));
     let error = done.err();
     if let Some(error) = &error {
-        tracing::warn!(task = %task.id, error, "a pre_stop hook failed");
+        tracing::warn!(task = %task.id, error = error.whole(), "a pre_stop hook failed");
     }
     (grace.saturating_sub(began.elapsed()), error)
 }
 
 /// Runs hooks in the running container one after the other, until one fails.
-async fn run(context: &TaskContext, task: &Task, hooks: &[Hook]) -> Result<(), String> {
+async fn run(context: &TaskContext, task: &Task, hooks: &[Hook]) -> Result<(), QuotedText> {
     let facts = context.facts();
     for hook in hooks {
         let env = hook
@@ -210,29 +213,21 @@ async fn run(context: &TaskContext, task: &Task, hooks: &[Hook]) -> Result<(), S
             .map(|e| model::template::expand(e, task, facts.for_templates()));
         let config = ExecConfig {
             argv: hook.command.clone(),
-            env: env.collect::<Result<_, _>>()?,
+            env: env.collect::<Result<_, _>>().map_err(String::from)?,
             user: hook.user.clone(),
             cwd: hook.dir.clone(),
             ..ExecConfig::default()
         };
         let ended = execute(context, task, &config).await;
-        ended.map_err(|problem| format!("{}: {problem}", hook.command.join(" ")))?;
+        ended.map_err(|problem| problem.about(&hook.command.join(" ")))?;
     }
     Ok(())
 }
 
-async fn execute(context: &TaskContext, task: &Task, config: &ExecConfig) -> Result<(), String> {
+async fn execute(context: &TaskContext, task: &Task, config: &ExecConfig) -> Result<(), QuotedText> {
     let session = context.runtime.exec(&task.runtime_id(), config).map_err(chain)?;
     match outcome(session).await {
         (0, _) => Ok(()),
-        (code, output) => Err(said(&format!("exit code {code}"), &output)),
-    }
-}
-
-fn said(what: &str, output: &str) -> String {
-    if output.is_empty() {
-        what.to_owned()
-    } else {
-        format!("{what}: {output}")
+        (code, output) => Err(QuotedText::new(format!("exit code {code}"), output)),
     }
 }

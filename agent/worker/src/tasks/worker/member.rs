@@ -7,7 +7,7 @@ use agent_core::drain::ConnectionDrain;
 use agent_core::health::Health;
 use agent_core::pod::{MemberRestarts, PodMember};
 use agent_core::{Seen, Step, next_step};
-use model::object::{Activity, ContainerStatus};
+use model::object::{Activity, ContainerStatus, QuotedText};
 use model::task_state::DesiredState;
 use model::units::format_duration;
 use runtime::{ContainerConfig, CreateError, NamespaceOf, NetworkNamespace, Runtime};
@@ -26,6 +26,7 @@ pub(super) struct MemberReport {
     pub(super) restarts: Option<String>,
     /// The failure of a secret's driver.
     pub(super) problem: Option<String>,
+    pub(super) quote: Option<Box<QuotedText>>,
     pub(super) container: Option<ContainerStatus>,
     /// Whether no program runs, and the worker will start none.
     pub(super) is_over: bool,
@@ -174,6 +175,7 @@ impl Worker {
             activity: not_ready.map_or_else(|| self.activity.clone(), |why| (Activity::NotReady, why)),
             restarts: self.restarts.clone(),
             problem: self.secrets.problem.clone(),
+            quote: self.quote.clone(),
             container: self.container.clone(),
             is_over: seat.is_over,
         };

@@ -338,6 +338,7 @@ impl Worker {
             self.set_activity(Activity::Other, message.as_deref().unwrap_or(usual));
             return;
         };
+        self.quote.clone_from(&board.reports[index].quote);
         let (activity, message) = &board.reports[index].activity;
         // The cause of a crash stays visible through the steps of the restart.
         let restart = board.reports[index]
@@ -364,6 +365,9 @@ impl Worker {
         };
         self.local.stopped_by_us = pod.end.is_none() || last.state.stopped_by_us;
         self.activity.clone_from(&last.activity);
+        if pod.end.is_some() || last.quote.is_some() {
+            self.quote.clone_from(&last.quote);
+        }
         self.local.seen = match last.state.seen {
             Seen::Failed { rejected, .. } if pod.end.is_some() => Seen::Failed {
                 error: reason.unwrap_or_default(),

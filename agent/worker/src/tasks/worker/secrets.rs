@@ -50,16 +50,6 @@ impl Worker {
         secret_values::filled(&self.order.borrow().set, &self.secrets.values)
     }
 
-    /// The output of a probe or hook without the values of the container's secrets.
-    pub(super) fn without_secrets(&self, output: &str) -> String {
-        let set = self.order.borrow().set.clone();
-        let values = self.task.spec.container.secrets.iter().filter_map(|used| {
-            let stored = set.secrets.get(&used.id).map(|secret| &secret.spec.data);
-            self.secrets.values.get(&used.id).or(stored)
-        });
-        agent_core::health::hide_secrets(output, values.map(Vec::as_slice))
-    }
-
     /// Asks the drivers until the task has a fresh value for each of its secrets.
     pub(super) async fn wait_for_secrets(&mut self) -> Preparation {
         let (context, task, set) = (

@@ -200,7 +200,11 @@ pub(super) fn service_why(
     let reports = volumes.has_reports().then(|| volumes.reports());
     let of_volumes = |task: &Task| replication::why(state, reports.as_ref()?, task, cluster.log.now());
     // A task that fails on a home without its folder knows nothing of standbys and backups.
-    let lacking = lacking.into_iter().flat_map(|(name, message)| {
+    let lacking = lacking.into_iter().flat_map(|(name, mut message)| {
+        let of_slot = state
+            .tasks_of_service(service.id)
+            .filter(|task| task.status.quote.is_some() && task.name() == name);
+        super::shown::add_output(sight, of_slot.map(|task| &**task), &mut message);
         let task = state
             .tasks_of_service(service.id)
             .find(|task| task.name() == name);

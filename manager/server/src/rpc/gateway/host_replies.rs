@@ -29,8 +29,14 @@ pub(super) fn filter(name: HostRpc, manager: Manager, rights: Rights, hide: Hide
         match name {
             HostRpc::InspectContainer => edit(message, |details: w::ContainerDetails| {
                 let task = details.container.as_ref().map_or("", |container| &container.task);
-                let may_deploy = role_for_task(sight, task) >= Some(Role::Deploy);
-                Some(if may_deploy { details } else { details.for_viewer() })
+                Some(match role_for_task(sight, task) {
+                    Some(Role::Deploy | Role::Admin) => details,
+                    Some(Role::Operate) => w::ContainerDetails {
+                        health_log: details.health_log.clone(),
+                        ..details.for_viewer()
+                    },
+                    Some(Role::Read) | None => details.for_viewer(),
+                })
             }),
             HostRpc::ListVolumes => edit(message, |reply: w::ListVolumesReply| {
                 let volumes = reply
