@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::Task;
-use model::spec::{CompanionRole, LAST_GRACE, RestartCondition, TaskSpec};
+use model::spec::{CompanionRole, LAST_GRACE, RestartCondition, RestartPolicy, TaskSpec};
 use model::task_state::DesiredState;
 
 use crate::health::Health;
@@ -212,6 +212,9 @@ pub struct MemberRestarts {
     pub delay: Duration,
     due_at: Option<Timestamp>,
     trial: Duration,
+    /// The growing delay that slows a loop down if the policy does not.
+    least_delay: Duration,
+    in_row: u32,
 }
 
 impl MemberRestarts {
@@ -231,10 +234,18 @@ impl MemberRestarts {
     }
 
     /// When the ended container restarts. The first call after an end decides it.
-    pub fn due_at(&mut self, now: Timestamp) -> Timestamp {
+    pub fn due_at(&mut self, policy: &RestartPolicy, now: Timestamp) -> Timestamp {
         if self.due_at.is_none() {
             let ran = self.started_at.take().map_or(Duration::ZERO, |at| now.since(at));
-            self.delay = restart_delay(self.delay, ran);
+            if ran >= policy.reset_after {
+                self.in_row = 0;
+            }
+            self.least_delay = restart_delay(self.least_delay, ran);
+            self.delay = policy.wait(self.in_row).max(self.least_delay);
+            if policy.backs_off() {
+                self.delay = self.delay.min(policy.max_delay);
+            }
+            self.in_row = self.in_row.saturating_add(1);
             self.trial = if ran < STABLE_AFTER {
                 (ran * 2 + TRIAL_MIN).min(STABLE_AFTER)
             } else {
@@ -408,10 +419,17 @@ mod tests {
         let (mut restarts, mut now) = (MemberRestarts::new(Any, false), Timestamp(0));
         restarts.started_at = Some(now);
         assert_eq!(restarts.proven_at(), Some(now + TRIAL_MIN));
+        let policy = RestartPolicy {
+            delay: Duration::ZERO,
+            ..RestartPolicy::default()
+        };
         for (ran, delay, trial) in [(0, 100, 1), (2, 200, 5), (9, 400, 10), (10, 100, 0)] {
             let ended = now + Duration::from_secs(ran);
-            now = restarts.due_at(ended);
-            assert_eq!((now.since(ended).as_millis(), restarts.due_at(now)), (delay, now));
+            now = restarts.due_at(&policy, ended);
+            assert_eq!(
+                (now.since(ended).as_millis(), restarts.due_at(&policy, now)),
+                (delay, now)
+            );
             restarts.restarted();
             restarts.started_at = Some(now);
             assert_eq!(restarts.proven_at(), Some(now + Duration::from_secs(trial)));
@@ -423,6 +441,22 @@ mod tests {
         for row in [[30, 0, 30], [30, 20, 10], [30, 30, 2], [0, 5, 0]] {
             let [grace, elapsed, rest] = row.map(Duration::from_secs);
             assert_eq!(rest_of_grace(grace, elapsed), rest);
+        }
+    }
+
+    #[test]
+    fn a_restart_waits_as_the_policy_says() {
+        let policy = RestartPolicy {
+            max_delay: Duration::from_secs(15),
+            ..RestartPolicy::default()
+        };
+        let mut restarts = MemberRestarts::new(Any, false);
+        for row in [[0, 5], [30, 10], [0, 15], [60, 5]] {
+            let [ran, delay] = row.map(Duration::from_secs);
+            restarts.started_at = Some(Timestamp(0));
+            let ended = Timestamp(0) + ran;
+            assert_eq!(restarts.due_at(&policy, ended), ended + delay);
+            restarts.restarted();
         }
     }
 }

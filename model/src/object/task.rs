@@ -138,6 +138,14 @@ impl Task {
         self.running_at.is_some() || container.is_some_and(|c| c.pid != 0 || c.exit_code.is_some())
     }
 
+    /// [`Self::crashes`] as a text for people.
+    pub fn restart_note(&self) -> Option<String> {
+        Some(match self.crashes()? {
+            (1, name) => format!("1 restart of container {name}"),
+            (count, name) => format!("{count} restarts, the last of container {name}"),
+        })
+    }
+
     /// The number of crashes that the task has outlived, and the container of the last one. `None` without any.
     pub fn crashes(&self) -> Option<(u32, &str)> {
         let status = self.status.container.as_ref()?;

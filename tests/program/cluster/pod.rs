@@ -16,7 +16,7 @@ services:
   app:
     <<: *container
     command: sh /lab/run main
-    deploy: {placement: {constraints: [node.hostname==h2]}}
+    deploy: {restart_policy: {delay: 100ms}, placement: {constraints: [node.hostname==h2]}}
     companions:
       - {<<: *container, name: fill, role: init, command: sh /lab/run fill, secrets: [{source: word, variable: WORD}]}
       - <<: *container
@@ -28,7 +28,7 @@ services:
   alone:
     <<: *container
     command: sh /lab/alone
-    deploy: {placement: {constraints: [node.hostname==h2]}}
+    deploy: {restart_policy: {delay: 100ms}, placement: {constraints: [node.hostname==h2]}}
 secrets:
   word: {content: sesame}
 ";
@@ -164,6 +164,15 @@ pub(crate) fn outlives_its_daemon(bed: &Bed) -> Outcome {
         Ok((said.out == "sesame\n").then_some(()).ok_or_else(|| said.all()))
     })?;
     equal("the tasks", bed.runs(1, "pod_app", 1)?, tasks)?;
+    for command in ["service ps pod_app", "service why pod_app"] {
+        until(command, PATIENCE, || {
+            let shown = bed.ok(1, command)?;
+            Ok(shown
+                .contains("1 restart of container side")
+                .then_some(())
+                .ok_or(shown))
+        })?;
+    }
 
     fs::write(lab.join("end-alone"), "")?;
     until(

@@ -10,7 +10,7 @@ use super::begun::of_rollout;
 use super::restart::ended_by_itself;
 use crate::state::Scratch;
 
-/// Number of crashes in one task that make a loop. Their delays give a sidecar 12 s to wait for the container that it needs.
+/// Number of crashes in one task that make a loop. Their delays give a sidecar 12 s or more to wait for the container that it needs.
 const LOOP_CRASHES: u32 = 8;
 
 /// A program with a wrong argument or a missing file ends within this time.

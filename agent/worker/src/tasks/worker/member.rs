@@ -120,7 +120,7 @@ impl Worker {
                     let cause = seat.state.cause().unwrap_or_else(|| "its shim was killed".into());
                     let is_crash = !restarts.is_planned() && matches!(seat.state.seen, Seen::Ended { .. });
                     let (board, index) = (seat.board.clone(), seat.index);
-                    let due = restarts.due_at(now);
+                    let due = restarts.due_at(&self.task.spec.restart, now);
                     if self.task.desired != DesiredState::Running {
                         pause = Some(None);
                     } else if due > now {

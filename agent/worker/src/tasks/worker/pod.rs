@@ -209,14 +209,17 @@ impl Worker {
 
     /// Starts a worker for each container. `pid` is that of the holder, or 0 if it has ended.
     async fn begin_members(&mut self, pid: u32, phase: PodPhase) {
+        // The count of an earlier agent goes on.
+        let (views, (count, name)) = (self.views(), self.task.crashes().unwrap_or_default());
+        let crashed = views.iter().position(|view| view.spec.main_name() == name);
         let (sender, board) = watch::channel(PodBoard {
             reports: Vec::new(),
             is_lost: pid == 0,
-            crashes: (0, 0),
+            crashes: (count, crashed.unwrap_or(0)),
         });
         let (sender, mut members, mut workers) = (Arc::new(sender), Vec::new(), Vec::new());
         let is_adopted = phase != PodPhase::Preparing;
-        for (index, mut view) in self.views().into_iter().enumerate() {
+        for (index, mut view) in views.into_iter().enumerate() {
             let own = Arc::make_mut(&mut view);
             (own.desired, own.status.unready) = (DesiredState::Ready, false);
             let set = self.order.borrow().set.clone();

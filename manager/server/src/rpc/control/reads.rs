@@ -218,6 +218,14 @@ pub(super) fn service_why(
             ..wire::TaskWhy::default()
         })
     });
+    let live = state.tasks_of_service(service.id).filter(|task| task.is_live());
+    let restarted = live.filter_map(|task| {
+        Some(wire::TaskWhy {
+            message: task.restart_note()?,
+            name: task.name(),
+            ..wire::TaskWhy::default()
+        })
+    });
     let tasks = said.map(|(task, nodes)| wire::TaskWhy {
         task: task.id.to_string(),
         name: task.name(),
@@ -229,7 +237,12 @@ pub(super) fn service_why(
         nodes: nodes.into_iter().map(node).collect(),
     });
     Ok(wire::ServiceWhyReply {
-        tasks: held.into_iter().chain(tasks).chain(lacking).collect(),
+        tasks: held
+            .into_iter()
+            .chain(tasks)
+            .chain(lacking)
+            .chain(restarted.take(explain::TASKS_MAX))
+            .collect(),
         waiting: u32::try_from(waiting).unwrap_or(u32::MAX),
     })
 }
