@@ -524,4 +524,36 @@ mod tests {
             );
         }
     }
+
+    #[tokio::test]
+    async fn an_https_probe_accepts_any_certificate_and_keeps_the_body_apart() {
+        let made = rcgen::generate_simple_self_signed(["other.example".to_owned()]).unwrap();
+        let key = rustls::pki_types::PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+        let config = rustls::ServerConfig::builder_with_provider(proto::identity::provider())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_no_client_auth()
+            .with_single_cert(vec![made.cert.der().clone()], key.into());
+        let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, status) = (listener.local_addr().unwrap(), 200..=399);
+        let request = request(address, "/", &[]);
+        for (reply, wanted) in [
+            ("HTTP/1.1 200 OK\r\n", Ok(())),
+            (
+                "HTTP/1.1 503 Busy\r\n\r\nlater",
+                Err(QuotedText::new("HTTP/1.1 503", " Busy: later")),
+            ),
+        ] {
+            let stream = TcpStream::connect(address).await.unwrap();
+            let serve = async {
+                let mut stream = acceptor.accept(listener.accept().await.unwrap().0).await.unwrap();
+                stream.read_exact(&mut vec![0; request.len()]).await.unwrap();
+                stream.write_all(reply.as_bytes()).await.unwrap();
+                stream.flush().await.unwrap();
+            };
+            let (said, ()) = tokio::join!(get_with_tls(stream, &request, &status), serve);
+            assert_eq!(said, wanted);
+        }
+    }
 }

@@ -136,9 +136,9 @@ async fn measure(
     (excess, LOOK_EVERY.max(took * PAUSE))
 }
 
-/// Starts to measure how many bytes a task has written. `None` if the task has no limit.
-pub(super) fn watch(context: &Arc<TaskContext>, task: &Arc<Task>) -> Option<DiskWatch> {
-    let mut limits = volume_limits(context, task);
+/// The limits for the files that end with the task.
+fn own_limits(task: &Task) -> Vec<WriteLimit> {
+    let mut limits = Vec::new();
     let most = task.spec.resources.limits.disk;
     let mut folders = Vec::new();
     for mount in task.spec.container.mounts.iter().filter(|mount| !mount.read_only) {
@@ -159,6 +159,13 @@ pub(super) fn watch(context: &Arc<TaskContext>, task: &Arc<Task>) -> Option<Disk
     }
     let place = WrittenPlace::Container(folders);
     limits.extend((most.0 > 0).then_some(WriteLimit { place, most }));
+    limits
+}
+
+/// Starts to measure how many bytes a task has written. `None` if the task has no limit.
+pub(super) fn watch(context: &Arc<TaskContext>, task: &Arc<Task>) -> Option<DiskWatch> {
+    let mut limits = volume_limits(context, task);
+    limits.extend(own_limits(task));
     if limits.is_empty() {
         return None;
     }
@@ -220,5 +227,44 @@ impl Worker {
             }
         }
         Preparation::Done
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::spec::Mount;
+
+    use super::*;
+
+    #[test]
+    fn a_writable_scratch_folder_on_the_disk_counts_once() {
+        let mut task = Task::default();
+        let spec = Arc::make_mut(&mut task.spec);
+        spec.resources.limits.disk = Bytes(9);
+        for (name, in_memory, read_only, size) in [
+            ("a", false, false, 5),
+            ("a", false, false, 5),
+            ("b", false, false, 0),
+            ("c", true, false, 5),
+            ("d", false, true, 5),
+        ] {
+            spec.container.mounts.push(Mount {
+                kind: MountKind::Scratch {
+                    name: name.into(),
+                    in_memory,
+                    size: Bytes(size),
+                    subpath: String::new(),
+                },
+                target: "/work".into(),
+                read_only,
+            });
+        }
+        let found = own_limits(&task)
+            .into_iter()
+            .map(|limit| format!("{:?} {}", limit.place, limit.most.0));
+        assert_eq!(
+            Vec::from_iter(found),
+            [r#"Scratch("a") 5"#, r#"Container(["a", "b"]) 9"#]
+        );
     }
 }
