@@ -126,6 +126,9 @@ pub struct ContainerConfig {
     /// Replaces the first group of the user, whose other groups stay.
     #[serde(default)]
     pub primary_group: Option<u32>,
+    /// The capabilities that the file of the first program may give in spite of `no_new_privileges`, as in `cap_add`.
+    #[serde(default)]
+    pub file_capabilities: Vec<String>,
     /// The arguments and variables with the values of secrets in them.
     #[serde(skip)]
     pub private: Option<PrivateWords>,

@@ -124,6 +124,9 @@ pub(crate) struct ProcessPlan {
     /// Replaces the first group of the user, whose other groups stay.
     #[serde(default)]
     pub(crate) primary_group: Option<u32>,
+    /// The capabilities that the file of the program may give in spite of `no_new_privileges`.
+    #[serde(default)]
+    pub(crate) file_capabilities: Vec<u8>,
     /// Whether only the shim has all variables, because some contain secrets.
     #[serde(default)]
     pub(crate) has_private_env: bool,
@@ -369,6 +372,7 @@ fn process(config: &ContainerConfig, facts: &HostFacts, found: &Findings) -> Res
         apparmor: config.apparmor.clone(),
         non_root: config.non_root,
         primary_group: config.primary_group,
+        file_capabilities: capabilities::choose(&config.file_capabilities, &["ALL".to_owned()], found.held)?,
         has_private_env: config.private.is_some(),
     })
 }

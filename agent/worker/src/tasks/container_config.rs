@@ -358,6 +358,12 @@ pub(crate) fn container(
         cap_add: spec.cap_add.clone(),
         cap_drop: spec.cap_drop.clone(),
         no_new_privileges: spec.no_new_privileges || facts.no_new_privileges,
+        // No spec makes an exception to the setting of the host.
+        file_capabilities: if spec.no_new_privileges && !facts.no_new_privileges {
+            spec.cap_add.clone()
+        } else {
+            Vec::new()
+        },
         privileged: options.privileged,
         device_rules: options.device_rules.clone(),
         pid: namespace(&options.pid),

@@ -167,13 +167,17 @@ fn take_on(
     if process.tty && !env.iter().any(|e| e.starts_with("TERM=")) {
         env.push("TERM=xterm".into());
     }
-    let kept = process.capabilities.iter().fold(0u64, |set, c| set | 1 << c);
+    let bits = |numbers: &[u8]| numbers.iter().fold(0u64, |set, c| set | 1 << c);
+    let kept = bits(&process.capabilities);
+    let of_file = kept & bits(&process.file_capabilities);
     // A daemon without CAP_SETPCAP cannot change the bounding set.
     let _ = capabilities::limit(kept);
     rootfs::work_in(&process.cwd)?;
     own_stdio(ids.uid);
     if process.no_new_privileges {
         sys::prctl(libc::PR_SET_NO_NEW_PRIVS, 1).map_err(at("forbid new privileges"))?;
+    }
+    if of_file != 0 {
         sys::prctl(libc::PR_SET_KEEPCAPS, 1).map_err(at("keep capabilities"))?;
     }
     // The filter must be loaded while the process has CAP_SYS_ADMIN. Otherwise only a process with no_new_privs may
@@ -186,12 +190,7 @@ fn take_on(
     // Users other than root start without capabilities, as in Docker.
     let effective = if ids.uid == 0 { kept } else { 0 };
     // With no_new_privs, a file gives only capabilities that were permitted before. execve(2) drops all that the file lacks.
-    let permitted = if process.no_new_privileges {
-        kept
-    } else {
-        effective
-    };
-    sys::set_capabilities(effective, permitted, 0).map_err(at("drop capabilities"))?;
+    sys::set_capabilities(effective, effective | of_file, 0).map_err(at("drop capabilities"))?;
     // The kernel resets this signal when the user changes (prctl(2)). Without it, a probe that exceeds its time
     // limit would run forever.
     if let Ok(signal @ 1..) = u64::try_from(parent_dies) {

@@ -83,9 +83,14 @@ fn file_capabilities(host: Host) -> Result<(), Failed> {
         &value,
         rustix::fs::XattrFlags::empty(),
     )?;
-    for (id, program, wanted) in [("a", "/bin/busybox-bind", 1 << 10), ("b", "/bin/busybox", 0)] {
+    for (id, program, allowed, wanted) in [
+        ("a", "/bin/busybox-bind", "NET_BIND_SERVICE", 1 << 10),
+        ("b", "/bin/busybox", "NET_BIND_SERVICE", 0),
+        ("c", "/bin/busybox-bind", "CHOWN", 0),
+    ] {
         let mut config = host.container(id, &[program, "cat", "/proc/self/status"]);
         (config.user, config.no_new_privileges) = ("app".into(), true);
+        config.file_capabilities = vec![allowed.into()];
         contains(&host.run(config)?.1, &format!("CapPrm:\t{wanted:016x}"))?;
     }
     Ok(())
