@@ -73,6 +73,7 @@ pub(crate) async fn deploy(
         // Only the plans get this value. For the deploy, the manager takes it from the record.
         change_reading: true,
         change_origin: seen.takes_over(),
+        start_empty: seen.starts_empty(),
         ..DeployOptions::default()
     };
     let request = prepare(client, frontend, &mut project, &options).await?;

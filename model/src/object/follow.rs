@@ -86,6 +86,8 @@ pub struct FollowedRepository {
     pub build: bool,
     /// Whether the first deploy may replace a stack of another origin or reading.
     pub take_over: bool,
+    /// Whether the first deploy may give a service an empty volume in place of the one with its data.
+    pub start_empty: bool,
     /// Whether a commit is deployed although its history lacks the deployed one.
     pub allow_force_push: bool,
     /// As `up --values`, relative to `path`.
@@ -182,6 +184,11 @@ impl Follow {
     /// Whether the next deploy may replace a stack of another origin or reading.
     pub fn takes_over(&self) -> bool {
         self.deployed.is_empty() && self.repository.as_ref().is_some_and(|r| r.take_over)
+    }
+
+    /// Whether the next deploy may give a service an empty volume in place of the one with its data.
+    pub fn starts_empty(&self) -> bool {
+        self.deployed.is_empty() && self.repository.as_ref().is_some_and(|r| r.start_empty)
     }
 
     /// `stack NAME` or `service NAME`.

@@ -87,6 +87,8 @@ pub struct StackSpec {
     pub source: Option<Arc<StackSource>>,
     /// Whether this deploy goes on although it leaves the data of another origin behind, or replaces a project with the same name.
     pub changes_origin: bool,
+    /// Whether a service may get an empty volume in place of the one with its data.
+    pub starts_empty: bool,
     /// The targets of the old and new mounted paths that lead through a link, on the node of the source.
     pub real_paths: std::collections::BTreeMap<String, String>,
     /// Names of the services that get new anonymous volumes in this deploy.

@@ -40,6 +40,8 @@ pub struct DeployOptions {
     pub change_reading: bool,
     /// Whether the deploy goes on although it leaves the data of another origin behind, or replaces a project with the same name.
     pub change_origin: bool,
+    /// Whether a service may get an empty volume in place of the one with its data.
+    pub start_empty: bool,
     /// Whether the stack takes its routes and logins from other services that have them.
     pub take_routes: bool,
     /// The index of the plan that the user has seen.
@@ -487,6 +489,7 @@ impl<F: Frontend> Deploy<'_, F> {
             stack: Some(proto::types::StackSpec {
                 takes_routes: self.options.take_routes,
                 changes_origin: self.options.change_origin,
+                starts_empty: self.options.start_empty,
                 ..proto::types::StackSpec::from(&stack)
             }),
             prune: self.options.prune,

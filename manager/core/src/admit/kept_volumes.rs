@@ -14,7 +14,7 @@ use crate::state::{Kind, State};
 pub(super) fn check(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
     let is_checked = |spec: &&ServiceSpec| spec.slots.is_ordered() || !spec.discovery.namespace.is_empty();
     let checked = Vec::from_iter(stack.services.iter().filter(is_checked));
-    if stack.changes_origin || checked.is_empty() {
+    if stack.starts_empty || checked.is_empty() {
         return Ok(());
     }
     let remembered = remembered_services(state, &stack.namespace);
@@ -31,7 +31,7 @@ pub(super) fn check(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
         };
         if let Some(left) = left {
             return Err(Refusal::invalid(format!(
-                "stack {} was not changed: service {} would start without the data of {left}. Keep the earlier names of the workload and its claims, or add --change-origin to start empty, which leaves the data in that volume",
+                "stack {} was not changed: service {} would start without the data of {left}. Keep the earlier names of the workload and its claims, or repeat `up`, `stack deploy` or `stack follow` with --start-empty, which leaves the data in that volume",
                 stack.namespace, new.name
             )));
         }

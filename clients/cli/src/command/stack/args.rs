@@ -218,9 +218,12 @@ pub(crate) struct ChangeArgs {
     /// Let a stack that `stack deploy` made be read as a Compose project, or the other way round; some values may change
     #[arg(long)]
     change_reading: bool,
-    /// Deploy a Compose project from this folder although its data is in another folder or volume or on another node, or another project has its name
+    /// Deploy a Compose project from this folder although its data is in another folder or on another node, or another project has its name
     #[arg(long)]
     change_origin: bool,
+    /// Start a renamed claim or StatefulSet with empty volumes; the old volumes stay
+    #[arg(long)]
+    start_empty: bool,
     /// Take the routes and logins of the files from other services that have them, and change the tls of a shared host for all stacks
     #[arg(long)]
     take_routes: bool,
@@ -266,6 +269,7 @@ impl ChangeArgs {
             force_recreate: self.force_recreate,
             change_reading: self.change_reading,
             change_origin: self.change_origin,
+            start_empty: self.start_empty,
             take_routes: self.take_routes,
             check_index: mode.check_index,
             is_dry_run: mode.is_dry_run,

@@ -75,6 +75,9 @@ pub(crate) struct FollowArgs {
     /// Let the first deploy replace a stack of another origin or dialect; data in its project folder does not come along
     #[arg(long)]
     change_origin: bool,
+    /// Let the first deploy start a renamed claim or StatefulSet with empty volumes; the old volumes stay
+    #[arg(long)]
+    start_empty: bool,
     /// Deploy a branch also after its history was rewritten
     #[arg(long)]
     allow_force_push: bool,
@@ -200,6 +203,7 @@ pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail
         prune: args.prune,
         build: args.build,
         take_over: args.change_origin,
+        start_empty: args.start_empty,
         allow_force_push: args.allow_force_push,
         values: choices.values,
         set: choices.set,

@@ -140,7 +140,7 @@ fn a_renamed_password_or_volume_of_slots_is_refused() {
     sim.deploys(named("shop_a", "data", Generated::Keep), false);
     for (secret, volume, want) in [
         ("shop_b", "data", "--new-secrets=shop_b"),
-        ("shop_a", "pg", "--change-origin"),
+        ("shop_a", "pg", "--start-empty"),
     ] {
         assert!(refusal(sim.tries(named(secret, volume, Generated::Keep), false)).contains(want));
     }
@@ -341,9 +341,10 @@ fn a_renamed_claim_or_workload_starts_empty_only_on_request() {
             sim.run(15);
         }
         let mut renamed = claiming(name, &format!("shop_new{slot}"));
+        renamed.changes_origin = true;
         assert!(refusal(sim.tries(renamed.clone(), true)).contains("volume shop_old"));
         for is_meant in [true, false] {
-            renamed.changes_origin = is_meant;
+            renamed.starts_empty = is_meant;
             sim.deploys(renamed.clone(), true);
         }
     }

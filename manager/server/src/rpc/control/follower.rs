@@ -276,6 +276,7 @@ fn complete(state: &State, seen: &Follow, request: &mut DeployStackRequest) -> R
     let is_new = (state.stack_objects(&seen.name)).all(|object| matches!(object, Object::Secret(_)));
     let takes_over = seen.takes_over();
     stack.changes_origin = takes_over;
+    stack.starts_empty = seen.starts_empty();
     request.change_reading = is_new || takes_over;
     Ok(())
 }
