@@ -14,11 +14,13 @@ use model::units::format_duration;
 use model::{ConfigId, Level, NetworkId, SecretId, ServiceId, Timestamp, check};
 
 use super::{
-    Admitted, Refusal, check_version, dependencies, job, level, network, owner, route, spelling, validate,
+    Admitted, Refusal, RefusalKind, check_version, dependencies, job, level, network, owner, route, spelling,
+    validate,
 };
 use crate::allocate;
 use crate::nodes::node_health::heartbeat_for;
-use crate::orchestrate::{is_paused_by_failure, revision};
+use crate::orchestrate::{holds_slot, is_paused_by_failure, revision};
+use crate::state::volumes::{host_name, node_argument};
 use crate::state::{Kind, Scratch, State};
 use crate::volumes::admission::{mounts, protection};
 
@@ -449,7 +451,7 @@ fn check_namesakes(state: &State, name: &str) -> Result<(), Refusal> {
                 node.description.hostname,
                 left.as_millis().div_ceil(1_000)
             );
-            return Err(Refusal::new(super::RefusalKind::InUse, message));
+            return Err(Refusal::new(RefusalKind::InUse, message));
         }
     }
     Ok(())
@@ -464,6 +466,7 @@ pub fn remove_services(state: &State, references: &[String]) -> Result<Admitted,
     let mut keys = Vec::new();
     for reference in references {
         let key = state.find(Kind::Service, reference)?;
+        check_no_held_slot(state, key)?;
         scratch.delete(key);
         keys.push(key);
     }
@@ -474,6 +477,26 @@ pub fn remove_services(state: &State, references: &[String]) -> Result<Admitted,
         warnings,
         ..Admitted::new(scratch, keys)
     })
+}
+
+/// Refuses to remove a service whose ordered slot may still run on a silent node. A new service of that name would not wait for it.
+pub(super) fn check_no_held_slot(state: &State, removed: Key) -> Result<(), Refusal> {
+    let Key::Service(id) = removed else { return Ok(()) };
+    for task in state.tasks_of_service(id).filter(|task| holds_slot(state, task)) {
+        if let Some(node) = task.node
+            && state.node(node).is_some_and(|n| n.status.is_silent())
+        {
+            let text = format!(
+                "service {} was not removed: its ordered task {} may still run on {}, which does not answer. Start that node, or switch it off and run `rswarm node rm {}`. Until then, you can stop the service or scale it to 0",
+                task.service_name,
+                task.name(),
+                host_name(state, node),
+                node_argument(state, node)
+            );
+            return Err(Refusal::new(RefusalKind::InUse, text));
+        }
+    }
+    Ok(())
 }
 
 /// The warning for the removal of a service with a task that nobody can stop now.

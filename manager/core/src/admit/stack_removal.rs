@@ -73,6 +73,7 @@ fn remove(
         }
         let mut has_generated = false;
         for object in state.stack_objects(namespace) {
+            super::service::check_no_held_slot(state, object.key())?;
             let stays = generated::stays_with_volumes(state, object.key(), &[]);
             has_generated |= generated::stays_with_volumes(state, object.key(), leaving);
             if stays && !purge {

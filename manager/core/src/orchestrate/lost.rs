@@ -23,7 +23,7 @@ pub(super) fn is_lost(state: &State, id: NodeId, task: &Task) -> bool {
 pub(crate) fn holds_slot(state: &State, task: &Task) -> bool {
     state
         .service(task.service)
-        .is_some_and(|s| s.spec.slots.is_ordered() && !s.is_stopped)
+        .is_some_and(|s| s.spec.slots.is_ordered())
         && !task.status.state.is_terminal()
         && task.desired >= DesiredState::Running
         && task.spec.on_disconnect == OnDisconnect::Keep

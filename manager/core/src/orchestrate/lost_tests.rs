@@ -667,3 +667,20 @@ fn an_ordered_slot_that_is_scaled_away_and_back_still_waits_for_its_node() {
     sim.run(20);
     assert!(sim.running().len() == 1 && sim.state.task(first).is_none());
 }
+
+#[test]
+fn neither_a_stop_nor_a_removal_frees_an_ordered_slot_on_a_silent_node() {
+    let (mut sim, _) = cluster(|spec| spec.slots.ordered = model::spec::SlotOrder::All);
+    set_status(&mut sim, silent(NodeState::Down, 60, false));
+    let web = ["web".to_owned()];
+    for switch in [admit::Switch::Stop, admit::Switch::Start] {
+        sim.admit(admit::switch_services(&sim.state, &web, switch, sim.now));
+        sim.run(10);
+        assert!(admit::remove_services(&sim.state, &web).is_err());
+    }
+    assert!(sim.running().is_empty());
+    set_status(&mut sim, silent(NodeState::Ready, 0, false));
+    sim.run(20);
+    assert_eq!(sim.running().len(), 1);
+    assert!(admit::remove_services(&sim.state, &web).is_ok());
+}
