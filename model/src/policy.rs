@@ -67,6 +67,11 @@ pub struct Allowance {
     pub value: String,
 }
 
+/// Whether the value of an exception covers a name. A final `*` stands for any rest.
+pub fn covers_name(given: &str, name: &str) -> bool {
+    (given.strip_suffix('*')).map_or(given == name, |prefix| name.starts_with(prefix))
+}
+
 /// The name of the policy for the objects that belong to no stack. No stack can have this name.
 pub const NO_STACK: &str = "-";
 

@@ -81,7 +81,7 @@ fn covers(setting: S, given: &str, wanted: &str) -> bool {
         | S::Image
         | S::Name
         | S::Alias
-        | S::Login => (given.strip_suffix('*')).map_or(given == wanted, |prefix| wanted.starts_with(prefix)),
+        | S::Login => model::policy::covers_name(given, wanted),
         S::Route => routing::covers_host(given, wanted),
         S::SharedRoute => {
             let ((hosts, outer), (host, path)) = (host_and_path(given), host_and_path(wanted));

@@ -128,7 +128,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
 /// Keeps a rollback from replacing generated secrets, because the data does not go back. Returns a warning.
 ///
 /// A value that the user has set since does go back, and so does one that the last change has replaced, if only that change is undone.
-/// Neither does after a removal of the stack, whose data may have been set up again.
+/// Neither does after a removal of the stack, whose data may have been set up again, or after a restore of generated secrets.
 pub(super) fn keep_secrets_in_rollback(
     state: &State,
     stack: &mut StackSpec,
@@ -136,7 +136,10 @@ pub(super) fn keep_secrets_in_rollback(
     number: u64,
 ) -> Option<String> {
     let was_removed = record.history.iter().any(|r| r.number > number && r.is_removed);
-    let is_undo = !was_removed && record.previous().is_some_and(|r| r.number == number);
+    let was_restored = generated::of_stack(state, &stack.namespace)
+        .iter()
+        .any(|s| s.spec.labels.contains_key(stacks::restore_marks::RESTORED));
+    let is_undo = !was_removed && !was_restored && record.previous().is_some_and(|r| r.number == number);
     let mut differing = Vec::new();
     for spec in &mut stack.secrets {
         let Some(last) = generated::last_version(state, &stack.namespace, &spec.name) else {

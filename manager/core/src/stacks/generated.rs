@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use model::object::{Key, Object, ObjectKind, Secret, VolumeOwner};
-use model::spec::{GENERATED_LABEL, SECRET_MAX};
+use model::spec::{GENERATED_LABEL, SECRET_MAX, SecretSpec};
 use ordered::OrderBy;
 
 use super::restore_marks as marks;
@@ -12,7 +12,7 @@ use crate::state::volumes::owner;
 use crate::state::{Scratch, State};
 
 /// Maximum number of secrets in a backup. A restore writes them in one entry.
-pub(crate) const SAVED_MAX: usize = 1_000;
+const SAVED_MAX: usize = 1_000;
 
 /// Label of a generated secret whose stack has had data in a host path or an external volume. The managers never learn of its end.
 pub(crate) const OUTSIDE_DATA_LABEL: &str = "rswarm.project.outside-data";
@@ -77,8 +77,7 @@ pub(crate) fn stays_with_volumes(state: &State, key: Key, leaving: &[String]) ->
         && (secret.spec.labels.contains_key(OUTSIDE_DATA_LABEL) || has_volumes_except(state, stack, leaving))
 }
 
-/// The generated secrets of a stack for its backups, the smallest first. Together they have at most the size of one secret, because one
-/// message has the duties of a node for all its volumes.
+/// The generated secrets of a stack, the smallest first.
 pub(crate) fn of_stack(state: &State, stack: &str) -> Vec<Arc<Secret>> {
     let is_generated = |s: &Secret| {
         s.owner.as_deref() == Some(stack)
@@ -86,17 +85,26 @@ pub(crate) fn of_stack(state: &State, stack: &str) -> Vec<Arc<Secret>> {
             && !s.spec.data.is_empty()
     };
     let versions = state.secrets().filter(|s| is_generated(s));
-    let last = versions.filter_map(|s| last_version(state, stack, &s.spec.name));
+    let last = versions.filter_map(|s| match s.is_earlier {
+        true => last_version(state, stack, &s.spec.name),
+        false => Some(Arc::clone(s)),
+    });
     let mut all = Vec::from_iter(last.filter(|s| is_generated(s)));
     all.order_by_key(|s| (s.spec.data.len(), s.id));
     all.dedup_by_key(|s| s.id);
-    all.truncate(SAVED_MAX);
-    let mut bytes = 0;
-    all.retain(|s| {
-        bytes += s.spec.data.len();
-        bytes <= SECRET_MAX
-    });
     all
+}
+
+/// How many of these secrets fit into a backup. Together they have at most the size of one secret, because one message has the duties
+/// of a node for all its volumes.
+pub(crate) fn fitting<'a>(all: impl Iterator<Item = &'a SecretSpec>) -> usize {
+    let mut bytes = 0;
+    all.take(SAVED_MAX)
+        .take_while(|spec| {
+            bytes += spec.data.len();
+            bytes <= SECRET_MAX
+        })
+        .count()
 }
 
 /// Gives a stack the secrets that wait for the restore of a volume, in the entry that ends its handover. The former contents end at `until`.

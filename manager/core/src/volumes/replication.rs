@@ -25,6 +25,7 @@ mod fit;
 
 mod group;
 mod reports;
+mod saved_secrets;
 
 #[cfg(test)]
 mod tests;

@@ -97,11 +97,12 @@ fn check_backup(
             newer.spec.name
         ));
     }
+    let fitting = generated::fitting(saved.iter());
     for (index, spec) in saved.iter().enumerate() {
         let own = spec.labels.get(STACK_LABEL).map_or("", String::as_str);
         if own.is_empty()
             || !model::check::file(spec).is_empty()
-            || index >= generated::SAVED_MAX
+            || index >= fitting
             || saved[..index].iter().any(|other| other.name == spec.name)
         {
             return Err("the generated secrets in the backup are malformed".into());

@@ -10,9 +10,9 @@ use model::spec::TaskSpec;
 use model::volume_duty::VolumeDuty;
 use ordered::OrderBy;
 
+use super::saved_secrets;
 use crate::network::routes::secret_named;
-use crate::stacks::generated;
-use crate::state::volumes::{on_disk, owner};
+use crate::state::volumes::on_disk;
 use crate::state::{State, has_replication};
 use crate::txn::Changes;
 use crate::volumes::users::Users;
@@ -107,8 +107,7 @@ fn secrets_to_save(state: &State, volume: &Volume, node: NodeId) -> Vec<Arc<Secr
     if volume.home != Some(node) || !orders.any(|order| order.kind == WorkKind::Backup) {
         return Vec::new();
     }
-    let stack = owner::of(state, &volume.name).stack();
-    stack.map_or_else(Vec::new, |stack| generated::of_stack(state, stack))
+    saved_secrets::choose(state, volume).0
 }
 
 /// The nodes whose assignments a log entry may have changed. `state` contains the entry.

@@ -9,6 +9,7 @@ use model::spec::{BackupSpec, Failover, Mount, OnDisconnect, Protection, Standby
 use ordered::MapOf;
 
 use super::group::Group;
+use super::saved_secrets;
 use crate::network::routes::secret_named;
 use crate::schedule::constraint;
 use crate::state::State;
@@ -113,6 +114,7 @@ impl<'a> Group<'a> {
         if protection.fails_over() {
             all.extend(unfenced(self.state, name, &self.users));
         }
+        all.extend(saved_secrets::choose(self.state, volume).1);
         all
     }
 

@@ -284,11 +284,31 @@ fn generated_secrets_change_together_with_the_files() {
         hosts.steps(10);
         assert_eq!(deploy_shop(&mut hosts).unwrap(), wanted);
     }
+    carry_out(&mut hosts, &other);
+    hosts.steps(10);
+    let sim = &mut hosts.sim;
+    let back = admit::rollback_stack(&sim.state, "shop", None, sim.now, &mut sim.ids);
+    sim.admit(back);
+    assert_eq!(deploy_shop(&mut hosts).unwrap(), b"b", "a rollback leaves the restored files");
     let saved = |hosts: &Hosts| assignments(&hosts.state, NodeId(1)).iter().map(|duty| duty.generated_secrets.len()).sum::<usize>();
     carry_out(&mut hosts, "update shop_a backup.to=/b backup.secret=key");
     for (line, count) in [("backup data", 0), ("backup shop_a", 1)] {
         carry_out(&mut hosts, line);
         assert_eq!(saved(&hosts), count);
+    }
+    let large = "x".repeat(model::spec::SECRET_MAX);
+    for (stack, value, key, count, words) in [
+        ("shop", large.as_str(), "key", 1, "lack the largest"),
+        ("blog", "RESTIC_PASSWORD=x", "blog_more", 0, "another stack can read"),
+    ] {
+        let secrets = vec![SecretSpec { name: format!("{stack}_more"), ..password(stack, value) }];
+        let (sim, spec) = (&mut hosts.sim, StackSpec { namespace: stack.into(), secrets, ..StackSpec::default() });
+        let made = admit::deploy_stack(&sim.state, spec, false, sim.now, &mut sim.ids);
+        sim.admit(made);
+        let mut volume = Volume::clone(hosts.state.volume("shop_a").unwrap());
+        volume.upkeep.protection.backup.as_mut().unwrap().secret = key.into();
+        let (chosen, warning) = crate::volumes::replication::saved_secrets::choose(&hosts.state, &volume);
+        assert!(chosen.len() == count && warning.unwrap().contains(words), "{words}");
     }
 }
 
