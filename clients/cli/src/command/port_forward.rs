@@ -103,8 +103,8 @@ async fn port_pairs(client: &Client, args: &PortForwardArgs) -> Result<Vec<(u16,
     args.ports.iter().map(pair).collect()
 }
 
-/// Returns the listeners, each with its port in the task.
-async fn listen(hosts: &[String], ports: &[(u16, u16)]) -> Result<Vec<(TcpListener, u16)>, Fail> {
+/// Returns the listeners, each with its index in `ports`.
+async fn listen(hosts: &[String], ports: &[(u16, u16)]) -> Result<Vec<(TcpListener, usize)>, Fail> {
     // Each address comes with whether this machine may lack it.
     let mut addresses = Vec::new();
     for text in hosts {
@@ -122,13 +122,13 @@ async fn listen(hosts: &[String], ports: &[(u16, u16)]) -> Result<Vec<(TcpListen
         }
     }
     let mut listeners = Vec::new();
-    for (mut local, port) in ports.iter().copied() {
+    for (index, (mut local, port)) in ports.iter().copied().enumerate() {
         for &(address, is_optional) in &addresses {
             let address = SocketAddr::new(address, local);
             match TcpListener::bind(address).await {
                 Ok(listener) => {
                     local = listener.local_addr()?.port();
-                    listeners.push((listener, port));
+                    listeners.push((listener, index));
                 }
                 Err(error) if is_optional && error.kind() != ErrorKind::AddrInUse => {}
                 Err(error) => {
@@ -143,13 +143,14 @@ async fn listen(hosts: &[String], ports: &[(u16, u16)]) -> Result<Vec<(TcpListen
 }
 
 pub(crate) async fn run(client: &Client, args: PortForwardArgs) -> Result<u8, Fail> {
-    let listeners = listen(&args.address, &port_pairs(client, &args).await?).await?;
+    let ports = port_pairs(client, &args).await?;
+    let listeners = listen(&args.address, &ports).await?;
     let located = locate_in_service(client, &args.target).await?;
     // A missing role or an older node shows now, and not at the first connection.
     call(client, located.clone(), 0).await?;
-    for (listener, port) in &listeners {
+    for (listener, index) in &listeners {
         let address = listener.local_addr()?;
-        render::line(format!("Forwarding from {address} -> {port}"));
+        render::line(format!("Forwarding from {address} -> {}", ports[*index].1));
         if !address.ip().is_loopback() {
             render::warn(&format!(
                 "everybody who reaches {address} reaches the task, without a login"
@@ -158,13 +159,13 @@ pub(crate) async fn run(client: &Client, args: PortForwardArgs) -> Result<u8, Fa
     }
     let target = ForwardTarget {
         client,
-        name: &args.target,
-        located: Mutex::new(located),
+        args: &args,
+        located: Mutex::new((located, ports)),
     };
     let accept = |cx: &mut Context<'_>| {
         let mut polls = listeners
             .iter()
-            .map(|(listener, port)| listener.poll_accept(cx).map_ok(|(socket, _)| (socket, *port)));
+            .map(|(listener, index)| listener.poll_accept(cx).map_ok(|(socket, _)| (socket, *index)));
         polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
     };
     let (mut open, mut was_full) = (FuturesUnordered::new(), false);
@@ -177,7 +178,7 @@ pub(crate) async fn run(client: &Client, args: PortForwardArgs) -> Result<u8, Fa
         }
         tokio::select! {
             accepted = std::future::poll_fn(accept), if has_room => match accepted {
-                Ok((socket, port)) => open.push(target.serve(socket, port)),
+                Ok((socket, index)) => open.push(target.serve(socket, index)),
                 Err(error) => {
                     render::warn(&format!("cannot accept a connection: {error}"));
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -208,41 +209,43 @@ fn is_denied(error: &Fail) -> bool {
     matches!(error.code, Some(Code::PermissionDenied | Code::Unauthenticated))
 }
 
-/// The name that the user gave, and the container that has it now.
+/// The name that the user gave, and the container that has it now, with its ports.
 struct ForwardTarget<'a> {
     client: &'a Client,
-    name: &'a str,
-    located: Mutex<Located>,
+    args: &'a PortForwardArgs,
+    located: Mutex<(Located, Vec<(u16, u16)>)>,
 }
 
 impl ForwardTarget<'_> {
     /// Connects to the present container, or else to its successor.
-    async fn connect(&self, port: u16) -> Result<ForwardCall, Fail> {
-        let known = self.located.lock().await.clone();
-        let error = match call(self.client, known.clone(), port).await {
+    async fn connect(&self, index: usize) -> Result<ForwardCall, Fail> {
+        let (known, ports) = self.located.lock().await.clone();
+        let error = match call(self.client, known.clone(), ports[index].1).await {
             Err(error) if !is_denied(&error) && error.code != Some(Code::Aborted) => error,
             answer => return answer,
         };
-        let found = locate_in_service(self.client, self.name).await?;
+        let found = locate_in_service(self.client, &self.args.target).await?;
         if found.container == known.container {
             return Err(error);
         }
-        let opened = call(self.client, found.clone(), port).await?;
+        // The successor may listen at other ports.
+        let ports = port_pairs(self.client, self.args).await?;
+        let opened = call(self.client, found.clone(), ports[index].1).await?;
         let mut located = self.located.lock().await;
-        if located.container != found.container {
+        if located.0.container != found.container {
             render::progress(&format!(
                 "Forwarding to another container of {}, on {}",
-                self.name, found.node_label
+                self.args.target, found.node_label
             ));
-            *located = found;
+            *located = (found, ports);
         }
         Ok(opened)
     }
 
     /// Carries one connection. An error ends the command.
-    async fn serve(&self, mut socket: TcpStream, port: u16) -> Result<(), Fail> {
+    async fn serve(&self, mut socket: TcpStream, index: usize) -> Result<(), Fail> {
         let carried = async {
-            let (output, mut input) = self.connect(port).await?;
+            let (output, mut input) = self.connect(index).await?;
             // The node ends the call when it has all data. Leaving earlier would discard the data on its way.
             Ok::<_, Fail>(carry(&mut socket, &mut input, &output).await? && input.message().await?.is_none())
         };
@@ -250,11 +253,12 @@ impl ForwardTarget<'_> {
         if carried.is_err() {
             reset(socket);
         }
+        let port = self.located.lock().await.1[index].1;
         match carried {
             Err(error) if is_denied(&error) => return Err(error),
             Err(error) => render::warn(&format!(
                 "a connection to port {port} of {} failed: {}",
-                self.name, error.message
+                self.args.target, error.message
             )),
             Ok(_) => {}
         }
