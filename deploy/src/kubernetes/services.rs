@@ -255,6 +255,13 @@ fn publish(
             let mut out = port_node(port, target);
             if let Some(number) = number {
                 out.put("published", out.at, &number.to_string());
+            } else {
+                // The chosen number stays with this name, also in another workload.
+                out.put(
+                    "name",
+                    out.at,
+                    &format!("{}-{}", service.object.name, port.number),
+                );
             }
             if let Some(address) = address {
                 out.put("host_ip", out.at, address);

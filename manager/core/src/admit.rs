@@ -14,6 +14,7 @@ mod job;
 mod join;
 mod kept_volumes;
 pub mod level;
+mod moved_names;
 mod network;
 mod node;
 pub mod older_client;

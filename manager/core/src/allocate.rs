@@ -16,7 +16,7 @@ use model::{NetworkId, TaskId, Timestamp};
 
 pub(crate) use address::{free_subnet, free_vni, held_within, hosts_within, overlaps};
 pub(crate) use endpoint::{EndpointError, check_unused, endpoint};
-pub(crate) use port::ports_on;
+pub(crate) use port::{free_port, ports_on};
 
 use crate::state::{Scratch, State};
 

@@ -279,13 +279,17 @@ impl<'a> StackUpdate<'a> {
         let mut services = stack.services;
         let sent = Vec::from_iter(services.iter().map(|spec| spec.name.clone()));
         let starts = stack.starts.unwrap_or_default();
-        services.extend(self.other_services(&namespace, &services, &starts.kept, prune));
+        let others = self.other_services(&namespace, &services, &starts.kept, prune);
+        super::moved_names::prepare(&mut self.scratch, &namespace, &services, &starts.kept)?;
+        services.extend(others);
         let given: BTreeSet<String> = services.iter().map(|spec| spec.name.clone()).collect();
         for spec in services {
             let ports = spec.endpoint.ports.clone();
             let deployed = self.deploy_service(spec, now, ids);
             deployed.map_err(|refusal| self.with_orphan(refusal, &namespace, &given, &ports))?;
         }
+        let interrupted = super::moved_names::follow(self.state, &mut self.scratch, &namespace)?;
+        self.warnings.extend(interrupted);
         let services = self.services();
         if stack.takes_routes {
             let taken =

@@ -1,0 +1,333 @@
+//! Lets virtual addresses and published ports follow the names that a deploy moves between the services of a stack.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::ServiceId;
+use model::object::{Endpoint, Key, Service};
+use model::spec::{Family, NameMode, PortSpec, PublishMode, ServiceSpec};
+
+use super::{Refusal, RefusalKind, owner};
+use crate::allocate::{self, EndpointError};
+use crate::state::{Scratch, State};
+
+fn virtual_names(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    let all = spec.discovery.names.iter();
+    all.filter(|name| name.mode == NameMode::Virtual)
+        .map(|name| name.name.as_str())
+}
+
+fn has_name(spec: &ServiceSpec, name: &str) -> bool {
+    virtual_names(spec).any(|own| own == name)
+}
+
+fn share_name(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    virtual_names(one).any(|name| has_name(other, name))
+}
+
+/// The services of a stack that have a name for their virtual address.
+fn named_services(state: &State, stack: &str) -> Vec<Arc<Service>> {
+    let named = state
+        .services()
+        .filter(|s| virtual_names(&s.spec).next().is_some());
+    named
+        .filter(|s| owner::belongs(state, Key::Service(s.id), stack))
+        .cloned()
+        .collect()
+}
+
+/// Frees the ports that move between the `sent` services, so that their order does not matter. Refuses to move a name away from an
+/// orphan that would keep its ports or routes.
+pub(super) fn prepare(
+    scratch: &mut Scratch,
+    stack: &str,
+    sent: &[ServiceSpec],
+    kept: &[String],
+) -> Result<(), Refusal> {
+    let all = named_services(scratch, stack);
+    for old in &all {
+        let Some(own) = sent.iter().find(|spec| spec.name == old.spec.name) else {
+            if !kept.contains(&old.spec.name) && (old.spec.has_routes() || !old.endpoint.ports.is_empty()) {
+                check_orphan(old, &all, sent)?;
+            }
+            continue;
+        };
+        let moves = |port: &PortSpec| {
+            let asks = |spec: &ServiceSpec, number: u16| {
+                spec.endpoint
+                    .ports
+                    .iter()
+                    .any(|p| (p.protocol, p.published) == (port.protocol, number))
+            };
+            let number = port.published;
+            let stays = asks(own, number) || (asks(own, 0) && !asks(&old.spec, number));
+            port.mode == PublishMode::Ingress
+                && own.endpoint.ports != old.spec.endpoint.ports
+                && !stays
+                && sent.iter().any(|spec| asks(spec, number))
+        };
+        if old.endpoint.ports.iter().any(moves) {
+            scratch.edit_service(old.id, |s| s.endpoint.ports.retain(|port| !moves(port)));
+        }
+    }
+    Ok(())
+}
+
+fn check_orphan(orphan: &Service, all: &[Arc<Service>], sent: &[ServiceSpec]) -> Result<(), Refusal> {
+    for name in virtual_names(&orphan.spec) {
+        let had_it = |spec: &ServiceSpec| {
+            all.iter()
+                .any(|s| s.spec.name == spec.name && has_name(&s.spec, name))
+        };
+        if let Some(new) = sent.iter().find(|spec| has_name(spec, name) && !had_it(spec)) {
+            let text = format!(
+                "the name {name} cannot move to service {}: service {} is not in the files any more, and would keep its ports and routes. Remove it with --remove-orphans (or --prune), or deploy both services together",
+                new.name, orphan.spec.name
+            );
+            return Err(Refusal::new(RefusalKind::InUse, text));
+        }
+    }
+    Ok(())
+}
+
+/// Corrects the endpoints after all services have got their specs. Returns warnings about clients that a move interrupts.
+pub(super) fn follow(before: &State, scratch: &mut Scratch, stack: &str) -> Result<Vec<String>, Refusal> {
+    let (was, is) = (named_services(before, stack), named_services(scratch, stack));
+    move_addresses(scratch, &was, &is)?;
+    move_numbers(scratch, &was, &is)?;
+    let is_ready = |id: ServiceId| before.tasks_of_service(id).any(|task| task.is_ready());
+    let mut warnings = Vec::new();
+    for old in &was {
+        for name in virtual_names(&old.spec) {
+            let holders = Vec::from_iter(
+                is.iter()
+                    .filter(|s| has_name(&s.spec, name))
+                    .filter_map(|s| scratch.service(s.id)),
+            );
+            let Some(new) = holders.first().filter(|_| holders.iter().all(|s| s.id != old.id)) else {
+                continue;
+            };
+            let moves = format!(
+                "the name {name} moves from service {} to {}",
+                old.spec.name, new.spec.name
+            );
+            if holders.iter().all(|s| s.endpoint.vips != old.endpoint.vips) {
+                warnings.push(format!(
+                    "{moves}, and gets another address: restart the clients that resolve it only once"
+                ));
+            }
+            if is_ready(old.id) && !holders.iter().any(|s| is_ready(s.id)) {
+                warnings.push(format!(
+                    "{moves}, so its address and published ports refuse connections until a task is ready there: to avoid that, start the new service in an earlier deploy"
+                ));
+            }
+        }
+    }
+    Ok(warnings)
+}
+
+/// All names of a service share its address. So it moves only with all of them, and only to a service that keeps no name.
+fn move_addresses(scratch: &mut Scratch, was: &[Arc<Service>], is: &[Arc<Service>]) -> Result<(), Refusal> {
+    let is_bound = |s: &Service| {
+        let mut networks = s.spec.task.networks.iter();
+        let specs = was
+            .iter()
+            .find(|old| old.id == s.id)
+            .zip(is.iter().find(|new| new.id == s.id));
+        specs.is_some_and(|(old, new)| share_name(&old.spec, &new.spec))
+            || networks.any(|n| n.asked(Family::V4).or(n.asked(Family::V6)).is_some())
+    };
+    let networks = |s: &Service| Vec::from_iter(s.endpoint.vips.iter().map(|vip| vip.0));
+    let mut heirs: BTreeMap<ServiceId, &Arc<Service>> = BTreeMap::new();
+    for old in was.iter().filter(|old| !is_bound(old)) {
+        let is_taken = scratch.services().any(|s| {
+            (s.id != old.id || is_bound(s))
+                && s.endpoint.vips.iter().any(|vip| old.endpoint.vips.contains(vip))
+        });
+        let heir = is.iter().find(|new| {
+            virtual_names(&old.spec).all(|name| has_name(&new.spec, name))
+                && !is_bound(new)
+                && networks(new) == networks(old)
+        });
+        if let Some(heir) = heir.filter(|_| !is_taken) {
+            heirs.entry(heir.id).or_insert(old);
+        }
+    }
+    for (id, old) in &heirs {
+        scratch.edit_service(*id, |s| s.endpoint.vips.clone_from(&old.endpoint.vips));
+    }
+    for old in heirs.values().filter(|old| !heirs.contains_key(&old.id)) {
+        if let Some(left) = scratch.service(old.id) {
+            let vips = allocate::endpoint(scratch, &left.spec, old.id, &Endpoint::default())?.vips;
+            scratch.edit_service(old.id, |s| s.endpoint.vips = vips);
+        }
+    }
+    Ok(())
+}
+
+/// The ports of all nodes that have a name, and a number that the cluster has chosen. Each comes with its index.
+fn chosen_ports(service: &Service) -> impl Iterator<Item = (usize, &PortSpec)> {
+    service.endpoint.ports.iter().enumerate().filter(|(at, port)| {
+        port.mode == PublishMode::Ingress
+            && !port.name.is_empty()
+            && service
+                .spec
+                .endpoint
+                .ports
+                .get(*at)
+                .is_some_and(|asked| asked.published == 0)
+    })
+}
+
+/// A chosen number stays with the name of its port. No port with another name gets it in the same deploy.
+fn move_numbers(scratch: &mut Scratch, was: &[Arc<Service>], is: &[Arc<Service>]) -> Result<(), Refusal> {
+    let earlier = Vec::from_iter(
+        was.iter()
+            .flat_map(|old| chosen_ports(old).map(move |(_, port)| (old, port))),
+    );
+    let held = Vec::from_iter(
+        was.iter()
+            .flat_map(|old| &old.endpoint.ports)
+            .map(|port| port.published),
+    );
+    let mut taken = BTreeSet::new();
+    for port in scratch.services().flat_map(|s| &s.endpoint.ports) {
+        taken.insert((port.protocol, port.published));
+    }
+    let mut open = Vec::new();
+    for new in is {
+        for (at, port) in chosen_ports(new) {
+            let own = was.iter().filter(|old| old.id == new.id);
+            let stays = own.flat_map(|old| &old.endpoint.ports).any(|p| {
+                (p.protocol, p.published) == (port.protocol, port.published)
+                    && (p.name == port.name || p.name.is_empty())
+            });
+            if !stays {
+                taken.remove(&(port.protocol, port.published));
+                open.push((new, at, port));
+            }
+        }
+    }
+    for (new, at, port) in open {
+        let inherited = earlier.iter().find(|(old, p)| {
+            (p.protocol, &p.name) == (port.protocol, &port.name)
+                && share_name(&old.spec, &new.spec)
+                && !taken.contains(&(p.protocol, p.published))
+        });
+        let number = match inherited {
+            Some((_, p)) => p.published,
+            None if !held.contains(&port.published) => continue,
+            None => {
+                allocate::free_port(scratch, port.protocol, &held).ok_or_else(|| EndpointError::NoPort {
+                    service: new.spec.name.clone(),
+                })?
+            }
+        };
+        taken.insert((port.protocol, number));
+        scratch.edit_service(new.id, |s| s.endpoint.ports[at].published = number);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Level;
+    use model::object::Object;
+    use model::spec::{DiscoveryName, NetworkSpec, Protocol, StackSpec};
+
+    use super::*;
+    use crate::admit::{deploy_stack, rollback_stack};
+    use crate::orchestrate::tests::{Sim, joined, spec};
+    use crate::txn::{Action, Txn};
+
+    fn cluster() -> Sim {
+        let mut sim = Sim::new(1);
+        let mut cluster = sim.state.cluster().expect("a cluster").clone();
+        Arc::make_mut(&mut cluster).level = Level::NAMES_AND_SLOTS;
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::Put(Object::Cluster(cluster))],
+        });
+        sim
+    }
+
+    /// Each service comes with its names, one letter each. Only `f` has a fixed port. Returns the warnings.
+    fn deploy(sim: &mut Sim, services: &[(&str, &str)], prune: bool) -> Result<String, Refusal> {
+        let mut stack = StackSpec {
+            namespace: "s".into(),
+            ..StackSpec::default()
+        };
+        stack.networks.push(NetworkSpec {
+            name: "s_net".into(),
+            driver: "overlay".into(),
+            ..NetworkSpec::default()
+        });
+        for (key, names) in services {
+            let mut service = spec("a", 1);
+            service.name = format!("s_{key}");
+            service.task.networks = vec![joined("s_net")];
+            for name in names.chars() {
+                service.discovery.names.push(DiscoveryName {
+                    name: name.into(),
+                    ..DiscoveryName::default()
+                });
+                service.endpoint.ports.push(PortSpec {
+                    name: name.into(),
+                    protocol: Protocol::Tcp,
+                    target: 80,
+                    published: if name == 'f' { 30_081 } else { 0 },
+                    mode: PublishMode::Ingress,
+                    host_ip: String::new(),
+                    proxy: false,
+                });
+            }
+            stack.services.push(service);
+        }
+        let made = deploy_stack(&sim.state, stack, prune, sim.now, &mut sim.ids)?;
+        let warnings = made.warnings.join("\n");
+        sim.admit(Ok(made));
+        sim.run(10);
+        sim.state.check().unwrap();
+        Ok(warnings)
+    }
+
+    fn behind(sim: &Sim, name: &str) -> Endpoint {
+        let service = sim.state.services().find(|s| has_name(&s.spec, name));
+        let mut endpoint = service.unwrap().endpoint.clone();
+        endpoint.ports.retain(|port| port.name == name);
+        endpoint
+    }
+
+    #[test]
+    fn address_and_port_follow_a_switch_a_swap_a_rename_and_their_rollbacks() {
+        for (name, other) in [("f", ""), ("f", "x"), ("w", ""), ("w", "x")] {
+            let mut sim = cluster();
+            deploy(&mut sim, &[("a", name), ("b", other)], true).unwrap();
+            let first = behind(&sim, name);
+            for heir in ["b", "c"] {
+                let warnings = deploy(&mut sim, &[("a", other), (heir, name)], true).unwrap();
+                assert_eq!(warnings.contains("until a task is ready"), heir == "c");
+                assert_eq!(behind(&sim, name), first);
+                let back = rollback_stack(&sim.state, "s", None, sim.now, &mut sim.ids);
+                sim.admit(back);
+                assert_eq!(behind(&sim, name), first);
+            }
+            let renamed = [("d", name), ("b", other)];
+            let refusal = deploy(&mut sim, &renamed, false).unwrap_err();
+            assert!(refusal.to_string().contains("--prune"));
+            deploy(&mut sim, &renamed, true).unwrap();
+            assert_eq!(behind(&sim, name), first);
+        }
+    }
+
+    #[test]
+    fn a_shared_address_stays_and_a_new_name_gets_no_old_number() {
+        let mut sim = cluster();
+        deploy(&mut sim, &[("a", "wxy")], true).unwrap();
+        let [w, x, y] = ["w", "x", "y"].map(|name| behind(&sim, name));
+        let warnings = deploy(&mut sim, &[("a", "x"), ("b", "wz")], true).unwrap();
+        assert!(warnings.contains("another address"));
+        assert_eq!((behind(&sim, "w").ports, behind(&sim, "x")), (w.ports, x));
+        assert!(behind(&sim, "z").ports[0].published > y.ports[0].published);
+    }
+}
