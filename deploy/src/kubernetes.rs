@@ -31,6 +31,8 @@ mod workloads;
 
 pub use documents::is_manifests;
 
+use std::cell::RefCell;
+
 use crate::files::Source;
 use crate::node::{Position, YamlNode};
 use crate::problem::Report;
@@ -49,6 +51,17 @@ pub struct ManifestOptions<'a> {
     pub second_rendering: Option<&'a [Source]>,
     /// Whether all Secrets with Helm's label count as generated.
     pub keeps_secrets: bool,
+    /// Those of [`ManifestGaps::certificates`] that the cluster has.
+    pub certificates: &'a [String],
+}
+
+/// What the routes of the manifests lack. Its effect depends on the cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ManifestGaps {
+    /// Whether a rule is left out because it has no host.
+    pub lacks_host: bool,
+    /// The names of the external secrets that could stand for missing TLS Secrets.
+    pub certificates: Vec<String>,
 }
 
 /// The name of a stack as Kubernetes and Helm allow it.
@@ -69,6 +82,15 @@ pub struct ManifestFile {
     pub is_of_helm: bool,
     /// The value.
     pub data: Vec<u8>,
+    /// The value in the second rendering of a chart, if it differs.
+    pub second_data: Option<Vec<u8>>,
+}
+
+impl ManifestFile {
+    /// Whether this is a key of the object with this name.
+    pub fn is_key_of(&self, object: &str) -> bool {
+        self.key.starts_with(&data::key_in_file(object, ""))
+    }
 }
 
 impl std::fmt::Debug for ManifestFile {
@@ -150,6 +172,7 @@ struct StackDraft<'a> {
     /// The top level, without `services`.
     file: YamlNode,
     files: Vec<ManifestFile>,
+    gaps: RefCell<ManifestGaps>,
 }
 
 impl<'a> StackDraft<'a> {
@@ -180,6 +203,7 @@ impl<'a> KubeObject<'a> {
 pub(crate) struct Rewritten {
     pub tree: YamlNode,
     pub files: Vec<ManifestFile>,
+    pub gaps: ManifestGaps,
 }
 
 /// Rewrites the manifests, and reports all their problems.
@@ -207,6 +231,7 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
         workloads: Vec::new(),
         file: YamlNode::mapping(top),
         files: Vec::new(),
+        gaps: RefCell::default(),
     };
     data::check(&draft);
     claims::add(&mut draft);
@@ -226,6 +251,7 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
     draft.file.put("rules", top, "kubernetes");
 
     unused::report(&objects, &log);
+    let gaps = draft.gaps.take();
     let (mut tree, files, namespace) = (draft.file, draft.files, draft.namespace);
     for workload in draft.workloads {
         let at = workload.service.at;
@@ -238,7 +264,7 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
     if tree.get("services").is_none() && report.problems.is_empty() {
         report.problem(top, "", "the manifests have nothing to run: add the file with the Deployment, StatefulSet, DaemonSet, Job, CronJob or Pod");
     }
-    Rewritten { tree, files }
+    Rewritten { tree, files, gaps }
 }
 
 fn warn_of_default_namespace(node: &YamlNode, namespace: &str, report: &mut Report) {

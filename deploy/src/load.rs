@@ -77,6 +77,7 @@ pub struct Compose {
     /// The secrets of the files, also those that no active service uses.
     declared_secrets: Vec<YamlNode>,
     manifest_files: Vec<ManifestFile>,
+    manifest_gaps: crate::kubernetes::ManifestGaps,
     has_inline_secrets: bool,
     profiles: profiles::ServiceProfiles,
     warnings: Vec<Problem>,
@@ -149,6 +150,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
         new_secrets: Vec::new(),
         declared_secrets,
         manifest_files: Vec::new(),
+        manifest_gaps: crate::kubernetes::ManifestGaps::default(),
         has_inline_secrets: loader.has_inline_secrets,
         profiles,
         warnings: loader.report.finish()?,

@@ -787,6 +787,23 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     files::sync_parent(path)
 }
 
+/// A digest of the subjects and the alternative names of the certificates in a text. `None` if it has no certificate.
+pub fn digest_of_names(text: &[u8]) -> Option<String> {
+    let mut names = Vec::new();
+    for block in x509_parser::pem::Pem::iter_from_buffer(text).map_while(|block| block.ok()) {
+        let Ok(x509) = block.parse_x509() else { continue };
+        names.extend_from_slice(x509.subject().as_raw());
+        if let Ok(Some(others)) =
+            x509.get_extension_unique(&x509_parser::oid_registry::OID_X509_EXT_SUBJECT_ALT_NAME)
+        {
+            names.extend_from_slice(others.value);
+        }
+    }
+    let digest = ring::digest::digest(&ring::digest::SHA256, &names);
+    let start = u128::from_be_bytes(*digest.as_ref().first_chunk()?);
+    (!names.is_empty()).then(|| format!("{start:032x}"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@ use client::stack::{
 };
 use deploy::{Converted, ProjectNode, PullPolicy};
 use model::object::{Follow, FollowedRepository};
-use model::spec::{Generated, Labels, Reading, StackOrigin, StackSpec};
+use model::spec::{Generated, Labels, RandomParts, Reading, StackOrigin, StackSpec};
 use prost::Message;
 use ring::digest;
 
@@ -93,9 +93,10 @@ pub(crate) async fn deploy(
         .stack
         .secrets
         .iter_mut()
-        .filter(|s| Generated::of(&s.labels) == Some(Generated::Keep))
+        .filter(|s| matches!(Generated::of(&s.labels), Some(Generated::Keep | Generated::Renew)))
     {
-        secret.data.clear();
+        let fixed = RandomParts::of(&secret.labels).map(|parts| parts.split(&secret.data).0);
+        secret.data = fixed.unwrap_or_default().into_bytes();
     }
     if let Some(error) = frontend.checkout.disk_error() {
         return Err(Setback::passing(format!(

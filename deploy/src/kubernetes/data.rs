@@ -139,6 +139,7 @@ impl StackDraft<'_> {
             name,
             is_of_helm,
             data,
+            second_data: None,
         });
         key
     }

@@ -21,6 +21,12 @@ pub(super) fn add<'a>(routes: &mut KubeRoutes<'a>, draft: &mut StackDraft<'a>) {
                 let mut out = path(entry, &settings);
                 if let Some(workload) = backend(entry.get("backend"), routes, draft, &mut out) {
                     routes.add(entry, host, workload, &out);
+                    if settings.rewrite.is_some_and(|target| target.or_empty() == "/")
+                        && out.get("strip_path").is_some()
+                        && out.get("exact").is_none()
+                    {
+                        routes.widened.push((entry, workload, out));
+                    }
                 }
             }
         }

@@ -11,7 +11,12 @@ const DIFFERS: &str = "differs each time the chart is rendered, so each deploy w
 /// Marks the secrets that differ as generated, and reports all other differences.
 pub(super) fn compare(first: &mut Rewritten, second: &Rewritten, report: &mut Report) {
     differences(&first.tree, &second.tree, "", report);
-    for file in first.files.iter().filter(|file| !second.files.contains(file)) {
+    for file in first.files.iter_mut().filter(|file| !second.files.contains(file)) {
+        let other = second
+            .files
+            .iter()
+            .find(|other| other.section == file.section && other.key == file.key);
+        file.second_data = other.map(|other| other.data.clone());
         let top = first.tree.at;
         let declared = first.tree.child(file.section, top).child(&file.key, top);
         if file.section == "secrets" {

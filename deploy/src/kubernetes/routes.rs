@@ -15,6 +15,8 @@ pub(super) struct KubeRoutes<'a> {
     routes: Vec<(usize, YamlNode)>,
     /// The hosts with TLS, each with the key of its secret, unless the cluster gets the certificate.
     pub secured: Vec<(&'a str, Option<String>)>,
+    /// The routes that reach all paths of their workload, while ingress-nginx would only show `/`.
+    pub widened: Vec<(Field<'a>, usize, YamlNode)>,
 }
 
 impl<'a> KubeRoutes<'a> {
@@ -23,6 +25,7 @@ impl<'a> KubeRoutes<'a> {
             services,
             routes: Vec::new(),
             secured: Vec::new(),
+            widened: Vec::new(),
         }
     }
 
@@ -86,8 +89,30 @@ impl<'a> KubeRoutes<'a> {
             .any(|(_, route)| route.get("path").is_none() && route.get("exact").is_none())
     }
 
+    /// Refuses a widened route that leads around the login or the source ranges of another one.
+    fn check_widened(&self) {
+        for (field, workload, route) in self.widened.iter().take(ROUTES_MAX) {
+            let lacks = |other: &YamlNode, key: &str| {
+                other
+                    .get(key)
+                    .is_some_and(|guard| route.get(key).is_none_or(|own| !own.means_the_same(guard)))
+            };
+            let bypasses = self.routes.iter().any(|(i, other)| {
+                i == workload
+                    && other.text_of("port") == route.text_of("port")
+                    && (lacks(other, "auth") || lacks(other, "allow"))
+            });
+            if bypasses {
+                field.problem("with rewrite-target: /, only the prefix is removed, so this path would open the protected paths of its backend: write pathType: Exact, or give it the same protection");
+            } else {
+                field.warn("with rewrite-target: /, only the prefix is removed, so this path reaches all paths of its backend: pathType: Exact shows only /");
+            }
+        }
+    }
+
     /// Writes the routes into their services.
     pub(super) fn finish(self, draft: &mut StackDraft<'_>) {
+        self.check_widened();
         for object in draft.all("Certificate") {
             object.spec().accept();
             object.root.warn(
@@ -115,6 +140,7 @@ impl<'a> KubeRoutes<'a> {
 /// The host of `--host`, for a rule that has none.
 pub(super) fn given_host<'a>(rule: Field<'_>, draft: &StackDraft<'a>) -> Option<&'a str> {
     if draft.options.host.is_none() {
+        draft.gaps.borrow_mut().lacks_host = true;
         rule.warn("left out, because it has no host: add --host NAME");
     }
     draft.options.host
@@ -151,9 +177,14 @@ pub(super) fn certificate(
         return None;
     }
     let Some(secret) = draft.find("Secret", text) else {
+        let external = data::key_in_file(text, "chain-and-key");
+        if draft.options.certificates.contains(&external) {
+            return Some(draft.external("secrets", &external, name.at()));
+        }
         name.warn(&format!(
-            "the manifests have no Secret/{text}, so the cluster gets a certificate itself"
+            "the manifests have no Secret/{text}, so the cluster gets a certificate itself, unless it has the secret {external}"
         ));
+        draft.gaps.borrow_mut().certificates.push(external);
         return None;
     };
     let [Some(chain), Some(key)] = ["tls.crt", "tls.key"].map(|key| data::entry(secret, key)) else {

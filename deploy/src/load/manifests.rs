@@ -8,7 +8,7 @@ use super::Compose;
 use super::profiles::ServiceProfiles;
 use crate::convert::{ProjectNode, StackEnvironment};
 use crate::files::{Files, FolderEntry, ReadError, Source};
-use crate::kubernetes::{ManifestFile, ManifestOptions, rewrite};
+use crate::kubernetes::{ManifestFile, ManifestGaps, ManifestOptions, rewrite};
 use crate::node::{Position, YamlNode};
 use crate::normalise::normalise;
 use crate::problem::{PROBLEMS_MAX, Problem, Report};
@@ -26,6 +26,7 @@ pub fn load_manifests(sources: &[Source], options: &ManifestOptions<'_>) -> Resu
     let mut compose = Compose {
         files: report.files.clone(),
         manifest_files: rewritten.files,
+        manifest_gaps: rewritten.gaps,
         ..Compose::of_manifests(tree)
     };
     compose.warnings = report
@@ -93,8 +94,14 @@ impl Compose {
             declared_secrets: Vec::new(),
             has_inline_secrets: false,
             manifest_files: Vec::new(),
+            manifest_gaps: ManifestGaps::default(),
             warnings: Vec::new(),
         }
+    }
+
+    /// What the routes of manifests lack.
+    pub fn manifest_gaps(&self) -> &ManifestGaps {
+        &self.manifest_gaps
     }
 
     /// The values of manifests that the stack file names as files. [`Compose::convert`] takes them from here.

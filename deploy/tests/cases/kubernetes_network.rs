@@ -47,10 +47,12 @@ fn each_setting_has_its_effect_or_is_named() {
     let base = cases.next().unwrap();
     let common = summary(&rewritten_with(base, ManifestOptions::default()).unwrap());
     let mut lines = common.clone();
+    let certificates = ["outside.chain-and-key".to_owned()];
     for case in cases {
         let (title, text) = case.split_once('\n').unwrap();
         let options = ManifestOptions {
             host: title.contains("--host").then_some("given.test"),
+            certificates: &certificates,
             ..ManifestOptions::default()
         };
         let result = rewritten_with(&format!("{text}---\n{base}"), options);

@@ -431,3 +431,22 @@ spec:
   ingress:
   - from: [{ipBlock: {cidr: 10.0.0.0/8}}, {namespaceSelector: {matchLabels: {team: a}}}, {podselector: {}}]
   - form: [{podSelector: {}}]
+--- # a rewrite to /, and a certificate that the cluster has
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: a, annotations: {nginx.ingress.kubernetes.io/rewrite-target: /}}
+spec:
+  rules: [{host: a.test, http: {paths: [{path: /pub, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+  tls: [{secretName: outside}]
+--- # refused: a rewrite to / beside a protected route
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: a, annotations: {nginx.ingress.kubernetes.io/rewrite-target: /}}
+spec:
+  rules: [{host: a.test, http: {paths: [{path: /pub, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: b, annotations: {nginx.ingress.kubernetes.io/allowlist-source-range: 10.0.0.0/8}}
+spec:
+  rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]

@@ -29,6 +29,8 @@ pub enum Generated {
     Keep,
     /// The secret gets the new value.
     Replace,
+    /// All such secrets get their new values together, if the user has changed a part of one.
+    Renew,
     /// The deploy is refused, because only the user knows whether the new value is meant.
     Ask,
 }
@@ -39,6 +41,7 @@ impl Generated {
         match self {
             Self::Keep => "keep",
             Self::Replace => "replace",
+            Self::Renew => "renew",
             Self::Ask => "ask",
         }
     }
@@ -47,7 +50,7 @@ impl Generated {
     pub fn of(labels: &Labels) -> Option<Self> {
         let value = labels.get(GENERATED_LABEL)?;
         Some(
-            [Self::Replace, Self::Ask]
+            [Self::Replace, Self::Renew, Self::Ask]
                 .into_iter()
                 .find(|wish| value == wish.as_str())
                 .unwrap_or(Self::Keep),

@@ -9,6 +9,7 @@ use model::spec::{
 };
 
 use super::frontend::StackError;
+use super::generated;
 use super::machine::Machine;
 use super::render::RenderCall;
 
@@ -270,8 +271,9 @@ impl ProjectTexts {
             && (!choices.skip.is_empty() || !choices.host.is_empty() || choices.keeps_secrets)
         {
             "--skip, --host and --keep-secrets are for Kubernetes manifests, and the files are none: remove the option. -H chooses the daemon"
-        } else if self.has_chart && machine.is_commit() && !choices.new_secrets.is_empty() {
-            "with --new-secrets, each commit would replace the passwords of the chart: remove it, and set them in a file of values"
+        } else if self.has_chart && machine.is_commit() && choices.new_secrets.iter().any(|name| name == "*")
+        {
+            "with --new-secrets, each commit would replace the passwords of the chart: write --new-secrets=NAME, or set them in a file of values"
         } else {
             return Ok(());
         };
@@ -282,6 +284,7 @@ impl ProjectTexts {
         &self,
         stack: &str,
         choices: &ManifestChoices,
+        certificates: &[String],
     ) -> Result<Compose, Vec<Problem>> {
         let encrypted = |name: &String| {
             let why = "it has text that SOPS has encrypted: decrypt it first. `rswarm stack follow` decrypts the files of --values and those below the folder, if they are encrypted for the stack";
@@ -296,6 +299,7 @@ impl ProjectTexts {
             host: Some(choices.host.as_str()).filter(|host| !host.is_empty()),
             second_rendering: self.has_chart.then_some(self.again.as_slice()),
             keeps_secrets: choices.keeps_secrets,
+            certificates,
         };
         let compose = deploy::load_manifests(&self.sources, &options)?;
         if let Some(file) = compose
@@ -314,31 +318,47 @@ impl ProjectTexts {
         stack: &mut StackSpec,
         compose: &Compose,
         choices: &ManifestChoices,
+        is_commit: bool,
     ) -> Result<(), Vec<Problem>> {
-        let is_known = |name: &String| name == "*" || stack.secrets.iter().any(|spec| spec.name == *name);
+        let files = compose.manifest_files();
+        let means = |name: &str, secret: &str| {
+            name == "*"
+                || name == secret
+                || files
+                    .iter()
+                    .any(|file| file.name == secret && file.is_key_of(name))
+        };
+        let is_known =
+            |name: &String| name == "*" || stack.secrets.iter().any(|spec| means(name, &spec.name));
         if let Some(name) = choices.new_secrets.iter().find(|name| !is_known(name)) {
-            let why = "the files have no such secret: write its name as `rswarm secret ls` shows it";
+            let why = "the files have no such secret: write the name of a Secret, or a name that `rswarm secret ls` shows";
             return Err(vec![problem_of(format!("--new-secrets={name}"), why.into())]);
         }
         for spec in &mut stack.secrets {
-            let file = compose
-                .manifest_files()
+            let file = files
                 .iter()
                 .find(|file| file.section == "secrets" && file.name == spec.name);
             let is_doubtful =
                 file.is_some_and(|file| self.has_helm_output || (file.is_of_helm && !self.has_chart));
             let is_kept = spec.labels.contains_key(GENERATED_LABEL)
                 || (choices.keeps_secrets && (is_doubtful || self.has_chart));
+            let is_named = choices.new_secrets.iter().any(|name| means(name, &spec.name));
+            let mut usual = Generated::Keep;
+            if let Some(file) = file.filter(|_| is_named || !choices.keeps_secrets) {
+                generated::describe(file, &mut spec.labels);
+                usual = generated::wish(file, files);
+            }
+            // The options of a followed repository apply to each commit.
+            let only_renews =
+                is_commit && usual == Generated::Keep && file.is_some_and(|file| file.second_data.is_some());
             let wish = if !is_kept && !is_doubtful {
                 continue;
-            } else if choices
-                .new_secrets
-                .iter()
-                .any(|name| name == "*" || *name == spec.name)
-            {
+            } else if is_named && only_renews {
+                Generated::Renew
+            } else if is_named {
                 Generated::Replace
             } else if is_kept {
-                Generated::Keep
+                usual
             } else {
                 Generated::Ask
             };

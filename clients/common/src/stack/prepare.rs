@@ -15,11 +15,12 @@ use super::builds::{self, BuildJob};
 use super::frontend::{Frontend, Messages, StackError};
 use super::image_volumes::ImageVolumes;
 use super::images::{ImageOptions, look_up};
+use super::left_out;
 use super::node_volumes::check_external;
 use super::per_container;
 use super::project::LoadedProject;
 use super::selection::Start;
-use crate::calls::Client;
+use crate::calls::{CallError, Client};
 use crate::images;
 
 /// Size of a request above which its source has no files, in bytes. The rest of a message is room for the request of a plan.
@@ -120,6 +121,9 @@ pub async fn prepare<F: Frontend>(
         Err(_) => ProjectNode::Unknown,
     };
     let here = node(info.as_ref().map_or("", |info| &info.node_id));
+    if existing.is_ok() {
+        find_certificates(client, project).await?;
+    }
     let mut converted = check(project, (here, &mounts), &options.images, frontend)?;
     let mut info = info?;
     if reading == Reading::Compose && !info.active && !info.locked && info.error.is_empty() {
@@ -132,6 +136,13 @@ pub async fn prepare<F: Frontend>(
     } else {
         existing?;
     }
+    check_left_out(
+        project,
+        &stored,
+        &converted.stack.services,
+        options.prune,
+        frontend,
+    )?;
     let mut only_scaled = Vec::new();
     if reading == Reading::Compose {
         let (keys, how) = (
@@ -181,6 +192,51 @@ pub async fn prepare<F: Frontend>(
             .extend(only_scaled.iter().map(proto::types::ServiceSpec::from));
     }
     Ok(Some(request))
+}
+
+/// Gives the routes of manifests the certificates that the user keeps in the cluster.
+async fn find_certificates<E: CallError + From<StackError>>(
+    client: &Client<E>,
+    project: &mut LoadedProject<'_>,
+) -> Result<(), E> {
+    let mut names = project.compose.manifest_gaps().certificates.clone();
+    if !names.is_empty() {
+        let secrets = client.list(proto::types::Kind::Secret, &[]).await?;
+        names.retain(|name| secrets.iter().any(|secret| secret.name() == name.as_str()));
+        project.use_certificates(&names)?;
+    }
+    Ok(())
+}
+
+/// Refuses to lose a live route for lack of `--host`, and warns about other losses.
+fn check_left_out(
+    project: &LoadedProject<'_>,
+    stored: &[Arc<ServiceSpec>],
+    new: &[ServiceSpec],
+    prune: bool,
+    out: &impl Messages,
+) -> Result<(), StackError> {
+    // A command tells this with its outcome.
+    if project.is_commit()
+        && !prune
+        && let Some(text) =
+            left_out::orphan_warning(&left_out::orphans(stored, new), "`stack follow` with --prune")
+    {
+        out.warn(&text);
+    }
+    let lost = left_out::routes(stored, new, prune).join(", ");
+    if lost.is_empty() || !project.has_manifests() {
+        return Ok(());
+    }
+    if project.compose.manifest_gaps().lacks_host {
+        return Err(StackError::Refused(format!(
+            "nothing was deployed: a rule has no host, and these routes would end or lose their protection: {lost:.1000}. Add --host NAME, or leave the object of that rule out with --skip KIND/NAME"
+        )));
+    }
+    out.warn(&format!(
+        "these routes end or lose their protection: {lost:.1000}"
+    ));
+    Ok(())
 }
 
 /// Refuses a new stack that is named after the target of a link. A removed stack may return under such a name.

@@ -346,7 +346,7 @@ impl<'a> FoundProject<'a> {
         if self.texts.are_manifests {
             return self
                 .texts
-                .load_manifests(&self.outer_name(), &self.options.manifests)
+                .load_manifests(&self.outer_name(), &self.options.manifests, &[])
                 .map_err(StackError::Problems);
         }
         let compose = deploy::load(&deploy::Project {
@@ -434,6 +434,20 @@ impl LoadedProject<'_> {
         self.compose.inactive_services(&self.found.profiles())
     }
 
+    pub(super) fn has_manifests(&self) -> bool {
+        self.found.texts.are_manifests
+    }
+
+    /// Reads the manifests again, with the secrets of the cluster that stand for missing TLS Secrets.
+    pub(super) fn use_certificates(&mut self, names: &[String]) -> Result<(), StackError> {
+        let found = &self.found;
+        let loaded = found
+            .texts
+            .load_manifests(&self.name, &found.options.manifests, names);
+        self.compose = loaded.map_err(StackError::Problems)?;
+        Ok(())
+    }
+
     pub(super) fn is_commit(&self) -> bool {
         self.found.machine.is_commit()
     }
@@ -494,9 +508,12 @@ impl LoadedProject<'_> {
             node,
         };
         let mut converted = self.compose.convert(&self.name, &environment)?;
-        found
-            .texts
-            .mark(&mut converted.stack, &self.compose, &found.options.manifests)?;
+        found.texts.mark(
+            &mut converted.stack,
+            &self.compose,
+            &found.options.manifests,
+            found.machine.is_commit(),
+        )?;
         Ok(converted)
     }
 

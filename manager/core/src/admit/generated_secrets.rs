@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use model::object::Stack;
 use model::spec::{
-    GENERATED_LABEL, Generated, Mount, MountKind, STACK_LABEL, SecretSpec, ServiceSpec, StackSpec,
+    CERTIFIED_LABEL, GENERATED_LABEL, Generated, Mount, MountKind, RANDOM_PARTS_LABEL, RandomParts,
+    STACK_LABEL, SecretSpec, ServiceSpec, StackSpec,
 };
 
 use super::Refusal;
@@ -50,6 +51,44 @@ fn replaced_secret(
         .then(|| first.spec.name.clone())
 }
 
+/// Whether the stored value lacks a change that the user has made beside the random parts.
+fn is_outdated(last: &SecretSpec, new: &SecretSpec) -> bool {
+    let names = last
+        .labels
+        .get(CERTIFIED_LABEL)
+        .zip(new.labels.get(CERTIFIED_LABEL));
+    let differs = |parts: RandomParts| parts.split(&last.data).0 != parts.split(&new.data).0;
+    names.is_some_and(|(was, is)| was != is)
+        || (!last.data.is_empty() && RandomParts::of(&new.labels).is_some_and(differs))
+}
+
+/// Refuses to drop a change of the user. Returns what [`Generated::Renew`] means in this deploy.
+fn check_outdated(state: &State, stack: &StackSpec, has_past: bool) -> Result<Generated, Refusal> {
+    let name = &stack.namespace;
+    let outdated = |wish: Generated| {
+        let found = stack.secrets.iter().filter(|spec| {
+            Generated::of(&spec.labels) == Some(wish)
+                && generated::last_version(state, name, &spec.name).is_some_and(|last| {
+                    (has_past || last.spec.labels.contains_key(OUTSIDE_DATA_LABEL))
+                        && is_outdated(&last.spec, spec)
+                })
+        });
+        Vec::from_iter(found.map(|spec| spec.name.as_str()))
+    };
+    let kept = outdated(Generated::Keep);
+    if !kept.is_empty() {
+        return Err(Refusal::invalid(format!(
+            "stack {name} was not changed: the secrets {:.1000} have changed, but they also have generated parts, and a database would refuse a new password. Set those parts in the values of the chart, or replace them with --new-secrets=NAME (for a certificate, name its whole Secret), or drop the change with --keep-secrets",
+            kept.join(", ")
+        )));
+    }
+    Ok(if outdated(Generated::Renew).is_empty() {
+        Generated::Keep
+    } else {
+        Generated::Replace
+    })
+}
+
 /// Gives the generated secrets of a request the values that the stack has. Returns warnings.
 pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<String>, Refusal> {
     if stack
@@ -68,11 +107,14 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         .flat_map(|spec| spec.task.mounts());
     let has_outside_data = mounts.any(outlives_stack);
     let has_past = state.has_stack(name) || generated::has_volumes(state, name);
+    let renewal = check_outdated(state, stack, has_past || has_outside_data)?;
     let (mut kept, mut new, mut doubtful) = (Vec::new(), Vec::new(), Vec::new());
     for spec in &mut stack.secrets {
         let Some(wish) = Generated::of(&spec.labels) else {
             continue;
         };
+        let wish = if wish == Generated::Renew { renewal } else { wish };
+        spec.labels.remove(RANDOM_PARTS_LABEL);
         spec.labels
             .insert(GENERATED_LABEL.into(), Generated::Keep.as_str().into());
         let last = generated::last_version(state, name, &spec.name);
@@ -99,16 +141,19 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             (_, Some(last)) if last.spec.data == spec.data => {}
             (Generated::Keep, Some(last)) if !last.spec.data.is_empty() => {
                 spec.data.clone_from(&last.spec.data);
+                if let Some(names) = last.spec.labels.get(CERTIFIED_LABEL) {
+                    spec.labels.insert(CERTIFIED_LABEL.into(), names.clone());
+                }
                 kept.push(spec.name.clone());
             }
             (Generated::Keep, _) => new.push(spec.name.clone()),
             (Generated::Ask, Some(_)) => doubtful.push(spec.name.clone()),
-            (Generated::Ask, None) | (Generated::Replace, _) => {}
+            (Generated::Ask, None) | (Generated::Replace | Generated::Renew, _) => {}
         }
     }
     if !doubtful.is_empty() {
         return Err(Refusal::invalid(format!(
-            "stack {name} was not changed: Helm may have made up the new values of the secrets {:.1000}, and a database would refuse a new password. Add --keep-secrets or --new-secrets, or deploy the folder of the chart",
+            "stack {name} was not changed: Helm may have made up the new values of the secrets {:.1000}, and a database would refuse a new password. Add --keep-secrets or --new-secrets, or deploy the folder of the chart with fixed values for them",
             doubtful.join(", ")
         )));
     }

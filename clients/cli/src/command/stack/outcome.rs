@@ -129,11 +129,8 @@ fn tell_the_unchanged(before: &Before, changes: &[StackChange]) {
     let orphans =
         orphans.filter(|(_, (name, _))| before.starts.as_ref().is_none_or(|s| !s.kept.contains(name)));
     let orphans: Vec<&str> = orphans.map(|(_, (name, _))| name.as_str()).collect();
-    if !orphans.is_empty() {
-        render::progress(&format!(
-            "Warning: the stack keeps services that these files and profiles do not have: {}; --remove-orphans removes them",
-            orphans.join(", ")
-        ));
+    if let Some(text) = stack::orphan_warning(&orphans, "--remove-orphans") {
+        render::progress(&format!("Warning: {text}"));
     }
     if changes.iter().all(|change| change.change() == Change::Unchanged) {
         render::progress("Nothing has changed");

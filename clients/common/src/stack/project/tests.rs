@@ -233,6 +233,7 @@ fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
     for (file, keeps_secrets, new, wanted) in [
         ("shop.tgz", false, None, [None, Some(Keep)]),
         ("shop.tgz", false, Some("*"), [None, Some(Replace)]),
+        ("shop.tgz", false, Some("db"), [None, Some(Replace)]),
         ("-", false, None, [Some(Ask), Some(Ask)]),
         ("-", true, Some("shop_db.fixed"), [Some(Replace), Some(Keep)]),
     ] {

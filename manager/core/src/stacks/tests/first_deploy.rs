@@ -20,6 +20,25 @@ fn rendered(password: &str, wish: Generated) -> StackSpec {
 }
 
 #[test]
+fn a_change_beside_a_random_part_is_never_dropped() {
+    let mixed = |text: &str, wish| {
+        let mut stack = rendered(text, wish);
+        stack.secrets[0]
+            .labels
+            .insert(model::spec::RANDOM_PARTS_LABEL.into(), "0:2:0:".into());
+        stack
+    };
+    let mut sim = Sim::new(2);
+    sim.deploys(mixed("ann:a", Generated::Keep), false);
+    for wish in [Generated::Keep, Generated::Renew] {
+        assert_eq!(told(&sim.deploys(mixed("ann:b", wish), false)), "");
+    }
+    assert!(refusal(sim.tries(mixed("bob:c", Generated::Keep), false)).contains("generated parts"));
+    sim.deploys(mixed("bob:d", Generated::Renew), false);
+    assert_eq!(sim.files_of("shop_db").1, "bob:d");
+}
+
+#[test]
 fn a_generated_secret_changes_only_on_request() {
     let mut sim = Sim::new(2);
     sim.deploys(rendered("a", Generated::Keep), false);

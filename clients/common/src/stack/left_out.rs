@@ -1,0 +1,61 @@
+//! Names the live services and routes that the files of a deploy lack.
+
+use std::sync::Arc;
+
+use model::spec::{Route, ServiceSpec};
+
+/// The warning about services that stay although the files lack them. `option` removes them.
+pub fn orphan_warning(names: &[&str], option: &str) -> Option<String> {
+    (!names.is_empty()).then(|| {
+        format!(
+            "the stack keeps services that these files and profiles do not have: {}; {option} removes them",
+            names.join(", ")
+        )
+    })
+}
+
+pub(super) fn orphans<'a>(stored: &'a [Arc<ServiceSpec>], new: &[ServiceSpec]) -> Vec<&'a str> {
+    let left = stored
+        .iter()
+        .filter(|old| old.one_off_of().is_none() && new.iter().all(|spec| spec.name != old.name));
+    left.map(|old| old.name.as_str()).collect()
+}
+
+/// The live routes that would end, or lose their login or their source ranges.
+pub(super) fn routes(stored: &[Arc<ServiceSpec>], new: &[ServiceSpec], prune: bool) -> Vec<String> {
+    let stays = |old: &Route| {
+        new.iter().flat_map(|spec| &spec.routes).any(|route| {
+            route.host.eq_ignore_ascii_case(&old.host)
+                && (&route.path, route.exact) == (&old.path, old.exact)
+                && (route.auth.is_some() || old.auth.is_none())
+                && (!route.allow.is_empty() || old.allow.is_empty())
+        })
+    };
+    let changed = stored
+        .iter()
+        .filter(|old| prune || new.iter().any(|spec| spec.name == old.name));
+    changed
+        .flat_map(|old| &old.routes)
+        .filter(|old| !stays(old))
+        .map(Route::name)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_ends_with_its_rule_or_with_a_pruned_service() {
+        let mut spec = ServiceSpec::default();
+        spec.routes.push(Route {
+            host: "a.test".into(),
+            ..Route::default()
+        });
+        let stored = [Arc::new(spec.clone())];
+        assert_eq!(routes(&stored, &[ServiceSpec::default()], false), ["a.test"]);
+        assert_eq!(routes(&stored, &[], true), ["a.test"]);
+        assert!(routes(&stored, &[], false).is_empty() && routes(&stored, &[spec], true).is_empty());
+        assert_eq!(orphans(&stored, &[]).len(), 1);
+    }
+}

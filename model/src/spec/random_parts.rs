@@ -1,0 +1,180 @@
+//! Separates the random parts of a generated secret from the text that the user controls.
+
+use super::Labels;
+
+/// Label of a generated secret in a request, with its [`RandomParts`]. It is not stored.
+pub const RANDOM_PARTS_LABEL: &str = "rswarm.project.random-parts";
+/// Label of a generated secret, with a digest of the names in its certificates.
+pub const CERTIFIED_LABEL: &str = "rswarm.project.certified";
+/// Shorter texts are equal in two renderings by chance.
+const ANCHOR_BYTES: usize = 4;
+/// Bounds the work for each line of a value.
+const PARTS_MAX: usize = 200;
+
+/// Whether a word is a hash of bcrypt, as Helm's `htpasswd` makes it.
+pub fn is_password_hash(word: &str) -> bool {
+    word.len() == 60 && word.starts_with("$2a$")
+}
+
+/// The lines as words and single signs. The body of a PEM block is one word, because its number of lines varies.
+fn lines_of(mut text: &str) -> Vec<Vec<&str>> {
+    let (mut lines, mut line, mut begins_block) = (Vec::new(), Vec::new(), false);
+    while let Some(first) = text.chars().next() {
+        let end = if begins_block && first == '\n' {
+            begins_block = false;
+            text.find("-----END")
+        } else if text.get(..60).is_some_and(is_password_hash) {
+            Some(60)
+        } else {
+            text.find(|c: char| !c.is_ascii_alphanumeric() && !"+/-_".contains(c))
+        };
+        let (word, rest) = text.split_at(end.unwrap_or(text.len()).max(first.len_utf8()));
+        text = rest;
+        begins_block = (begins_block || word == "-----BEGIN") && !word.ends_with("-----END");
+        if word == "\n" {
+            lines.push(std::mem::take(&mut line));
+        } else {
+            line.push(word);
+        }
+    }
+    lines.push(line);
+    lines
+}
+
+/// The number of equal words at the start, up to the last long one.
+fn anchored<'a>(pairs: impl Iterator<Item = (&'a &'a str, &'a &'a str)>) -> usize {
+    let equal = Vec::from_iter(pairs.take_while(|(a, b)| a == b));
+    equal
+        .iter()
+        .rposition(|(word, _)| word.len() >= ANCHOR_BYTES)
+        .map_or(0, |i| i + 1)
+}
+
+#[derive(Debug, Clone, Copy)]
+struct RandomPart {
+    line: usize,
+    word: usize,
+    /// The fixed bytes at the start of that word.
+    prefix: usize,
+    /// The fixed words at the end of the line; absent: the part is one word.
+    tail: Option<usize>,
+}
+
+/// The places where two renderings of a value differ. They tell nothing of its text.
+#[derive(Debug, Clone)]
+pub struct RandomParts(Vec<RandomPart>);
+
+impl RandomParts {
+    /// Compares two renderings. `None` if they are no texts with the same structure.
+    pub fn between(first: &[u8], second: &[u8]) -> Option<Self> {
+        let first = lines_of(std::str::from_utf8(first).ok()?);
+        let second = lines_of(std::str::from_utf8(second).ok()?);
+        let mut parts = Vec::new();
+        for (line, (a, b)) in first.iter().zip(&second).enumerate() {
+            let pairs = || a.iter().zip(b);
+            if a.len() == b.len() && pairs().all(|(x, y)| x == y || x.len().min(y.len()) >= ANCHOR_BYTES) {
+                for (word, (x, y)) in pairs().enumerate().filter(|(_, (x, y))| x != y) {
+                    let equal = x.bytes().zip(y.bytes()).take_while(|(p, q)| p == q).count();
+                    let sign = x.as_bytes()[..equal].iter().rposition(|c| b"/-_".contains(c));
+                    let is_plain = !x.starts_with(['$', '\n']);
+                    let prefix = sign
+                        .map(|i| i + 1)
+                        .filter(|n| is_plain && *n >= ANCHOR_BYTES)
+                        .unwrap_or(0);
+                    parts.push(RandomPart {
+                        line,
+                        word,
+                        prefix,
+                        tail: None,
+                    });
+                }
+            } else {
+                let tail = Some(anchored(a.iter().rev().zip(b.iter().rev())));
+                parts.push(RandomPart {
+                    line,
+                    word: anchored(pairs()),
+                    prefix: 0,
+                    tail,
+                });
+            }
+        }
+        (first.len() == second.len() && parts.len() <= PARTS_MAX).then_some(Self(parts))
+    }
+
+    /// The value of [`RANDOM_PARTS_LABEL`].
+    pub fn to_label(&self) -> String {
+        let texts = self.0.iter().map(|part| {
+            let tail = part.tail.map(|n| n.to_string()).unwrap_or_default();
+            format!("{}:{}:{}:{tail}", part.line, part.word, part.prefix)
+        });
+        Vec::from_iter(texts).join(",")
+    }
+
+    /// Reads the labels of a secret. `None`: the whole value counts as random.
+    pub fn of(labels: &Labels) -> Option<Self> {
+        let mut parts = Vec::new();
+        for text in labels.get(RANDOM_PARTS_LABEL)?.split(',').take(PARTS_MAX) {
+            let mut numbers = text.split(':').map(|number| number.parse::<usize>().ok());
+            parts.push(RandomPart {
+                line: numbers.next()??,
+                word: numbers.next()??,
+                prefix: numbers.next()??,
+                tail: numbers.next()?,
+            });
+        }
+        Some(Self(parts))
+    }
+
+    /// The fixed text of a value, and its random parts.
+    pub fn split(&self, value: &[u8]) -> (String, Vec<String>) {
+        let text = String::from_utf8_lossy(value);
+        let (mut lines, mut random) = (lines_of(&text), Vec::new());
+        for part in &self.0 {
+            let Some(line) = lines.get_mut(part.line) else {
+                continue;
+            };
+            let end = part.tail.map_or(part.word.saturating_add(1), |tail| {
+                line.len().saturating_sub(tail)
+            });
+            if let Some(words) = line.get_mut(part.word..end) {
+                random.push(words.concat());
+                for word in words {
+                    let whole: &str = word;
+                    *word = whole.get(..part.prefix).unwrap_or_default();
+                }
+            }
+        }
+        (
+            Vec::from_iter(lines.iter().map(|line| line.concat())).join("\n"),
+            random,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_change_outside_the_random_parts_counts() {
+        let pem = |body| format!("-----BEGIN KEY-----\n{body}\n-----END KEY-----\n");
+        let keys = ["aaaa", "bbbb\nb=", "c\nc\nc"].map(pem);
+        for (first, second, stored, fits) in [
+            ("t=aaaa\nx=1", "t=abbb\nx=1", "t=cccc\nx=1", true),
+            ("t=aaaa\nx=1", "t=bbbb\nx=1", "t=cccc\nx=2", false),
+            ("t=aaaa", "t=bbbb", "t=cccc\nx=1", false),
+            ("aaaa,1,aaaa", "bbbb,1,bbbb", "cccc,2,cccc", false),
+            ("new/aaaa", "new/bbbb", "old/cccc", false),
+            ("pass=!a;a", "pass=!bbb", "pass=c c?", true),
+            (keys[0].as_str(), keys[1].as_str(), keys[2].as_str(), true),
+        ] {
+            let label = RandomParts::between(first.as_bytes(), second.as_bytes())
+                .unwrap()
+                .to_label();
+            let mut labels = Labels::new();
+            labels.insert(RANDOM_PARTS_LABEL.into(), label);
+            let fixed = |text: &str| RandomParts::of(&labels).unwrap().split(text.as_bytes()).0;
+            assert_eq!(fixed(first) == fixed(stored), fits, "{stored}");
+        }
+    }
+}
