@@ -54,7 +54,9 @@ pub use network::*;
 pub use options::*;
 pub use placement::*;
 pub use protection::*;
-pub use random_parts::{CERTIFIED_LABEL, RANDOM_PARTS_LABEL, RandomParts, is_password_hash};
+pub use random_parts::{
+    CERTIFIED_LABEL, CHART_INPUTS_LABEL, FITS_LABEL, RANDOM_PARTS_LABEL, RandomParts, is_password_hash,
+};
 pub use route::*;
 pub use route_rules::*;
 pub use secret::*;

@@ -10,6 +10,7 @@ pub use render::{RenderCall, Renderer};
 
 // From files to a request.
 mod builds;
+mod chart_inputs;
 mod edit;
 mod external_networks;
 mod generated;

@@ -8,7 +8,9 @@ use client::stack::{
 };
 use deploy::{Converted, ProjectNode, PullPolicy};
 use model::object::{Follow, FollowedRepository};
-use model::spec::{Generated, Labels, RandomParts, Reading, StackOrigin, StackSpec};
+use model::spec::{
+    CHART_INPUTS_LABEL, Generated, Labels, RANDOM_PARTS_LABEL, Reading, StackOrigin, StackSpec,
+};
 use prost::Message;
 use ring::digest;
 
@@ -89,14 +91,13 @@ pub(crate) async fn deploy(
         .convert(ProjectNode::Repository, &mounts)
         .map_err(StackError::Problems)?;
     // Otherwise each commit would seem to change the stack.
-    for secret in converted
-        .stack
-        .secrets
-        .iter_mut()
-        .filter(|s| matches!(Generated::of(&s.labels), Some(Generated::Keep | Generated::Renew)))
-    {
-        let fixed = RandomParts::of(&secret.labels).map(|parts| parts.split(&secret.data).0);
-        secret.data = fixed.unwrap_or_default().into_bytes();
+    for secret in &mut converted.stack.secrets {
+        let is_mixed = secret.labels.remove(RANDOM_PARTS_LABEL).is_some();
+        if secret.labels.contains_key(CHART_INPUTS_LABEL)
+            || (!is_mixed && Generated::of(&secret.labels) == Some(Generated::Keep))
+        {
+            secret.data.clear();
+        }
     }
     if let Some(error) = frontend.checkout.disk_error() {
         return Err(Setback::passing(format!(

@@ -29,8 +29,10 @@ pub enum Generated {
     Keep,
     /// The secret gets the new value.
     Replace,
-    /// All such secrets get their new values together, if the user has changed a part of one.
+    /// All such secrets get their new values together, if the names in a certificate among them have changed.
     Renew,
+    /// Only salts are random, so the secret gets the new value if the chart or its values have changed.
+    Rehash,
     /// The deploy is refused, because only the user knows whether the new value is meant.
     Ask,
 }
@@ -42,6 +44,7 @@ impl Generated {
             Self::Keep => "keep",
             Self::Replace => "replace",
             Self::Renew => "renew",
+            Self::Rehash => "rehash",
             Self::Ask => "ask",
         }
     }
@@ -50,7 +53,7 @@ impl Generated {
     pub fn of(labels: &Labels) -> Option<Self> {
         let value = labels.get(GENERATED_LABEL)?;
         Some(
-            [Self::Replace, Self::Renew, Self::Ask]
+            [Self::Replace, Self::Renew, Self::Rehash, Self::Ask]
                 .into_iter()
                 .find(|wish| value == wish.as_str())
                 .unwrap_or(Self::Keep),

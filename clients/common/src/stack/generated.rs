@@ -35,6 +35,18 @@ pub(super) fn describe(file: &ManifestFile, labels: &mut Labels) {
     }
 }
 
+/// Whether a value may have a generated password whose start and end are unknown.
+fn may_hide_password(file: &ManifestFile) -> bool {
+    let is_whole = file.data.len() <= PASSWORD_BYTES && file.data.iter().all(u8::is_ascii_alphanumeric);
+    let random = random_texts(file);
+    // The body of a PEM block begins with the end of a line.
+    let has_none = !random.is_empty()
+        && random
+            .iter()
+            .all(|text| is_password_hash(text) || text.starts_with('\n'));
+    file.second_data.is_some() && !is_whole && !has_none
+}
+
 /// A salt hides whether the user has changed a password. So a hash is kept only if its password is generated too.
 pub(super) fn wish(file: &ManifestFile, all: &[ManifestFile]) -> Generated {
     let random = random_texts(file);
@@ -59,7 +71,7 @@ pub(super) fn wish(file: &ManifestFile, all: &[ManifestFile]) -> Generated {
     };
     match hashes.iter().filter(|hash| !is_generated(hash)).count() {
         0 => Generated::Keep,
-        of_user if of_user == random.len() => Generated::Replace,
+        of_user if of_user == random.len() && !all.iter().any(may_hide_password) => Generated::Rehash,
         _ => Generated::Ask,
     }
 }
@@ -83,17 +95,18 @@ mod tests {
                 .unwrap()
                 .format_for_version(bcrypt::Version::TwoA)
         };
-        for (password, token, wanted) in [
-            ("mine", "same", Generated::Replace),
-            ("aaaa", "same", Generated::Keep),
-            ("mine", "other", Generated::Ask),
+        for (password, token, made_up, wanted) in [
+            ("mine", "same", "aaaa", Generated::Rehash),
+            ("aaaa", "same", "aaaa", Generated::Keep),
+            ("mine", "other", "aaaa", Generated::Ask),
+            ("a!a", "same", "p=a!a", Generated::Ask),
         ] {
             let all = [
                 file(
                     format!("ann:{} same", hash(password, 1)),
                     format!("ann:{} {token}", hash(password, 2)),
                 ),
-                file("aaaa".into(), "bbbb".into()),
+                file(made_up.into(), "bbbb".into()),
             ];
             assert_eq!(
                 (wish(&all[0], &all), wish(&all[1], &all)),

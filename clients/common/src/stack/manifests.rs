@@ -5,7 +5,8 @@ use std::path::Path;
 use deploy::kubernetes::{ManifestOptions, is_manifests};
 use deploy::{Compose, EntryKind, FolderEntry, Problem, ReadError, Source};
 use model::spec::{
-    GENERATED_LABEL, Generated, RUNS_LABEL, RUNS_ON_CHANGE, SOPS_MARK, ServiceSpec, StackSpec,
+    CHART_INPUTS_LABEL, GENERATED_LABEL, Generated, RUNS_LABEL, RUNS_ON_CHANGE, SOPS_MARK, ServiceSpec,
+    StackSpec,
 };
 
 use super::frontend::StackError;
@@ -140,6 +141,8 @@ pub(super) struct ProjectTexts {
     /// The sources, with a second rendering of each chart.
     again: Vec<Source>,
     pub(super) has_chart: bool,
+    /// The digest of the inputs of each chart.
+    inputs: Vec<Option<String>>,
     /// Whether a file is the output of `helm template`.
     has_helm_output: bool,
 }
@@ -254,6 +257,9 @@ impl ProjectTexts {
             first.retain(|source| !is_from_crds(source));
             second.retain(|source| !is_from_crds(source));
         }
+        if is_chart {
+            self.inputs.push(super::chart_inputs::digest(machine, call));
+        }
         self.again.extend(second);
         self.sources.extend(first);
         Ok(())
@@ -321,6 +327,7 @@ impl ProjectTexts {
         is_commit: bool,
     ) -> Result<(), Vec<Problem>> {
         let files = compose.manifest_files();
+        let inputs: Option<String> = self.inputs.iter().cloned().collect();
         let means = |name: &str, secret: &str| {
             name == "*"
                 || name == secret
@@ -344,18 +351,21 @@ impl ProjectTexts {
                 || (choices.keeps_secrets && (is_doubtful || self.has_chart));
             let is_named = choices.new_secrets.iter().any(|name| means(name, &spec.name));
             let mut usual = Generated::Keep;
-            if let Some(file) = file.filter(|_| is_named || !choices.keeps_secrets) {
+            let random = file.filter(|file| file.second_data.is_some());
+            if let Some(file) = random.filter(|_| is_named || !choices.keeps_secrets) {
+                if let Some(inputs) = &inputs {
+                    spec.labels.insert(CHART_INPUTS_LABEL.into(), inputs.clone());
+                }
                 generated::describe(file, &mut spec.labels);
                 usual = generated::wish(file, files);
             }
             // The options of a followed repository apply to each commit.
-            let only_renews =
-                is_commit && usual == Generated::Keep && file.is_some_and(|file| file.second_data.is_some());
+            let only_renews = is_commit && random.is_some();
             let wish = if !is_kept && !is_doubtful {
                 continue;
-            } else if is_named && only_renews {
+            } else if is_named && only_renews && usual == Generated::Keep {
                 Generated::Renew
-            } else if is_named {
+            } else if is_named && !only_renews {
                 Generated::Replace
             } else if is_kept {
                 usual

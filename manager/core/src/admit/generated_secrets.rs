@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use model::object::Stack;
 use model::spec::{
-    CERTIFIED_LABEL, GENERATED_LABEL, Generated, Mount, MountKind, RANDOM_PARTS_LABEL, RandomParts,
-    STACK_LABEL, SecretSpec, ServiceSpec, StackSpec,
+    CERTIFIED_LABEL, CHART_INPUTS_LABEL, FITS_LABEL, GENERATED_LABEL, Generated, Mount, MountKind,
+    RANDOM_PARTS_LABEL, RandomParts, STACK_LABEL, SecretSpec, ServiceSpec, StackSpec,
 };
+use sha2::{Digest, Sha256};
 
 use super::Refusal;
 use crate::stacks;
@@ -51,42 +52,103 @@ fn replaced_secret(
         .then(|| first.spec.name.clone())
 }
 
-/// Whether the stored value lacks a change that the user has made beside the random parts.
-fn is_outdated(last: &SecretSpec, new: &SecretSpec) -> bool {
+/// Whether a value is one word, which has no room for text of the user.
+fn is_one_word(value: &[u8]) -> bool {
+    value.iter().all(u8::is_ascii_alphanumeric)
+}
+
+/// The [`FITS_LABEL`] of a value that fits the inputs of a request.
+fn fit_label(value: &[u8], new: &SecretSpec) -> Option<String> {
+    let inputs = new.labels.get(CHART_INPUTS_LABEL)?;
+    Some(format!(
+        "{:x}",
+        Sha256::new().chain_update(inputs).chain_update(value).finalize()
+    ))
+}
+
+/// Whether chart and values are unchanged. Then all differences are random, whatever two renderings suggest.
+fn has_same_inputs(last: &SecretSpec, new: &SecretSpec) -> bool {
+    fit_label(&last.data, new).is_some_and(|label| last.labels.get(FITS_LABEL) == Some(&label))
+}
+
+fn has_other_names(last: &SecretSpec, new: &SecretSpec) -> bool {
     let names = last
         .labels
         .get(CERTIFIED_LABEL)
         .zip(new.labels.get(CERTIFIED_LABEL));
-    let differs = |parts: RandomParts| parts.split(&last.data).0 != parts.split(&new.data).0;
     names.is_some_and(|(was, is)| was != is)
-        || (!last.data.is_empty() && RandomParts::of(&new.labels).is_some_and(differs))
 }
 
-/// Refuses to drop a change of the user. Returns what [`Generated::Renew`] means in this deploy.
-fn check_outdated(state: &State, stack: &StackSpec, has_past: bool) -> Result<Generated, Refusal> {
+/// Whether the text beside the random parts seems changed. Chance can cause that, so it must never replace a value.
+fn has_other_text(last: &SecretSpec, new: &SecretSpec) -> bool {
+    let is_all_random =
+        last.data.is_empty() || (is_one_word(&last.data) && last.data.len() == new.data.len());
+    let differs = |parts: RandomParts| parts.split(&last.data).0 != parts.split(&new.data).0;
+    !is_all_random && RandomParts::of(&new.labels).is_some_and(differs)
+}
+
+/// Refuses to drop a change of the user. Leaves only the wishes `Keep`, `Replace` and `Ask`.
+fn settle_wishes(state: &State, stack: &mut StackSpec, has_past: bool) -> Result<(), Refusal> {
     let name = &stack.namespace;
-    let outdated = |wish: Generated| {
-        let found = stack.secrets.iter().filter(|spec| {
-            Generated::of(&spec.labels) == Some(wish)
-                && generated::last_version(state, name, &spec.name).is_some_and(|last| {
-                    (has_past || last.spec.labels.contains_key(OUTSIDE_DATA_LABEL))
-                        && is_outdated(&last.spec, spec)
-                })
-        });
-        Vec::from_iter(found.map(|spec| spec.name.as_str()))
+    let last_of = |spec: &SecretSpec| {
+        generated::last_version(state, name, &spec.name)
+            .filter(|last| has_past || last.spec.labels.contains_key(OUTSIDE_DATA_LABEL))
     };
-    let kept = outdated(Generated::Keep);
-    if !kept.is_empty() {
-        return Err(Refusal::invalid(format!(
-            "stack {name} was not changed: the secrets {:.1000} have changed, but they also have generated parts, and a database would refuse a new password. Set those parts in the values of the chart, or replace them with --new-secrets=NAME (for a certificate, name its whole Secret), or drop the change with --keep-secrets",
-            kept.join(", ")
-        )));
+    let renews = stack.secrets.iter().any(|spec| {
+        Generated::of(&spec.labels) == Some(Generated::Renew)
+            && last_of(spec)
+                .is_some_and(|last| !has_same_inputs(&last.spec, spec) && has_other_names(&last.spec, spec))
+    });
+    let mut outdated = Vec::new();
+    for spec in &mut stack.secrets {
+        let Some(wish) = Generated::of(&spec.labels) else {
+            continue;
+        };
+        let last = last_of(spec);
+        let wish = match wish {
+            Generated::Replace => wish,
+            Generated::Renew if renews => Generated::Replace,
+            _ if last
+                .as_ref()
+                .is_some_and(|last| has_same_inputs(&last.spec, spec)) =>
+            {
+                Generated::Keep
+            }
+            Generated::Rehash => Generated::Replace,
+            Generated::Ask => wish,
+            // The user has named this secret, so it may take the place of a renamed one.
+            Generated::Renew if last.is_none() => Generated::Replace,
+            Generated::Keep | Generated::Renew => {
+                if last
+                    .is_some_and(|last| has_other_names(&last.spec, spec) || has_other_text(&last.spec, spec))
+                {
+                    outdated.push(spec.name.clone());
+                }
+                Generated::Keep
+            }
+        };
+        spec.labels.insert(GENERATED_LABEL.into(), wish.as_str().into());
     }
-    Ok(if outdated(Generated::Renew).is_empty() {
-        Generated::Keep
-    } else {
-        Generated::Replace
-    })
+    if outdated.is_empty() {
+        return Ok(());
+    }
+    Err(Refusal::invalid(format!(
+        "stack {name} was not changed: the secrets {:.1000} have changed, but they also have generated parts, and a database would refuse a new password. Set those parts in the values of the chart, or drop the change with --keep-secrets, or replace them with --new-secrets=NAME (for a certificate, name its whole Secret; `stack follow` replaces only certificates)",
+        outdated.join(", ")
+    )))
+}
+
+/// Records the inputs that a secret fits. Without inputs, as with `--keep-secrets`, the earlier record stays.
+fn note_inputs(state: &State, stack: &str, spec: &mut SecretSpec) {
+    let label = fit_label(&spec.data, spec).or_else(|| {
+        let last = generated::last_version(state, stack, &spec.name)?;
+        last.spec.labels.get(FITS_LABEL).cloned()
+    });
+    spec.labels.remove(CHART_INPUTS_LABEL);
+    // Otherwise each change of a value would show all passwords as updated.
+    if let Some(label) = label.filter(|_| !is_one_word(&spec.data)) {
+        spec.labels.insert(FITS_LABEL.into(), label);
+    }
 }
 
 /// Gives the generated secrets of a request the values that the stack has. Returns warnings.
@@ -98,7 +160,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
     {
         return Ok(Vec::new());
     }
-    let name = &stack.namespace;
+    let name = &stack.namespace.clone();
     let services = stacks::remembered_services(state, name);
     let mut mounts = services
         .iter()
@@ -107,13 +169,12 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         .flat_map(|spec| spec.task.mounts());
     let has_outside_data = mounts.any(outlives_stack);
     let has_past = state.has_stack(name) || generated::has_volumes(state, name);
-    let renewal = check_outdated(state, stack, has_past || has_outside_data)?;
+    settle_wishes(state, stack, has_past || has_outside_data)?;
     let (mut kept, mut new, mut doubtful) = (Vec::new(), Vec::new(), Vec::new());
     for spec in &mut stack.secrets {
         let Some(wish) = Generated::of(&spec.labels) else {
             continue;
         };
-        let wish = if wish == Generated::Renew { renewal } else { wish };
         spec.labels.remove(RANDOM_PARTS_LABEL);
         spec.labels
             .insert(GENERATED_LABEL.into(), Generated::Keep.as_str().into());
@@ -148,8 +209,15 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             }
             (Generated::Keep, _) => new.push(spec.name.clone()),
             (Generated::Ask, Some(_)) => doubtful.push(spec.name.clone()),
-            (Generated::Ask, None) | (Generated::Replace | Generated::Renew, _) => {}
+            (Generated::Ask, None) | (Generated::Replace | Generated::Renew | Generated::Rehash, _) => {}
         }
+    }
+    for spec in stack
+        .secrets
+        .iter_mut()
+        .filter(|spec| spec.labels.contains_key(GENERATED_LABEL))
+    {
+        note_inputs(state, name, spec);
     }
     if !doubtful.is_empty() {
         return Err(Refusal::invalid(format!(

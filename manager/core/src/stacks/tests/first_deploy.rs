@@ -20,22 +20,36 @@ fn rendered(password: &str, wish: Generated) -> StackSpec {
 }
 
 #[test]
-fn a_change_beside_a_random_part_is_never_dropped() {
-    let mixed = |text: &str, wish| {
+fn only_other_inputs_change_or_refuse_a_partly_random_secret() {
+    use Generated::{Ask, Keep, Rehash, Renew};
+    use model::spec::{CERTIFIED_LABEL, CHART_INPUTS_LABEL, RANDOM_PARTS_LABEL};
+    let mixed = |text: &str, wish, inputs: &str, names: &str| {
         let mut stack = rendered(text, wish);
-        stack.secrets[0]
-            .labels
-            .insert(model::spec::RANDOM_PARTS_LABEL.into(), "0:2:0:".into());
+        for (key, value) in [
+            (RANDOM_PARTS_LABEL, "0:2:0:"),
+            (CHART_INPUTS_LABEL, inputs),
+            (CERTIFIED_LABEL, names),
+        ] {
+            stack.secrets[0].labels.insert(key.into(), value.into());
+        }
         stack
     };
     let mut sim = Sim::new(2);
-    sim.deploys(mixed("ann:a", Generated::Keep), false);
-    for wish in [Generated::Keep, Generated::Renew] {
-        assert_eq!(told(&sim.deploys(mixed("ann:b", wish), false)), "");
+    sim.deploys(mixed("ann:a", Keep, "1", "x"), false);
+    for wish in [Keep, Renew, Rehash, Ask] {
+        assert_eq!(told(&sim.deploys(mixed("bob:b", wish, "1", "y"), false)), "");
     }
-    assert!(refusal(sim.tries(mixed("bob:c", Generated::Keep), false)).contains("generated parts"));
-    sim.deploys(mixed("bob:d", Generated::Renew), false);
-    assert_eq!(sim.files_of("shop_db").1, "bob:d");
+    for wish in [Keep, Renew] {
+        assert!(refusal(sim.tries(mixed("bob:c", wish, "2", "x"), false)).contains("generated parts"));
+    }
+    for (text, wish, inputs, names, wanted) in [
+        ("ann:d", Keep, "2", "x", "ann:a"),
+        ("ann:e", Rehash, "3", "x", "ann:e"),
+        ("ann:f", Renew, "4", "y", "ann:f"),
+    ] {
+        sim.deploys(mixed(text, wish, inputs, names), false);
+        assert_eq!(sim.files_of("shop_db").1, wanted);
+    }
 }
 
 #[test]
