@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::spec::{Route, ServiceSpec};
+use model::spec::{Route, ServiceSpec, StackSpec};
 
 /// The warning about services that stay although the files lack them. `option` removes them.
 pub fn orphan_warning(names: &[&str], option: &str) -> Option<String> {
@@ -19,6 +19,22 @@ pub(super) fn orphans<'a>(stored: &'a [Arc<ServiceSpec>], new: &[ServiceSpec]) -
         .iter()
         .filter(|old| old.one_off_of().is_none() && new.iter().all(|spec| spec.name != old.name));
     left.map(|old| old.name.as_str()).collect()
+}
+
+/// The stored services that a deploy may change. A one-off job leaves the service `job` as it is.
+pub(super) fn reached(
+    stored: &[Arc<ServiceSpec>],
+    stack: &StackSpec,
+    job: Option<&String>,
+) -> Vec<Arc<ServiceSpec>> {
+    let stays = |name: &String| {
+        job == Some(name)
+            || stack
+                .starts
+                .as_ref()
+                .is_some_and(|starts| starts.kept.contains(name))
+    };
+    stored.iter().filter(|old| !stays(&old.name)).cloned().collect()
 }
 
 /// The live routes that would end, or lose their login or their source ranges.
@@ -57,5 +73,7 @@ mod tests {
         assert_eq!(routes(&stored, &[], true), ["a.test"]);
         assert!(routes(&stored, &[], false).is_empty() && routes(&stored, &[spec], true).is_empty());
         assert_eq!(orphans(&stored, &[]).len(), 1);
+        let count = |job| reached(&stored, &StackSpec::default(), job).len();
+        assert_eq!([count(None), count(Some(&stored[0].name))], [1, 0]);
     }
 }

@@ -136,13 +136,14 @@ pub async fn prepare<F: Frontend>(
     } else {
         existing?;
     }
-    check_left_out(
-        project,
-        &stored,
-        &converted.stack.services,
-        options.prune,
-        frontend,
-    )?;
+    let job = project.options().selection.job.as_ref().and_then(|key| {
+        let at = project
+            .compose
+            .service_names()
+            .iter()
+            .position(|own| own == key)?;
+        Some(converted.stack.services.get(at)?.name.clone())
+    });
     let mut only_scaled = Vec::new();
     if reading == Reading::Compose {
         let (keys, how) = (
@@ -154,6 +155,14 @@ pub async fn prepare<F: Frontend>(
             .selection
             .apply(&mut converted, &keys, &stored, how)?;
     }
+    let reached = left_out::reached(&stored, &converted.stack, job.as_ref());
+    check_left_out(
+        project,
+        &reached,
+        &converted.stack.services,
+        options.prune,
+        frontend,
+    )?;
     check_level(&info, &converted.stack, options)?;
     converted.stack.source = Some(Arc::new(project.source(node(&info.node_id), &info.hostname)));
     if reading == Reading::Compose && stored.is_empty() {
