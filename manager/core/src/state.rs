@@ -8,6 +8,7 @@ mod dependencies;
 pub(crate) mod earlier_authorities;
 mod find;
 pub(crate) mod login_moves;
+pub(crate) mod members;
 pub(crate) mod moved_routes;
 mod node_loads;
 mod released_addresses;

@@ -14,7 +14,7 @@ use super::node::waits_for_daemon;
 use super::{Wake, lost, make_task};
 use crate::schedule::constraint;
 use crate::state::volumes;
-use crate::state::{Scratch, State};
+use crate::state::{Scratch, State, members};
 
 /// Stops the tasks of a service whose volumes are being handed over. Each slot gets a successor with the spec that it ran, whatever its
 /// restart policy and its history say, unless its task must not repeat. Returns whether any task has to wait for a handover.
@@ -86,7 +86,7 @@ pub(super) fn enforce(
     for (task, reason, rule) in leaving(scratch, service) {
         let over = rule.deadline_at.is_some_and(|at| at <= now);
         let may_stay = rule.order == UpdateOrder::StartFirst && !over;
-        if may_stay && leaves_with_its_data(scratch, &task) {
+        if may_stay && (leaves_with_its_data(scratch, &task) || members::is_needed(scratch, &task)) {
             rule.deadline_at.iter().for_each(|at| wake.at(*at));
             continue;
         }

@@ -13,7 +13,7 @@ use model::{TaskId, Timestamp};
 
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::{SlotTasks, Wake, by_slot, dependencies, make_task};
-use crate::state::Scratch;
+use crate::state::{Scratch, members};
 
 /// What happens in one slot of a service while tasks move to other nodes.
 enum SlotMove {
@@ -59,7 +59,10 @@ pub(super) fn drive(
         }
     }
     for (slot, task, most) in waiting {
-        if busy >= most || dependencies::task_is_blocked(scratch, service.id, &task.spec) {
+        if busy >= most
+            || members::is_needed(scratch, &task)
+            || dependencies::task_is_blocked(scratch, service.id, &task.spec)
+        {
             continue;
         }
         task.node

@@ -12,7 +12,7 @@ use crate::orchestrate::tests::{Sim, image, spec};
 use crate::txn::{Action, Txn};
 
 /// Makes a task of the service unready, or ready again.
-fn say(sim: &mut Sim, task: &Task, unready: bool) {
+pub(super) fn say(sim: &mut Sim, task: &Task, unready: bool) {
     let mut status = task.status.clone();
     (status.unready, status.at) = (unready, sim.now);
     let report = Action::TaskStatus {

@@ -7,6 +7,10 @@ use model::object::{Service, SlotKey, Task};
 use model::spec::SlotOrder;
 use model::task_state::TaskState;
 
+use super::begun::is_attempt;
+use super::pace::SlotProgress;
+use crate::state::{State, members};
+
 /// Whether a slot has a ready task that should go on.
 pub(super) fn is_available(tasks: &[Arc<Task>]) -> bool {
     tasks.iter().any(|t| t.is_live() && t.is_ready())
@@ -36,4 +40,45 @@ pub(super) fn for_rollout(old: Vec<SlotKey>, slots: &BTreeMap<SlotKey, Vec<Arc<T
         old.into_iter().partition(|slot| is_available(&slots[slot]));
     next.extend(ready.into_iter().rev());
     next
+}
+
+/// Whether a slot changes without waiting for its turn: it has not been ready since the rollout began, and the new members may need
+/// it for their quorum. A slot that fails later keeps its spec, so that a reboot does not spread a broken one.
+pub(super) fn needs_repair(service: &Service, tasks: &[Arc<Task>]) -> bool {
+    let Some(status) = &service.update else {
+        return false;
+    };
+    let is_earlier = |t: &Arc<Task>| t.meta.created_at <= status.started_at;
+    let has_served = |t: &Arc<Task>| {
+        t.running_at.is_some()
+            && t.unready_at
+                .or(t.ended_at)
+                .is_none_or(|at| at > status.started_at)
+    };
+    let last_started = tasks.iter().rposition(|t| is_earlier(t) && t.has_started());
+    tasks.iter().any(is_earlier)
+        && !tasks.iter().skip(last_started.unwrap_or(0)).any(has_served)
+        && !tasks.iter().any(|t| is_attempt(service, status, t))
+}
+
+/// The progress of an ordered slot, as it counts for the pace.
+pub(super) fn for_pace(
+    state: &State,
+    service: &Service,
+    tasks: &[Arc<Task>],
+    progress: SlotProgress,
+) -> SlotProgress {
+    let is_held = |t: &Arc<Task>| {
+        !service.is_current(t) && state.task(t.id).is_some_and(|t| members::is_needed(state, t))
+    };
+    let is_absent = matches!(progress, SlotProgress::NoPlace | SlotProgress::Empty);
+    if is_absent && !tasks.last().is_some_and(|t| t.is_done()) {
+        // The new spec is unproven, so the slot keeps its turn.
+        SlotProgress::Changing
+    } else if progress == SlotProgress::Changing && tasks.iter().any(is_held) {
+        // The member for which this slot waits may need the turn.
+        SlotProgress::Old
+    } else {
+        progress
+    }
 }

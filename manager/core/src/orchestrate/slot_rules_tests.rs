@@ -1,10 +1,12 @@
 //! Ordered slots, patience with crashes, and the amounts of a rollout.
 
 use model::Bytes;
-use model::object::{SlotKey, UpdateState};
+use model::object::{Availability, Drain, SlotKey, Task, UpdateState};
 use model::spec::{SlotOrder, UpdateOrder};
 use model::task_state::DesiredState;
 
+use crate::orchestrate::readiness_tests::say;
+use crate::orchestrate::shortfall;
 use crate::orchestrate::tests::{Sim, image, spec};
 
 fn ordered(first_image: &str, order: SlotOrder) -> Sim {
@@ -114,4 +116,70 @@ fn a_crash_at_the_start_costs_a_patient_service_without_a_watch_no_task() {
         let count = sim.images().into_iter().filter(|image| *image == want).count();
         assert_eq!((count, sim.rollout()), (3, Some(state)), "{new}");
     }
+}
+
+fn set_unready(sim: &mut Sim, slot: u32) {
+    let task = sim
+        .running()
+        .into_iter()
+        .find(|t| t.slot == SlotKey::Replica(slot));
+    let task = Task::clone(task.expect("the slot runs"));
+    say(sim, &task, true);
+}
+
+#[test]
+fn members_keep_their_spec_through_an_outage_while_an_update_is_stuck() {
+    let mut sim = ordered("a", SlotOrder::All);
+    sim.update(image("unready"));
+    sim.run(5);
+    for how in [
+        (Availability::Drain, Some(Drain::default())),
+        (Availability::Active, None),
+    ] {
+        (1..=2).for_each(|id| sim.node_spec(id, |n| (n.availability, n.drain) = how));
+        sim.run(10);
+    }
+    assert_eq!(sim.images(), ["a", "a"]);
+}
+
+#[test]
+fn a_rollout_replaces_all_members_that_were_not_ready_at_its_start() {
+    let mut sim = ordered("a", SlotOrder::All);
+    (1..=3).for_each(|slot| set_unready(&mut sim, slot));
+    sim.update(image("fates:uaa"));
+    sim.run(10);
+    assert_eq!(sim.images(), ["fates:uaa"; 2]);
+}
+
+#[test]
+fn an_update_stops_no_second_member_while_one_has_no_node() {
+    let mut sim = Sim::new(2);
+    let mut spec = spec("a", 3);
+    spec.slots.ordered = SlotOrder::All;
+    spec.task.resources.reservations.memory = Bytes(6 << 30);
+    sim.create(spec);
+    sim.update(image("b"));
+    sim.run(30);
+    assert_eq!(sim.images(), ["a", "a"]);
+    let why = shortfall::rollout_waits_for_member(&sim.state, sim.web()).expect("it waits");
+    assert!(why.contains("web.3 is ready"), "{why}");
+    sim.update(|spec| spec.slots.max_unavailable = "2".into());
+    sim.run(30);
+    assert!(sim.images().contains(&"b"));
+}
+
+#[test]
+fn a_drain_stops_one_member_at_a_time() {
+    let mut sim = ordered("a", SlotOrder::All);
+    sim.watch();
+    for id in 1..=2 {
+        sim.node_spec(id, |n| n.availability = Availability::Drain);
+    }
+    sim.run(10);
+    let reasons = shortfall::reasons(&sim.state, sim.web());
+    assert!(reasons[0].1.contains("--order stop-first"), "{reasons:?}");
+    sim.node_spec(2, |n| (n.availability, n.drain) = (Availability::Active, None));
+    sim.run(30);
+    assert!(sim.running().iter().all(|t| t.node == Some(model::NodeId(2))));
+    assert_eq!((sim.fewest, sim.running().len()), (2, 3));
 }

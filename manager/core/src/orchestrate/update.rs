@@ -2,6 +2,7 @@
 //!
 //! All information comes from the tasks and the service, so a new leader continues where the old one stopped.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ use super::rollout_failures::{
 use super::route_handover::{has_failed_all_routes, keeps_only_task};
 use super::slot_order::{self, is_available};
 use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process};
-use crate::state::{Scratch, State};
+use crate::state::{Scratch, State, members};
 
 /// Drives a rollout by one step: counts failed slots, pauses or rolls back if too many failed, replaces the tasks of
 /// the next slots, and detects the end of the rollout.
@@ -617,7 +618,9 @@ fn hand_over(
             continue;
         }
         for old in tasks.iter().filter(|t| t.is_live() && !service.is_current(t)) {
-            if config.order == UpdateOrder::StopFirst && waits_for_daemon(scratch, old) {
+            if config.order == UpdateOrder::StopFirst
+                && (waits_for_daemon(scratch, old) || members::is_needed(scratch, old))
+            {
                 continue;
             }
             scratch.edit_task(old.id, |t| t.desired = DesiredState::Shutdown);
@@ -669,42 +672,44 @@ fn begin(
     let old = progress.iter().filter(|(_, p)| **p == SlotProgress::Old);
     // A task without a node serves no clients, so its slot changes at once. Otherwise the old spec could take free room
     // from the new one.
-    let (without, mut waiting): (Vec<SlotKey>, Vec<SlotKey>) =
-        (old.map(|(slot, _)| *slot)).partition(|slot| canaries.is_none() && has_no_place(&slots[slot]));
-    for slot in without {
+    let is_ordered = service.spec.slots.is_ordered();
+    let skips_turn = |tasks: &SlotTasks| {
+        if is_ordered {
+            slot_order::needs_repair(service, tasks)
+        } else {
+            has_no_place(tasks)
+        }
+    };
+    let (at_once, mut waiting): (Vec<SlotKey>, Vec<SlotKey>) =
+        (old.map(|(slot, _)| *slot)).partition(|slot| canaries.is_none() && skips_turn(&slots[slot]));
+    for slot in &at_once {
         if !scratch.has_room(service.id) {
             return;
         }
-        for task in slots[&slot].iter().filter(|t| t.is_live()) {
-            scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
+        change_slot(scratch, service, (*slot, &slots[slot]), config, now, ids);
+    }
+    let mut progress = Cow::Borrowed(progress);
+    if is_ordered {
+        for (slot, own) in progress.to_mut() {
+            *own = if at_once.contains(slot) {
+                SlotProgress::Changing
+            } else {
+                slot_order::for_pace(scratch, service, &slots[slot], *own)
+            };
         }
-        // An earlier task of the slot may still be stopping on a drained node.
-        let is_busy = scratch
-            .tasks_of_slot(service.id, slot)
-            .any(|t| may_have_process(scratch, t));
-        let takes_turns = slot_order::takes_turns(service, &slots[&slot]);
-        let desired = if config.order == UpdateOrder::StopFirst && (is_busy || takes_turns) {
-            DesiredState::Ready
-        } else {
-            DesiredState::Running
-        };
-        let spec = (scratch.parts_of(&service.spec).0, service.spec_version);
-        make_task(scratch, service, (slot, 0), spec, desired, now, now, ids);
+        waiting = slot_order::for_rollout(waiting, slots);
     }
     let failed = service
         .update
         .as_ref()
         .map(|u| u.failed_slots.clone())
         .unwrap_or_default();
-    let pace = pace(progress, config, !failed.is_empty());
+    let pace = pace(&progress, config, !failed.is_empty());
     if pace.not_before > now {
         wake.at(pace.not_before);
         return;
     }
     let most = canaries.map_or(usize::MAX, |most| most.saturating_sub(begun));
-    if service.spec.slots.is_ordered() {
-        waiting = slot_order::for_rollout(waiting, slots);
-    }
     let retries = service
         .update
         .as_ref()
@@ -734,13 +739,45 @@ fn begin(
         if !scratch.has_room(service.id) {
             return;
         }
-        let desired = match config.order {
-            UpdateOrder::StopFirst => DesiredState::Ready,
-            UpdateOrder::StartFirst => DesiredState::Running,
-        };
-        let spec = (scratch.parts_of(&service.spec).0, service.spec_version);
-        make_task(scratch, service, (slot, 0), spec, desired, now, now, ids);
+        if !slots[&slot].iter().any(|t| members::is_needed(scratch, t)) {
+            change_slot(scratch, service, (slot, &slots[&slot]), config, now, ids);
+        }
     }
+}
+
+/// Creates the new task of a slot. Old tasks without a node end at once, unless the new one is a canary.
+fn change_slot(
+    scratch: &mut Scratch,
+    service: &Service,
+    (slot, tasks): (SlotKey, &SlotTasks),
+    config: &UpdateConfig,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) {
+    let mut waits = config.order == UpdateOrder::StopFirst;
+    if has_no_place(tasks)
+        && service
+            .update
+            .as_ref()
+            .and_then(|u| canaries(u, config))
+            .is_none()
+    {
+        for task in tasks.iter().filter(|t| t.is_live()) {
+            scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
+        }
+        // An earlier task of the slot may still be stopping on a drained node.
+        let is_busy = scratch
+            .tasks_of_slot(service.id, slot)
+            .any(|t| may_have_process(scratch, t));
+        waits &= is_busy || slot_order::takes_turns(service, tasks);
+    }
+    let desired = if waits {
+        DesiredState::Ready
+    } else {
+        DesiredState::Running
+    };
+    let spec = (scratch.parts_of(&service.spec).0, service.spec_version);
+    make_task(scratch, service, (slot, 0), spec, desired, now, now, ids);
 }
 
 fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, now: Timestamp) {

@@ -186,6 +186,9 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
     let task_matters = |task: &Task| {
         on_disk(&task.spec).next().is_some()
             && (state.protects(task.service)
+                || state
+                    .service(task.service)
+                    .is_some_and(|s| s.spec.slots.is_ordered())
                 || task.node.is_some_and(|node| is_drained(state, node))
                 || state.has_replication()
                     && of_task(task).any(|(name, _)| state.volume(&name).is_some_and(|v| has_replication(v))))
@@ -207,6 +210,7 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
             t.node,
             t.is_live(),
             t.is_running(),
+            t.is_ready(),
             is_unready,
             t.status.state.is_terminal(),
         )

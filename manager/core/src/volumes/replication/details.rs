@@ -239,6 +239,12 @@ impl Group<'_> {
                 self.host(home)
             )
         }));
+        if self.must_leave() || self.handover().is_some() {
+            all.extend(
+                self.awaited_member()
+                    .map(|why| format!("the move of volume {name} waits, because {why}")),
+            );
+        }
         if self.must_leave() && self.handover().is_none() && self.loss_of_home().is_none() {
             let failed = upkeep
                 .outcomes

@@ -7,7 +7,8 @@ use model::object::{HandoverPhase, Volume, WorkKind, WorkOutcome};
 
 use super::group::Group;
 use super::way_back::START_MAX;
-use crate::state::{is_stranded, says_stranded};
+use crate::state::volumes::uses;
+use crate::state::{is_stranded, members, says_stranded};
 
 /// Maximum number of volumes that leave one node at the same time. A group counts once.
 pub(super) const PARALLEL_MAX: usize = 4;
@@ -42,11 +43,25 @@ impl Group<'_> {
         }
         let leaves =
             |v: &&Arc<Volume>| v.home == Some(home) && v.upkeep.handover.is_some() && v.group() == v.name;
-        let has_turn = self.state.volumes_kept_by(home).filter(leaves).count() < PARALLEL_MAX;
+        // A move that waits for another member must not take the turn of that member.
+        let goes_on = |v: &&Arc<Volume>| {
+            !self
+                .state
+                .tasks_of_node(home)
+                .any(|t| uses(t, &v.name) && members::is_needed(self.state, t))
+        };
+        let has_turn = self
+            .state
+            .volumes_kept_by(home)
+            .filter(leaves)
+            .filter(goes_on)
+            .count()
+            < PARALLEL_MAX;
         if !has_turn || !self.is_retry_due() {
             return;
         }
         match self.check_source().and_then(|()| self.choose_node()) {
+            Ok(_) if self.awaited_member().is_some() => self.forget_stranding(),
             Ok(target) => drop(self.begin(WorkKind::Drain, target, None)),
             Err(_) if self.volumes.iter().all(is_stranded) => self.wait_for_room(),
             Err(error) => {

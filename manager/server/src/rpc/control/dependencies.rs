@@ -1,7 +1,7 @@
 //! Finds the reasons why tasks and rollouts wait for other services. The reasons are computed for each answer and
 //! stored nowhere.
 
-use manager_core::orchestrate::dependencies;
+use manager_core::orchestrate::{dependencies, shortfall};
 use manager_core::{Changes, State};
 use model::ServiceId;
 use model::object::{Object, Service};
@@ -23,7 +23,10 @@ pub(super) fn add_reason(state: &State, shown: &mut types::Object) {
         Some(types::object::Object::Service(shown)) => {
             let service = shown.id.parse().ok().and_then(|id| state.service(id));
             if let (Some(why), Some(update)) = (
-                service.and_then(|s| dependencies::rollout_waits(state, s)),
+                service.and_then(|s| {
+                    dependencies::rollout_waits(state, s)
+                        .or_else(|| shortfall::rollout_waits_for_member(state, s))
+                }),
                 &mut shown.update,
             ) {
                 update.message = why;
@@ -43,9 +46,25 @@ pub(super) fn reason(state: &State, service: &Service) -> Option<String> {
     dependencies::rollout_waits(state, service).or_else(task)
 }
 
+/// Returns the objects of a watched service whose reason to wait may have changed, so that a client must get them again.
+pub(super) fn with_changed_reason(state: &State, changes: &Changes, id: ServiceId) -> Vec<Object> {
+    let has_changed_member = || {
+        changes
+            .items
+            .iter()
+            .any(|c| matches!(&c.after, Some(Object::Task(task)) if task.service == id))
+    };
+    let rolled = state
+        .service(id)
+        .filter(|s| s.spec.slots.is_ordered() && s.is_between_specs() && has_changed_member());
+    let mut all = with_changed_dependency(state, changes, id);
+    all.extend(rolled.cloned().map(Object::Service));
+    all
+}
+
 /// Returns the objects of a watched service that a client must get again, because `changes` of other services may have
 /// changed the reason why these objects wait.
-pub(super) fn with_changed_reason(state: &State, changes: &Changes, id: ServiceId) -> Vec<Object> {
+fn with_changed_dependency(state: &State, changes: &Changes, id: ServiceId) -> Vec<Object> {
     let Some(service) = state.service(id).filter(|s| !s.spec.task.depends_on.is_empty()) else {
         return Vec::new();
     };

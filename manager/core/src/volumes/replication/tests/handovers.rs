@@ -797,3 +797,20 @@ fn end_task(hosts: &mut Hosts, state: TaskState) {
         actions: vec![Action::Put(model::object::Object::Task(task.into()))],
     });
 }
+
+#[test]
+fn a_drain_moves_the_volumes_of_ordered_members_one_after_the_other() {
+    let mut hosts = Hosts::with(2, database(""));
+    hosts.remove_web();
+    hosts.drain(2);
+    let mut spec = service("many", 3, &["own{{.Task.Slot}}"]);
+    spec.slots.ordered = model::spec::SlotOrder::Updates;
+    hosts.add(spec);
+    hosts.node_spec(2, |spec| spec.availability = Availability::Active);
+    hosts.drain(1);
+    for _ in 0..80 {
+        hosts.steps(1);
+        assert!(hosts.live("many").iter().filter(|t| t.is_ready()).count() >= 2);
+    }
+    assert!(hosts.live("many").iter().all(|t| t.node == Some(NodeId(2))));
+}

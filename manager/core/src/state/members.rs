@@ -1,0 +1,64 @@
+//! The rule that keeps the quorum of an ordered service: rollouts, drains and moves stop a ready member only while the others are ready.
+
+use std::collections::BTreeSet;
+
+use model::object::{NodeState, SlotKey, Task, UpdateState};
+use model::spec::ServiceMode;
+
+use super::{State, volumes};
+
+/// Whether a task is ready, and nothing is about to stop it.
+fn serves(state: &State, task: &Task) -> bool {
+    let node = task.node.and_then(|id| state.node(id));
+    task.is_live()
+        && task.is_ready()
+        && node.is_some_and(|n| n.status.state != NodeState::Down || n.status.host_answers)
+        && !volumes::is_shut_out(state, task)
+}
+
+/// The lowest of the slots for which the stop of a task must wait; `None` if the task may stop.
+pub(crate) fn awaited(state: &State, task: &Task) -> Option<u32> {
+    let service = state.service(task.service)?;
+    let spec = &service.spec;
+    let ServiceMode::Replicated { replicas } = spec.mode else {
+        return None;
+    };
+    if !spec.slots.is_ordered() || !serves(state, task) {
+        return None;
+    }
+    let goes_back = service
+        .update
+        .as_ref()
+        .is_some_and(|u| u.state == UpdateState::RollbackStarted);
+    let config = if goes_back { &spec.rollback } else { &spec.update };
+    let allowed = spec.slots.applied_to(config, u64::from(replicas)).parallelism as usize;
+    let is_over =
+        |t: &Task| t.is_done() && !state.tasks_of_slot(t.service, t.slot).any(|next| next.is_live());
+    let mut settled = BTreeSet::new();
+    settled.extend(
+        state
+            .tasks_of_service(service.id)
+            .filter(|t| serves(state, t) || is_over(t))
+            .map(|t| t.slot),
+    );
+    let missing = (replicas as usize).saturating_sub(settled.len());
+    if allowed == 0 || missing < allowed {
+        return None;
+    }
+    (1..=replicas).find(|number| !settled.contains(&SlotKey::Replica(*number)))
+}
+
+/// Whether a task must run on, because too many other members are not ready.
+pub(crate) fn is_needed(state: &State, task: &Task) -> bool {
+    awaited(state, task).is_some()
+}
+
+/// The reason for [`is_needed`], with the ways out.
+pub(crate) fn why_needed(state: &State, task: &Task) -> Option<String> {
+    let number = awaited(state, task)?;
+    Some(format!(
+        "{} stops only when {}.{number} is ready: repair that member, or raise max_unavailable",
+        task.name(),
+        task.service_name
+    ))
+}
