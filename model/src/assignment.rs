@@ -198,6 +198,8 @@ pub struct ServiceAccess {
     pub is_guest: bool,
     /// The names of the service inside its stack, and the ports of its virtual address.
     pub discovery: crate::spec::Discovery,
+    /// Virtual addresses of the names with `own_address`.
+    pub name_vips: Vec<crate::object::NameVip>,
     /// The tasks that must not start yet, in ascending order; empty unless a name leads to all other tasks.
     pub prepared: Vec<TaskId>,
 }

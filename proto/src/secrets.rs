@@ -156,7 +156,7 @@ macro_rules! classify_oneof {
 classify! {
     types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from, discovery, slots }
     types::Discovery { namespace, names }
-    types::DiscoveryName { name, mode, task_names, ports }
+    types::DiscoveryName { name, mode, task_names, slot, own_address, ports }
     types::DiscoveryPort { name, protocol, port, target }
     types::SlotRules { ordered, patient, max_surge, max_unavailable, run_timeout_ns }
     types::Autoscale { min, max, cpu_percent, memory_percent, scale_down_after_ns, requests, idle_after_ns }
@@ -231,10 +231,11 @@ classify! {
     types::NodeStatus { state, message, silent_ns, unreached, used, host_answers, lease_extension_ns }
     types::NodeUse { cpu, memory }
     types::Service {
-        id, meta, spec, spec_version, previous_spec, update, ports, vips, status, previous_version, made, history, scaled,
+        id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled,
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
         restart_version
     }
+    types::NameVip { name, network, ip }
     types::LoginMove { is_of_route, name, url, earlier_url, earlier_headers, has_failed }
     types::RouteHandover { earlier_service, route, is_switched, until_ms, is_whole }
     types::EarlierAuthority { version, successor }

@@ -297,6 +297,7 @@ fn add_stack_names(net: &mut WantedNetwork, set: &AssignmentSet, own: StackNames
             *known = name;
         }
     }
+    net.vips.extend(own.vips);
     net.names.extend(own.names);
     net.srv_records.extend(own.srv_records);
 }

@@ -186,6 +186,8 @@ fn names_of_a_stack_follow_their_modes_and_stay_inside_it() {
         name: name.into(),
         mode,
         task_names: mode == NameMode::All,
+        slot: 0,
+        own_address: false,
         ports: vec![DiscoveryPort {
             name: "www".into(),
             protocol: Protocol::Tcp,
@@ -247,4 +249,39 @@ fn names_of_a_stack_follow_their_modes_and_stay_inside_it() {
 
     edit(&mut set, API).access.prepared = vec![TaskId(3)];
     assert!(network(&set).names[&key("peers")].is_empty());
+}
+
+#[test]
+fn the_name_of_a_slot_leads_to_no_other_slot() {
+    use model::spec::{DiscoveryName, NameMode};
+    let vip = ip("10.0.0.9");
+    for (slot, mode, want) in [
+        (3, NameMode::All, vec![ip("10.0.0.3")]),
+        (3, NameMode::Ready, vec![]),
+        (13, NameMode::Ready, vec![ip("10.0.0.13")]),
+        (1, NameMode::All, vec![]),
+    ] {
+        let mut set = assignments();
+        let api = edit(&mut set, API);
+        api.backends = vec![task(13, 2, NEAR, "10.0.0.13")];
+        for name in ["direct", "stable"] {
+            api.access.discovery.names.push(DiscoveryName {
+                name: name.into(),
+                mode,
+                slot,
+                own_address: name == "stable",
+                ..DiscoveryName::default()
+            });
+        }
+        api.access.name_vips.push(model::object::NameVip {
+            name: "stable".into(),
+            network: NEAR,
+            ip: vip,
+        });
+        let net = network(&set);
+        let key = |name: &str| (net.dns_clients[&TaskId(1)].0[0], name.to_owned());
+        assert_eq!(net.names[&key("direct")], want);
+        assert_eq!(net.names[&key("stable")], [vip]);
+        assert_eq!(net.vips[&vip], (7, want));
+    }
 }

@@ -25,6 +25,8 @@ pub(crate) struct StackNames<'a> {
     pub(crate) srv_records: BTreeMap<(u32, String), Vec<(String, u16)>>,
     /// Addresses of tasks with their full names.
     pub(crate) reverse: Vec<(IpAddr, String)>,
+    /// The own address of a name → the number of its network, and the addresses of its tasks.
+    pub(crate) vips: BTreeMap<IpAddr, (u32, Vec<IpAddr>)>,
 }
 
 impl<'a> StackNames<'a> {
@@ -49,13 +51,16 @@ impl<'a> StackNames<'a> {
                     all.names.entry((scope, CLUSTER_DOMAIN.to_owned())).or_default();
                 }
                 for name in &service.access.discovery.names {
-                    all.add(
-                        scope,
-                        service,
-                        network,
-                        name,
-                        &members(set, serving, service, name.mode),
-                    );
+                    let mut tasks = members(set, serving, service, name.mode);
+                    tasks.retain(|task| name.slot == 0 || task.name.ends_with(&format!(".{}", name.slot)));
+                    for vip in own_vips(service, network, name) {
+                        let addresses = tasks.iter().flat_map(|task| &task.addresses);
+                        let behind = addresses
+                            .filter(|(id, ip)| *id == network.network && ip.is_ipv4() == vip.is_ipv4());
+                        all.vips
+                            .insert(vip, (known.vni, behind.map(|(_, ip)| *ip).collect()));
+                    }
+                    all.add(scope, service, network, name, &tasks);
                 }
             }
         }
@@ -89,10 +94,12 @@ impl<'a> StackNames<'a> {
                 self.names.entry((scope, form)).or_default().extend(addresses);
             }
         };
-        let is_virtual = name.mode == NameMode::Virtual && !network.vips.is_empty();
-        let (mut addresses, mut targets) = (Vec::new(), Vec::new());
+        let mut addresses = match name.mode {
+            NameMode::Virtual => network.vips.clone(),
+            NameMode::Ready | NameMode::All => own_vips(service, network, name),
+        };
+        let (is_virtual, mut targets) = (!addresses.is_empty(), Vec::new());
         if is_virtual {
-            addresses.clone_from(&network.vips);
             targets.push(discovery.full_name(&name.name));
         }
         for task in tasks.iter().filter(|_| !is_virtual) {
@@ -128,6 +135,14 @@ impl<'a> StackNames<'a> {
             locate(&of_port, number(port));
         }
     }
+}
+
+/// The virtual addresses in a network that belong to this name alone.
+fn own_vips(service: &ServiceEndpoints, network: &ServiceNetwork, name: &DiscoveryName) -> Vec<IpAddr> {
+    let all = service.access.name_vips.iter();
+    all.filter(|vip| vip.name == name.name && vip.network == network.network)
+        .map(|vip| vip.ip)
+        .collect()
 }
 
 /// The tasks behind a name. This host knows its own tasks better than the manager does.

@@ -723,13 +723,14 @@ services:
     names:
       - {name: db, ports: [{name: sql, port: 80, target: 5432, protocol: tcp}]}
       - {name: peers, mode: all, task_names: true}
+      - {name: first, mode: ready, slot: 1, own_address: true}
     deploy: {ordered: all, patient: true, max_surge: 0, max_unavailable: 25%}
 --- # wrong: names and slots
 services:
   a: {namespace: [x], names: x}
   b:
     names:
-      - {name: [x], mode: x, task_names: x, ports: x}
+      - {name: [x], mode: x, task_names: x, ports: x, slot: 0, own_address: x}
       - {ports: [{name: [x], port: 0, target: x, protocol: sctp}]}
     deploy: {ordered: x, patient: x, max_surge: [1], max_unavailable: [1]}
 --- # right: rswarm's own keys for several containers

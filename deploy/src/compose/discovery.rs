@@ -18,6 +18,8 @@ fn read_name(node: &YamlNode) -> DiscoveryName {
         name: text(node, "name"),
         mode: word(node, "mode", &modes).unwrap_or_default(),
         task_names: flag(node, "task_names"),
+        slot: parsed(node, "slot").unwrap_or(0),
+        own_address: flag(node, "own_address"),
         ports: items(node, "ports", read_port),
     }
 }

@@ -56,6 +56,8 @@ fn discovery_name(own: &DiscoveryName) -> YamlMapping {
         name,
         mode,
         task_names,
+        slot,
+        own_address,
         ports,
     } = own;
     let mode = match mode {
@@ -74,6 +76,8 @@ fn discovery_name(own: &DiscoveryName) -> YamlMapping {
         .with("name", name.as_str())
         .with("mode", mode)
         .with("task_names", *task_names)
+        .unless("slot", *slot, &0)
+        .with("own_address", *own_address)
         .with("ports", Vec::from_iter(ports))
 }
 

@@ -3,6 +3,28 @@
 use super::Workload;
 use super::field::Field;
 
+const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
+const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
+
+/// The number of the member of a StatefulSet that a label names.
+pub(super) fn ordinal((key, value): (&str, &str)) -> Option<u16> {
+    match key {
+        POD_NAME => value.rsplit_once('-')?.1.parse().ok(),
+        POD_INDEX => value.parse().ok(),
+        _ => None,
+    }
+}
+
+/// Whether the pods of a workload have a label, or its member with the number `member` has.
+pub(super) fn has_label(workload: &Workload<'_>, member: Option<u16>, label: (&str, &str)) -> bool {
+    match (label.0, member) {
+        (_, Some(_)) if workload.object.kind != "StatefulSet" => false,
+        (POD_NAME, Some(number)) => label.1 == format!("{}-{number}", workload.object.name),
+        (POD_INDEX, Some(number)) => label.1 == number.to_string(),
+        _ => workload.labels.contains(&label),
+    }
+}
+
 /// The indexes of the workloads whose pods fit `matchLabels` and `matchExpressions`. An empty selector selects all, and an
 /// absent one none.
 pub(super) fn selected(selector: Field<'_>, workloads: &[Workload<'_>]) -> Vec<usize> {
@@ -41,8 +63,8 @@ pub(super) fn matches(selector: Field<'_>, labels: &[(&str, &str)]) -> bool {
 /// Refuses a label that Kubernetes adds to pods. A selector with it would miss pods that it has there.
 pub(super) fn check_label(selector: Field<'_>, key: &str) -> bool {
     let added = [
-        "statefulset.kubernetes.io/pod-name",
-        "apps.kubernetes.io/pod-index",
+        POD_NAME,
+        POD_INDEX,
         "controller-revision-hash",
         "pod-template-hash",
         "job-name",

@@ -15,6 +15,8 @@ pub(super) struct KubeService<'a> {
     pub ports: Vec<KubeServicePort<'a>>,
     /// The `mode` of its name.
     mode: &'static str,
+    /// The number of the only member of a StatefulSet that it selects.
+    member: Option<u16>,
     /// The indexes of the workloads behind its name.
     workloads: Vec<usize>,
 }
@@ -28,12 +30,17 @@ pub(super) struct KubeServicePort<'a> {
     pub protocol: &'static str,
     /// The index of each workload that has the port, and the port of its container.
     pub targets: Vec<(usize, u16)>,
+    /// Whether the Service selects one member of a StatefulSet.
+    is_of_member: bool,
 }
 
 impl KubeServicePort<'_> {
     /// The one workload that gets a route or a published port, and the port of its container.
     pub(super) fn only_target(&self, user: Field<'_>, draft: &StackDraft<'_>) -> Option<(usize, u16)> {
         match self.targets[..] {
+            _ if self.is_of_member => user.problem(
+                "the Service selects one member of a StatefulSet, but a route or published port leads to all: use it only inside the stack, with the type ClusterIP",
+            ),
             [one] => return Some(one),
             [] => user.problem("no pod is behind this port: correct the selector or the targetPort of the Service"),
             [(first, _), (second, _), ..] => user.problem(&format!(
@@ -81,10 +88,19 @@ pub(super) fn add<'a>(draft: &mut StackDraft<'a>) -> Vec<KubeService<'a>> {
 }
 
 fn resolve<'a>(object: KubeObject<'a>, all: &[Workload<'a>]) -> KubeService<'a> {
-    let (field, mode) = (object.spec().get("selector"), name_mode(object));
+    let field = object.spec().get("selector");
     let labels = field.pairs();
-    let is_valid = labels.iter().all(|label| selector::check_label(field, label.0));
-    let fits = |i: &usize| !labels.is_empty() && labels.iter().all(|label| all[*i].labels.contains(label));
+    let member = labels.iter().copied().find_map(selector::ordinal);
+    let mode = name_mode(object, member.is_some());
+    let is_valid = labels
+        .iter()
+        .all(|label| selector::ordinal(*label).is_some() || selector::check_label(field, label.0));
+    let fits = |i: &usize| {
+        !labels.is_empty()
+            && labels
+                .iter()
+                .all(|label| selector::has_label(&all[*i], member, *label))
+    };
     let mut workloads = Vec::from_iter((0..all.len()).filter(fits));
     // Charts give their jobs the labels of the application. The address of a job that has ended would refuse clients.
     if workloads.iter().any(|i| !all[*i].runs_to_end()) {
@@ -94,13 +110,17 @@ fn resolve<'a>(object: KubeObject<'a>, all: &[Workload<'a>]) -> KubeService<'a> 
     let ports = Vec::from_iter(
         ports
             .into_iter()
-            .filter_map(|port| read_port(port, &workloads, all)),
+            .filter_map(|port| read_port(port, &workloads, member.is_some(), all)),
     );
     let serving = Vec::from_iter(ports.iter().flat_map(|port| &port.targets).map(|target| target.0));
     if mode == "virtual" && !serving.is_empty() {
         workloads.retain(|i| serving.contains(i));
     }
-    if workloads.is_empty() && is_valid {
+    if workloads.is_empty() && is_valid && member.is_some() {
+        field.problem(&format!(
+            "selects no member of a StatefulSet of the manifests: correct the labels, or add --skip Service/{}",
+object.name));
+    } else if workloads.is_empty() && is_valid {
         field.warn("selects no pod of the manifests, so the name of the Service is not found");
     } else if mode == "virtual" && workloads.len() > 1 {
         field.warn("selects several workloads: the name has one address for each, and the client chooses");
@@ -109,21 +129,31 @@ fn resolve<'a>(object: KubeObject<'a>, all: &[Workload<'a>]) -> KubeService<'a> 
         object,
         ports,
         mode,
+        member,
         workloads,
     }
 }
 
-fn name_mode(object: KubeObject<'_>) -> &'static str {
+/// The mode of a name that does not use the virtual address of its workload.
+fn task_mode(object: KubeObject<'_>) -> &'static str {
+    if object.spec().get("publishNotReadyAddresses").is_true() {
+        "all"
+    } else {
+        "ready"
+    }
+}
+
+fn name_mode(object: KubeObject<'_>, is_of_member: bool) -> &'static str {
     let spec = object.spec();
     let (address, unready) = (spec.get("clusterIP"), spec.get("publishNotReadyAddresses"));
     let first = address.text().or(spec.get("clusterIPs").texts().first().copied());
     if first == Some("None") {
-        return if unready.is_true() { "all" } else { "ready" };
+        return task_mode(object);
     }
     if first.is_some() {
         address.warn("ignored: the cluster chooses the address");
     }
-    if unready.is_true() {
+    if unready.is_true() && !is_of_member {
         unready.warn(
             "ignored: a virtual address leads only to ready tasks. With clusterIP: None, the name gives all",
         );
@@ -131,7 +161,12 @@ fn name_mode(object: KubeObject<'_>) -> &'static str {
     "virtual"
 }
 
-fn read_port<'a>(field: Field<'a>, workloads: &[usize], all: &[Workload<'a>]) -> Option<KubeServicePort<'a>> {
+fn read_port<'a>(
+    field: Field<'a>,
+    workloads: &[usize],
+    is_of_member: bool,
+    all: &[Workload<'a>],
+) -> Option<KubeServicePort<'a>> {
     let (name, protocol) = (
         field.get("name").or_empty(),
         field.get("protocol").word(&["TCP", "UDP"]),
@@ -159,6 +194,7 @@ fn read_port<'a>(field: Field<'a>, workloads: &[usize], all: &[Workload<'a>]) ->
         number,
         protocol,
         targets,
+        is_of_member,
     })
 }
 
@@ -176,6 +212,13 @@ fn write_name(object: KubeObject<'_>, service: &KubeService<'_>, draft: &mut Sta
         let mut name = YamlNode::of(at, &[("name", object.name), ("mode", service.mode)]);
         if service.mode != "virtual" && workload.subdomain == Some(object.name) {
             name.put("task_names", at, "true");
+        }
+        if let Some(member) = service.member {
+            name.put("slot", at, &(u32::from(member) + 1).to_string());
+            if service.mode == "virtual" {
+                name.put("mode", at, task_mode(service.object));
+                name.put("own_address", at, "true");
+            }
         }
         for port in &service.ports {
             if let Some((_, target)) = port.targets.iter().find(|target| target.0 == i) {

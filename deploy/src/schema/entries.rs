@@ -187,6 +187,8 @@ pub(super) const NAME: Shape = Shape::Object(&[
     used("name", Shape::Text),
     used("mode", Shape::Word(&["virtual", "ready", "all"])),
     used("task_names", Shape::Bool),
+    used("slot", Shape::Int(1, U32)),
+    used("own_address", Shape::Bool),
     used(
         "ports",
         Shape::List(&Shape::Object(&[

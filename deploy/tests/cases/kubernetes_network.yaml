@@ -129,6 +129,31 @@ kind: Service
 metadata: {name: c}
 spec:
   selector: {statefulset.kubernetes.io/pod-name: db-0}
+--- # single members
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: kv}
+spec: {template: {metadata: {labels: {app: kv}}, spec: {containers: [{name: a, image: "a:1"}]}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: kv}, spec: {selector: {app: kv, statefulset.kubernetes.io/pod-name: kv-0}, ports: [{port: 1}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: announce}, spec: {selector: {app: kv, statefulset.kubernetes.io/pod-name: kv-0}, publishNotReadyAddresses: true}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: direct}, spec: {selector: {apps.kubernetes.io/pod-index: "2"}, clusterIP: None}}
+--- # refused: a published port of a member
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: kv}
+spec: {template: {metadata: {labels: {app: kv}}, spec: {containers: [{name: a, image: "a:1"}]}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {selector: {app: kv, statefulset.kubernetes.io/pod-name: kv-0}, type: NodePort, ports: [{port: 1}]}}
+--- # refused: a mapped port of a member
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {name: kv}
+spec: {template: {metadata: {labels: {app: kv}}, spec: {containers: [{name: a, image: "a:1"}]}}}
+---
+{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {selector: {app: kv, statefulset.kubernetes.io/pod-name: kv-0}, ports: [{port: 1, targetPort: 2}]}}
 --- # refused: one port with two targets
 apiVersion: v1
 kind: Service

@@ -203,7 +203,7 @@ fn freed(before: Option<&Object>, after: Option<&Object>) -> bool {
 fn released_address(before: Option<&Object>, after: Option<&Object>) -> bool {
     let vips = |o: Option<&Object>| {
         if let Some(Object::Service(s)) = o {
-            s.endpoint.vips.clone()
+            Vec::from_iter(s.endpoint.addresses())
         } else {
             Vec::new()
         }
@@ -479,6 +479,7 @@ mod tests {
                 endpoint: Endpoint {
                     ports: Vec::new(),
                     vips: addresses.iter().map(vip).collect(),
+                    name_vips: Vec::new(),
                 },
                 ..Service::new(ServiceId(1), Meta::default(), ServiceSpec::default())
             }))

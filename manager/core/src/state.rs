@@ -614,8 +614,8 @@ impl State {
                 self.nodes.insert(o.id, o);
             }
             Object::Service(o) => {
-                for vip in &o.endpoint.vips {
-                    self.addresses.insert(*vip, o.id.0);
+                for vip in o.endpoint.addresses() {
+                    self.addresses.insert(vip, o.id.0);
                 }
                 self.dependencies.put_service(&o);
                 if !o.spec.task.placement.affinity.is_empty() {
@@ -788,9 +788,9 @@ impl State {
             self.dependencies.remove_service(&old);
             self.with_affinity.remove(&old.id);
             self.with_login_moves.remove(&old.id);
-            for vip in &old.endpoint.vips {
-                release(&mut self.addresses, vip, &id);
-                self.released.release(*vip, self.time);
+            for vip in old.endpoint.addresses() {
+                release(&mut self.addresses, &vip, &id);
+                self.released.release(vip, self.time);
             }
         }
     }
@@ -814,9 +814,8 @@ impl State {
         for service in self.services.values() {
             service
                 .endpoint
-                .vips
-                .iter()
-                .for_each(|v| hold(*v, format!("service {}", service.spec.name)));
+                .addresses()
+                .for_each(|v| hold(v, format!("service {}", service.spec.name)));
         }
         for task in self.tasks.values().filter(|t| !t.status.state.is_terminal()) {
             task.addresses

@@ -54,6 +54,12 @@ fn name(spec: &ServiceSpec, one: &DiscoveryName) -> Result<(), String> {
     if is_virtual && spec.endpoint.mode == EndpointMode::DnsRr {
         return refuse("the endpoint mode dnsrr has no virtual address: use the mode ready or all");
     }
+    if one.slot != 0 && (is_virtual || !matches!(spec.mode, ServiceMode::Replicated { .. })) {
+        return refuse("a slot needs a replicated service, and the mode ready or all");
+    }
+    if one.own_address && (one.slot == 0 || one.task_names) {
+        return refuse("own_address needs a slot, and has no task_names");
+    }
     if is_virtual && one.task_names {
         return refuse("a virtual address has no task_names: use the mode ready or all");
     }
@@ -63,6 +69,12 @@ fn name(spec: &ServiceSpec, one: &DiscoveryName) -> Result<(), String> {
         }
         if port.port == 0 || port.target == 0 || port.protocol == Protocol::Sctp {
             return refuse("give each entry of ports a TCP or UDP port from 1 to 65535");
+        }
+        if one.own_address && port.port != port.target {
+            return refuse(&format!(
+                "port {} leads to {}, but the address of one slot maps no ports: use the same number for both",
+                port.port, port.target
+            ));
         }
         let clashes = |other: &&DiscoveryPort| {
             is_virtual
@@ -120,7 +132,17 @@ mod tests {
     #[test]
     fn contradictions_are_refused() {
         type Change = fn(&mut ServiceSpec);
-        let rows: [(Change, &str); 8] = [
+        let rows: [(Change, &str); 11] = [
+            (|s| s.discovery.names[0].slot = 1, "a slot needs"),
+            (|s| s.discovery.names[0].own_address = true, "needs a slot"),
+            (
+                |s| {
+                    s.mode = ServiceMode::Replicated { replicas: 1 };
+                    let name = &mut s.discovery.names[0];
+                    (name.mode, name.slot, name.own_address) = (NameMode::All, 1, true);
+                },
+                "maps no ports",
+            ),
             (|_| {}, ""),
             (|s| s.discovery.namespace = "a.b".into(), "cannot be a namespace"),
             (|s| s.discovery.names[1].name = "web".into(), "twice"),

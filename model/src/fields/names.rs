@@ -126,7 +126,7 @@ structs! {
     Dependency { service with in_path, condition: "", optional, restart }
     Device { host, container with in_path, access }
     Discovery { namespace, names }
-    DiscoveryName { name with in_path, mode: "", task_names, ports }
+    DiscoveryName { name with in_path, mode: "", task_names, slot, own_address, ports }
     DiscoveryPort { port with in_path, protocol with in_path, target, name }
     DiskLimits { path with in_path, weight, read_bytes, write_bytes, read_operations, write_operations }
     DnsConfig { servers, search, options }

@@ -349,9 +349,28 @@ pub struct Endpoint {
     /// Virtual addresses of the service in each network; IPv4 comes before IPv6. There are none if the endpoint mode is
     /// `dnsrr`.
     pub vips: Vec<(NetworkId, IpAddr)>,
+    /// Virtual addresses of the names with `own_address`.
+    pub name_vips: Vec<NameVip>,
+}
+
+/// A virtual address that belongs to one name of a service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NameVip {
+    /// The name inside the stack.
+    pub name: String,
+    /// The network of the address.
+    pub network: NetworkId,
+    /// The address.
+    pub ip: IpAddr,
 }
 
 impl Endpoint {
+    /// All addresses that the service holds: its own, and those of its names.
+    pub fn addresses(&self) -> impl Iterator<Item = (NetworkId, IpAddr)> {
+        let of_names = self.name_vips.iter().map(|vip| (vip.network, vip.ip));
+        self.vips.iter().copied().chain(of_names)
+    }
+
     /// Whether both endpoints have the same host ports. If these change, the tasks must be replaced, unlike for ports that
     /// are published on all nodes.
     pub fn has_host_ports_of(&self, other: &Self) -> bool {

@@ -87,6 +87,10 @@ pub struct DiscoveryName {
     pub mode: NameMode,
     /// Whether each task behind the name is also `HOSTNAME.NAME`.
     pub task_names: bool,
+    /// The only slot whose tasks are behind the name; 0: all slots.
+    pub slot: u32,
+    /// Whether the name means a virtual address of its own, which leads to its tasks and outlives them.
+    pub own_address: bool,
     /// The ports behind the name.
     pub ports: Vec<DiscoveryPort>,
 }

@@ -33,11 +33,19 @@ checked_messages! {
         is_asleep, is_stopped, restart_version, oldest_revision, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
-    write { ports: s.endpoint.ports.to_wire(), vips: s.endpoint.vips.to_wire(), status: None, tally: None }
+    write {
+        ports: s.endpoint.ports.to_wire(), vips: s.endpoint.vips.to_wire(), name_vips: s.endpoint.name_vips.to_wire(),
+        status: None, tally: None
+    }
     read {
-        endpoint: m::Endpoint { ports: Field::from_wire(s.ports, "ports")?, vips: Field::from_wire(s.vips, "vips")? }
+        endpoint: m::Endpoint {
+            ports: Field::from_wire(s.ports, "ports")?,
+            vips: Field::from_wire(s.vips, "vips")?,
+            name_vips: Field::from_wire(s.name_vips, "name_vips")?
+        }
     };
 
+    v: m::NameVip, w::NameVip, in "name_vips" { name, network, ip };
     a: m::EarlierAuthority, w::EarlierAuthority, in "earlier_authorities" { version, successor };
     l: m::LoginMove, w::LoginMove, in "login_moves" { is_of_route, name, url, earlier_url, earlier_headers, has_failed };
     h: m::RouteHandover, w::RouteHandover, in "route_handovers" { route, is_whole, is_switched; from: earlier_service, until: until_ms };

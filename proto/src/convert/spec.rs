@@ -28,7 +28,7 @@ checked_messages! {
     read { discovery: s.discovery.unwrap_or_default().try_into()?, slots: s.slots.unwrap_or_default().try_into()? };
 
     d: m::Discovery, w::Discovery { namespace, names };
-    n: m::DiscoveryName, w::DiscoveryName, in "names" { name, mode, task_names, ports };
+    n: m::DiscoveryName, w::DiscoveryName, in "names" { name, mode, task_names, slot, own_address, ports };
     p: m::DiscoveryPort, w::DiscoveryPort, in "names.ports" { name, protocol, port, target };
     r: m::SlotRules, w::SlotRules { ordered, patient, max_surge, max_unavailable; run_timeout: run_timeout_ns };
 

@@ -402,6 +402,12 @@ fn names_and_slots(sheet: &mut Sheet, s: &Service) {
         };
         let tasks = if name.task_names { ", with task names" } else { "" };
         sheet.line("DNS Name", format!("{} ({mode}{tasks})", name.name));
+        if name.slot != 0 {
+            sheet.line(" Slot", name.slot.to_string());
+        }
+        for vip in s.endpoint.name_vips.iter().filter(|vip| vip.name == name.name) {
+            sheet.line(" Address", vip.ip.to_string());
+        }
         for port in &name.ports {
             sheet.line(
                 " Port",

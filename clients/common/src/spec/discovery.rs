@@ -28,6 +28,8 @@ forms! {
         name: String,
         mode: String,
         task_names: bool,
+        slot: u32,
+        own_address: bool,
         ports: Vec<DiscoveryPortJson>,
     }
 
@@ -58,6 +60,8 @@ pub(super) fn shown(discovery: &Discovery) -> Option<DiscoveryJson> {
         name: name.name.clone(),
         mode: word(name.mode, &MODES).into(),
         task_names: name.task_names,
+        slot: name.slot,
+        own_address: name.own_address,
         ports: name.ports.iter().map(port).collect(),
     };
     (!discovery.is_empty()).then(|| DiscoveryJson {
@@ -82,6 +86,8 @@ pub(super) fn discovery(json: DiscoveryJson) -> Result<Discovery, SpecError> {
             name: name.name,
             mode: choice("the mode of a name", &name.mode, &MODES)?,
             task_names: name.task_names,
+            slot: name.slot,
+            own_address: name.own_address,
             ports,
         });
     }

@@ -1,6 +1,7 @@
 //! Lets virtual addresses and published ports follow the names that a deploy moves between the services of a stack.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use model::ServiceId;
@@ -96,7 +97,7 @@ pub(super) fn follow(before: &State, scratch: &mut Scratch, stack: &str) -> Resu
     move_addresses(scratch, &was, &is)?;
     move_numbers(scratch, &was, &is)?;
     let is_ready = |id: ServiceId| before.tasks_of_service(id).any(|task| task.is_ready());
-    let mut warnings = Vec::new();
+    let mut warnings = changed_own_addresses(before, scratch, stack);
     for old in &was {
         for name in virtual_names(&old.spec) {
             let holders = Vec::from_iter(
@@ -124,6 +125,34 @@ pub(super) fn follow(before: &State, scratch: &mut Scratch, stack: &str) -> Resu
         }
     }
     Ok(warnings)
+}
+
+/// Warns of each name that gets, loses or changes an address of its own. The address of the service leads to all slots.
+fn changed_own_addresses(before: &State, after: &State, stack: &str) -> Vec<String> {
+    let addresses = |state: &State| {
+        let mut all: BTreeMap<String, Vec<IpAddr>> = BTreeMap::new();
+        for service in state
+            .services()
+            .filter(|s| owner::belongs(state, Key::Service(s.id), stack))
+        {
+            for name in virtual_names(&service.spec) {
+                all.entry(name.to_owned()).or_default();
+            }
+            for vip in &service.endpoint.name_vips {
+                all.entry(vip.name.clone()).or_default().push(vip.ip);
+            }
+        }
+        all
+    };
+    let (was, mut warnings) = (addresses(before), Vec::new());
+    for (name, is) in addresses(after) {
+        if was.get(&name).is_some_and(|was| was.first() != is.first()) {
+            warnings.push(format!(
+                "the name {name} gets another address: restart the clients that resolve it only once"
+            ));
+        }
+    }
+    warnings
 }
 
 /// All names of a service share its address. So it moves only with all of them, and only to a service that keeps no name.
@@ -251,7 +280,8 @@ mod tests {
         sim
     }
 
-    /// Each service comes with its names, one letter each. Only `f` has a fixed port. Returns the warnings.
+    /// Each service comes with its names, one letter each. Only `f` has a fixed port. A capital is the name of a slot.
+    /// Returns the warnings.
     fn deploy(sim: &mut Sim, services: &[(&str, &str)], prune: bool) -> Result<String, Refusal> {
         let mut stack = StackSpec {
             namespace: "s".into(),
@@ -268,9 +298,19 @@ mod tests {
             service.task.networks = vec![joined("s_net")];
             for name in names.chars() {
                 service.discovery.names.push(DiscoveryName {
-                    name: name.into(),
+                    name: name.to_ascii_lowercase().into(),
+                    mode: if name.is_uppercase() {
+                        NameMode::All
+                    } else {
+                        NameMode::Virtual
+                    },
+                    slot: name.is_uppercase().into(),
+                    own_address: name.is_uppercase(),
                     ..DiscoveryName::default()
                 });
+                if name.is_uppercase() {
+                    continue;
+                }
                 service.endpoint.ports.push(PortSpec {
                     name: name.into(),
                     protocol: Protocol::Tcp,
@@ -318,6 +358,20 @@ mod tests {
             deploy(&mut sim, &renamed, true).unwrap();
             assert_eq!(behind(&sim, name), first);
         }
+    }
+
+    #[test]
+    fn the_name_of_a_slot_holds_an_address_of_its_own() {
+        let mut sim = cluster();
+        deploy(&mut sim, &[("a", "wxYZ")], true).unwrap();
+        let first = behind(&sim, "w").name_vips;
+        let warnings = deploy(&mut sim, &[("a", "wXZ")], true).unwrap();
+        assert!(warnings.contains("name x gets another address") && !warnings.contains("name z"));
+        assert_eq!(behind(&sim, "w").name_vips[1], first[1]);
+        let is_held = first
+            .iter()
+            .map(|vip| sim.state.address_in_use(vip.network, vip.ip));
+        assert_eq!(Vec::from_iter(is_held), [false, true]);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ipnet::{IpNet, Ipv6Net};
 use model::object::{Cluster, Network};
 use model::spec::Family;
-use model::{ClusterId, check};
+use model::{ClusterId, NetworkId, check};
 use sha2::{Digest, Sha256};
 
 use crate::nodes::node_health;
@@ -37,6 +37,17 @@ fn reuse_after(state: &State) -> Duration {
 /// Finds a free address in a network. The search begins at a place that `seed` chooses, in the first subnet with a free
 /// address. An address that was released a short time ago is the last choice.
 pub(crate) fn free_address(state: &State, network: &Network, family: Family, seed: u128) -> Option<IpAddr> {
+    free_address_except(state, network, family, seed, &[])
+}
+
+/// As [`free_address`]. `given` has addresses that the state does not know yet.
+pub(super) fn free_address_except(
+    state: &State,
+    network: &Network,
+    family: Family,
+    seed: u128,
+    given: &[(NetworkId, IpAddr)],
+) -> Option<IpAddr> {
     let subnets = network.subnets.iter().filter(|s| Family::of_subnet(s) == family);
     let (rest, mut resting) = (reuse_after(state), None);
     for subnet in subnets {
@@ -47,7 +58,7 @@ pub(crate) fn free_address(state: &State, network: &Network, family: Family, see
             let Some(address) = address(family, first + (start + step) % count) else {
                 continue;
             };
-            if state.address_in_use(network.id, address) {
+            if state.address_in_use(network.id, address) || given.contains(&(network.id, address)) {
                 continue;
             }
             if !state.address_was_released_within(network.id, address, rest) {
@@ -172,7 +183,6 @@ pub(crate) fn free_vni(state: &State) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
-    use model::NetworkId;
     use model::object::Meta;
 
     use super::*;

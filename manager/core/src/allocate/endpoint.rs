@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use model::ServiceId;
 use model::check::{self, KnownNetwork, SpecProblem};
-use model::object::{Endpoint, Node, Service};
+use model::object::{Endpoint, NameVip, Node, Service};
 use model::spec::{Family, PortSpec, Protocol, PublishMode, ServiceSpec};
 
+use super::address::free_address_except;
 use super::port::free_port;
 use super::{VipError, no_free_address, vips};
 use crate::network::host_ports;
@@ -228,5 +229,49 @@ pub(crate) fn endpoint(
             holder,
         },
     })?;
-    Ok(Endpoint { ports, vips })
+    let mut endpoint = Endpoint {
+        ports,
+        vips,
+        name_vips: Vec::new(),
+    };
+    for name in spec.discovery.names.iter().filter(|name| name.own_address) {
+        add_name_vips(state, spec, &name.name, have, &mut endpoint)?;
+    }
+    Ok(endpoint)
+}
+
+/// Gives a name its virtual addresses. It keeps those that it has in `have`.
+fn add_name_vips(
+    state: &State,
+    spec: &ServiceSpec,
+    name: &str,
+    have: &Endpoint,
+    endpoint: &mut Endpoint,
+) -> Result<(), EndpointError> {
+    // Programs write these addresses to their volumes. So a name that returns looks first at the same place of the subnet.
+    let seed = name.bytes().fold(0_u128, |sum, byte| {
+        sum.wrapping_mul(131).wrapping_add(byte.into())
+    });
+    for network in spec.task.networks.iter().filter_map(|n| state.network(n.network)) {
+        for &family in network.spec.families() {
+            let given = Vec::from_iter(endpoint.addresses());
+            let ip = have
+                .name_vips
+                .iter()
+                .find(|vip| vip.name == name && vip.network == network.id && Family::of(vip.ip) == family)
+                .map(|vip| vip.ip)
+                .or_else(|| free_address_except(state, network, family, seed, &given))
+                .ok_or_else(|| EndpointError::NoAddress {
+                    service: spec.name.clone(),
+                    network: network.spec.name.clone(),
+                    family,
+                })?;
+            endpoint.name_vips.push(NameVip {
+                name: name.to_owned(),
+                network: network.id,
+                ip,
+            });
+        }
+    }
+    Ok(())
 }

@@ -192,6 +192,7 @@ impl Routing {
             is_asleep: service.is_asleep,
             is_stopped: service.is_stopped,
             discovery: service.spec.discovery.clone(),
+            name_vips: service.endpoint.name_vips.clone(),
             prepared: prepared.into_iter().collect(),
             canary_weight: service.canary_split().and_then(|split| split.weight),
             canaries: canaries.collect(),

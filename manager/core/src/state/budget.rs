@@ -141,6 +141,7 @@ fn without_history(service: &Service) -> usize {
     let specs = service.previous_spec.iter().chain([&service.spec]);
     let specs: usize = specs.map(|spec| spec.encoded_size()).sum();
     let items = service.endpoint.vips.len()
+        + 2 * service.endpoint.name_vips.len()
         + service
             .update
             .as_ref()

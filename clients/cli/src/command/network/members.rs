@@ -149,6 +149,7 @@ mod tests {
             endpoint: Endpoint {
                 ports: Vec::new(),
                 vips: addresses(9),
+                name_vips: Vec::new(),
             },
             ..Service::new(ServiceId(9), Meta::default(), Default::default())
         };

@@ -407,6 +407,8 @@ pub(super) const OF_PODS: &[(&str, Change)] = &[("a pod", |s| {
         name: "peers".into(),
         mode: model::spec::NameMode::All,
         task_names: true,
+        slot: 2,
+        own_address: true,
         ports: vec![model::spec::DiscoveryPort {
             name: "dns".into(),
             protocol: Protocol::Udp,
