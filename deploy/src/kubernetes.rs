@@ -15,6 +15,7 @@ mod hooks;
 mod ingresses;
 mod kinds;
 mod nginx;
+mod other_namespaces;
 mod output;
 mod placement;
 mod pod;
@@ -258,23 +259,9 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
         *tree.child("services", top).child(&workload.key, at) = workload.service;
     }
     *report = log.report.take();
-    if namespace != "default" {
-        warn_of_default_namespace(&tree, namespace, report);
-    }
+    other_namespaces::warn(&tree, &files, &objects, namespace, report);
     if tree.get("services").is_none() && report.problems.is_empty() {
         report.problem(top, "", "the manifests have nothing to run: add the file with the Deployment, StatefulSet, DaemonSet, Job, CronJob or Pod");
     }
     Rewritten { tree, files, gaps }
-}
-
-fn warn_of_default_namespace(node: &YamlNode, namespace: &str, report: &mut Report) {
-    if node.scalar().is_some_and(|text| text.contains(".default.svc")) {
-        let message = format!(
-            "a name with .default.svc is not found, because the namespace is {namespace}: write .{namespace}.svc, or render the chart with -n {namespace}"
-        );
-        report.warn(node.at, "", message);
-    }
-    for inner in node.entries().iter().map(|entry| &entry.node).chain(node.items()) {
-        warn_of_default_namespace(inner, namespace, report);
-    }
 }
