@@ -145,6 +145,12 @@ impl<'a> TreeBuilder<'a> {
             self.path.push(name);
             let mut first = own.insert(name, at);
             if let Some(first) = first.take_if(|_| self.report.of_manifests) {
+                if self.path == ["kind"] {
+                    self.problem(
+                        at,
+                        "this document has two objects: put a line with --- between them",
+                    );
+                }
                 let message = format!("replaces the same key in line {}", first.line);
                 self.report.warn(at, &self.path.join("."), message);
                 all.retain(|entry| entry.at != first);

@@ -475,3 +475,10 @@ kind: Ingress
 metadata: {name: b, annotations: {nginx.ingress.kubernetes.io/allowlist-source-range: 10.0.0.0/8}}
 spec:
   rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+--- # refused: no separator
+apiVersion: v1
+kind: ConfigMap
+metadata: {name: a}
+apiVersion: v1
+kind: Secret
+metadata: {name: a}

@@ -250,6 +250,9 @@ impl Followed {
     /// The task whose log explains a failure: the newest one that ran and failed, else the newest one that runs.
     pub(super) fn task_to_blame(&self) -> Option<TaskId> {
         let ran = self.tasks.values().filter(|t| t.status.container.is_some());
+        // The log of a ready task does not say why another one is not.
+        let is_any_behind = self.tasks.values().any(|t| t.is_live() && !t.is_ready());
+        let ran = ran.filter(|t| !is_any_behind || !t.is_ready());
         let ran = ran.filter(|t| has_failed(t) || t.is_live());
         ran.max_by_key(|t| (t.spec_version, has_failed(t), t.meta.created_at))
             .map(|t| t.id)

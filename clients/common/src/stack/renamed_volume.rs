@@ -29,8 +29,13 @@ pub(super) async fn warn<F: Frontend>(
             };
             let known = cluster_volumes(client).await?;
             if known.iter().all(|volume| volume.name != is) {
+                let advice = if new.discovery.namespace.is_empty() {
+                    format!("write `name: {was}` under the volume")
+                } else {
+                    "give the claim or volume its earlier name".to_owned()
+                };
                 out.warn(&format!(
-                    "service {} gets the new volume {is} at {}, so it starts without the data of volume {was}: to use that data, write `name: {was}` under the volume, and deploy again",
+                    "service {} gets the new volume {is} at {}, so it starts without the data of volume {was}: to use that data, {advice}, and deploy again",
                     new.name, mount.target
                 ));
             }
