@@ -250,7 +250,7 @@ fn add_name_vips(
 ) -> Result<(), EndpointError> {
     // Programs write these addresses to their volumes. So a name that returns looks first at the same place of the subnet.
     let seed = name.bytes().fold(0_u128, |sum, byte| {
-        sum.wrapping_mul(131).wrapping_add(byte.into())
+        sum.wrapping_add(byte.into()).wrapping_mul(131)
     });
     for network in spec.task.networks.iter().filter_map(|n| state.network(n.network)) {
         for &family in network.spec.families() {
