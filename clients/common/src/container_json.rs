@@ -6,5 +6,5 @@ mod state;
 mod summary;
 
 pub use inspection::{inspection, inspection_text};
-pub(crate) use state::status;
+pub use state::status;
 pub use summary::{Sizes, summary};

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use agent_core::host_addresses::HostSubnet;
-use agent_core::single::Phase;
+use agent_core::single::{LOST_EXIT, Phase};
 use image::Image;
 use ipnet::IpNet;
 use model::TaskId;
@@ -145,7 +145,9 @@ impl HostContainers {
         let (phase, pid, exit_code, finished_at_ms) = match info.state {
             ContainerState::Created => (Phase::Created, 0, None, 0),
             ContainerState::Running { pid } => (Phase::Running, pid, None, 0),
-            ContainerState::Exited(exit) => (Phase::Exited, 0, exit.code, exit.finished_ms),
+            ContainerState::Exited(exit) => {
+                (Phase::Exited, 0, exit.code.or(Some(LOST_EXIT)), exit.finished_ms)
+            }
         };
         let mut container = w::Container {
             id: shown_id(&info.id),

@@ -5,7 +5,7 @@ use model::units::rough_duration;
 use proto::host::Container;
 
 /// The state and its duration, such as `Up 2 minutes (healthy)`.
-pub(crate) fn status(container: &Container, now: Timestamp) -> String {
+pub fn status(container: &Container, now: Timestamp) -> String {
     let since = |at: u64| rough_duration(now.since(Timestamp(at)).as_secs());
     let code = container.exit_code.unwrap_or(255);
     match container.state.as_str() {

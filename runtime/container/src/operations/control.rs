@@ -3,6 +3,7 @@
 use std::fs;
 use std::io;
 use std::os::fd::AsFd;
+use std::path::Path;
 use std::time::Duration;
 
 use crate::operations::container::{LastRun, Runtime};
@@ -11,7 +12,7 @@ use crate::resources::cgroup;
 use crate::resources::freezer;
 use crate::state::process_handle::{ended, open_process};
 use crate::state::run_record;
-use crate::state::state_dir::{self, EXIT, ExitStatus, RunningProcesses};
+use crate::state::state_dir::{self, EXIT, ExitStatus, IDENTITY, RunningProcesses};
 use crate::sys;
 
 /// Maximum time between SIGKILL and the end of the container.
@@ -22,6 +23,28 @@ const SHIM_TIMEOUT: Duration = Duration::from_secs(5);
 const STATUS_PAUSE: Duration = Duration::from_millis(1);
 /// Maximum number of attempts to remove the folder of a container. A late writer adds one file, and renames it.
 const REMOVALS_MAX: usize = 4;
+
+/// Removes the folder of a container, and its identity last. Lists need the identity, so the next daemon finds an interrupted removal.
+fn remove_folder(dir: &Path) -> io::Result<()> {
+    remove_all_but_identity(dir)?;
+    fs::remove_dir_all(dir)
+}
+
+fn remove_all_but_identity(dir: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let removed = match entry.file_type() {
+            _ if entry.file_name() == IDENTITY => continue,
+            Ok(kind) if kind.is_dir() => fs::remove_dir_all(entry.path()),
+            _ => fs::remove_file(entry.path()),
+        };
+        match removed {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
 
 /// Repeats the removal of a folder that got a file meanwhile: another caller of [`Runtime::wait`] that misses the exit status writes
 /// it again.
@@ -272,7 +295,7 @@ impl Runtime {
             }
         }
         let path = dir.clone();
-        let removed = background::spawn_blocking(move || despite_late_files(|| fs::remove_dir_all(&path)));
+        let removed = background::spawn_blocking(move || despite_late_files(|| remove_folder(&path)));
         let removed = removed.await;
         match removed {
             Ok(Err(source)) if source.kind() != io::ErrorKind::NotFound => Err(RemoveError::Folder {
@@ -300,6 +323,21 @@ impl Runtime {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_identity_outlasts_the_other_files() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("a");
+        fs::create_dir_all(dir.join("diff/etc")).unwrap();
+        for name in [IDENTITY, EXIT] {
+            fs::write(dir.join(name), "{}").unwrap();
+        }
+        remove_all_but_identity(&dir).unwrap();
+        assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+        assert!(dir.join(IDENTITY).exists());
+        remove_folder(&dir).unwrap();
+        assert!(!dir.exists());
+    }
 
     #[test]
     fn a_removal_is_repeated_a_few_times_if_the_folder_gets_new_files() {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use client::container_json::status;
 use client::time;
 use model::Timestamp;
 use model::spec::ImageRef;
@@ -154,23 +155,6 @@ fn age(since_ms: u64, now: Timestamp) -> String {
     rough_duration(now.since(Timestamp(since_ms)).as_secs())
 }
 
-/// Returns the state and its duration in the words of Docker.
-fn status(c: &Container, now: Timestamp) -> String {
-    let code = c.exit_code.unwrap_or_default();
-    let up = || format!("Up {}", age(c.started_at_ms, now));
-    match (c.state.as_str(), c.health.as_str()) {
-        ("running", "") => up(),
-        ("running", "starting") => format!("{} (health: starting)", up()),
-        ("running", health) => format!("{} ({health})", up()),
-        ("paused", _) => format!("{} (Paused)", up()),
-        ("restarting", _) => format!("Restarting ({code}) {} ago", age(c.finished_at_ms, now)),
-        ("exited", _) => format!("Exited ({code}) {} ago", age(c.finished_at_ms, now)),
-        ("removing", _) => "Removal In Progress".into(),
-        ("dead", _) => "Dead".into(),
-        _ => "Created".into(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -178,28 +162,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_status_reads_as_in_docker() {
-        let container = |state: &str, health: &str| Container {
-            state: state.into(),
-            health: health.into(),
-            started_at_ms: 60_000,
-            finished_at_ms: 120_000,
-            exit_code: Some(3),
+    fn a_lost_exit_code_is_no_success() {
+        let lost = Container {
+            state: "exited".into(),
             ..Container::default()
         };
-        for (state, health, wanted) in [
-            ("running", "", "Up 4 minutes"),
-            ("running", "healthy", "Up 4 minutes (healthy)"),
-            ("running", "starting", "Up 4 minutes (health: starting)"),
-            ("paused", "healthy", "Up 4 minutes (Paused)"),
-            ("restarting", "", "Restarting (3) 3 minutes ago"),
-            ("exited", "unhealthy", "Exited (3) 3 minutes ago"),
-            ("removing", "", "Removal In Progress"),
-            ("dead", "", "Dead"),
-            ("created", "", "Created"),
-        ] {
-            assert_eq!(status(&container(state, health), Timestamp(300_000)), wanted);
-        }
+        assert_eq!(
+            row(&lost, Timestamp(180_000), false)["Status"],
+            "Exited (255) 3 minutes ago"
+        );
     }
 
     #[test]
