@@ -22,7 +22,7 @@ pub use cluster::*;
 pub use follow::*;
 pub use kind::*;
 pub use node::*;
-pub use quoted_text::QuotedText;
+pub use quoted_text::{QuotedText, StatusOutput};
 pub use route_handover::*;
 pub use service::*;
 pub use stack::*;

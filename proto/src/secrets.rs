@@ -250,7 +250,7 @@ classify! {
     types::Address { network, ip }
     types::UpdateStatus {
         state, started_at_ms, completed_at_ms, message, failed_slots, total_slots, last_slot_at_ms, promoted, timed_out, waiting,
-        verdict
+        verdict, full_message: nothing
     }
     types::Slot { slot }
     types::Task {
@@ -258,7 +258,7 @@ classify! {
         running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, crashed_at_ms, service_labels, volumes, loss, spec_of,
         was_lost, must_pass_check, keeps_files, files_from
     }
-    types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, quote_text, quote_output: nothing }
+    types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, message_output: nothing, error_output: nothing }
     types::ServiceSlot { service, slot }
     types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files, crashes, crashed_container }
     types::RoutePorts { open, closed }

@@ -33,17 +33,28 @@ impl QuotedText {
     pub fn whole(&self) -> String {
         joined(&self.text, &self.output)
     }
+}
 
-    /// Whether a message ends with a copy of the text.
-    pub fn ends(&self, message: &str) -> bool {
-        !self.text.is_empty() && message.ends_with(&self.text)
+/// The output that belongs to each text of a task's status.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct StatusOutput {
+    /// Follows the message.
+    pub of_message: String,
+    /// Follows the error.
+    pub of_error: String,
+}
+
+impl StatusOutput {
+    /// `None` if neither text has output.
+    pub fn boxed(of_message: String, of_error: String) -> Option<Box<Self>> {
+        let output = Self { of_message, of_error };
+        (output != Self::default()).then(|| Box::new(output))
     }
+}
 
-    /// Adds the output to a message that ends with a copy of the text.
-    pub fn complete(&self, message: &mut String) {
-        if self.ends(message) {
-            *message = joined(message, &self.output);
-        }
+impl From<&str> for QuotedText {
+    fn from(text: &str) -> Self {
+        Self::new(text, "")
     }
 }
 

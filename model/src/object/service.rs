@@ -396,6 +396,8 @@ pub struct UpdateStatus {
     pub completed_at: Option<Timestamp>,
     /// The reason for `state`, in words.
     pub message: String,
+    /// `message` with the output of a failed probe or hook, for users who may read logs; empty: there is no output.
+    pub full_message: String,
     /// Slots whose new task failed, each listed once. They are stored in the log, so that a new leader continues the
     /// count.
     pub failed_slots: Vec<SlotKey>,
@@ -416,6 +418,12 @@ pub struct UpdateStatus {
 }
 
 impl UpdateStatus {
+    /// Replaces the message for all users.
+    pub fn set_message(&mut self, message: String) {
+        self.message = message;
+        self.full_message.clear();
+    }
+
     /// Creates the status of a rollout that begins at the time `at`.
     pub fn begun(state: UpdateState, at: Timestamp, message: impl Into<String>) -> Self {
         Self {
@@ -423,6 +431,7 @@ impl UpdateStatus {
             started_at: at,
             completed_at: None,
             message: message.into(),
+            full_message: String::new(),
             failed_slots: Vec::new(),
             total_slots: 0,
             last_slot_at: None,

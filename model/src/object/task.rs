@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use super::quoted_text::{QuotedText, StatusOutput};
 use super::{Meta, VolumeClaim};
 use crate::spec::{Labels, Names, PortSpec, TaskPort, TaskSpec};
 use crate::task_state::{DesiredState, TaskState};
@@ -248,8 +249,8 @@ pub struct TaskStatus {
     pub activity: Activity,
     /// The slot with a higher priority for which the task was stopped. `error` says the same in words.
     pub preempted_by: Option<(ServiceId, SlotKey)>,
-    /// The last failure of a probe or hook, if it had output. `message` and `error` never contain the output.
-    pub quote: Option<Box<super::quoted_text::QuotedText>>,
+    /// The output of the probe or hook whose failure `message` or `error` tells. These two never contain it.
+    pub quote: Option<Box<StatusOutput>>,
 }
 
 /// The subject of the message in a task's status. Code uses this value and never the words of the message.
@@ -270,6 +271,28 @@ pub enum Activity {
 }
 
 impl TaskStatus {
+    /// The message with its output.
+    pub fn quoted_message(&self) -> QuotedText {
+        QuotedText::new(
+            &self.message,
+            self.quote.as_ref().map_or("", |quote| &quote.of_message),
+        )
+    }
+
+    /// The error with its output.
+    pub fn quoted_error(&self) -> QuotedText {
+        QuotedText::new(
+            &self.error,
+            self.quote.as_ref().map_or("", |quote| &quote.of_error),
+        )
+    }
+
+    /// Replaces the message, and drops the output of the old one.
+    pub fn set_message(&mut self, message: impl Into<String>) {
+        self.message = message.into();
+        self.quote = StatusOutput::boxed(String::new(), self.quoted_error().output);
+    }
+
     /// Whether this status contains something new compared with `known`. A different time alone does not count.
     /// Otherwise the agent would get its own report back as an assignment, and report it again.
     pub fn is_news_to(&self, known: &Self) -> bool {

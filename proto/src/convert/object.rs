@@ -55,7 +55,7 @@ checked_messages! {
     read { origin: need(r.made, "revision.made")?.into() };
 
     u: m::UpdateStatus, w::UpdateStatus {
-        state, message, failed_slots, total_slots, promoted, timed_out, waiting, verdict;
+        state, message, full_message, failed_slots, total_slots, promoted, timed_out, waiting, verdict;
         started_at: started_at_ms, completed_at: completed_at_ms, last_slot_at: last_slot_at_ms
     };
 
@@ -69,8 +69,8 @@ checked_messages! {
     s: m::TaskStatus, w::TaskStatus, in "status" { state, message, error, container, unready; at: at_ms }
     write {
         activity: w::Activity::from(s.activity).into(),
-        quote_text: s.quote.as_ref().map(|quote| quote.text.clone()).unwrap_or_default(),
-        quote_output: s.quote.as_ref().map(|quote| quote.output.clone()).unwrap_or_default(),
+        message_output: s.quote.as_ref().map(|quote| quote.of_message.clone()).unwrap_or_default(),
+        error_output: s.quote.as_ref().map(|quote| quote.of_error.clone()).unwrap_or_default(),
         preempted_by: s.preempted_by.map(|(id, slot)| w::ServiceSlot { service: id.to_string(), slot: slot.to_wire() })
     }
     read { activity: activity(&s), quote: quote(&s), preempted_by: preempted_by(&s)? };
@@ -311,9 +311,8 @@ fn activity(status: &w::TaskStatus) -> m::Activity {
     }
 }
 
-fn quote(status: &w::TaskStatus) -> Option<Box<m::QuotedText>> {
-    (!status.quote_output.is_empty())
-        .then(|| Box::new(m::QuotedText::new(&status.quote_text, &status.quote_output)))
+fn quote(status: &w::TaskStatus) -> Option<Box<m::StatusOutput>> {
+    m::StatusOutput::boxed(status.message_output.clone(), status.error_output.clone())
 }
 
 /// Returns the slot of a service for which a task was stopped (preempted). Builds up to format level 3 send only an
@@ -458,7 +457,7 @@ mod tests {
         assert_eq!(of("", "exit code 1").preempted_by, None);
         let today = m::TaskStatus {
             activity: m::Activity::Hook,
-            quote: Some(Box::new(m::QuotedText::new("not ready", "busy"))),
+            quote: m::StatusOutput::boxed("busy".into(), "gone".into()),
             preempted_by: Some((ServiceId(7), m::SlotKey::Replica(2))),
             ..m::TaskStatus::new(Timestamp(1))
         };

@@ -30,7 +30,7 @@ use agent_core::single::{Event, LOST_EXIT};
 use agent_core::step::{RETRY, restart_at, without_container};
 use agent_core::{LocalTask, Seen, Step, is_unready, keeps_files, next_step, state_of};
 use model::assignment::AssignmentSet;
-use model::object::{Activity, ContainerStatus, QuotedText, Task, TaskStatus};
+use model::object::{Activity, ContainerStatus, QuotedText, StatusOutput, Task, TaskStatus};
 use model::spec::{OnDisconnect, RestartPolicy, SecretRef};
 use model::task_state::{DesiredState, TaskState};
 use model::{TaskId, Timestamp};
@@ -122,23 +122,23 @@ pub(super) struct Worker {
     post_start: Option<tokio::task::AbortHandle>,
     /// The error of a pre_stop hook that failed.
     pre_stop_error: Option<QuotedText>,
-    /// The last failure of a probe or hook, with its output.
-    quote: Option<Box<QuotedText>>,
+    /// The output of the probe or hook that has ended this run of the container.
+    error_output: String,
     /// Why the task is not ready: the first failure since the task was last ready.
-    not_ready: Option<String>,
+    not_ready: Option<QuotedText>,
     /// Whether this agent has already got a result of the readiness check.
     has_readiness_verdict: bool,
     events: (mpsc::Sender<ContainerEvent>, mpsc::Receiver<ContainerEvent>),
     /// What the task is doing at present: as a value for programs, and as a text for people.
-    activity: (Activity, String),
+    activity: (Activity, QuotedText),
     /// Why the task counts as failed when its program ends, even with exit code 0.
-    unhealthy: Option<String>,
+    unhealthy: Option<QuotedText>,
     /// Tells whether the agent is without a session with the managers, and since when.
     absence: watch::Receiver<ManagerAbsence>,
     /// Begin and end of the last long disconnection from the managers that this worker has handled.
     last_gap: Option<(Timestamp, Timestamp)>,
     /// Message for the status of the task: how often this node restarted it without a manager.
-    restarts: Option<String>,
+    restarts: Option<QuotedText>,
     /// The last status that this worker added to the reports.
     reported: Option<TaskStatus>,
     /// The workers of the containers of a task that has several, until all have ended.
@@ -178,7 +178,7 @@ impl Worker {
         Self {
             absence: context.contact.absence(),
             last_gap: None,
-            quote: task.status.quote.clone(),
+            error_output: String::new(),
             ports: ports::PortProbes::of(&task),
             context,
             id,
@@ -356,7 +356,7 @@ impl Worker {
             // The earlier agent reported the task as unready, but this agent has no own verdict yet.
             if was_unready(&task) && !self.has_readiness_verdict {
                 self.local.readiness = Readiness::unproven();
-                self.not_ready = Some(task.status.message.clone());
+                self.not_ready = Some(task.status.quoted_message());
             }
             if has_lost_changes(&self.task, &task) {
                 self.reported = None;
@@ -399,7 +399,7 @@ impl Worker {
         true
     }
 
-    fn set_activity(&mut self, activity: Activity, message: impl Into<String>) {
+    fn set_activity(&mut self, activity: Activity, message: impl Into<QuotedText>) {
         self.activity = (activity, message.into());
     }
 
@@ -721,14 +721,18 @@ impl Worker {
         } else {
             Activity::Other
         };
-        let reason = self.unhealthy.take().or_else(|| {
-            oom.then(|| {
-                format!(
-                    "killed by the kernel: out of memory (limit {})",
-                    self.task.spec.resources.limits.memory
-                )
-            })
-        });
+        let reason = self
+            .unhealthy
+            .take()
+            .map(|why| self.keep_output(why))
+            .or_else(|| {
+                oom.then(|| {
+                    format!(
+                        "killed by the kernel: out of memory (limit {})",
+                        self.task.spec.resources.limits.memory
+                    )
+                })
+            });
         if let Some(container) = &mut self.container {
             container.pid = 0;
             container.exit_code = code;
@@ -737,9 +741,7 @@ impl Worker {
         self.local.seen = Seen::Ended { code, reason };
         self.local.offline.ended_at = Some(boottime());
         let finished = match self.pre_stop_error.take() {
-            // The output of the check that ended the task matters more.
-            Some(problem) if activity == Activity::NotReady => problem.about("finished; pre_stop").text,
-            Some(problem) => self.keep_output(problem.about("finished; pre_stop")),
+            Some(problem) => problem.about("finished; pre_stop"),
             None => "finished".into(),
         };
         self.set_activity(activity, finished);
@@ -786,9 +788,9 @@ impl Worker {
         self.local.offline.restarted(boottime());
         let times = self.local.offline.attempts.len();
         tracing::warn!(task = %self.id, times, "restarting a task on this node, because no manager can be reached");
-        self.restarts = Some(format!(
-            "restarted {times} times by its node, which could not reach a manager"
-        ));
+        self.restarts =
+            Some(format!("restarted {times} times by its node, which could not reach a manager").into());
+        self.error_output.clear();
         self.local.seen = Seen::Nothing;
         self.local.released = false;
         self.container = None;
@@ -856,11 +858,11 @@ impl Worker {
             state,
             unready,
             at: status_time(now(), self.reported.as_ref().unwrap_or(&self.task.status)),
-            message,
+            message: message.text,
             activity,
             // Only a manager knows this and fills it in.
             preempted_by: None,
-            quote: self.quote.clone(),
+            quote: StatusOutput::boxed(message.output, self.error_output.clone()),
             error,
             container: self.container_status(),
         };

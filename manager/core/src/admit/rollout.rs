@@ -198,6 +198,7 @@ pub fn steer_rollout(
         (Steer::Promote, UpdateState::Canary) => UpdateStatus {
             state: UpdateState::Updating,
             message: "update promoted".into(),
+            full_message: String::new(),
             promoted: true,
             ..status.clone()
         },
@@ -267,7 +268,8 @@ pub fn follow_ruling(state: &State, ruling: &Ruling, now: Timestamp) -> Admitted
     }
     scratch.edit_service(service.id, |s| {
         if let Some(u) = &mut s.update {
-            (u.state, u.message) = (next, message);
+            u.state = next;
+            u.set_message(message);
             u.promoted = ruling.verdict == Verdict::Promote;
             if ruling.verdict != Verdict::Open {
                 u.verdict.clone_from(sentence);
@@ -281,6 +283,7 @@ fn paused(status: &UpdateStatus, state: UpdateState) -> UpdateStatus {
     UpdateStatus {
         state,
         message: "paused by an operator".into(),
+        full_message: String::new(),
         timed_out: false,
         ..status.clone()
     }

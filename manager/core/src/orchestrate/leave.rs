@@ -43,7 +43,7 @@ pub(super) fn for_handover(
         for task in &stopped {
             scratch.edit_task(task.id, |t| {
                 t.desired = DesiredState::Shutdown;
-                t.status.message = "its volume is moved or restored".into();
+                t.status.set_message("its volume is moved or restored");
             });
         }
         // A new task that runs beside the old one counts only when it is ready.
@@ -113,7 +113,7 @@ pub(super) fn enforce(
             .for_each(|id| scratch.require_unchanged(Key::Node(*id)));
         scratch.edit_task(task.id, |t| {
             t.desired = t.desired.max(DesiredState::Shutdown);
-            t.status.message = reason.into();
+            t.status.set_message(reason);
         });
     }
     handing_over

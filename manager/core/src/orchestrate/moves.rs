@@ -73,7 +73,7 @@ pub(super) fn drive(
             // The slot gets its next task as any slot without one, and that task waits for the end of this one.
             scratch.edit_task(task.id, |t| {
                 t.desired = DesiredState::Shutdown;
-                t.status.message = "moves to another node".into();
+                t.status.set_message("moves to another node");
             });
             continue;
         }
@@ -146,7 +146,7 @@ fn step(
         scratch.require_unchanged(Key::Task(stays.id));
         scratch.edit_task(goes.id, |t| {
             t.desired = DesiredState::Shutdown;
-            t.status.message = why.into();
+            t.status.set_message(why);
         });
         return SlotMove::Stays;
     }

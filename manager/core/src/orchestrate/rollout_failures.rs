@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::{Service, Task, UpdateState, UpdateStatus};
+use model::object::{QuotedText, Service, Task, UpdateState, UpdateStatus};
 use model::spec::UpdateConfig;
 
 use super::begun::of_rollout;
@@ -109,7 +109,7 @@ fn is_watched(status: &UpdateStatus, config: &UpdateConfig, age: Duration) -> bo
 }
 
 /// The last failure of a new task, as the end of a message.
-pub(super) fn last_error(scratch: &Scratch, service: &Service) -> String {
+pub(super) fn last_error(scratch: &Scratch, service: &Service) -> QuotedText {
     let failed = scratch
         .tasks_of_service(service.id)
         .filter(|t| t.spec_version == service.spec_version)
@@ -123,9 +123,8 @@ pub(super) fn last_error(scratch: &Scratch, service: &Service) -> String {
         })
         .max_by_key(|(t, at)| (*at, t.id));
     match failed.map(|(t, _)| t) {
-        Some(t) if !ended_by_itself(t) => format!(": {}: {}", t.name(), t.status.message),
-        Some(t) if t.status.error.is_empty() => format!(": {}", t.name()),
-        Some(t) => format!(": {}: {}", t.name(), t.status.error),
-        None => String::new(),
+        Some(t) if !ended_by_itself(t) => t.status.quoted_message().about(&t.name()),
+        Some(t) => t.status.quoted_error().about(&t.name()),
+        None => QuotedText::default(),
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::job::RunState;
-use model::object::{Availability, NodeState, Service, SlotKey, Task};
+use model::object::{Availability, NodeState, QuotedText, Service, SlotKey, Task};
 use model::spec::{DependencyCondition, RestartCondition, ServiceMode};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
@@ -17,6 +17,15 @@ use crate::state::{State, members};
 /// The reasons for the first [`TASKS_MAX`] slots without a ready task, each with the name of the slot. Tasks that wait
 /// for a node are left out, because the scheduler explains them.
 pub fn reasons(state: &State, service: &Service) -> Vec<(String, String)> {
+    worded_reasons(state, service, |quoted| quoted.text)
+}
+
+/// [`reasons`] with the output of failed probes and hooks, for users who may read logs.
+pub fn reasons_with_output(state: &State, service: &Service) -> Vec<(String, String)> {
+    worded_reasons(state, service, |quoted| quoted.whole())
+}
+
+fn worded_reasons(state: &State, service: &Service, show: fn(QuotedText) -> String) -> Vec<(String, String)> {
     let whole = |why: &str| vec![(service.spec.name.clone(), why.to_owned())];
     if service.is_stopped {
         return whole("the service is stopped: `rswarm compose start` or `rswarm up` starts it");
@@ -37,7 +46,8 @@ pub fn reasons(state: &State, service: &Service) -> Vec<(String, String)> {
         | ServiceMode::GlobalJob => {}
     }
     let slots = by_slot(state, service.id).into_values();
-    let explained = slots.filter_map(|tasks| Some((tasks.last()?.name(), of_slot(state, service, &tasks)?)));
+    let explained =
+        slots.filter_map(|tasks| Some((tasks.last()?.name(), of_slot(state, service, &tasks, show)?)));
     let held = held_member(state, service).map(|why| (service.spec.name.clone(), why));
     held.into_iter().chain(explained).take(TASKS_MAX).collect()
 }
@@ -133,7 +143,12 @@ fn last_ones(state: &State, service: &Service) -> impl Iterator<Item = Arc<Task>
 }
 
 /// The reason why a slot has no ready task; `None` if it has one, needs none, or waits for a node.
-fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<String> {
+fn of_slot(
+    state: &State,
+    service: &Service,
+    tasks: &[Arc<Task>],
+    show: fn(QuotedText) -> String,
+) -> Option<String> {
     let is_down = |t: &Task| {
         t.node
             .and_then(|n| state.node(n))
@@ -161,7 +176,7 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
             }
             Restart::Now | Restart::At(_) | Restart::NotBefore(_) => "a new task follows",
         };
-        return Some(format!("{}; {next}", ending(state, last)));
+        return Some(format!("{}; {next}", ending(state, last, show)));
     };
     let host = host_name(state, live.node?);
     let stopping = tasks
@@ -189,7 +204,7 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
     } else if live.status.unready {
         format!(
             "the task runs on {host}, but is not ready: {}",
-            live.status.message
+            show(live.status.quoted_message())
         )
     } else if live.desired == DesiredState::Ready && stopping {
         format!("the new task on {host} waits for the end of the old one")
@@ -205,7 +220,7 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
         format!(
             "the task on {host} is {}: {}",
             live.status.state.as_str(),
-            live.status.message
+            show(live.status.quoted_message())
         )
     };
     let failed = tasks
@@ -214,12 +229,12 @@ fn of_slot(state: &State, service: &Service, tasks: &[Arc<Task>]) -> Option<Stri
         .filter(|t| ended_by_itself(t));
     Some(failed.map_or_else(
         || now.clone(),
-        |failed| format!("{}; {now}", ending(state, failed)),
+        |failed| format!("{}; {now}", ending(state, failed, show)),
     ))
 }
 
 /// How a task ended.
-fn ending(state: &State, task: &Task) -> String {
+fn ending(state: &State, task: &Task, show: fn(QuotedText) -> String) -> String {
     let host = task
         .node
         .map(|n| format!(" on {}", host_name(state, n)))
@@ -230,5 +245,5 @@ fn ending(state: &State, task: &Task) -> String {
     if lost::was_cut_short(task) && task.status.state == TaskState::Shutdown {
         return format!("the last task{host} was stopped, and may have done its work");
     }
-    format!("the last task{host} failed: {}", task.status.error)
+    format!("the last task{host} failed: {}", show(task.status.quoted_error()))
 }

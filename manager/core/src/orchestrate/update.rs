@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::ids::IdSource;
-use model::object::{Activity, CheckStanding, Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
+use model::object::{
+    Activity, CheckStanding, Key, QuotedText, Service, SlotKey, Task, UpdateState, UpdateStatus,
+};
 use model::spec::{FailureAction, PortSpec, TaskSpec, UpdateConfig, UpdateOrder};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
@@ -173,7 +175,7 @@ fn wait_for_promotion(scratch: &mut Scratch, id: ServiceId, status: &UpdateStatu
     scratch.edit_service(id, |s| {
         if let Some(u) = &mut s.update {
             u.state = UpdateState::Canary;
-            u.message = message;
+            u.set_message(message);
         }
     });
 }
@@ -414,16 +416,14 @@ fn act_on_failure(
     let late = deadline_failure(scratch, service, status, config, now);
     let why = match &late {
         Some(late) => late.clone(),
-        None => format!(
-            "due to failure or early termination of a task{}",
-            last_error(scratch, service)
-        ),
+        None => last_error(scratch, service).about("due to failure or early termination of a task"),
     };
     match config.failure_action {
         FailureAction::Continue => false,
         FailureAction::Rollback if !back && service.previous_spec.is_some() => {
-            let message = format!("update rolled back {why}");
+            let message = format!("update rolled back {}", why.text);
             roll_back(scratch, service.id, None, now, &message, "automatic rollback");
+            keep_output(scratch, service.id, message.len(), &why.output);
             // A later rollback must not return to the spec that has just failed.
             scratch.edit_service(service.id, |s| s.previous_spec = None);
             true
@@ -434,18 +434,34 @@ fn act_on_failure(
             } else {
                 (UpdateState::Paused, "update")
             };
+            let message = format!("{what} paused {}", why.text);
             let outage = outage(scratch, service, back).unwrap_or_default();
             scratch.edit_service(service.id, |s| {
                 if let Some(u) = &mut s.update {
                     u.state = state;
-                    u.message = format!("{what} paused {why}{outage}");
+                    u.set_message(format!("{message}{outage}"));
                     u.timed_out = late.is_some();
                 }
             });
+            keep_output(scratch, service.id, message.len(), &why.output);
             drop_prepared(scratch, service);
             true
         }
     }
+}
+
+/// Keeps the output of a probe or hook, which belongs after the first `at` bytes of the rollout's message.
+fn keep_output(scratch: &mut Scratch, service: ServiceId, at: usize, output: &str) {
+    if output.is_empty() {
+        return;
+    }
+    scratch.edit_service(service, |s| {
+        if let Some(u) = &mut s.update
+            && let Some((cause, advice)) = u.message.split_at_checked(at)
+        {
+            u.full_message = QuotedText::new(cause, output).whole() + advice;
+        }
+    });
 }
 
 /// The end of the message of a pause that leaves a route without a task. Only the user knows whether the earlier version can still
@@ -483,26 +499,29 @@ fn deadline_failure(
     status: &UpdateStatus,
     config: &UpdateConfig,
     now: Timestamp,
-) -> Option<String> {
+) -> Option<QuotedText> {
     let slots = by_slot(scratch, service.id);
     let tasks = (slots.values()).find(|tasks| is_overdue(service, status, config, tasks, now))?;
     let task = (tasks.iter().rev()).find(|t| of_rollout(service, t))?;
     let within = format_duration(config.progress_deadline);
-    let what = if is_unready(service, task) {
-        format!("was not ready for {within}: {}", task.status.message)
+    let (what, why) = if is_unready(service, task) {
+        ("was not ready for", task.status.quoted_message())
     } else {
         let new = tasks.iter().rev().filter(|t| of_rollout(service, t));
-        let error = new.map(|t| t.status.error.as_str()).find(|e| !e.is_empty());
-        let not_ready = (task.status.activity == Activity::NotReady).then_some(task.status.message.as_str());
-        let why = error.or(not_ready).unwrap_or(task.status.state.as_str());
+        let error = new.map(|t| t.status.quoted_error()).find(|e| !e.text.is_empty());
+        let step = matches!(task.status.activity, Activity::NotReady | Activity::Hook)
+            .then(|| task.status.quoted_message());
+        let why = error
+            .or(step)
+            .unwrap_or_else(|| task.status.state.as_str().into());
         let what = if ran(service, tasks) {
             "does not stay up after"
         } else {
             "did not run within"
         };
-        format!("{what} {within}: {why}")
+        (what, why)
     };
-    Some(format!("because {} {what}", task.name()))
+    Some(why.about(&format!("because {} {what} {within}", task.name())))
 }
 
 /// Ends the new tasks of a rollout in all slots where the old task still runs. The old tasks continue.
@@ -798,7 +817,7 @@ fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, now
     scratch.edit_service(service.id, |s| {
         if let Some(u) = &mut s.update {
             u.state = state;
-            u.message = message;
+            u.set_message(message);
             u.completed_at = Some(now);
         }
     });

@@ -125,7 +125,7 @@ fn without_spec(task: &Task) -> usize {
     let quote = status
         .quote
         .as_ref()
-        .map_or(0, |quote| quote.text.len() + quote.output.len());
+        .map_or(0, |quote| quote.of_message.len() + quote.of_error.len());
     let texts = task.service_name.len() + quote + status.message.len() + status.error.len() + container;
     let claims: usize = task.volumes.iter().map(|claim| claim.name.len()).sum();
     let items = task.addresses.len() + task.volumes.len();

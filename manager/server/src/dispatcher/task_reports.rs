@@ -55,13 +55,14 @@ impl TaskReports {
         let state = self.log.read();
         let changes = updates.into_iter().filter_map(|(task, mut status)| {
             // Older managers cannot store the output apart.
-            if let Some(quote) = status.quote.take_if(|_| state.level() < Level::COMPANIONS) {
-                quote.complete(&mut status.message);
-                quote.complete(&mut status.error);
+            if state.level() < Level::COMPANIONS {
+                status.message = status.quoted_message().whole();
+                status.error = status.quoted_error().whole();
+                status.quote = None;
             }
             if let Some(quote) = &mut status.quote {
-                shorten(&mut quote.text);
-                shorten(&mut quote.output);
+                shorten(&mut quote.of_message);
+                shorten(&mut quote.of_error);
             }
             shorten(&mut status.message);
             shorten(&mut status.error);

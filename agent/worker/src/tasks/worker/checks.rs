@@ -105,7 +105,7 @@ impl Worker {
                         } else {
                             failure(output, has_passed)
                         };
-                        self.unhealthy = Some(self.keep_output(why));
+                        self.unhealthy = Some(why);
                     }
                 }
             }
@@ -117,7 +117,7 @@ impl Worker {
                 // Otherwise the next successful health check would revoke this verdict.
                 self.checks.health = None;
                 self.local.seen = Seen::Running(Health::Unhealthy);
-                self.unhealthy = Some(excess.to_string());
+                self.unhealthy = Some(excess.to_string().into());
                 // A restart of this container alone would leave the scratch folders full.
                 if let Some(seat) = &mut self.seat {
                     seat.state.restarts = RestartCondition::None;
@@ -126,11 +126,10 @@ impl Worker {
         }
     }
 
-    /// Keeps the output of a failed probe or hook for the next report, and returns the text that every role may read.
+    /// Keeps the output of the probe or hook that has ended the container, and returns the text that every role may read.
     pub(super) fn keep_output(&mut self, failure: QuotedText) -> String {
-        let text = failure.text.clone();
-        self.quote = (!failure.output.is_empty()).then(|| Box::new(failure));
-        text
+        self.error_output = failure.output;
+        failure.text
     }
 
     fn judge_readiness(&mut self, passes: bool, output: QuotedText) {
@@ -151,23 +150,23 @@ impl Worker {
                 format_duration(held)
             );
         }
-        self.not_ready = Some(self.keep_output(why));
+        self.not_ready = Some(why);
     }
 
     /// Why a running container is not ready. `None` if it is ready, or if the reason is not known yet.
-    pub(super) fn not_ready_yet(&self) -> Option<String> {
+    pub(super) fn not_ready_yet(&self) -> Option<QuotedText> {
         let runs = matches!(self.local.seen, Seen::Running(_)) && !self.local.readiness.is_ready(boottime());
         let of_port = self
             .ports
             .fault
             .as_ref()
-            .map(|fault| format!("not ready: {fault}"));
+            .map(|fault| QuotedText::from(format!("not ready: {fault}")));
         of_port.or_else(|| self.not_ready.clone()).filter(|_| runs)
     }
 
     /// Why the task was not ready, as an earlier agent reported it.
-    pub(super) fn reported_not_ready(&self) -> Option<String> {
+    pub(super) fn reported_not_ready(&self) -> Option<QuotedText> {
         let status = &self.task.status;
-        status.unready.then(|| status.message.clone())
+        status.unready.then(|| status.quoted_message())
     }
 }

@@ -167,7 +167,7 @@ impl Worker {
                 self.begin_checks(false);
             }
             Err(error) => {
-                self.unhealthy = Some(self.keep_output(error.about("post_start")));
+                self.unhealthy = Some(error.about("post_start"));
                 self.local.seen = Seen::Running(Health::Unhealthy);
             }
         }

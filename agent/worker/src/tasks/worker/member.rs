@@ -21,12 +21,12 @@ use crate::clock::boottime;
 #[derive(Clone, PartialEq)]
 pub(super) struct MemberReport {
     pub(super) state: PodMember,
-    pub(super) activity: (Activity, String),
+    pub(super) activity: (Activity, QuotedText),
     /// How often the container has restarted, and why.
-    pub(super) restarts: Option<String>,
+    pub(super) restarts: Option<QuotedText>,
     /// The failure of a secret's driver.
     pub(super) problem: Option<String>,
-    pub(super) quote: Option<Box<QuotedText>>,
+    pub(super) error_output: String,
     pub(super) container: Option<ContainerStatus>,
     /// Whether no program runs, and the worker will start none.
     pub(super) is_over: bool,
@@ -125,7 +125,9 @@ impl Worker {
                         pause = Some(None);
                     } else if due > now {
                         let delay = format_duration(restarts.delay);
-                        self.set_activity(Activity::NotReady, format!("restarts in {delay}: {cause}"));
+                        let why =
+                            QuotedText::new(format!("restarts in {delay}: {cause}"), &self.error_output);
+                        self.set_activity(Activity::NotReady, why);
                         self.report();
                         // This follows the report, so that the managers learn the cause with the crash.
                         if is_crash {
@@ -136,7 +138,8 @@ impl Worker {
                         pause = Some(Some(due));
                     } else {
                         restarts.restarted();
-                        self.restarts = Some(format!("restart {} after {cause}", restarts.count));
+                        let text = format!("restart {} after {cause}", restarts.count);
+                        self.restarts = Some(QuotedText::new(text, std::mem::take(&mut self.error_output)));
                         self.reset_member().await;
                     }
                 }
@@ -175,7 +178,7 @@ impl Worker {
             activity: not_ready.map_or_else(|| self.activity.clone(), |why| (Activity::NotReady, why)),
             restarts: self.restarts.clone(),
             problem: self.secrets.problem.clone(),
-            quote: self.quote.clone(),
+            error_output: self.error_output.clone(),
             container: self.container.clone(),
             is_over: seat.is_over,
         };

@@ -11,7 +11,7 @@ use agent_core::readiness::Readiness;
 use agent_core::step::without_container;
 use causes::chain;
 use model::Timestamp;
-use model::object::{Activity, ContainerStatus, Task};
+use model::object::{Activity, ContainerStatus, QuotedText, Task};
 use model::spec::SharedNamespace;
 use model::task_state::DesiredState;
 use runtime::{ContainerConfig, ContainerState, HOLDER_SUFFIX, NamespaceOf};
@@ -88,9 +88,13 @@ impl Pod {
     }
 
     /// The first text that a member has, with the name of that member.
-    fn first_text(&self, board: &PodBoard, text: fn(&MemberReport) -> Option<&String>) -> Option<String> {
+    fn first_text(
+        &self,
+        board: &PodBoard,
+        text: fn(&MemberReport) -> Option<QuotedText>,
+    ) -> Option<QuotedText> {
         let mut all = board.reports.iter().enumerate();
-        all.find_map(|(index, report)| Some(format!("container {}: {}", self.name(index), text(report)?)))
+        all.find_map(|(index, report)| Some(text(report)?.about(&format!("container {}", self.name(index)))))
     }
 }
 
@@ -285,7 +289,8 @@ impl Worker {
             let status = self.container.get_or_insert_default();
             (status.crashes, status.crashed_container) = (count, pod.name(index).to_owned());
         }
-        self.secrets.problem = pod.first_text(&board, |report| report.problem.as_ref());
+        let problem = pod.first_text(&board, |report| report.problem.clone().map(QuotedText::from));
+        self.secrets.problem = problem.map(|problem| problem.text);
         // Later ends are the result of the stop.
         if pod.phase <= PodPhase::Running {
             let found = deciding(&states, pod.phase, self.task.spec.restart.condition);
@@ -336,12 +341,11 @@ impl Worker {
             "started"
         };
         let Some(index) = awaited else {
-            let restarts = pod.first_text(board, |report| report.restarts.as_ref());
+            let restarts = pod.first_text(board, |report| report.restarts.clone());
             let message = restarts.or_else(|| self.restarts.clone());
-            self.set_activity(Activity::Other, message.as_deref().unwrap_or(usual));
+            self.set_activity(Activity::Other, message.unwrap_or_else(|| usual.into()));
             return;
         };
-        self.quote.clone_from(&board.reports[index].quote);
         let (activity, message) = &board.reports[index].activity;
         // The cause of a crash stays visible through the steps of the restart.
         let restart = board.reports[index]
@@ -354,7 +358,10 @@ impl Worker {
         } else {
             *activity
         };
-        self.set_activity(activity, format!("container {}: {message}", pod.name(index)));
+        self.set_activity(
+            activity,
+            message.clone().about(&format!("container {}", pod.name(index))),
+        );
     }
 
     /// Sets the last state of a task whose containers have all ended. `first` is the report of its first container.
@@ -362,15 +369,16 @@ impl Worker {
         let last = pod.end.as_ref().map_or(first, |(_, report)| report);
         let reason = match &pod.end {
             Some(_) if last.state.has_succeeded() => None,
-            Some((name, _)) => last.state.cause().map(|why| format!("container {name}: {why}")),
+            Some((name, _)) => last
+                .state
+                .cause()
+                .map(|why| QuotedText::new(format!("container {name}: {why}"), &last.error_output)),
             None if self.local.seen == Seen::Nothing || self.local.seen == Seen::Prepared => return,
             None => self.unhealthy.take(),
         };
         self.local.stopped_by_us = pod.end.is_none() || last.state.stopped_by_us;
         self.activity.clone_from(&last.activity);
-        if pod.end.is_some() || last.quote.is_some() {
-            self.quote.clone_from(&last.quote);
-        }
+        let reason = reason.map(|why| self.keep_output(why));
         self.local.seen = match last.state.seen {
             Seen::Failed { rejected, .. } if pod.end.is_some() => Seen::Failed {
                 error: reason.unwrap_or_default(),

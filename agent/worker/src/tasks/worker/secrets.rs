@@ -172,7 +172,7 @@ impl Worker {
                 self.local.stopped_by_us = true;
                 self.checks = Default::default();
                 self.local.seen = Seen::Running(Health::Unhealthy);
-                self.unhealthy = Some(reason);
+                self.unhealthy = Some(reason.into());
             }
             RenewalNews::Restart(_) => {}
         }

@@ -471,7 +471,8 @@ impl Decision {
         for id in self.effects.stops {
             scratch.edit_task(id, |t| {
                 t.desired = DesiredState::Shutdown;
-                t.status.message = "its volume is on another node or has other contents".into();
+                t.status
+                    .set_message("its volume is on another node or has other contents");
             });
         }
         for user in &self.users {

@@ -191,8 +191,13 @@ pub(super) fn service_why(
         ..wire::TaskWhy::default()
     });
     // A service that cannot be planned, or waits for another one, has no other reason.
-    let lacking = held.is_none().then(|| shortfall::reasons(state, service));
-    let lacking = lacking.unwrap_or_default();
+    let lacking = if held.is_some() {
+        Vec::new()
+    } else if sight.role_for_service(service) >= Some(Role::Operate) {
+        shortfall::reasons_with_output(state, service)
+    } else {
+        shortfall::reasons(state, service)
+    };
     // The room for one more task is no answer while tasks are missing.
     let is_asked = waiting > 0 || lacking.is_empty();
     let said = said.into_iter().filter(|_| is_asked);
@@ -200,11 +205,7 @@ pub(super) fn service_why(
     let reports = volumes.has_reports().then(|| volumes.reports());
     let of_volumes = |task: &Task| replication::why(state, reports.as_ref()?, task, cluster.log.now());
     // A task that fails on a home without its folder knows nothing of standbys and backups.
-    let lacking = lacking.into_iter().flat_map(|(name, mut message)| {
-        let of_slot = state
-            .tasks_of_service(service.id)
-            .filter(|task| task.status.quote.is_some() && task.name() == name);
-        super::shown::add_output(sight, of_slot.map(|task| &**task), &mut message);
+    let lacking = lacking.into_iter().flat_map(|(name, message)| {
         let task = state
             .tasks_of_service(service.id)
             .find(|task| task.name() == name);

@@ -3,7 +3,7 @@
 use manager_core::access::Sight;
 use manager_core::{Kind, Refusal, State, access};
 use model::access::Role;
-use model::object::{Key, Object, Task, TaskLoss};
+use model::object::{Key, Object, TaskLoss};
 use model::spec::{ServiceMode, ServiceSpec};
 use model::task_state::TaskState;
 use prost::Message;
@@ -86,42 +86,30 @@ pub(super) fn too_many(count: usize) -> Status {
     ))
 }
 
-/// Adds the output of a probe or hook to a message about the failure of one of `tasks`, if the user may read the logs of that task.
-pub(super) fn add_output<'a>(
-    sight: Sight<'_>,
-    tasks: impl IntoIterator<Item = &'a Task>,
-    message: &mut String,
-) {
-    let quotes = tasks
-        .into_iter()
-        .filter_map(|task| Some((task, task.status.quote.as_ref()?)));
-    let newest = quotes
-        .filter(|(_, quote)| quote.ends(message))
-        .max_by_key(|(task, _)| task.status.at);
-    if let Some((task, quote)) = newest
+/// Adds the output of failed probes and hooks to the texts of an object, if the user may read its logs.
+fn add_output(sight: Sight<'_>, object: &Object, wire: &mut types::Object) {
+    if let (Object::Task(task), Some(Wire::Task(shown))) = (object, &mut wire.object)
+        && let Some(status) = &mut shown.status
+        && task.status.quote.is_some()
         && sight.role_for_task(task) >= Some(Role::Operate)
     {
-        quote.complete(message);
+        status.message = task.status.quoted_message().whole();
+        status.error = task.status.quoted_error().whole();
+        status.message_output.clear();
+        status.error_output.clear();
+    }
+    if let (Object::Service(service), Some(Wire::Service(shown))) = (object, &mut wire.object)
+        && let Some(update) = &mut shown.update
+        && !update.full_message.is_empty()
+        && sight.role_for_service(service) >= Some(Role::Operate)
+    {
+        update.message = std::mem::take(&mut update.full_message);
     }
 }
 
 fn completed(sight: Sight<'_>, object: &Object, mut wire: types::Object) -> types::Object {
+    add_output(sight, object, &mut wire);
     dependencies::add_reason(sight.state, &mut wire);
-    if let (Object::Task(task), Some(Wire::Task(shown))) = (object, &mut wire.object)
-        && let Some(status) = &mut shown.status
-    {
-        add_output(sight, [&**task], &mut status.message);
-        add_output(sight, [&**task], &mut status.error);
-    }
-    if let (Object::Service(service), Some(Wire::Service(shown))) = (object, &mut wire.object)
-        && let Some(update) = &mut shown.update
-    {
-        add_output(
-            sight,
-            sight.state.tasks_of_service(service.id).map(|t| &**t),
-            &mut update.message,
-        );
-    }
     if let (Object::Task(task), Some(Wire::Task(shown))) = (object, &mut wire.object)
         && task.loss == TaskLoss::Unreachable
         && !task.status.state.is_terminal()
@@ -211,7 +199,7 @@ mod tests {
 
     use model::TaskId;
     use model::access::Rights;
-    use model::object::QuotedText;
+    use model::object::{StatusOutput, Task};
 
     use super::*;
 
@@ -253,11 +241,17 @@ mod tests {
     fn the_output_of_a_probe_needs_the_right_to_read_logs() {
         let mut task = Task::default();
         task.status.message = "container db: not ready".into();
-        task.status.quote = Some(Box::new(QuotedText::new("not ready", "c2VzYW1l")));
+        task.status.quote = StatusOutput::boxed("c2VzYW1l".into(), "b3Blbg".into());
+        task.status.error = "post_start".into();
         let (state, task) = (State::new(), Object::Task(Arc::new(task)));
         for (role, sees) in [(Role::Read, false), (Role::Operate, true)] {
             let shown = for_user(Sight::new(&state, &Rights::everywhere(role)), &task).encode_to_vec();
-            for part in ["c2VzYW1l", "db: not ready: c2VzYW1l"] {
+            for part in [
+                "c2VzYW1l",
+                "db: not ready: c2VzYW1l",
+                "b3Blbg",
+                "post_start: b3Blbg",
+            ] {
                 assert_eq!(String::from_utf8_lossy(&shown).contains(part), sees);
             }
         }
