@@ -36,11 +36,17 @@ pub fn missing_check(name: &str) -> String {
     )
 }
 
-/// Returns the progress of a task that fetches its image or runs a hook. The other steps of a start take milliseconds.
+/// Returns the progress of a task that fetches its image, or runs a hook or an init container. The other steps of a start take milliseconds.
 pub fn slow_step(t: &Task) -> Option<&str> {
     let is_starting = matches!(t.status.state, TaskState::Preparing | TaskState::Starting);
     let is_slow = matches!(t.status.activity, Activity::Fetching | Activity::Hook);
     (is_starting && is_slow).then_some(&t.status.message)
+}
+
+/// Returns the init container or the hook for which a live pod waits. That wait has no time limit.
+pub fn step_of_pod(t: &Task) -> Option<String> {
+    let waits = t.desired.is_live() && t.spec.is_pod() && t.status.activity == Activity::Hook;
+    slow_step(t).filter(|_| waits).map(str::to_owned)
 }
 
 /// Returns the creation time of the newest running or completed task of each slot. Errors of older tasks of the slot
@@ -76,10 +82,25 @@ pub fn reason(update: Option<&UpdateStatus>, tasks: &[&Task]) -> Option<String> 
         .max_by_key(|t| t.status.at);
     let unready = || {
         let mut live = tasks.iter().filter(|t| t.desired.is_live());
-        live.find_map(|t| Some(format!("{}: {}", t.name(), not_ready(t)?)))
+        live.find_map(|t| {
+            Some(format!(
+                "{}: {}",
+                t.name(),
+                not_ready(t).or_else(|| step_of_pod(t))?
+            ))
+        })
+    };
+    let failure = |failed: &Task| {
+        let error = format!("{}: {}", failed.name(), one_line(&failed.status.error));
+        let mut of_slot = tasks.iter().filter(|t| t.slot == failed.slot);
+        match of_slot.find_map(|t| step_of_pod(t)) {
+            Some(step) => format!("{}: {step}; before that, {error}", failed.name()),
+            None => error,
+        }
     };
     failed
-        .map(|t| format!("{}: {}", t.name(), one_line(&t.status.error)))
+        .copied()
+        .map(failure)
         .or_else(|| Some(update.filter(|u| u.waiting)?.message.clone()))
         .or_else(unready)
 }

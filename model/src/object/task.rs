@@ -261,7 +261,7 @@ pub enum Activity {
     Other,
     /// The agent downloads the image of the task.
     Fetching,
-    /// A hook runs.
+    /// A hook or an init container runs.
     Hook,
     /// The task accepts no connections. The message contains the reason.
     /// For a task that has ended: its node has stopped it as unhealthy, and the error contains the reason.
@@ -354,6 +354,8 @@ pub struct ContainerStatus {
     pub crashes: u32,
     /// Name of the container that did so last.
     pub crashed_container: String,
+    /// Name of the companion whose end has ended the task; empty: there is none.
+    pub failed_companion: String,
 }
 
 /// What is known about the health check of a task of a Compose project. It only grows.

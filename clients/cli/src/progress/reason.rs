@@ -37,6 +37,15 @@ mod tests {
             task.desired = DesiredState::Remove;
             task
         };
+        let waiting = || {
+            let mut task = successor(1, TaskState::Starting);
+            std::sync::Arc::make_mut(&mut task.spec)
+                .companions
+                .push(model::spec::Companion::default());
+            (task.desired, task.status.activity) = (DesiredState::Running, model::object::Activity::Hook);
+            task.status.message = "waits for db".into();
+            task
+        };
         let error = " (web.1: non-zero exit (1) more)";
         for (name, tasks, wanted) in [
             ("there is no successor", vec![failed(1)], error),
@@ -59,6 +68,16 @@ mod tests {
                 "its successor completed",
                 vec![failed(1), successor(1, TaskState::Complete)],
                 "",
+            ),
+            (
+                "an init container runs",
+                vec![waiting()],
+                " (web.1: waits for db)",
+            ),
+            (
+                "an init container runs after a failure",
+                vec![failed(1), waiting()],
+                " (web.1: waits for db; before that, web.1: non-zero exit (1) more)",
             ),
             ("its slot was removed", vec![removed()], ""),
         ] {

@@ -115,6 +115,8 @@ pub async fn addresses<E: CallError>(client: &Client<E>, stack: &str) -> Result<
 /// The end of the log of a task.
 #[derive(Debug, Default)]
 pub struct TaskLogTail {
+    /// The container that wrote the lines; empty: the first one.
+    pub companion: String,
     /// The lines, oldest first.
     pub lines: Vec<Vec<u8>>,
     /// The first reason why lines are missing.
@@ -151,6 +153,9 @@ pub async fn last_lines<E: CallError>(client: &Client<E>, task: &Task) -> Result
         ..LogsRequest::default()
     };
     let mut last = TaskLogTail::default();
+    if request.companion != task.spec.main_name() {
+        last.companion.clone_from(&request.companion);
+    }
     let mut follower = Follower::open(client, subject, request, AT_ONCE).await?;
     while let Some(item) = follower.next().await? {
         last.add(item);

@@ -56,7 +56,7 @@ pub(super) struct SlotSurvey {
     pub(super) is_failure_unlogged: bool,
     /// Whether the program of that task has ended with exit code 0.
     pub(super) is_clean_exit: bool,
-    /// The container of the last failure, if its task has gone on.
+    /// The container whose log explains the last failure, in a task with several.
     pub(super) crashed_container: Option<String>,
     /// The last crashes of each slot. The history of tasks may be too short for them.
     crashes: BTreeMap<SlotKey, BTreeSet<Timestamp>>,
@@ -119,6 +119,10 @@ impl SlotSurvey {
         self.is_failure_unlogged =
             failed.is_some_and(|t| !t.has_started() || t.status.activity == Activity::NotReady);
         self.is_clean_exit = failed.is_some_and(|t| t.status.state == TaskState::Complete);
+        self.crashed_container = failed
+            .and_then(|t| failed_companion(t))
+            .filter(|_| !self.is_failure_unlogged)
+            .map(str::to_owned);
         let outlived = tasks
             .iter()
             .filter(|t| t.is_live() && t.crashed_at > failed.map(|other| other.over_at()));
@@ -259,6 +263,11 @@ fn has_failed(task: &Task) -> bool {
     ended_by_itself(task) && !task.is_done()
 }
 
+fn failed_companion(task: &Task) -> Option<&str> {
+    let name = task.status.container.as_ref()?.failed_companion.as_str();
+    (!name.is_empty()).then_some(name)
+}
+
 fn gap_of(state: &State, task: &Task, previous: Option<&Task>) -> SlotGap {
     let name = task.name();
     if task.is_live() && task.node.is_none() && !task.status.error.is_empty() {
@@ -294,7 +303,7 @@ fn gap_of(state: &State, task: &Task, previous: Option<&Task>) -> SlotGap {
     }
     let step = match task.status.activity {
         Activity::Fetching => "still downloads its image",
-        Activity::Hook => "still runs a hook",
+        Activity::Hook => "still runs a hook or an init container",
         Activity::NotReady => "accepts no connections",
         Activity::Waiting => "waits for the services on which it depends",
         Activity::Other => "has not become ready",
@@ -305,6 +314,10 @@ fn gap_of(state: &State, task: &Task, previous: Option<&Task>) -> SlotGap {
 /// How a task has ended. Only an error about its image is quoted: others can contain a command, a variable, or the output of a hook.
 fn ending(task: &Task) -> String {
     let (name, container) = (task.name(), task.status.container.as_ref());
+    let name = match failed_companion(task) {
+        Some(companion) => format!("the container {companion} of {name}"),
+        None => name,
+    };
     match container.and_then(|c| c.exit_code) {
         _ if container.is_some_and(|c| c.oom_killed) => format!("{name} ran out of memory"),
         Some(_) if task.status.activity == Activity::NotReady => format!("{name} was stopped as unhealthy"),

@@ -193,6 +193,22 @@ fn a_container_that_restarts_alone_can_be_in_a_crash_loop() {
 }
 
 #[test]
+fn the_advice_names_the_init_container_that_has_failed() {
+    let mut watch = Watch::new(Level::OURS);
+    watch.service(1, "shop", |_| ());
+    for _ in 0..3 {
+        watch.after(10);
+        watch.task(1, TaskState::Failed, |t| {
+            crashed(t);
+            t.status.container.get_or_insert_default().failed_companion = "migrate".into();
+        });
+    }
+    watch.task(1, TaskState::Running, |_| ());
+    assert_eq!(watch.after(5), [K::CrashLoop]);
+    assert!(format!("{:?}", watch.list).contains("--container migrate"));
+}
+
+#[test]
 fn a_crash_loop_lasts_between_crashes_and_quotes_no_output() {
     let mut watch = Watch::new(Level::OURS);
     watch.service(1, "shop", |_| ());

@@ -12,7 +12,7 @@ use agent_core::step::without_container;
 use causes::chain;
 use model::Timestamp;
 use model::object::{Activity, ContainerStatus, QuotedText, Task};
-use model::spec::SharedNamespace;
+use model::spec::{CompanionRole, SharedNamespace};
 use model::task_state::DesiredState;
 use runtime::{ContainerConfig, ContainerState, HOLDER_SUFFIX, NamespaceOf};
 use tokio::sync::watch;
@@ -346,6 +346,14 @@ impl Worker {
             self.set_activity(Activity::Other, message.unwrap_or_else(|| usual.into()));
             return;
         };
+        let member = &board.reports[index].state;
+        if member.role == Some(CompanionRole::Init) && matches!(member.seen, Seen::Running(_)) {
+            self.set_activity(
+                Activity::Hook,
+                format!("waits for init container {}", pod.name(index)),
+            );
+            return;
+        }
         let (activity, message) = &board.reports[index].activity;
         // The cause of a crash stays visible through the steps of the restart.
         let restart = board.reports[index]
@@ -388,6 +396,11 @@ impl Worker {
                 let container = self.container.get_or_insert_default();
                 container.id = self.id.to_string();
                 container.exit_code = code;
+                if let Some((name, _)) = &pod.end
+                    && last.state.role.is_some()
+                {
+                    container.failed_companion.clone_from(name);
+                }
                 container.oom_killed = last.container.as_ref().is_some_and(|own| own.oom_killed);
                 Seen::Ended { code, reason }
             }

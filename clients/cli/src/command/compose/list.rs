@@ -78,6 +78,11 @@ async fn row(client: &Client, member: &Member, task: &Task, whole: bool) -> Valu
         json!({"URL": address, "TargetPort": port.target, "PublishedPort": port.published, "Protocol": port.protocol.as_str()})
     });
     let mut row = container::row(&found, time::now(), whole);
+    // The node describes only the first container, and not the readiness of the task.
+    let why = client::status::not_ready(task).or_else(|| client::status::step_of_pod(task));
+    if let Some(why) = why.filter(|_| has_process(task)) {
+        row["Status"] = format!("{} ({why})", row["Status"].as_str().unwrap_or_default()).into();
+    }
     row["Publishers"] = publishers.collect();
     row["Name"] = found.name.into();
     row["Service"] = member.key.as_str().into();

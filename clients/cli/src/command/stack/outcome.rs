@@ -145,8 +145,14 @@ async fn print_last_lines(client: &Client, service: &str, task: Option<TaskId>) 
     let Ok(Object::Task(task)) = client.get(Kind::Task, &id.to_string()).await else {
         return;
     };
+    let mut subject = service.to_owned();
     let (lines, warning) = match tokio::time::timeout(LIMIT, stack::last_lines(client, &task)).await {
-        Ok(Ok(last)) => (last.lines, last.warning),
+        Ok(Ok(last)) => {
+            if !last.companion.is_empty() {
+                subject = format!("--container {} {service}", last.companion);
+            }
+            (last.lines, last.warning)
+        }
         Ok(Err(error)) => (Vec::new(), Some(error.message)),
         Err(_) => (
             Vec::new(),
@@ -155,7 +161,7 @@ async fn print_last_lines(client: &Client, service: &str, task: Option<TaskId>) 
     };
     if !lines.is_empty() {
         render::progress(&format!(
-            "The last lines of {} (`rswarm service logs {service}` has all):",
+            "The last lines of {} (`rswarm service logs {subject}` has all):",
             task.name()
         ));
         lines
