@@ -162,12 +162,12 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
     }
     let name = &stack.namespace.clone();
     let services = stacks::remembered_services(state, name);
-    let mut mounts = services
+    let has_outside_data = services
         .iter()
         .map(|spec| &**spec)
         .chain(&stack.services)
-        .flat_map(|spec| spec.task.mounts());
-    let has_outside_data = mounts.any(outlives_stack);
+        .flat_map(|spec| spec.task.mounts())
+        .any(outlives_stack);
     let has_past = state.has_stack(name) || generated::has_volumes(state, name);
     settle_wishes(state, stack, has_past || has_outside_data)?;
     let (mut kept, mut new, mut doubtful) = (Vec::new(), Vec::new(), Vec::new());
