@@ -3,6 +3,7 @@
 mod error_reference;
 mod imports;
 mod manual;
+mod members;
 mod planted;
 mod scenario;
 mod seeds;

@@ -1,6 +1,6 @@
 //! When the leader has no more changes to plan, a connected node has no task that must leave the node. There is one
-//! exception: a task may stay until its replacement is ready, or its volumes are copied, as long as no deadline has
-//! passed (I27, D18).
+//! exception: a task may stay until its replacement or the other ordered members are ready, or its volumes are copied,
+//! as long as no deadline has passed (I27, D18).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,7 +45,8 @@ fn hands_over(state: &State, node: &Node, task: &Task) -> bool {
     let has_data = |name: &str| state.volume(name).is_some_and(|volume| volume.may_have_data);
     let follows_data = task.volumes.iter().any(|claim| has_data(&claim.name))
         && node.spec.availability == Availability::Drain;
-    may_wait && (follows_data || replicated && serves && (rolls || is_busy(state, task)))
+    let is_needed = super::members_take_turns::needs_all_others(state, service);
+    may_wait && (follows_data || replicated && serves && (rolls || is_needed || is_busy(state, task)))
 }
 
 /// Whether the service of `task` has a replacement task that has failed or is not ready yet.

@@ -19,6 +19,7 @@ mod jobs_keep_their_word;
 mod live_processes;
 mod log_time_is_steady;
 mod loss_is_bounded;
+mod members_take_turns;
 mod moves_keep_serving;
 mod moves_lose_nothing;
 mod needed_versions_stay;
@@ -60,7 +61,7 @@ mod writes_have_one_record;
 use std::collections::BTreeMap;
 
 use manager_core::schedule::constraint;
-use manager_core::{Changes, Entry, State};
+use manager_core::{Changes, Entry, State, Txn};
 use model::NodeId;
 use model::object::{Availability, Key, Object, Task};
 
@@ -169,6 +170,7 @@ const SETTLED: &[Property<State>] = &[
 const MOMENT: &[Property<Cluster>] = &[
     ("clients_leave_first", "I33", clients_leave_first::check),
     ("live_processes", "I21, I21b", live_processes::check),
+    ("members_take_turns", "I21", members_take_turns::check_processes),
     ("never_empty_twice", "I51", never_empty_twice::check_folders),
     ("one_writer_an_epoch", "I59", one_writer_an_epoch::check_writes),
     ("moves_lose_nothing", "I60", moves_lose_nothing::check),
@@ -220,6 +222,14 @@ pub fn check_moment(cluster: &Cluster) -> Option<String> {
 /// Describes the first property that does not hold although some time has passed since the last fault.
 pub fn check_quiet(cluster: &Cluster) -> Option<String> {
     first(QUIET, cluster)
+}
+
+/// Checks a plan against the state from which the leader made it.
+///
+/// # Errors
+/// A property that does not hold.
+pub fn check_plan(state: &State, txn: &Txn) -> Result<(), String> {
+    members_take_turns::check_plan(state, txn).map_err(|why| format!("members_take_turns (I34): {why}"))
 }
 
 /// Checks that a manager has the right state after it has applied the whole Raft log (I2, I4).

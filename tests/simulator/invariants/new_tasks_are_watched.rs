@@ -81,6 +81,8 @@ fn watched_slots(seen: &Seen<'_>, service: &Service, watch: Duration) -> usize {
 fn begun_slots(seen: &Seen<'_>, service: &Service) -> usize {
     let old: BTreeSet<SlotKey> = (seen.before.tasks_of_service(service.id))
         .filter(|t| !service.is_current(t) && t.node.is_some())
+        // An ordered member that is not ready may skip its turn.
+        .filter(|t| t.is_ready() || !service.spec.slots.is_ordered())
         .filter(|t| seen.after.task(t.id).is_some_and(|t| t.is_live()))
         .map(|t| t.slot)
         .collect();

@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use manager_core::State;
-use model::spec::ServiceMode;
+use model::spec::{ServiceMode, SlotOrder};
+use model::task_state::DesiredState;
 
 pub(super) fn check(state: &State) -> Result<(), String> {
     for service in state.services() {
@@ -15,7 +16,12 @@ pub(super) fn check(state: &State) -> Result<(), String> {
         };
         let live = state.tasks_of_service(service.id).filter(|t| t.is_live());
         let slots: BTreeSet<_> = live.map(|t| t.slot).collect();
-        if slots.len() > replicas as usize {
+        // Ordered slots close one by one.
+        let waits = service.spec.slots.ordered == SlotOrder::All
+            && state
+                .tasks_of_service(service.id)
+                .any(|t| t.desired == DesiredState::Remove && !t.status.state.is_terminal());
+        if slots.len() > replicas as usize && !waits {
             let name = &service.spec.name;
             return Err(format!(
                 "service {name} has tasks in {} slots, but only {replicas} replicas",

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use manager_core::schedule::filter;
-use model::object::{HandoverPhase, Node, NodeState, Service, SlotKey, Task};
+use model::object::{HandoverPhase, Node, NodeState, Service, SlotKey, Task, TaskLoss};
 use model::spec::ServiceMode;
 use model::task_state::{DesiredState, TaskState};
 
@@ -23,7 +23,10 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         // Another property checks preemptions.
         let makes_room = after.status.error.starts_with("preempted by ");
         let moves = after.moving > 0 && service.spec.leaves_first(&after.spec);
+        // A lost task of another service would be Orphaned now.
+        let holds_slot = service.spec.slots.is_ordered() && after.loss != TaskLoss::None;
         if !makes_room
+            && !holds_slot
             && !volume_says_so(seen, after)
             && !moves
             && service.is_current(after)

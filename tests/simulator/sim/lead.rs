@@ -155,6 +155,7 @@ impl Cluster {
                 now,
                 &mut self.rng,
             );
+            crate::invariants::check_plan(&state, &next.txn)?;
             if !next.rest.is_empty() {
                 cut += 1;
                 self.note("plans cut", "the plan leaves work to the next one".into());

@@ -7,6 +7,7 @@ pub mod host;
 pub mod lead;
 pub mod log;
 pub mod manager;
+pub mod members;
 pub mod rng;
 pub mod script;
 pub mod session;
