@@ -65,7 +65,14 @@ fn old_members<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
 
 /// Why the rollout of an ordered service stops no further member; `None` if it only waits for the start of its own new task.
 pub fn rollout_waits_for_member(state: &State, service: &Service) -> Option<String> {
-    let next = old_members(state, service).into_iter().rfind(|t| t.is_ready())?;
+    let old = old_members(state, service);
+    let spared = old
+        .iter()
+        .find(|t| !t.is_ready() && slot_order::earlier_outage(service, std::slice::from_ref(**t)).is_some());
+    if let Some(task) = spared {
+        return Some(awaits_turn(task));
+    }
+    let next = old.into_iter().rfind(|t| t.is_ready())?;
     let began = service.update.as_ref()?.started_at;
     let slot = SlotKey::Replica(members::awaited(state, next)?);
     let is_changing = state
@@ -98,12 +105,16 @@ fn held_member(state: &State, service: &Service) -> Option<String> {
         let Some(unready) = old.iter().find(|t| !t.is_ready()) else {
             return members::why_needed(state, old.last()?);
         };
-        Some(format!(
-            "{} keeps the old spec until its turn: `rswarm service update --force {}` replaces all members that are not ready",
-            unready.name(),
-            service.spec.name
-        ))
+        Some(awaits_turn(unready))
     })
+}
+
+fn awaits_turn(task: &Task) -> String {
+    format!(
+        "{} is not ready, and keeps the old spec until its turn: if it cannot recover, `rswarm service update --force {}` replaces all members that are not ready",
+        task.name(),
+        task.service_name
+    )
 }
 
 /// Whether a task of the current spec or the last run of a job has failed, and nothing will try again.

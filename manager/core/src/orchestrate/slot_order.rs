@@ -9,6 +9,7 @@ use model::task_state::TaskState;
 
 use super::begun::is_attempt;
 use super::pace::SlotProgress;
+use super::restart::ended_by_itself;
 use crate::state::{State, members};
 
 /// Whether a slot has a ready task that should go on.
@@ -42,12 +43,23 @@ pub(super) fn for_rollout(old: Vec<SlotKey>, slots: &BTreeMap<SlotKey, Vec<Arc<T
     next
 }
 
-/// Whether a slot changes without waiting for its turn: it has not been ready since the rollout began, and the new members may need
-/// it for their quorum. A slot that fails later keeps its spec, so that a reboot does not spread a broken one.
+/// Whether a slot changes without waiting for its turn, because the new members may need it for their quorum. A member that is
+/// merely not ready may recover, so only the user can force an unproven spec on it.
 pub(super) fn needs_repair(service: &Service, tasks: &[Arc<Task>]) -> bool {
-    let Some(status) = &service.update else {
-        return false;
-    };
+    let has_crashed =
+        |t: &Arc<Task>| ended_by_itself(t) || (t.crashed_at.is_some() && t.crashed_at >= t.unready_at);
+    let is_forced = |t: &Arc<Task>| t.spec.force_update < service.spec.task.force_update;
+    earlier_outage(service, tasks).is_some_and(|recent| {
+        recent.iter().any(has_crashed)
+            || recent.last().is_some_and(is_forced)
+            || tasks.iter().all(|t| t.running_at.is_none())
+    })
+}
+
+/// The recent tasks of an unchanged slot that has not been ready since the rollout began. A slot that fails later does not count,
+/// so that a reboot does not spread a broken spec.
+pub(super) fn earlier_outage<'t>(service: &Service, tasks: &'t [Arc<Task>]) -> Option<&'t [Arc<Task>]> {
+    let status = service.update.as_ref()?;
     let is_earlier = |t: &Arc<Task>| t.meta.created_at <= status.started_at;
     let has_served = |t: &Arc<Task>| {
         t.running_at.is_some()
@@ -56,9 +68,11 @@ pub(super) fn needs_repair(service: &Service, tasks: &[Arc<Task>]) -> bool {
                 .is_none_or(|at| at > status.started_at)
     };
     let last_started = tasks.iter().rposition(|t| is_earlier(t) && t.has_started());
-    tasks.iter().any(is_earlier)
-        && !tasks.iter().skip(last_started.unwrap_or(0)).any(has_served)
-        && !tasks.iter().any(|t| is_attempt(service, status, t))
+    let recent = &tasks[last_started.unwrap_or(0)..];
+    let is_out = tasks.iter().any(is_earlier)
+        && !recent.iter().any(has_served)
+        && !tasks.iter().any(|t| is_attempt(service, status, t));
+    is_out.then_some(recent)
 }
 
 /// The progress of an ordered slot, as it counts for the pace.

@@ -143,9 +143,25 @@ fn members_keep_their_spec_through_an_outage_while_an_update_is_stuck() {
 }
 
 #[test]
-fn a_rollout_replaces_all_members_that_were_not_ready_at_its_start() {
+fn only_a_forced_rollout_replaces_all_members_that_may_recover() {
     let mut sim = ordered("a", SlotOrder::All);
     (1..=3).for_each(|slot| set_unready(&mut sim, slot));
+    sim.update(image("fates:uaa"));
+    sim.run(10);
+    let why = shortfall::rollout_waits_for_member(&sim.state, sim.web()).expect("it waits");
+    assert!(why.contains("web.2") && why.contains("--force"), "{why}");
+    sim.update(|spec| spec.task.force_update += 1);
+    sim.run(10);
+    assert_eq!(sim.images(), ["fates:uaa"; 2]);
+}
+
+#[test]
+fn a_rollout_replaces_all_members_that_have_crashed() {
+    let mut sim = ordered("a", SlotOrder::All);
+    for mut task in Vec::from_iter(sim.running().into_iter().cloned()) {
+        task.status.container.get_or_insert_default().crashes = 1;
+        say(&mut sim, &task, true);
+    }
     sim.update(image("fates:uaa"));
     sim.run(10);
     assert_eq!(sim.images(), ["fates:uaa"; 2]);
