@@ -83,10 +83,11 @@ pub(super) fn enforce(
     wake: &mut Wake,
 ) -> BTreeSet<TaskId> {
     let mut handing_over = BTreeSet::new();
+    let mut guard = members::MemberGuard::default();
     for (task, reason, rule) in leaving(scratch, service) {
         let over = rule.deadline_at.is_some_and(|at| at <= now);
         let may_stay = rule.order == UpdateOrder::StartFirst && !over;
-        if may_stay && (leaves_with_its_data(scratch, &task) || members::is_needed(scratch, &task)) {
+        if may_stay && (leaves_with_its_data(scratch, &task) || guard.holds(scratch, &task)) {
             rule.deadline_at.iter().for_each(|at| wake.at(*at));
             continue;
         }

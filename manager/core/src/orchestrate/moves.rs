@@ -58,9 +58,10 @@ pub(super) fn drive(
             SlotMove::Moves => busy += 1,
         }
     }
+    let mut guard = members::MemberGuard::default();
     for (slot, task, most) in waiting {
         if busy >= most
-            || members::is_needed(scratch, &task)
+            || guard.holds(scratch, &task)
             || dependencies::task_is_blocked(scratch, service.id, &task.spec)
         {
             continue;

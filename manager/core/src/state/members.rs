@@ -32,6 +32,9 @@ pub(crate) fn awaited(state: &State, task: &Task) -> Option<u32> {
         .is_some_and(|u| u.state == UpdateState::RollbackStarted);
     let config = if goes_back { &spec.rollback } else { &spec.update };
     let allowed = spec.slots.applied_to(config, u64::from(replicas)).parallelism as usize;
+    if allowed == 0 {
+        return None;
+    }
     let is_over =
         |t: &Task| t.is_done() && !state.tasks_of_slot(t.service, t.slot).any(|next| next.is_live());
     let mut settled = BTreeSet::new();
@@ -42,7 +45,7 @@ pub(crate) fn awaited(state: &State, task: &Task) -> Option<u32> {
             .map(|t| t.slot),
     );
     let missing = (replicas as usize).saturating_sub(settled.len());
-    if allowed == 0 || missing < allowed {
+    if missing < allowed {
         return None;
     }
     (1..=replicas).find(|number| !settled.contains(&SlotKey::Replica(*number)))
@@ -51,6 +54,19 @@ pub(crate) fn awaited(state: &State, task: &Task) -> Option<u32> {
 /// Whether a task must run on, because too many other members are not ready.
 pub(crate) fn is_needed(state: &State, task: &Task) -> bool {
     awaited(state, task).is_some()
+}
+
+/// [`is_needed`] for a loop that stops tasks of one service. After the first refusal, it counts the members no more.
+#[derive(Default)]
+pub(crate) struct MemberGuard {
+    has_refused: bool,
+}
+
+impl MemberGuard {
+    pub(crate) fn holds(&mut self, state: &State, task: &Task) -> bool {
+        self.has_refused = self.has_refused || is_needed(state, task);
+        self.has_refused && serves(state, task)
+    }
 }
 
 /// The reason for [`is_needed`], with the ways out.
