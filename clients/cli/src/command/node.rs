@@ -268,8 +268,15 @@ async fn describe_left(client: &Client, left: &BTreeMap<String, usize>) -> Resul
             service.spec.name == name && active
         })
     };
+    let is_ordered = |name: &str| {
+        services.iter().any(
+            |object| matches!(object, Object::Service(s) if s.spec.name == name && s.spec.slots.is_ordered()),
+        )
+    };
     let each = left.iter().map(|(name, n)| {
-        if is_updated(name) {
+        if is_ordered(name) {
+            format!("{name} {n}, which moves only while its other members are ready: see `rswarm service why {name}`")
+        } else if is_updated(name) {
             format!("{name} {n}, which is being updated and moves with that")
         } else {
             format!("{name} {n}")
