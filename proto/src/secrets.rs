@@ -69,6 +69,12 @@ fn options(mut options: BTreeMap<String, String>) -> BTreeMap<String, String> {
     options
 }
 
+/// Drops the digest of a chart's values. If the secret is a public certificate, it would confirm a guessed password.
+fn secret_labels(mut labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
+    labels.remove(model::spec::FITS_LABEL);
+    labels
+}
+
 /// Hides the variables in the JSON of an image, or of its configuration.
 #[expect(
     clippy::needless_pass_by_value,
@@ -202,7 +208,7 @@ classify! {
     types::EndpointSpec { dnsrr, ports }
     types::PortSpec { name, protocol, target, published, host_mode, host_ip, proxy, published_end }
     types::NetworkSpec { name, labels, driver, options, internal, attachable, ingress, ipv6, subnets, gateways, ranges, reserved }
-    types::SecretSpec { name, labels, data: nothing, template, driver }
+    types::SecretSpec { name, labels: secret_labels, data: nothing, template, driver }
     types::SecretDriver { name, options: options }
     types::ConfigSpec { name, labels, data: nothing, template }
     types::NodeSpec { labels, availability, manager, drain }
@@ -544,5 +550,12 @@ mod tests {
     fn a_viewer_sees_no_field_of_a_newer_release() {
         // Field 1000 with six bytes.
         check("/rswarm.control.Control/GetInfo", b"\xc2\x3e\x06s3cret", &[]);
+    }
+
+    #[test]
+    fn a_viewer_gets_no_digest_of_the_values_of_a_chart() {
+        let mut spec = types::SecretSpec::default();
+        spec.labels.insert(model::spec::FITS_LABEL.into(), "00".into());
+        assert!(spec.for_viewer().labels.is_empty());
     }
 }

@@ -8,7 +8,7 @@ pub const RANDOM_PARTS_LABEL: &str = "rswarm.project.random-parts";
 pub const CERTIFIED_LABEL: &str = "rswarm.project.certified";
 /// Label of a generated secret in a request, with a digest of its chart and values. It is not stored.
 pub const CHART_INPUTS_LABEL: &str = "rswarm.project.chart-inputs";
-/// Label of a generated secret, with a digest of its value and of the inputs that it fits. The value keeps readers from guessing those.
+/// Label of a generated secret, with a digest of its value and of the inputs that it fits. Viewers do not get it.
 pub const FITS_LABEL: &str = "rswarm.project.fits";
 /// Shorter texts are equal in two renderings by chance.
 const ANCHOR_BYTES: usize = 4;
