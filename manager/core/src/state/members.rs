@@ -44,11 +44,12 @@ pub(crate) fn awaited(state: &State, task: &Task) -> Option<u32> {
             .filter(|t| serves(state, t) || is_over(t))
             .map(|t| t.slot),
     );
-    let missing = (replicas as usize).saturating_sub(settled.len());
-    if missing < allowed {
+    // Slots that are being scaled away do not stand in for missing members.
+    let mut missing = (1..=replicas).filter(|number| !settled.contains(&SlotKey::Replica(*number)));
+    if missing.clone().count() < allowed {
         return None;
     }
-    (1..=replicas).find(|number| !settled.contains(&SlotKey::Replica(*number)))
+    missing.next()
 }
 
 /// Whether a task must run on, because too many other members are not ready.

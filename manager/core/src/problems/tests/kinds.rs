@@ -49,6 +49,7 @@ fn paused(service: &mut Service) {
         started_at: Timestamp(1),
         completed_at: None,
         message: "hunter2".into(),
+        full_message: String::new(),
         failed_slots: Vec::new(),
         total_slots: 1,
         last_slot_at: None,
