@@ -181,10 +181,19 @@ pub(super) fn certificate(
         if draft.options.certificates.contains(&external) {
             return Some(draft.external("secrets", &external, name.at()));
         }
+        // A token may create only the secrets of its stack.
+        let own = format!("{}_{external}", draft.options.stack);
+        if draft.options.certificates.contains(&own) {
+            // Earlier manifests may have left this secret.
+            name.warn(&format!(
+                "the route uses the secret {own}, which the cluster does not renew. For an automatic certificate, add the annotation kubernetes.io/tls-acme: \"true\""
+            ));
+            return Some(draft.external("secrets", &own, name.at()));
+        }
         name.warn(&format!(
             "the manifests have no Secret/{text}, so the cluster gets a certificate itself, unless it has the secret {external}"
         ));
-        draft.gaps.borrow_mut().certificates.push(external);
+        draft.gaps.borrow_mut().certificates.extend([external, own]);
         return None;
     };
     let [Some(chain), Some(key)] = ["tls.crt", "tls.key"].map(|key| data::entry(secret, key)) else {

@@ -74,3 +74,24 @@ fn each_setting_has_its_effect_or_is_named() {
     let expected = std::fs::read_to_string(path).unwrap();
     assert!(got == expected, "{}", crate::differing_lines(&expected, &got));
 }
+
+#[test]
+fn a_certificate_is_found_among_the_secrets_of_the_stack() {
+    let base = include_str!("kubernetes_network.yaml")
+        .split("--- # ")
+        .next()
+        .unwrap();
+    let ingress = "apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata: {name: own}
+spec:
+  rules: [{host: mine.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]
+  tls: [{hosts: [mine.test], secretName: mine}]";
+    let certificates = ["st_mine.chain-and-key".to_owned()];
+    let options = ManifestOptions {
+        certificates: &certificates,
+        ..ManifestOptions::default()
+    };
+    let result = rewritten_with(&format!("{ingress}\n---\n{base}"), options).unwrap();
+    assert!(result.contains("secret: st_mine.chain-and-key"), "{result}");
+}

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use deploy::{BuildWhen, Converted, ImageMounts, Problem, ProjectNode, PullPolicy};
+use model::object::Object;
 use model::spec::{ImageId, ImageRef, Mount, Reading, ServiceSpec, StackSpec};
 use model::{Level, level_needs};
 use prost::Message;
@@ -122,7 +123,7 @@ pub async fn prepare<F: Frontend>(
     };
     let here = node(info.as_ref().map_or("", |info| &info.node_id));
     if existing.is_ok() {
-        find_certificates(client, project).await?;
+        find_certificates(client, project, &stored).await?;
     }
     let mut converted = check(project, (here, &mounts), &options.images, frontend)?;
     let mut info = info?;
@@ -207,14 +208,28 @@ pub async fn prepare<F: Frontend>(
 async fn find_certificates<E: CallError + From<StackError>>(
     client: &Client<E>,
     project: &mut LoadedProject<'_>,
+    stored: &[Arc<ServiceSpec>],
 ) -> Result<(), E> {
     let mut names = project.compose.manifest_gaps().certificates.clone();
     if !names.is_empty() {
         let secrets = client.list(proto::types::Kind::Secret, &[]).await?;
-        names.retain(|name| secrets.iter().any(|secret| secret.name() == name.as_str()));
+        names.retain(|name| has_certificate(&project.name, name, &secrets, stored));
         project.use_certificates(&names)?;
     }
     Ok(())
+}
+
+/// Whether the cluster has this secret for a stack. A live route also proves a secret that the caller may not see.
+fn has_certificate(stack: &str, name: &str, secrets: &[Object], stored: &[Arc<ServiceSpec>]) -> bool {
+    // The names of the stacks `shop` and `shop_hr` overlap.
+    let is_foreign = |owner: &str| owner != stack && name.starts_with(&format!("{stack}_"));
+    secrets
+        .iter()
+        .any(|secret| secret.name() == name && !secret.stack().is_some_and(is_foreign))
+        || stored
+            .iter()
+            .flat_map(|spec| &spec.routes)
+            .any(|route| route.tls_secret() == Some(name))
 }
 
 /// Refuses to lose a live route for lack of `--host`, and warns about other losses.
