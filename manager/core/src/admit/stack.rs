@@ -124,7 +124,7 @@ pub fn deploy_stack_in_its_reading(
     let (name, asked) = (stack.namespace.clone(), stack.reading);
     let known = state.stack(&name).map(|s| s.reading());
     let outcome = deploy_stack(state, stack, prune, now, ids);
-    if known.unwrap_or_default() == asked || state.level() < Level::PROJECTS {
+    if known.unwrap_or_default() == asked || state.level() < Level::PROJECTS || !has_reading(state, &name) {
         return outcome;
     }
     let (was, is) = (known.unwrap_or_default().as_str(), asked.as_str());
@@ -151,6 +151,19 @@ pub fn deploy_stack_in_its_reading(
             "stack {name} has the {was} dialect, and a deploy with the {is} dialect {effect}: `rswarm stack diff{flag}` shows each field. Deploy with {keep} to keep the dialect, or add --change-reading"
         ),
     ))
+}
+
+/// Whether a stack has had a deploy or a service. A secret that was created in advance gives it no reading.
+fn has_reading(state: &State, name: &str) -> bool {
+    let is_service = |key: Key| matches!(key, Key::Service(_));
+    state.stack_objects(name).any(|object| is_service(object.key()))
+        || state.stack(name).is_some_and(|record| {
+            record.history.iter().any(|r| {
+                r.reading == Reading::Compose
+                    || r.source.is_some()
+                    || r.changed.iter().copied().any(is_service)
+            })
+        })
 }
 
 /// The objects that a deploy changes, in words.

@@ -382,3 +382,12 @@ fn a_renamed_claim_or_workload_starts_empty_only_on_request() {
         }
     }
 }
+
+#[test]
+fn a_secret_alone_gives_a_stack_no_dialect() {
+    let (mut sim, mut early) = (Sim::new(2), shop("one", "key"));
+    early.services.clear();
+    sim.deploys(early, false);
+    sim.deploys(with_job(RUNS_AT_INSTALL, "one"), false);
+    assert!(!sim.tasks("shop_seed").is_empty());
+}
