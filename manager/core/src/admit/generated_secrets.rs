@@ -14,6 +14,9 @@ use crate::stacks;
 use crate::stacks::generated::{self, OUTSIDE_DATA_LABEL};
 use crate::state::State;
 
+/// Label of a generated secret that only hashes passwords of the user. No data depends on it, so it follows each rollback.
+const USER_HASH_LABEL: &str = "rswarm.project.user-hash";
+
 /// Whether a mount has data that `down -v` leaves.
 fn outlives_stack(mount: &Mount) -> bool {
     let is_external = matches!(&mount.kind, MountKind::Volume { name, labels, .. } if !name.is_empty() && !labels.contains_key(STACK_LABEL));
@@ -105,6 +108,7 @@ fn settle_wishes(state: &State, stack: &mut StackSpec, has_past: bool) -> Result
             continue;
         };
         let last = last_of(spec);
+        let is_user_hash = wish == Generated::Rehash;
         let wish = match wish {
             Generated::Replace => wish,
             Generated::Renew if renews => Generated::Replace,
@@ -120,6 +124,7 @@ fn settle_wishes(state: &State, stack: &mut StackSpec, has_past: bool) -> Result
             Generated::Renew if last.is_none() => Generated::Replace,
             Generated::Keep | Generated::Renew => {
                 if last
+                    .as_ref()
                     .is_some_and(|last| has_other_names(&last.spec, spec) || has_other_text(&last.spec, spec))
                 {
                     outdated.push(spec.name.clone());
@@ -128,6 +133,12 @@ fn settle_wishes(state: &State, stack: &mut StackSpec, has_past: bool) -> Result
             }
         };
         spec.labels.insert(GENERATED_LABEL.into(), wish.as_str().into());
+        let kept = last.filter(|_| wish != Generated::Replace);
+        if kept.map_or(is_user_hash, |kept| {
+            kept.spec.labels.contains_key(USER_HASH_LABEL)
+        }) {
+            spec.labels.insert(USER_HASH_LABEL.into(), "true".into());
+        }
     }
     if outdated.is_empty() {
         return Ok(());
@@ -151,6 +162,17 @@ fn note_inputs(state: &State, stack: &str, spec: &mut SecretSpec) {
     }
 }
 
+/// Whether a service has another value than the stack, as after its own rollback. After a restore, the difference is meant.
+fn is_rolled_back(state: &State, services: &[Arc<ServiceSpec>], last: &SecretSpec) -> bool {
+    !last.labels.contains_key(stacks::restore_marks::RESTORED)
+        && services
+            .iter()
+            .filter(|spec| !spec.mode.is_job())
+            .flat_map(|spec| spec.task.secrets())
+            .filter_map(|used| state.secret(used.id))
+            .any(|used| used.spec.name == last.name && used.spec.data != last.data)
+}
+
 /// Gives the generated secrets of a request the values that the stack has. Returns warnings.
 pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<String>, Refusal> {
     if stack
@@ -171,6 +193,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
     let has_past = state.has_stack(name) || generated::has_volumes(state, name);
     settle_wishes(state, stack, has_past || has_outside_data)?;
     let (mut kept, mut new, mut doubtful) = (Vec::new(), Vec::new(), Vec::new());
+    let mut returning = Vec::new();
     for spec in &mut stack.secrets {
         let Some(wish) = Generated::of(&spec.labels) else {
             continue;
@@ -205,7 +228,11 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
                 if let Some(names) = last.spec.labels.get(CERTIFIED_LABEL) {
                     spec.labels.insert(CERTIFIED_LABEL.into(), names.clone());
                 }
-                kept.push(spec.name.clone());
+                if is_rolled_back(state, &services, &last.spec) {
+                    returning.push(spec.name.clone());
+                } else {
+                    kept.push(spec.name.clone());
+                }
             }
             (Generated::Keep, _) => new.push(spec.name.clone()),
             (Generated::Ask, Some(_)) => doubtful.push(spec.name.clone()),
@@ -227,6 +254,10 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
     }
     let told = [
         (kept, "keep their values (--new-secrets=NAME replaces one)"),
+        (
+            returning,
+            "change in services that had earlier values (if a database refuses them, run `rswarm service rollback`, and set the earlier passwords in the values of the chart)",
+        ),
         (
             new,
             "are new, and may not fit the data and the other secrets that the stack has",
@@ -258,6 +289,9 @@ pub(super) fn keep_secrets_in_rollback(
         let Some(last) = generated::last_version(state, &stack.namespace, &spec.name) else {
             continue;
         };
+        if spec.labels.contains_key(USER_HASH_LABEL) || last.spec.labels.contains_key(USER_HASH_LABEL) {
+            continue;
+        }
         if last.spec.labels.contains_key(GENERATED_LABEL)
             || (was_removed && spec.labels.contains_key(GENERATED_LABEL))
         {

@@ -391,3 +391,28 @@ fn a_secret_alone_gives_a_stack_no_dialect() {
     sim.deploys(with_job(RUNS_AT_INSTALL, "one"), false);
     assert!(!sim.tasks("shop_seed").is_empty());
 }
+
+#[test]
+fn a_login_of_the_values_follows_each_rollback() {
+    let mut sim = Sim::new(2);
+    for users in ["ann:a", "guest:b", "guest:c"] {
+        sim.deploys(rendered(users, Generated::Rehash), false);
+    }
+    sim.goes_back(Some(StackPoint::Revision(1)));
+    assert_eq!(sim.files_of("shop_db").1, "ann:a");
+}
+
+#[test]
+fn a_deploy_names_the_password_that_a_service_had_rolled_back() {
+    let mut sim = Sim::new(2);
+    sim.deploys(rendered("a", Generated::Keep), false);
+    sim.deploys(rendered("b", Generated::Replace), false);
+    sim.finishes(admit::rollback_service(
+        &sim.state, "shop_db", None, None, sim.now,
+    ));
+    let warnings = sim
+        .deploys(rendered("c", Generated::Keep), false)
+        .warnings
+        .concat();
+    assert!(warnings.contains("had earlier values") && !warnings.contains("keep their"));
+}
