@@ -596,6 +596,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_live_route_proves_a_certificate_that_the_caller_cannot_see() {
+        let mut spec = ServiceSpec::default();
+        spec.routes.push(model::spec::Route {
+            tls: model::spec::RouteTls::Secret("ext".into()),
+            ..model::spec::Route::default()
+        });
+        let stored = [Arc::new(spec)];
+        assert!(has_certificate("shop", "ext", &[], &stored));
+        assert!(!has_certificate("shop", "other", &[], &stored));
+    }
+
+    #[test]
     fn a_cluster_that_would_drop_allow_from_gets_no_stack_with_it() {
         let mut stack = StackSpec::default();
         stack.services.push(ServiceSpec::default());

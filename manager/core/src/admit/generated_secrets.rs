@@ -194,6 +194,8 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
     settle_wishes(state, stack, has_past || has_outside_data)?;
     let (mut kept, mut new, mut doubtful) = (Vec::new(), Vec::new(), Vec::new());
     let mut returning = Vec::new();
+    let mut staying = services.clone();
+    staying.retain(|old| stack.services.iter().any(|sent| sent.name == old.name));
     for spec in &mut stack.secrets {
         let Some(wish) = Generated::of(&spec.labels) else {
             continue;
@@ -228,7 +230,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
                 if let Some(names) = last.spec.labels.get(CERTIFIED_LABEL) {
                     spec.labels.insert(CERTIFIED_LABEL.into(), names.clone());
                 }
-                if is_rolled_back(state, &services, &last.spec) {
+                if is_rolled_back(state, &staying, &last.spec) {
                     returning.push(spec.name.clone());
                 } else {
                     kept.push(spec.name.clone());
