@@ -7,6 +7,7 @@ use futures::StreamExt;
 use ordered::OrderBy;
 
 use model::object::{Node, Object, Service, Task};
+use model::spec::{Companion, JOINED_LABEL, STACK_LABEL};
 use model::task_state::TaskState;
 use model::{NodeId, TaskId};
 use proto::host::{Container, ContainerRequest};
@@ -140,10 +141,18 @@ pub(crate) async fn locate_in_projects(
         Err(_) if !client.info().await?.manager => return Err(missing),
         tasks => tasks?,
     };
-    tasks.retain(|task| has_process(task) && has_compose_name(task, reference));
+    tasks.retain(|task| {
+        has_process(task) && (has_compose_name(task, reference) || joined_called(task, reference).is_some())
+    });
     match tasks.as_slice() {
         [] => Err(missing),
-        [task] => locate(client, &task.id.to_string(), None).await,
+        [task] => {
+            let mut located = locate(client, &task.id.to_string(), None).await?;
+            if let Some(own) = joined_called(task, reference) {
+                located.container = task.id.runtime_id(&own.name);
+            }
+            Ok(located)
+        }
         [first, second, ..] => Err(Fail::new(format!(
             "{reference} is ambiguous: name one task, such as {} or {}",
             first.name(),
@@ -180,9 +189,32 @@ pub(crate) fn has_process(task: &Task) -> bool {
     matches!(task.status.state, TaskState::Starting | TaskState::Running) && task.desired.is_live()
 }
 
+fn dashed(text: &str) -> String {
+    text.replace(['_', '.'], "-")
+}
+
+/// The name that the task of a joined service would have, such as `shop_app.1`.
+pub(crate) fn joined_name(task: &Task, own: &Companion) -> String {
+    let stack = own.container.labels.get(STACK_LABEL).map_or("", String::as_str);
+    task.name()
+        .replacen(&task.service_name, &deploy::service_name(stack, &own.name), 1)
+}
+
+/// The joined service with this key, `container_name` or name of the form `PROJECT-SERVICE-1`.
+fn joined_called<'a>(task: &'a Task, name: &str) -> Option<&'a Companion> {
+    task.spec.joined_services().find(|own| {
+        own.name == name
+            || own
+                .container
+                .labels
+                .get(JOINED_LABEL)
+                .is_some_and(|called| called == name)
+            || dashed(&joined_name(task, own)) == dashed(name)
+    })
+}
+
 /// Whether a name is `PROJECT-SERVICE-1` or one of the names of a task in its networks, which include its `container_name`.
 fn has_compose_name(task: &Task, name: &str) -> bool {
-    let dashed = |text: &str| text.replace(['_', '.'], "-");
     let mut aliases = task.spec.networks.iter().flat_map(|joined| &joined.aliases);
     aliases.any(|alias| alias == name) || dashed(&task.name()) == dashed(name)
 }
@@ -373,6 +405,17 @@ mod tests {
             names.map(|name| has_compose_name(&task, name)),
             [true, true, false, false]
         );
+        let mut own = Companion {
+            name: "app".into(),
+            ..Companion::default()
+        };
+        own.container.labels.insert(STACK_LABEL.into(), "photos".into());
+        own.container.labels.insert(JOINED_LABEL.into(), "gallery".into());
+        Arc::make_mut(&mut task.spec).companions.push(own);
+        for name in ["app", "gallery", "photos-app-1", "photos_app.1"] {
+            assert!(joined_called(&task, name).is_some(), "{name}");
+        }
+        assert!(names.iter().all(|name| joined_called(&task, name).is_none()));
     }
 
     #[test]

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use model::spec::{NetworkAttachment, ServiceSpec};
+use model::spec::{JOINED_LABEL, NetworkAttachment, ServiceSpec};
 
 use super::context::StackContext;
 use crate::compose::{ComposeService, Keyed};
 use crate::node::Positioned;
 
-/// Adds the names as aliases. The specs have the order of the services.
+/// Adds the names as aliases, and labels the joined services. The specs have the order of the services.
 pub(super) fn add(specs: &mut [ServiceSpec], stack: &mut StackContext<'_>) {
     let services = &stack.file.services;
     let mut containers = BTreeMap::new();
@@ -20,6 +20,22 @@ pub(super) fn add(specs: &mut [ServiceSpec], stack: &mut StackContext<'_>) {
             let path = format!("services.{}.container_name", service.key);
             let message = format!("the service {other} has this name too: change one of them");
             stack.report.problem(name.at, &path, message);
+        }
+        for sidecar in service.former_services() {
+            let called = sidecar
+                .container_name
+                .as_ref()
+                .map_or(&sidecar.key, |name| &name.value);
+            if let Some(own) = spec
+                .task
+                .companions
+                .iter_mut()
+                .find(|own| own.name == sidecar.key)
+            {
+                own.container
+                    .labels
+                    .insert(JOINED_LABEL.to_owned(), called.clone());
+            }
         }
         let hostname = Some(&service.hostname).filter(|name| !name.is_empty() && !name.contains("{{"));
         for joined in &mut spec.task.networks {

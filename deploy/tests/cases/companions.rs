@@ -75,6 +75,7 @@ fn a_sidecar_may_wait_until_the_joined_service_is_healthy() {
         .iter()
         .map(|other| other.role.as_str());
     assert_eq!(Vec::from_iter(roles), ["late", "late", "sidecar"]);
+    assert_eq!(stack.services[0].task.joined_services().count(), 3);
 }
 
 #[test]

@@ -13,6 +13,8 @@ use crate::{Bytes, NanoCpus};
 pub const COMPANIONS_MAX: usize = 16;
 /// Name of the first container of a task, unless [`TaskSpec::container_name`] gives another.
 pub const MAIN_CONTAINER: &str = "main";
+/// Label of a companion that its Compose file describes as a service. Its value is the `container_name`, or else the key.
+pub const JOINED_LABEL: &str = "rswarm.project.joined";
 /// Shortest grace period of an early container, after the others have used up the time. Kubernetes has the same.
 pub const LAST_GRACE: Duration = Duration::from_secs(2);
 
@@ -77,6 +79,13 @@ impl TaskSpec {
             return MAIN_CONTAINER;
         }
         &self.container_name
+    }
+
+    /// The companions that have [`JOINED_LABEL`].
+    pub fn joined_services(&self) -> impl Iterator<Item = &Companion> {
+        self.companions
+            .iter()
+            .filter(|other| other.container.labels.contains_key(JOINED_LABEL))
     }
 
     /// Whether the task outlives the runs of its containers, which restart in it. Companions and scratch folders need that.

@@ -543,7 +543,7 @@ impl<'a> Inspection<'a> {
         // A hook has the rights of its container.
         for Hook { command: _, user: _, dir: _, env: _ } in pre_start.iter().chain(post_start).chain(pre_stop) {}
         self.image(image);
-        self.labels(labels, &[model::spec::ATTACHED_LABEL]);
+        self.labels(labels, &[model::spec::ATTACHED_LABEL, model::spec::JOINED_LABEL]);
         self.options(options);
         self.need_if(*oom_score_adj < 0, S::Precedence, "oom-score-adj");
         mounts.iter().for_each(|mount| self.mount(mount));

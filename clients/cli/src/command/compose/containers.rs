@@ -12,7 +12,7 @@ use proto::host::change_container_request::Change;
 use proto::types::Kind;
 
 use super::deployed::{Deployed, Member};
-use super::list::published;
+use super::list::{ask_node, published};
 use super::terminal::{is_at_terminal, on_by_default};
 use crate::client::{Client, Fail};
 use crate::command::container::{change::change, ports};
@@ -286,9 +286,23 @@ pub(super) async fn port(client: &Client, project: &Deployed, args: ComposePortA
 }
 
 pub(super) async fn top(client: &Client, project: &Deployed, keys: &[String]) -> Result<u8, Fail> {
-    for task in project.running(client, keys, None).await? {
-        render::line(task.name());
-        top::show(container_of(client, &task).await?, &[]).await?;
+    let mut shown = Vec::new();
+    for member in project.with_hosts(keys, false)? {
+        for task in member.tasks(client, None).await? {
+            shown.extend(member.shown(&task, keys));
+        }
+    }
+    shown.retain(|(_, view)| has_process(view));
+    for (name, view) in shown {
+        // One container may have ended while its task goes on.
+        let found = ask_node(client, &view).await;
+        if found.is_some_and(|found| matches!(found.state.as_str(), "created" | "exited")) {
+            continue;
+        }
+        let mut located = container_of(client, &view).await?;
+        located.container = view.runtime_id();
+        render::line(name);
+        top::show(located, &[]).await?;
         render::line("");
     }
     Ok(0)

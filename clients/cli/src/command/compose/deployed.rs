@@ -12,7 +12,7 @@ use proto::control::{GetStackSourceRequest, RemovedProject};
 use tonic::Code;
 
 use crate::client::{Client, Fail};
-use crate::locate::has_process;
+use crate::locate::{has_process, joined_name};
 
 /// The label of a job that `up --exit-code-from` runs in place of its service.
 pub(super) const STAND_IN_LABEL: &str = "compose.stand-in";
@@ -75,6 +75,15 @@ pub(super) struct Member {
 impl Member {
     pub(super) fn is_one_off(&self) -> bool {
         self.service.spec.one_off_of().is_some()
+    }
+
+    /// The task and a view for each joined service, with their names. Unless `keys` is empty, only those with these keys.
+    pub(super) fn shown(&self, task: &Task, keys: &[String]) -> Vec<(String, Task)> {
+        let is_asked = |key: &String| keys.is_empty() || keys.contains(key);
+        let first = is_asked(&self.key).then(|| (task.name(), task.clone()));
+        let joined = task.spec.joined_services().filter(|own| is_asked(&own.name));
+        let views = joined.map(|own| (joined_name(task, own), task.view_of(&own.name)));
+        first.into_iter().chain(views).collect()
     }
 
     /// Returns one task of each slot, or of the slot `index`: the running one, or else the newest.
@@ -253,6 +262,18 @@ impl Deployed {
             .collect())
     }
 
+    /// As [`Self::choose`], but the key of a joined service means the service that has its container.
+    pub(super) fn with_hosts(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
+        let of_hosts = keys.iter().map(|key| {
+            let has_it = |m: &&Member| m.service.spec.task.joined_services().any(|own| own.name == *key);
+            let host = self.members.iter().find(has_it);
+            host.filter(|_| !self.is_known(key))
+                .map_or(key, |m| &m.key)
+                .clone()
+        });
+        self.choose(&Vec::from_iter(of_hosts), one_offs)
+    }
+
     /// As [`Self::choose`], but begins with the jobs of `up --exit-code-from` whose services have not changed since.
     pub(super) fn with_stand_ins(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
         let stands_in = |job: &Member| {
@@ -337,6 +358,35 @@ mod tests {
             let mut container = None;
             assert_eq!(project.resolve(name, &mut container), key);
             assert_eq!(container.as_deref(), wanted);
+        }
+    }
+
+    #[test]
+    fn a_joined_service_is_listed_as_itself() {
+        let mut own = model::spec::Companion {
+            name: "app".into(),
+            ..Default::default()
+        };
+        own.container
+            .labels
+            .insert(model::spec::JOINED_LABEL.into(), "app".into());
+        let mut task = Task::default();
+        Arc::make_mut(&mut task.spec).companions.push(own);
+        let spec = model::spec::ServiceSpec::default();
+        let member = Member {
+            key: "vpn".into(),
+            service: Arc::new(Service::new(model::ServiceId(1), Default::default(), spec)),
+        };
+        for (key, wanted) in [
+            (None, vec!["", "app"]),
+            (Some("vpn"), vec![""]),
+            (Some("app"), vec!["app"]),
+        ] {
+            let shown = member.shown(&task, key.map(String::from).as_slice());
+            assert_eq!(
+                Vec::from_iter(shown.iter().map(|(_, view)| view.viewed_name())),
+                wanted
+            );
         }
     }
 

@@ -209,9 +209,10 @@ pub(super) fn config(mut options: ProjectOptions, args: ComposeConfigArgs) -> Re
     let mut file = project.into_json();
     if let Some(services) = file["services"].as_object_mut().filter(|_| converts) {
         services.retain(|key, _| {
-            specs
-                .iter()
-                .any(|spec| spec.name == deploy::service_name(&name, key))
+            specs.iter().any(|spec| {
+                spec.name == deploy::service_name(&name, key)
+                    || spec.task.joined_services().any(|own| own.name == *key)
+            })
         });
     }
     file["name"] = name.into();
@@ -248,4 +249,27 @@ pub(super) fn config(mut options: ProjectOptions, args: ComposeConfigArgs) -> Re
         None => render::text(&text),
     }
     Ok(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Args, FromArgMatches};
+
+    use super::*;
+
+    #[test]
+    fn the_config_has_joined_services() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("keys");
+        let words = ["config", "--services", "-o", path.to_str().unwrap()];
+        let matches = ComposeConfigArgs::augment_args(clap::Command::new("config")).get_matches_from(words);
+        let options = ProjectOptions {
+            files: vec![stack::STANDARD_INPUT.into()],
+            standard_input: b"services: {app: {image: x, network_mode: 'service:vpn'}, vpn: {image: x}}"
+                .to_vec(),
+            ..ProjectOptions::default()
+        };
+        assert!(config(options, ComposeConfigArgs::from_arg_matches(&matches).unwrap()).is_ok());
+        assert_eq!(std::fs::read_to_string(path).unwrap(), "app\nvpn\n");
+    }
 }

@@ -32,7 +32,7 @@ pub(super) fn published<'a>(service: &'a Service, task: &'a Task) -> impl Iterat
         .filter(|port| port.mode != PublishMode::Host);
     of_all_nodes
         .chain(&task.host_ports)
-        .filter(move |_| has_process(task))
+        .filter(move |_| has_process(task) && task.viewed().is_none())
 }
 
 /// The container of a task, as far as the managers know it.
@@ -44,7 +44,7 @@ fn known_container(task: &Task) -> Container {
         _ => "created",
     };
     Container {
-        id: task.id.container_id(),
+        id: task.container_number().container_id(),
         image: spec.image.clone(),
         command: spec.command.iter().chain(&spec.args).cloned().collect(),
         state: state.into(),
@@ -56,50 +56,69 @@ fn known_container(task: &Task) -> Container {
     }
 }
 
-async fn ask_node(client: &Client, task: &Task) -> Option<Container> {
+pub(super) async fn ask_node(client: &Client, task: &Task) -> Option<Container> {
     let mut host = client.host_of(Some(task.node?));
-    let container = task.id.to_string();
+    let container = task.runtime_id();
     let answer = tokio::time::timeout(
         ANSWER_TIMEOUT,
         host.find_container(ContainerRequest { container }),
     );
-    Some(answer.await.ok()?.ok()?.into_inner())
+    match answer.await.ok()? {
+        Ok(found) => Some(found.into_inner()),
+        // A late container does not exist while it waits.
+        Err(status)
+            if status.code() == tonic::Code::NotFound && task.viewed().is_some() && has_process(task) =>
+        {
+            Some(Container {
+                state: "created".into(),
+                ..known_container(task)
+            })
+        }
+        Err(_) => None,
+    }
 }
 
-async fn row(client: &Client, member: &Member, task: &Task, whole: bool) -> Value {
+async fn row(client: &Client, member: &Member, name: String, task: &Task, whole: bool) -> Value {
     let mut found = ask_node(client, task)
         .await
         .unwrap_or_else(|| known_container(task));
     let ports = || published(&member.service, task);
-    found.name = task.name();
+    found.name = name;
     found.ports = ports().map(proto::types::PortSpec::from).collect();
     let publishers = ports().map(|port| {
         let address = if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip };
         json!({"URL": address, "TargetPort": port.target, "PublishedPort": port.published, "Protocol": port.protocol.as_str()})
     });
     let mut row = container::row(&found, time::now(), whole);
-    // The node describes only the first container, and not the readiness of the task.
+    // The node describes only one container, and not the readiness of the task.
     let why = client::status::not_ready(task).or_else(|| client::status::step_of_pod(task));
     if let Some(why) = why.filter(|_| has_process(task)) {
         row["Status"] = format!("{} ({why})", row["Status"].as_str().unwrap_or_default()).into();
     }
     row["Publishers"] = publishers.collect();
     row["Name"] = found.name.into();
-    row["Service"] = member.key.as_str().into();
+    row["Service"] = task.viewed().map_or(&member.key, |own| &own.name).as_str().into();
     row["Project"] = json!(member.service.spec.labels.get(STACK_LABEL));
     row["ExitCode"] = found.exit_code.unwrap_or(0).into();
     row["ImageID"] = found.image_id.into();
     row
 }
 
-async fn rows(client: &Client, members: &[&Member], whole: bool) -> Result<Vec<Value>, Fail> {
+async fn rows(
+    client: &Client,
+    members: &[&Member],
+    keys: &[String],
+    whole: bool,
+) -> Result<Vec<Value>, Fail> {
     let mut all = Vec::new();
     for member in members {
         for task in member.tasks(client, None).await? {
             if task.is_live() && task.check_standing().is_missing() {
                 render::warn(&client::status::missing_check(&task.name()));
             }
-            all.push(async move { row(client, member, &task, whole).await });
+            for (name, view) in member.shown(&task, keys) {
+                all.push(async move { row(client, member, name, &view, whole).await });
+            }
         }
     }
     Ok(stream::iter(all).buffered(ASKED_AT_ONCE).collect().await)
@@ -160,9 +179,15 @@ pub(super) async fn ps(client: &Client, project: &Deployed, args: ComposePsArgs)
     if states.is_empty() && !args.all {
         states = vec!["running", "paused", "restarting"];
     }
-    let mut members = project.choose(&args.keys, args.all)?;
+    let mut members = project.with_hosts(&args.keys, args.all)?;
     members.retain(|member| args.orphans != Some(false) || project.keys.contains(&member.key));
-    let mut rows = rows(client, &members, args.list.no_trunc || args.list.quiet).await?;
+    let mut rows = rows(
+        client,
+        &members,
+        &args.keys,
+        args.list.no_trunc || args.list.quiet,
+    )
+    .await?;
     rows.retain(|row| states.is_empty() || states.iter().any(|state| row["State"] == *state));
     let columns = [
         ("NAME", "Name"),
@@ -193,7 +218,7 @@ pub(super) async fn images(
     keys: &[String],
     list: &ListArgs,
 ) -> Result<u8, Fail> {
-    let containers = rows(client, &project.choose(keys, false)?, true).await?;
+    let containers = rows(client, &project.with_hosts(keys, false)?, keys, true).await?;
     let whole = list.quiet || list.format.is_some();
     let images = containers.iter().map(|row| {
         let image = ImageRef::parse(row["Image"].as_str().unwrap_or_default());
