@@ -12,6 +12,7 @@ mod generated_secrets;
 mod hook_jobs;
 mod job;
 mod join;
+mod joined_services;
 mod kept_volumes;
 pub mod level;
 mod moved_names;

@@ -60,6 +60,24 @@ impl CompanionRole {
     }
 }
 
+impl ContainerSpec {
+    /// Whether both containers can write to the same volume or path of a node.
+    pub fn writes_with(&self, other: &Self) -> bool {
+        let written = |mount: &Mount| match &mount.kind {
+            MountKind::Volume { name: source, .. } | MountKind::Bind { source, .. } => {
+                (!mount.read_only && !source.is_empty()).then(|| source.clone())
+            }
+            MountKind::Tmpfs(_) | MountKind::Scratch { .. } => None,
+        };
+        let own = Vec::from_iter(self.mounts.iter().filter_map(written));
+        other
+            .mounts
+            .iter()
+            .filter_map(written)
+            .any(|source| own.contains(&source))
+    }
+}
+
 impl ServiceSpec {
     /// A name for each of [`TaskSpec::containers`] that is unique in the cluster: `SERVICE`, and then `SERVICE/COMPANION`.
     pub fn container_paths(&self) -> Vec<String> {

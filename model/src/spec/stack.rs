@@ -97,7 +97,7 @@ pub struct StackSpec {
     pub starts_empty: bool,
     /// The targets of the old and new mounted paths that lead through a link, on the node of the source.
     pub real_paths: std::collections::BTreeMap<String, String>,
-    /// Names of the services that get new anonymous volumes in this deploy.
+    /// The [`ServiceSpec::container_paths`] of the containers that get new anonymous volumes in this deploy.
     pub renews_volumes: Vec<String>,
     /// Services of the stack.
     pub services: Vec<ServiceSpec>,

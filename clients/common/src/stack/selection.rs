@@ -130,8 +130,12 @@ impl ServiceSelection {
         for (at, spec) in services.iter_mut().enumerate() {
             let is_named = named.is_empty() || named.contains(&at);
             spec.task.force_update = u64::from(if is_named { is_forced } else { self.recreates_deps });
-            (converted.stack.renews_volumes)
-                .extend((is_named && self.renews_volumes).then(|| spec.name.clone()));
+            if is_named && self.renews_volumes {
+                converted
+                    .stack
+                    .renews_volumes
+                    .extend(self.named_paths(spec, at, keys));
+            }
             let old = stored
                 .iter()
                 .find(|old| self.no_recreate && Some(at) != job && old.name == spec.name);
@@ -153,6 +157,19 @@ impl ServiceSelection {
         keep(&mut converted.image_mounts, &is_sent);
         converted.stack.starts = (start != Start::Failed).then_some(starts);
         Ok(only_scaled)
+    }
+
+    /// The paths of those containers of a service that the command names.
+    fn named_paths(&self, spec: &ServiceSpec, at: usize, keys: &[String]) -> Vec<String> {
+        let mut paths = spec.container_paths();
+        if !self.keys.is_empty() {
+            let mut is_named = vec![self.keys.contains(&keys[at])];
+            let others = spec.task.companions.iter();
+            is_named
+                .extend(others.map(|other| self.keys.contains(&other.name) && !keys.contains(&other.name)));
+            keep(&mut paths, &is_named);
+        }
+        paths
     }
 
     fn with_dependencies(
@@ -293,6 +310,13 @@ mod tests {
             name: "s".into(),
             ..Companion::default()
         });
+        for (named, renewed) in [("", "c c/s"), ("c", "c"), ("s", "c/s")] {
+            let selection = ServiceSelection {
+                keys: named.chars().map(String::from).collect(),
+                ..ServiceSelection::default()
+            };
+            assert_eq!(selection.named_paths(&services[2], 2, &keys).join(" "), renewed);
+        }
         let stored = [Arc::new(services[1].clone())];
         // The result has the services that are sent, kept and started.
         for row @ (named, no_deps, no_recreate, wanted) in [

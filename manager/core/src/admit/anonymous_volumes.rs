@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::spec::{Mount, MountKind, ServiceSpec, StackSpec};
+use model::spec::{ContainerSpec, Mount, MountKind, ServiceSpec, StackSpec};
 use ordered::{MapOf, ToMap};
 
 use crate::stacks::remembered_services;
@@ -30,7 +30,11 @@ pub(super) fn is_anonymous(name: &str) -> bool {
 
 /// The anonymous volumes that a service has for each of its slots.
 fn of_service(spec: &ServiceSpec) -> impl Iterator<Item = (&str, u64)> {
-    let volumes = spec.task.mounts().filter_map(Mount::disk_volume);
+    spec.task.containers().flat_map(of_container)
+}
+
+fn of_container(container: &ContainerSpec) -> impl Iterator<Item = (&str, u64)> {
+    let volumes = container.mounts.iter().filter_map(Mount::disk_volume);
     let anonymous = volumes.filter_map(|volume| parts(volume.name));
     anonymous
         .filter(|(.., slot)| *slot == "{{.Task.Slot}}")
@@ -54,8 +58,9 @@ pub(super) fn choose(state: &State, stack: &mut StackSpec) -> Option<String> {
     let asked = stack
         .services
         .iter()
-        .filter(|spec| stack.renews_volumes.contains(&spec.name));
-    let asked: BTreeMap<&str, u64> = asked.flat_map(of_service).to_map();
+        .flat_map(|spec| spec.container_paths().into_iter().zip(spec.task.containers()))
+        .filter(|(path, _)| stack.renews_volumes.contains(path));
+    let asked: BTreeMap<&str, u64> = asked.flat_map(|(_, container)| of_container(container)).to_map();
     let revision = (state.stack(&stack.namespace))
         .and_then(|record| record.history.last())
         .map_or(0, |r| r.number);

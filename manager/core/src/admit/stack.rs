@@ -322,6 +322,11 @@ impl<'a> StackUpdate<'a> {
             }
         }
         self.start_services(&namespace, &starts, now)?;
+        if stack.reading == Reading::Compose {
+            let lost =
+                super::joined_services::check(self.state, &self.scratch, &namespace, &sent, &starts.kept)?;
+            self.warnings.extend(lost);
+        }
         super::renamed_service::check(self.state, &self.scratch, &namespace, &starts, &sent)?;
         if self.state.level() >= Level::PROJECTS {
             self.prune_objects(&namespace, &external, prune);

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use model::object::{Handover, Node, NodeState, Service, Task, Volume, WorkKind};
-use model::spec::{MountKind, VolumeScope};
+use model::spec::{MountKind, TaskSpec, VolumeScope};
 use model::{Bytes, Level, NodeId};
 use ordered::OrderBy;
 
@@ -61,7 +61,9 @@ impl VolumeNeeds {
                 surveys.push(survey(state, (task, earlier), name, mount));
             }
         }
-        let removed = removed_user(state, task, &surveys).or_else(|| removed_writer(state, task));
+        let removed = removed_user(state, task, &surveys)
+            .or_else(|| removed_writer(state, task))
+            .or_else(|| former_sidecar(state, task, &surveys));
         let rule = match (own_rule(state, &surveys), removed) {
             (rule @ HomeRule::Nowhere(_), _) => rule,
             (_, Some(why)) => HomeRule::Nowhere(why),
@@ -320,6 +322,33 @@ fn removed_writer(state: &State, task: &Task) -> Option<String> {
         Some(format!(
             "waits until task {} of a removed service has left {path}",
             old.name()
+        ))
+    })
+}
+
+/// The reason to wait for a task of another service that still has a container which has moved to this task.
+fn former_sidecar(state: &State, task: &Task, surveys: &[Survey]) -> Option<String> {
+    let service = state.service(task.service).filter(|_| task.node.is_none())?;
+    let bound: Option<NodeId> = task.spec.placement.bound_node().and_then(|id| id.parse().ok());
+    let home = surveys.iter().find_map(|s| s.volume.home).or(bound);
+    let is_anywhere = has_one_task(service) && on_shared_storage(task).next().is_some();
+    let anywhere = is_anywhere.then(|| state.tasks()).into_iter().flatten();
+    let tasks = anywhere.chain(home.into_iter().flat_map(|home| state.tasks_of_node(home)));
+    let has = |spec: &TaskSpec, name: &str| spec.named_containers().any(|(own, ..)| own == name);
+    let mut others = tasks.filter(|t| {
+        !t.spec.companions.is_empty() && t.service != task.service && !t.status.state.is_terminal()
+    });
+    others.find_map(|old| {
+        state.node(old.node?).filter(|n| n.status.state != NodeState::Down)?;
+        let wanted = &state.service(old.service)?.spec;
+        let (moved, ..) = old.spec.named_containers().skip(1).find(|&(name, was, _)| {
+            !has(&wanted.task, name)
+                && (has(&task.spec, name) || service.spec.name.ends_with(&format!("_{name}")))
+                && task.spec.containers().any(|own| own.writes_with(was))
+        })?;
+        Some(format!(
+            "waits until task {} has ended, whose sidecar {} writes to the same files: if it stays, stop service {} and start it again",
+            old.name(), moved, wanted.name
         ))
     })
 }

@@ -651,6 +651,46 @@ fn up_does_not_start_a_renamed_service_beside_its_orphan() {
 }
 
 #[test]
+fn a_service_that_joins_or_leaves_another_never_runs_twice() {
+    let mut sim = Sim::new(1);
+    sim.write_at(Level::OURS);
+    let (vpn, app) = (service("p_vpn", 1, &[]), service("p_app", 1, &["data"]));
+    let mut both = vpn.clone();
+    both.task.container_name = "vpn".into();
+    both.task.companions.push(model::spec::Companion {
+        name: "app".into(),
+        container: app.task.container.clone(),
+        ..Default::default()
+    });
+    let up = |sim: &mut Sim, specs: &[&ServiceSpec], prune: bool| {
+        let mut stack = model::spec::StackSpec {
+            namespace: "p".into(),
+            reading: model::spec::Reading::Compose,
+            services: specs.iter().copied().cloned().collect(),
+            ..Default::default()
+        };
+        for spec in &mut stack.services {
+            spec.labels.insert(model::spec::STACK_LABEL.into(), "p".into());
+        }
+        admit::deploy_stack(&sim.state, stack, prune, sim.now, &mut sim.ids)
+    };
+    let made = up(&mut sim, &[&both], false);
+    sim.admit(made);
+    sim.run(10);
+    let said = up(&mut sim, &[&vpn], false).unwrap().warnings.concat();
+    assert!(said.contains("loses its sidecar app"), "{said}");
+    assert!(up(&mut sim, &[&app], false).is_err());
+    let made = up(&mut sim, &[&vpn, &app], false);
+    sim.admit(made);
+    sim.settle();
+    assert!(sim.waits("p_app").contains("whose sidecar app writes"));
+    sim.run(30);
+    sim.host_of("p_app");
+    assert!(up(&mut sim, &[&both], false).is_err());
+    assert!(up(&mut sim, &[&both], true).is_ok());
+}
+
+#[test]
 fn a_spec_that_endangers_the_files_of_a_volume_gets_a_warning() {
     let mut sim = Sim::new(2);
     sim.create(service("db", 1, &["data"]));

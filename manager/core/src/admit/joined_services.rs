@@ -1,0 +1,87 @@
+//! Follows the services of a Compose project that become sidecars of another service, or stop being that.
+
+use model::object::Key;
+use model::spec::{ContainerSpec, ImageRef, ServiceSpec};
+
+use super::{Refusal, RefusalKind, owner};
+use crate::state::State;
+
+/// The key of a service in its files.
+fn key_of<'a>(namespace: &str, spec: &'a ServiceSpec) -> &'a str {
+    let rest = spec.name.strip_prefix(namespace);
+    rest.and_then(|rest| rest.strip_prefix('_')).unwrap_or(&spec.name)
+}
+
+/// The containers that may be services in the files, with their keys. A service that others join gives its key to its first container.
+fn members<'a>(namespace: &str, spec: &'a ServiceSpec) -> Vec<(&'a str, &'a ContainerSpec)> {
+    let key = key_of(namespace, spec);
+    let all = spec.task.named_containers();
+    if spec.task.main_name() == key {
+        return all.map(|(name, container, _)| (name, container)).collect();
+    }
+    all.take(1).map(|(_, container, _)| (key, container)).collect()
+}
+
+/// Refuses half of a move, after which two services would have the container. Returns a warning for each sidecar that ends.
+pub(super) fn check(
+    before: &State,
+    after: &State,
+    namespace: &str,
+    sent: &[String],
+    kept: &[String],
+) -> Result<Vec<String>, Refusal> {
+    let all =
+        Vec::from_iter(after.services().filter(|s| {
+            owner::belongs(after, Key::Service(s.id), namespace) && s.spec.one_off_of().is_none()
+        }));
+    let (mut present, mut unsent) = (Vec::new(), Vec::new());
+    for service in &all {
+        for (key, container) in members(namespace, &service.spec) {
+            present.push(key);
+            if !sent.contains(&service.spec.name) {
+                unsent.push((key, container, &service.spec));
+            }
+        }
+    }
+    let mut warnings = Vec::new();
+    for new in all.iter().filter(|s| sent.contains(&s.spec.name)) {
+        let name = &new.spec.name;
+        let had = before
+            .service(new.id)
+            .map(|was| members(namespace, &was.spec))
+            .unwrap_or_default();
+        for (key, is) in members(namespace, &new.spec) {
+            if had.iter().any(|known| known.0 == key) {
+                continue;
+            }
+            for &(_, was, old) in unsent.iter().filter(|other| other.0 == key) {
+                let is_orphan = !kept.contains(&old.name);
+                let is_alike = ImageRef::parse(&was.image).name == ImageRef::parse(&is.image).name;
+                if was.writes_with(is) || (is_orphan && is_alike) {
+                    let way_out = if is_orphan {
+                        "add --remove-orphans, which keeps the volumes".to_owned()
+                    } else {
+                        format!(
+                            "deploy both with `rswarm up {} {}`",
+                            key_of(namespace, old),
+                            key_of(namespace, &new.spec)
+                        )
+                    };
+                    let text = format!(
+                        "{key} would run twice, in the services {} and {name}: {way_out}",
+                        old.name
+                    );
+                    return Err(Refusal::new(RefusalKind::InUse, text));
+                }
+            }
+        }
+        for (key, _) in had {
+            if !present.contains(&key) && new.spec.task.companions.iter().all(|other| other.name != key) {
+                warnings.push(format!(
+                    "service {name} loses its sidecar {key}, whose volumes stay: if the files still have {key}, as in a profile, `rswarm up {key}` starts it again"
+                ));
+            }
+        }
+    }
+    Ok(warnings)
+}
