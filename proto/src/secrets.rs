@@ -173,7 +173,7 @@ classify! {
         container, resources, restart, placement, networks, log, force_update, stop_after_ns, priority, depends_on, host_network,
         no_network, available_at_start, container_name, companions, share_processes
     }
-    types::Companion { name, role, container, resources }
+    types::Companion { name, role, own_restart, container, resources }
     types::Dependency { service, condition, optional, restart }
     types::ContainerSpec {
         image, command, args, env: variables, hostname, dir, user, groups, tty, open_stdin, read_only, init, labels, mounts,
@@ -266,7 +266,7 @@ classify! {
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, message_output: nothing, error_output: nothing }
     types::ServiceSlot { service, slot }
-    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files, crashes, crashed_container, failed_companion }
+    types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files, crashes, crashed_container, failed_companion, broken_companion, ended_companion }
     types::RoutePorts { open, closed }
     types::TaskPort { number, http2, tcp, tls }
     types::Network { id, meta, spec, subnets, vni, owner }

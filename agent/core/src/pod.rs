@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::Task;
-use model::spec::{CompanionRole, LAST_GRACE, RestartCondition, RestartPolicy, TaskSpec};
+use model::spec::{Companion, CompanionRole, LAST_GRACE, RestartCondition, RestartPolicy, TaskSpec};
 use model::task_state::DesiredState;
 
 use crate::health::Health;
@@ -15,6 +15,9 @@ use crate::step::Seen;
 
 /// Shortest time for which a container must run after a crash, or without a readiness check, before it counts as ready.
 const TRIAL_MIN: Duration = Duration::from_secs(1);
+
+/// Number of crashes after which a new task serves without its independent members. A single crash at the start often heals.
+const AWAITED_CRASHES: u32 = 3;
 
 /// The names of the containers in the order of their starts. The first container has the empty name.
 pub fn start_order(spec: &TaskSpec) -> Vec<&str> {
@@ -55,6 +58,8 @@ pub struct PodMember {
     pub role: Option<CompanionRole>,
     /// After which ends the container restarts alone.
     pub restarts: RestartCondition,
+    /// Whether the task goes on, and serves, without this container.
+    pub is_independent: bool,
     /// The state of the container.
     pub seen: Seen,
     /// Whether its program has ever started.
@@ -67,13 +72,19 @@ pub struct PodMember {
 
 impl PodMember {
     /// A container of `task` that does not exist yet.
-    pub fn new(task: &Task, role: Option<CompanionRole>) -> Self {
+    pub fn new(task: &Task, companion: Option<&Companion>) -> Self {
+        let role = companion.map(|own| own.role);
+        let is_sidecar = matches!(role, Some(CompanionRole::Sidecar | CompanionRole::Late));
+        let own_restart = companion
+            .and_then(|own| own.own_restart)
+            .filter(|_| is_sidecar && task.iteration == 0);
         let policy = &task.spec.restart;
         // Only the managers count attempts, and they count tasks.
         let is_counted = task.iteration > 0 || policy.max_attempts > 0;
         Self {
             role,
-            restarts: match role {
+            is_independent: own_restart.is_some(),
+            restarts: own_restart.unwrap_or(match role {
                 Some(CompanionRole::Early) => RestartCondition::Any,
                 Some(CompanionRole::Sidecar | CompanionRole::Late) | None
                     if task.spec.is_pod() && !is_counted =>
@@ -83,7 +94,7 @@ impl PodMember {
                 Some(CompanionRole::Init | CompanionRole::Sidecar | CompanionRole::Late) | None => {
                     RestartCondition::None
                 }
-            },
+            }),
             seen: Seen::Nothing,
             has_run: false,
             is_ready: false,
@@ -132,6 +143,12 @@ impl PodMember {
         self.has_succeeded() && !self.will_restart()
     }
 
+    /// Whether an independent container has ended for good, with any result.
+    fn has_ended_alone(&self) -> bool {
+        let has_ended = matches!(self.seen, Seen::Ended { .. } | Seen::Failed { .. });
+        self.is_independent && has_ended && !self.stopped_by_us && !self.will_restart()
+    }
+
     fn is_late(&self) -> bool {
         self.role == Some(CompanionRole::Late)
     }
@@ -176,18 +193,38 @@ pub fn deciding(members: &[PodMember], phase: PodPhase, condition: RestartCondit
     let ends_task = |member: &PodMember| {
         let has_ended = matches!(member.seen, Seen::Ended { .. } | Seen::Failed { .. });
         let may_end = member.role == Some(CompanionRole::Init) || condition != RestartCondition::Any;
-        let is_harmless = member.will_restart() || (may_end && member.has_succeeded());
+        let is_harmless =
+            member.will_restart() || member.has_ended_alone() || (may_end && member.has_succeeded());
         has_ended && (phase == PodPhase::Preparing || !is_harmless)
     };
     // A late container cannot start after the end of the first one.
     let is_dispensable = |m: &PodMember| m.role == Some(CompanionRole::Early) || (m.is_late() && !m.has_run);
-    let is_done = members.iter().all(|m| is_dispensable(m) || m.is_complete());
+    let is_done = members
+        .iter()
+        .all(|m| is_dispensable(m) || m.is_complete() || m.has_ended_alone());
     let first = members.iter().position(|member| member.role.is_none());
     members.iter().position(ends_task).or(first.filter(|_| is_done))
 }
 
+/// Whether a task still waits for the start of its independent members.
+pub fn awaits_all(has_served: bool, crashes: u32) -> bool {
+    !has_served && crashes < AWAITED_CRASHES
+}
+
+/// An independent member that is broken, and one that has ended for good. Both prefer a member that has failed for good.
+pub fn broken_and_ended(members: &[PodMember], awaits_all: bool) -> (Option<usize>, Option<usize>) {
+    let failed = members
+        .iter()
+        .position(|m| m.has_ended_alone() && !m.has_succeeded());
+    let is_broken = |m: &PodMember| m.is_independent && !awaits_all && !m.is_ready && !m.is_complete();
+    (
+        failed.or(members.iter().position(is_broken)),
+        failed.or(members.iter().position(PodMember::has_ended_alone)),
+    )
+}
+
 /// The member for which the task waits, before it is prepared or ready.
-pub fn awaited(members: &[PodMember], phase: PodPhase) -> Option<usize> {
+pub fn awaited(members: &[PodMember], phase: PodPhase, awaits_all: bool) -> Option<usize> {
     let holds_back = |member: &PodMember| match member.role {
         _ if phase == PodPhase::Preparing => member.seen != Seen::Prepared,
         Some(CompanionRole::Init) => !member.has_succeeded(),
@@ -196,9 +233,12 @@ pub fn awaited(members: &[PodMember], phase: PodPhase) -> Option<usize> {
         }
         None => !member.is_ready,
     };
+    let counts = |m: &PodMember| {
+        !m.is_independent || phase == PodPhase::Preparing || (awaits_all && !m.has_ended_alone())
+    };
     // A crash often is the reason why the others are not ready.
-    let crashed = members.iter().position(PodMember::will_restart);
-    crashed.or_else(|| members.iter().position(holds_back))
+    let crashed = members.iter().position(|m| counts(m) && m.will_restart());
+    crashed.or_else(|| members.iter().position(|m| counts(m) && holds_back(m)))
 }
 
 /// The restarts of one member. Times are of the clock since the host's start.
@@ -220,8 +260,9 @@ pub struct MemberRestarts {
 impl MemberRestarts {
     /// Before the first run. A program without a readiness check would be ready for a moment even if it crashes at once, and a
     /// rollout would stop the old task for it.
-    pub fn new(restarts: RestartCondition, has_readiness_check: bool) -> Self {
-        let is_trusted = has_readiness_check || restarts == RestartCondition::None;
+    pub fn new(member: &PodMember, has_readiness_check: bool) -> Self {
+        let ends_task = member.restarts == RestartCondition::None && !member.is_independent;
+        let is_trusted = has_readiness_check || ends_task;
         Self {
             trial: if is_trusted { Duration::ZERO } else { TRIAL_MIN },
             ..Self::default()
@@ -271,7 +312,7 @@ impl MemberRestarts {
 mod tests {
     use std::sync::Arc;
 
-    use model::spec::{Companion, Mount, MountKind};
+    use model::spec::{Mount, MountKind};
 
     use super::*;
     use CompanionRole::{Early, Init, Sidecar};
@@ -310,13 +351,47 @@ mod tests {
             has_run: !"pnu".contains(state),
             is_ready: state == 'r',
             stopped_by_us: state == 'l',
-            ..PodMember::new(task, task.view_of(name).viewed().map(|own| own.role))
+            ..PodMember::new(task, task.view_of(name).viewed())
         };
         start_order(&task.spec)
             .into_iter()
             .zip(states.chars())
             .map(one)
             .collect()
+    }
+
+    fn new_restarts() -> MemberRestarts {
+        MemberRestarts::new(&PodMember::new(&task(&[Sidecar], Any), None), false)
+    }
+
+    #[test]
+    fn a_task_serves_without_an_independent_container_and_names_it() {
+        let never = RestartCondition::None;
+        // The result says whether the sidecar ends the task, is awaited, is broken, and has ended.
+        for (of_task, own, states, has_served, crashes, wanted) in [
+            (Any, never, "r0", false, 0, "...+"),
+            (Any, never, "ru", false, 0, "..++"),
+            (never, never, "r1", true, 0, "..++"),
+            (never, Any, "r1", true, 1, "..+."),
+            (Any, Any, "rs", false, 0, ".+.."),
+            (Any, Any, "r1", false, 1, ".+.."),
+            (Any, Any, "r1", false, 3, "..+."),
+            (Any, Any, "rr", true, 3, "...."),
+            (Any, Any, "rl", true, 0, "+.+."),
+        ] {
+            let mut task = task(&[Sidecar], of_task);
+            Arc::make_mut(&mut task.spec).companions[0].own_restart = Some(own);
+            let (members, all) = (members(&task, states), awaits_all(has_served, crashes));
+            let (broken, ended) = broken_and_ended(&members, all);
+            let found = [
+                deciding(&members, Running, of_task),
+                awaited(&members, Running, all),
+                broken,
+                ended,
+            ];
+            let signs = found.map(|index| index.map_or('.', |_| '+'));
+            assert_eq!(String::from_iter(signs), wanted, "{states} {own:?}");
+        }
     }
 
     #[test]
@@ -410,13 +485,17 @@ mod tests {
         ] {
             let members = members(task, states);
             let found = deciding(&members, phase, task.spec.restart.condition);
-            assert_eq!((found, awaited(&members, phase)), (ends, waits), "{states}");
+            assert_eq!(
+                (found, awaited(&members, phase, false)),
+                (ends, waits),
+                "{states}"
+            );
         }
     }
 
     #[test]
     fn a_crash_loop_slows_down_and_is_never_ready() {
-        let (mut restarts, mut now) = (MemberRestarts::new(Any, false), Timestamp(0));
+        let (mut restarts, mut now) = (new_restarts(), Timestamp(0));
         restarts.started_at = Some(now);
         assert_eq!(restarts.proven_at(), Some(now + TRIAL_MIN));
         let policy = RestartPolicy {
@@ -450,7 +529,7 @@ mod tests {
             max_delay: Duration::from_secs(15),
             ..RestartPolicy::default()
         };
-        let mut restarts = MemberRestarts::new(Any, false);
+        let mut restarts = new_restarts();
         for row in [[0, 5], [30, 10], [0, 15], [60, 5]] {
             let [ran, delay] = row.map(Duration::from_secs);
             restarts.started_at = Some(Timestamp(0));

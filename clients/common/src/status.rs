@@ -18,7 +18,7 @@ const REASON_MAX: usize = 120;
 pub fn not_ready(t: &Task) -> Option<String> {
     let waits_for_services = t.desired == DesiredState::Ready && t.status.activity == Activity::Waiting;
     let is_starting = t.status.state == TaskState::Starting && t.status.activity == Activity::NotReady;
-    let is_unready = waits_for_services || t.status.unready || is_starting;
+    let is_unready = waits_for_services || t.status.unready || is_starting || t.broken_companion().is_some();
     let line = t.status.message.lines().next().unwrap_or_default();
     let cut = if line.chars().count() > REASON_MAX {
         "…"

@@ -745,7 +745,7 @@ services:
     create_subpaths: true
     open_new_volumes: true
     primary_group: 3000
-    companions: [{name: b, role: init, image: x}]
+    companions: [{name: b, role: init, image: x}, {name: c, own_restart: none, image: x}]
     secrets: [{source: s, variable: S}, t]
     configs: [c]
     volumes: [{type: scratch, source: w, target: /w, scratch: {memory: true, size: 1m, subpath: a}}]

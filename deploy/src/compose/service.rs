@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::Bytes;
 use model::spec::{
     CompanionRole, ContainerOptions, DependencyCondition, Labels, LogDriver, PortSpec, Protocol, PublishMode,
-    RestartPolicy, Route, RouteAuth, Ulimit,
+    RestartCondition, RestartPolicy, Route, RouteAuth, Ulimit,
 };
 
 use super::build::ComposeImage;
@@ -40,6 +40,7 @@ pub(crate) fn companion_key(service: &str, companion: &YamlNode) -> String {
 pub(crate) struct ComposeCompanion {
     pub name: String,
     pub role: CompanionRole,
+    pub own_restart: Option<RestartCondition>,
     /// It has only the keys of a container.
     pub settings: ComposeService,
 }
@@ -159,6 +160,7 @@ impl ComposeService {
                 &CompanionRole::ALL.map(|role| (role.as_str(), role)),
             )
             .unwrap_or_default(),
+            own_restart: parse_restart(&text(node, "own_restart")).map(|policy| policy.condition),
             settings: Self::read_node(node, companion_key(task, node), node.at, task),
         };
         // The long form of a host is `NAME:ADDRESS`.

@@ -49,6 +49,7 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
         Companion {
             name: other.name.clone(),
             role: other.role,
+            own_restart: other.own_restart,
             container,
             resources,
         }

@@ -2,8 +2,8 @@
 
 use model::NanoCpus;
 use model::spec::{
-    EndpointMode, FailureAction, Placement, Resources, RestartCondition, RestartPolicy, ServiceMode,
-    ServiceSpec, SlotOrder, SlotRules, UpdateConfig, UpdateOrder,
+    EndpointMode, FailureAction, Placement, Resources, RestartPolicy, ServiceMode, ServiceSpec, SlotOrder,
+    SlotRules, UpdateConfig, UpdateOrder,
 };
 
 use super::mapping::{YamlMapping, duration, labels, size};
@@ -110,11 +110,7 @@ fn update(config: &UpdateConfig) -> YamlMapping {
 }
 
 fn restart(policy: &RestartPolicy, mode: &ServiceMode) -> YamlMapping {
-    let condition = match policy.condition {
-        RestartCondition::None => "none",
-        RestartCondition::OnFailure => "on-failure",
-        RestartCondition::Any => "any",
-    };
+    let condition = policy.condition.as_str();
     YamlMapping::default()
         .unless(
             "condition",

@@ -85,12 +85,17 @@ fn companion(other: &Companion, declarations: &mut Declarations<'_>) -> YamlMapp
     let Companion {
         name,
         role,
+        own_restart,
         container,
         resources,
     } = other;
     YamlMapping::default()
         .with("name", name.as_str())
         .with("role", role.as_str())
+        .maybe(
+            "own_restart",
+            own_restart.map(model::spec::RestartCondition::as_str),
+        )
         .and(process(container))
         .and(contents(container, declarations))
         .with("labels", labels(&container.labels))

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use model::spec::COMPANIONS_MAX;
 
 use crate::compose::WAS_SERVICE;
+use crate::grammar::parse_restart;
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
 use crate::schema::is_task_key;
@@ -205,6 +206,26 @@ fn tighten(known: &mut YamlNode, other: &YamlNode) {
     }
 }
 
+/// The restart condition of a service that becomes a sidecar. The default is that of every service of a project.
+fn own_restart(guest: &YamlEntry, report: &mut Report) -> &'static str {
+    let policy = guest
+        .node
+        .get("deploy")
+        .and_then(|deploy| deploy.get("restart_policy"));
+    let word = policy.and_then(|policy| policy.text_of("condition"));
+    let Some(policy) = word.or(guest.node.text_of("restart")).and_then(parse_restart) else {
+        return guest.node.get("deploy").map_or("on-failure", |_| "any");
+    };
+    if policy.max_attempts > 0 {
+        let message = format!(
+            "the number is ignored: {} is a sidecar, and restarts after each failure",
+            guest.key
+        );
+        report.warn(guest.at, &format!("services.{}.restart", guest.key), message);
+    }
+    policy.condition.as_str()
+}
+
 /// A service as an entry of `companions`. It may repeat settings of the task, as files with anchors do.
 fn sidecar(guest: &YamlEntry, host: &YamlEntry, report: &mut Report) -> YamlNode {
     let (name, task) = (&guest.key, &host.key);
@@ -214,7 +235,11 @@ fn sidecar(guest: &YamlEntry, host: &YamlEntry, report: &mut Report) -> YamlNode
             return;
         }
         let path = format!("services.{name}.{outer}{}", entry.key);
-        if matches!(entry.key.as_str(), "restart" | "restart_policy" | "logging") {
+        if entry.key == "restart_policy" {
+            let message =
+                format!("only the condition holds: {name} is a sidecar of {task}, and has its delays");
+            report.warn(entry.at, &path, message);
+        } else if entry.key == "logging" {
             report.warn(
                 entry.at,
                 &path,
@@ -229,6 +254,7 @@ fn sidecar(guest: &YamlEntry, host: &YamlEntry, report: &mut Report) -> YamlNode
     };
     let mut node = guest.node.clone();
     node.at = guest.at;
+    node.take("restart");
     node.take_all(&|key| {
         key == "depends_on"
             || (matches!(key, "network_mode" | "pid" | "ipc") && joined(&guest.node, key).is_some())
@@ -238,10 +264,14 @@ fn sidecar(guest: &YamlEntry, host: &YamlEntry, report: &mut Report) -> YamlNode
     }
     node.edit(&["deploy"], &mut |deploy| {
         for entry in deploy.take_all(&|key| key != "resources") {
-            compare(&entry, "deploy.", host.node.get("deploy"));
+            if entry.key != "restart_policy" || entry.node.entries().iter().any(|own| own.key != "condition")
+            {
+                compare(&entry, "deploy.", host.node.get("deploy"));
+            }
         }
     });
     node.set_default("name", name);
+    node.set_default("own_restart", own_restart(guest, report));
     node.set_default(WAS_SERVICE, "true");
     node
 }

@@ -7,6 +7,7 @@ use super::{KeyRule, Shape, used};
 pub(crate) const COMPANION: Shape = Shape::Object(&[
     used("name", Shape::Text),
     used("role", Shape::Word(&["init", "early", "sidecar", "late"])),
+    used("own_restart", Shape::Word(&["none", "on-failure", "any"])),
 ]);
 
 /// The keys of a service that describe one container, with spaces between them. Of `deploy`, only `resources` does.

@@ -121,7 +121,7 @@ structs! {
         create_subpaths, open_new_volumes, primary_group
     }
     Autoscale { min, max, cpu, memory, requests, idle_after, scale_down_after }
-    Companion { name with in_path, role, container: "", resources }
+    Companion { name with in_path, role, own_restart, container: "", resources }
     ConfigRef { id: "version", name with in_path, target: "" }
     Dependency { service with in_path, condition: "", optional, restart }
     Device { host, container with in_path, access }

@@ -139,6 +139,23 @@ impl Task {
         self.running_at.is_some() || container.is_some_and(|c| c.pid != 0 || c.exit_code.is_some())
     }
 
+    /// [`ContainerStatus::broken_companion`] of a live task.
+    pub fn broken_companion(&self) -> Option<&str> {
+        let name = self.status.container.as_ref()?.broken_companion.as_str();
+        (self.is_live() && !name.is_empty()).then_some(name)
+    }
+
+    /// [`ContainerStatus::ended_companion`] of a live task.
+    pub fn ended_companion(&self) -> Option<&str> {
+        let name = self.status.container.as_ref()?.ended_companion.as_str();
+        (self.is_live() && !name.is_empty()).then_some(name)
+    }
+
+    /// Whether the task is ready, and no independent companion is broken.
+    pub fn is_fully_ready(&self) -> bool {
+        self.is_ready() && self.broken_companion().is_none()
+    }
+
     /// [`Self::crashes`] as a text for people.
     pub fn restart_note(&self) -> Option<String> {
         Some(match self.crashes()? {
@@ -356,6 +373,10 @@ pub struct ContainerStatus {
     pub crashed_container: String,
     /// Name of the companion whose end has ended the task; empty: there is none.
     pub failed_companion: String,
+    /// Name of an independent companion that does not work, while the task goes on without it; empty: there is none.
+    pub broken_companion: String,
+    /// Name of an independent companion that has ended for good; empty: there is none. Both fields prefer one that has failed for good.
+    pub ended_companion: String,
 }
 
 /// What is known about the health check of a task of a Compose project. It only grows.

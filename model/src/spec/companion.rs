@@ -4,8 +4,8 @@ use std::iter::once;
 use std::time::Duration;
 
 use super::{
-    ConfigRef, ContainerSpec, Limits, Mount, MountKind, Reservations, Resources, SecretRef, ServiceSpec,
-    TaskSpec,
+    ConfigRef, ContainerSpec, Limits, Mount, MountKind, Reservations, Resources, RestartCondition, SecretRef,
+    ServiceSpec, TaskSpec,
 };
 use crate::{Bytes, NanoCpus};
 
@@ -25,6 +25,9 @@ pub struct Companion {
     pub name: String,
     /// When the container runs.
     pub role: CompanionRole,
+    /// Makes a sidecar independent: it restarts by this condition, and its failure neither ends the task nor closes its ports.
+    /// It has no effect in a job.
+    pub own_restart: Option<RestartCondition>,
     /// The container.
     pub container: ContainerSpec,
     /// Limits and reservations of the container.

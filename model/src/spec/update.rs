@@ -178,6 +178,17 @@ pub enum RestartCondition {
     Any,
 }
 
+impl RestartCondition {
+    /// Name of the condition in stack files.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::OnFailure => "on-failure",
+            Self::Any => "any",
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -45,7 +45,7 @@ checked_messages! {
         stop_grace: stop_grace_ns
     };
 
-    c: m::Companion, w::Companion, in "companions" { name, role, container, resources };
+    c: m::Companion, w::Companion, in "companions" { name, role, own_restart, container, resources };
 
     x: m::Mount, w::Mount, in "mounts" { kind, target, read_only };
 

@@ -573,7 +573,8 @@ impl Worker {
             self.context.report_volumes(&described, &name, "mount");
         }
         let has_earlier_files = match self.take_earlier_files().await {
-            Ok(found) => found,
+            // A container that restarts in its pod has taken the files at its first start.
+            Ok(found) => found || self.container.as_ref().is_some_and(|c| c.has_earlier_files),
             Err(error) => {
                 self.local.seen = Seen::Failed {
                     error,

@@ -71,11 +71,15 @@ fn companion(sheet: &mut Sheet, own: &model::spec::Companion) {
     let model::spec::Companion {
         name,
         role,
+        own_restart,
         container: spec,
         resources: amounts,
     } = own;
     sheet.line("Companion", format!("{name} ({})", role.as_str()));
     let mut inner = Sheet::default();
+    if let Some(condition) = own_restart {
+        inner.line("Own Restart", condition.as_str());
+    }
     container(
         &mut inner,
         &TaskSpec {

@@ -155,7 +155,7 @@ impl Followed {
             let has_begun = |t: &Task| {
                 t.is_live()
                     && t.status.state >= TaskState::Starting
-                    && (t.crashed_at.is_none() || t.is_ready())
+                    && (t.crashed_at.is_none() || t.is_fully_ready())
             };
             (self.tasks.values()).any(|t| t.slot == slot && has_begun(t) && self.service.is_current(t))
         };
@@ -265,7 +265,8 @@ impl Followed {
         if service.spec.mode.is_job() {
             return completion.unwrap_or_default();
         }
-        let (running, _) = service.count(tasks().filter(|t| self.any_spec || service.is_current(t)));
+        let whole = tasks().filter(|t| t.broken_companion().is_none());
+        let (running, _) = service.count(whole.filter(|t| self.any_spec || service.is_current(t)));
         let (done, wanted) = completion.unwrap_or_else(|| (0, service.count(tasks()).1));
         (running + done, wanted)
     }
@@ -314,6 +315,23 @@ impl Followed {
                     FAILED
                 },
                 text,
+            );
+        }
+        let has_lost_one = |t: &&Task| {
+            service.is_current(t)
+                && t.ended_companion().is_some()
+                && t.ended_companion() == t.broken_companion()
+        };
+        if let Some(task) = self.tasks.values().find(has_lost_one) {
+            let why = crate::render::one_line(&task.status.message);
+            let code = if self.was_rolled_back() {
+                ROLLED_BACK
+            } else {
+                FAILED
+            };
+            return ended(
+                code,
+                format!("service {name} runs only in part ({why}): correct that container, and deploy again"),
             );
         }
         let (running, wanted) = self.count();

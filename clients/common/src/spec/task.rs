@@ -62,6 +62,8 @@ forms! {
     struct CompanionJson {
         name: String,
         role: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        own_restart: Option<String>,
         container_spec: ContainerSpecJson,
         resources: ResourceRequirementsJson,
     }
@@ -140,6 +142,7 @@ pub(crate) fn shown(task: &TaskSpec) -> TaskSpecJson {
     let companion = |c: &Companion| CompanionJson {
         name: c.name.clone(),
         role: c.role.as_str().into(),
+        own_restart: c.own_restart.map(|own| own.as_str().into()),
         container_spec: container::shown(&c.container),
         resources: resources::shown(&c.resources),
     };
@@ -255,6 +258,10 @@ fn companion(json: CompanionJson, old: &TaskSpec, names: &Names<'_>) -> Result<C
     Ok(Companion {
         name: json.name,
         role: choice("Companions.Role", &json.role, &ROLES)?,
+        own_restart: json
+            .own_restart
+            .map(|own| choice("Companions.OwnRestart", &own, &CONDITIONS))
+            .transpose()?,
         container: container::container(json.container_spec, &old.container, names)?,
         resources: resources::resources(json.resources, &old.resources)?,
     })

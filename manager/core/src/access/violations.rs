@@ -426,6 +426,7 @@ impl<'a> Inspection<'a> {
         for Companion {
             name: _,
             role: _,
+            own_restart: _,
             container,
             resources,
         } in companions

@@ -372,6 +372,11 @@ impl<'a> StackUpdate<'a> {
                     "the rollout of service {name} has failed earlier, so it is tried again"
                 ));
             }
+            if let Some(ended) = switch::ended_companion(&self.scratch, id) {
+                self.warnings.push(format!(
+                    "{ended} has ended, so all containers of service {name} restart"
+                ));
+            }
             if state.level() >= Level::STOPPED {
                 switch::start(&mut self.scratch, id, now)?;
             } else if has_ended(&self.scratch, found) {

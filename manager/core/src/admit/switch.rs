@@ -135,8 +135,23 @@ pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Resu
     Ok(())
 }
 
-/// Starts a stopped service, or the slots of a service whose programs have ended. Running tasks stay.
+/// An independent companion that has ended, and for which [`start`] restarts the service.
+pub(super) fn ended_companion(state: &State, id: ServiceId) -> Option<String> {
+    let found = state
+        .service(id)
+        .filter(|s| !s.is_stopped && !s.rollout_waits())?;
+    let mut current = state.tasks_of_service(id).filter(|t| found.is_current(t));
+    current.find_map(|t| t.ended_companion().map(str::to_owned))
+}
+
+/// Starts a stopped service, or the slots of a service whose programs have ended. Running tasks stay, unless a companion has ended.
 pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Result<(), Refusal> {
+    if ended_companion(scratch, id).is_some()
+        && let Some(found) = scratch.service(id).cloned()
+    {
+        force_update(scratch, &found, now)?;
+        scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
+    }
     let Some(found) = scratch
         .service(id)
         .filter(|s| s.is_stopped || has_ended(scratch, s))

@@ -286,7 +286,7 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
     let by = match dependency.condition {
         DependencyCondition::Started => started(state, service),
         DependencyCondition::Healthy => in_each_slot(state, service, "ready", |t| {
-            t.is_ready() && t.desired == DesiredState::Running && !t.check_standing().is_missing()
+            t.is_fully_ready() && t.desired == DesiredState::Running && !t.check_standing().is_missing()
         })
         .map_err(|why| {
             let mut tasks = state.tasks_of_service(service.id);

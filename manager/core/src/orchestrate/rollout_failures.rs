@@ -88,6 +88,10 @@ pub(super) fn crashed_inside(
     config: &UpdateConfig,
     task: &Task,
 ) -> bool {
+    // Such a task is ready, so no deadline would end the rollout.
+    if task.broken_companion().is_some() && of_rollout(service, task) {
+        return true;
+    }
     let Some(at) = task
         .crashed_at
         .filter(|at| *at >= status.started_at && task.is_live() && of_rollout(service, task))
@@ -118,7 +122,8 @@ pub(super) fn last_error(scratch: &Scratch, service: &Service) -> QuotedText {
                 t,
                 ended_by_itself(t)
                     .then(|| t.over_at())
-                    .or(t.crashed_at.filter(|_| t.is_live()))?,
+                    .or(t.crashed_at.filter(|_| t.is_live()))
+                    .or(t.broken_companion().map(|_| t.status.at))?,
             ))
         })
         .max_by_key(|(t, at)| (*at, t.id));

@@ -165,7 +165,10 @@ fn of_slot(
             .and_then(|n| state.node(n))
             .is_some_and(|n| n.status.state == NodeState::Down)
     };
-    if tasks.iter().any(|t| t.is_live() && t.is_ready() && !is_down(t)) {
+    if tasks
+        .iter()
+        .any(|t| t.is_live() && t.is_fully_ready() && !is_down(t))
+    {
         return None;
     }
     let Some(live) = tasks.iter().rfind(|t| t.is_live()) else {

@@ -84,8 +84,7 @@ impl Worker {
     /// Runs until the container has ended for good, or the agent stops.
     pub(super) async fn run_member(mut self) {
         let Some(seat) = &self.seat else { return };
-        let mut restarts =
-            MemberRestarts::new(seat.state.restarts, self.task.spec.container.readiness.is_some());
+        let mut restarts = MemberRestarts::new(&seat.state, self.task.spec.container.readiness.is_some());
         while let Ok(has_news) = self.order.has_changed() {
             if has_news {
                 self.take_order();

@@ -6,7 +6,10 @@ use std::sync::Arc;
 use agent_core::Seen;
 use agent_core::health::Health;
 use agent_core::offline_restart::OFFLINE_AFTER;
-use agent_core::pod::{PodMember, PodPhase, awaited, deciding, desired_of, rest_of_grace, start_order};
+use agent_core::pod::{
+    PodMember, PodPhase, awaited, awaits_all, broken_and_ended, deciding, desired_of, rest_of_grace,
+    start_order,
+};
 use agent_core::readiness::Readiness;
 use agent_core::step::without_container;
 use causes::chain;
@@ -50,6 +53,14 @@ pub(super) async fn news(pod: &mut Option<Box<Pod>>) {
 
 fn states(board: &PodBoard) -> Vec<PodMember> {
     board.reports.iter().map(|report| report.state.clone()).collect()
+}
+
+/// Why an independent member does not work.
+fn trouble(report: &MemberReport) -> QuotedText {
+    if let Some(cause) = report.state.cause().filter(|_| !report.state.will_restart()) {
+        return QuotedText::new(format!("has ended: {cause}"), &report.error_output);
+    }
+    report.activity.1.clone()
 }
 
 impl Pod {
@@ -240,7 +251,7 @@ impl Worker {
                     pid,
                     shares_processes: self.task.spec.share_processes,
                 },
-                state: PodMember::new(&self.task, view.viewed().map(|own| own.role)),
+                state: PodMember::new(&self.task, view.viewed()),
                 is_over: false,
             }));
             if is_adopted {
@@ -315,7 +326,21 @@ impl Worker {
         let order = self.order.borrow().clone();
         pod.steer(&board, &order);
         if pod.phase <= PodPhase::Running {
-            self.show_progress(&pod, &board, awaited(&states, pod.phase));
+            let all = awaits_all(self.local.served, board.crashes.0);
+            let waits_for = awaited(&states, pod.phase, all);
+            self.show_progress(&pod, &board, waits_for);
+            let (broken, ended) = broken_and_ended(&states, all);
+            if let Some(status) = &mut self.container {
+                let name = |index: Option<usize>| index.map_or("", |index| pod.name(index)).to_owned();
+                (status.broken_companion, status.ended_companion) = (name(broken), name(ended));
+            }
+            if let Some(index) = broken.or(ended).filter(|_| waits_for.is_none()) {
+                let why = trouble(&board.reports[index]);
+                self.set_activity(
+                    Activity::Other,
+                    why.about(&format!("container {}", pod.name(index))),
+                );
+            }
         } else if board.reports.iter().all(|report| report.is_over) {
             self.pod_ended(&pod, &board.reports[first]);
             return;

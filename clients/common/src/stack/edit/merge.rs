@@ -59,7 +59,7 @@ structs! {
         disk_weight, disks, mac_address, volumes_from, links, image_mounts, expand_variables, fs_group, non_root, create_subpaths,
         open_new_volumes, primary_group
     }
-    fn companion: Companion { name, role, container: container, resources: resources }
+    fn companion: Companion { name, role, own_restart, container: container, resources: resources }
     fn check: Healthcheck { test, net, interval, timeout, retries, start_period, start_interval, delay, assume_healthy, successes }
     fn mount: Mount { kind, target, read_only }
     fn resources: Resources { limits: limits, reservations: reservations }
