@@ -331,7 +331,10 @@ impl Followed {
             };
             return ended(
                 code,
-                format!("service {name} runs only in part ({why}): correct that container, and deploy again"),
+                format!(
+                    "service {name} runs only in part ({why}): correct that container, and run `rswarm up {}`",
+                    task.ended_companion().unwrap_or_default()
+                ),
             );
         }
         let (running, wanted) = self.count();

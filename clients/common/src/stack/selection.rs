@@ -150,6 +150,10 @@ impl ServiceSelection {
             starts
                 .started
                 .extend((is_chosen && start == Start::All).then(|| spec.name.clone()));
+            if start == Start::All && !self.keys.is_empty() {
+                let paths = self.named_paths(spec, at, keys).into_iter();
+                starts.started.extend(paths.filter(|path| *path != spec.name));
+            }
         }
         starts.stops_changed = start == Start::Nothing;
         keep(services, &is_sent);
@@ -325,7 +329,7 @@ mod tests {
             ("a", true, false, Some("a/bc/a")),
             ("a", false, true, Some("a/bc/ab")),
             ("b", false, true, Some("b/ac/b")),
-            ("s", false, false, Some("c/ab/c")),
+            ("s", false, false, Some("c/ab/cc/s")),
             ("x", false, false, None),
         ] {
             let selection = ServiceSelection {

@@ -12,14 +12,15 @@ fn key_of<'a>(namespace: &str, spec: &'a ServiceSpec) -> &'a str {
     rest.and_then(|rest| rest.strip_prefix('_')).unwrap_or(&spec.name)
 }
 
-/// The containers that may be services in the files, with their keys. A service that others join gives its key to its first container.
+/// The containers that are services in the files, with their keys.
 fn members<'a>(namespace: &str, spec: &'a ServiceSpec) -> Vec<(&'a str, &'a ContainerSpec)> {
     let key = key_of(namespace, spec);
-    let all = spec.task.named_containers();
-    if spec.task.main_name() == key {
-        return all.map(|(name, container, _)| (name, container)).collect();
-    }
-    all.take(1).map(|(_, container, _)| (key, container)).collect()
+    let first = spec.task.containers().take(1).map(|container| (key, container));
+    let joined = spec
+        .task
+        .joined_services()
+        .map(|own| (own.name.as_str(), &own.container));
+    first.chain(joined).collect()
 }
 
 /// Refuses half of a move, after which two services would have the container. Returns a warning for each sidecar that ends.

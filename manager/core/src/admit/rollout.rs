@@ -102,6 +102,11 @@ fn go_back(
     dependencies::check_circular(&scratch, service.id)?;
     super::placement::check(state, &scratch, &[service.id])?;
     let mut warnings = restore_authorities(state, &mut scratch, service);
+    warnings.extend(revision::drop_moved_sidecars(
+        state,
+        &service.spec,
+        &mut (**earlier).clone(),
+    ));
     dependencies::restart_dependents(state, &mut scratch, [service.id], now, &mut warnings)?;
     Ok(Admitted {
         warnings,

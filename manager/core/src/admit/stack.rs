@@ -373,8 +373,14 @@ impl<'a> StackUpdate<'a> {
                 ));
             }
             if let Some(ended) = switch::ended_companion(&self.scratch, id) {
+                let outcome = if switch::names_companion(found, &ended, &starts.started) {
+                    switch::restart_whole(&mut self.scratch, found, now)?;
+                    "so this deploy".to_owned()
+                } else {
+                    format!("and does not run again: `rswarm up {ended}`")
+                };
                 self.warnings.push(format!(
-                    "{ended} has ended, so all containers of service {name} restart"
+                    "{ended} has ended, {outcome} restarts all containers of service {name}"
                 ));
             }
             if state.level() >= Level::STOPPED {

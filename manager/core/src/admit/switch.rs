@@ -1,7 +1,7 @@
 //! Stops, starts and restarts services. Their specs, replicas and volumes stay.
 
 use model::object::{Key, Service, UpdateState};
-use model::spec::DependencyCondition;
+use model::spec::{DependencyCondition, RestartCondition};
 use model::{Level, ServiceId, Timestamp};
 
 use super::{Admitted, Refusal, RefusalKind, dependencies, hook_jobs, level, service};
@@ -76,6 +76,9 @@ pub fn switch_services(
                 if is_failed_restart {
                     scratch.edit_service(id, |s| s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now)));
                 }
+                if ended_companion(&scratch, id).is_some() {
+                    restart_whole(&mut scratch, found, now)?;
+                }
                 start(&mut scratch, id, now)?;
             }
         }
@@ -135,7 +138,7 @@ pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Resu
     Ok(())
 }
 
-/// An independent companion that has ended, and for which [`start`] restarts the service.
+/// An independent companion that has ended, and that only [`restart_whole`] starts again.
 pub(super) fn ended_companion(state: &State, id: ServiceId) -> Option<String> {
     let found = state
         .service(id)
@@ -144,14 +147,27 @@ pub(super) fn ended_companion(state: &State, id: ServiceId) -> Option<String> {
     current.find_map(|t| t.ended_companion().map(str::to_owned))
 }
 
-/// Starts a stopped service, or the slots of a service whose programs have ended. Running tasks stay, unless a companion has ended.
+/// Whether `started` has the path of a companion that can end. A task reports only one of those that have ended.
+pub(super) fn names_companion(found: &Service, ended: &str, started: &[String]) -> bool {
+    let paths = found.spec.container_paths().into_iter().skip(1);
+    paths.zip(&found.spec.task.companions).any(|(path, own)| {
+        started.contains(&path)
+            && (own.name == ended
+                || own
+                    .own_restart
+                    .is_some_and(|condition| condition != RestartCondition::Any))
+    })
+}
+
+/// Restarts all containers of a service, with their files.
+pub(super) fn restart_whole(scratch: &mut Scratch, found: &Service, now: Timestamp) -> Result<(), Refusal> {
+    force_update(scratch, found, now)?;
+    scratch.edit_service(found.id, |s| s.restart_version = Some(s.spec_version));
+    Ok(())
+}
+
+/// Starts a stopped service, or the slots of a service whose programs have ended. Running tasks stay.
 pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Result<(), Refusal> {
-    if ended_companion(scratch, id).is_some()
-        && let Some(found) = scratch.service(id).cloned()
-    {
-        force_update(scratch, &found, now)?;
-        scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
-    }
     let Some(found) = scratch
         .service(id)
         .filter(|s| s.is_stopped || has_ended(scratch, s))

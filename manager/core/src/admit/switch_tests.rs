@@ -244,3 +244,73 @@ fn up_runs_a_failed_service_again_with_its_files() {
     up(&mut sim, &services);
     assert!(sim.tasks("web").iter().any(|t| t.files_from == Some(first)));
 }
+
+fn with_independent_sidecar(image: &str) -> [ServiceSpec; 1] {
+    let mut web = spec(image, 1);
+    web.task.companions.push(model::spec::Companion {
+        name: "app".into(),
+        own_restart: Some(RestartCondition::None),
+        container: web.task.container.clone(),
+        ..Default::default()
+    });
+    [web]
+}
+
+fn end_sidecar(sim: &mut Sim, has_failed: bool) {
+    let task = sim.running()[0].clone();
+    let mut status = task.status;
+    status.at = sim.now;
+    let container = status.container.get_or_insert_default();
+    container.ended_companion = "app".into();
+    if has_failed {
+        container.broken_companion = "app".into();
+    }
+    sim.commit(crate::txn::Txn {
+        expect: Vec::new(),
+        actions: vec![crate::txn::Action::TaskStatus {
+            node: task.node.unwrap(),
+            task: task.id,
+            status,
+        }],
+    });
+}
+
+#[test]
+fn an_ended_sidecar_restarts_its_service_only_on_request() {
+    for has_failed in [false, true] {
+        let (mut sim, services) = (sim(), with_independent_sidecar("a"));
+        up(&mut sim, &services);
+        end_sidecar(&mut sim, has_failed);
+        let reasons = crate::orchestrate::shortfall::reasons(&sim.state, sim.web());
+        assert_eq!(reasons.len(), usize::from(has_failed));
+        up(&mut sim, &services);
+        assert_eq!(sim.tasks("web").len(), 1);
+        let started = vec!["web".into(), "web/app".into()];
+        deploy(
+            &mut sim,
+            &services,
+            Starts {
+                started,
+                ..Starts::default()
+            },
+        );
+        assert_eq!(sim.tasks("web").len(), 2);
+        end_sidecar(&mut sim, has_failed);
+        switch(&mut sim, Switch::Start);
+        assert_eq!(sim.tasks("web").len(), 3);
+    }
+}
+
+#[test]
+fn only_a_broken_sidecar_fails_a_rollout() {
+    for (has_failed, wanted) in [(false, UpdateState::Completed), (true, UpdateState::Paused)] {
+        let (mut sim, mut services) = (sim(), with_independent_sidecar("a"));
+        services[0].update.monitor = std::time::Duration::from_secs(60);
+        up(&mut sim, &services);
+        services[0].task.container.image = "b".into();
+        up(&mut sim, &services);
+        end_sidecar(&mut sim, has_failed);
+        sim.run(60);
+        assert_eq!(sim.rollout(), Some(wanted));
+    }
+}

@@ -85,6 +85,43 @@ fn supersede(s: &mut Service, spec: ServiceSpec, made: Option<RevisionOrigin>, g
     s.is_asleep = false;
 }
 
+/// Removes the joined services from `earlier` that have moved to another service, because they would run twice. Returns a sentence for each.
+pub(crate) fn drop_moved_sidecars(
+    state: &State,
+    current: &ServiceSpec,
+    earlier: &mut ServiceSpec,
+) -> Vec<String> {
+    let Some(stack) = current.labels.get(STACK_LABEL) else {
+        return Vec::new();
+    };
+    let joined = Vec::from_iter(earlier.task.joined_services().cloned());
+    let mut told = Vec::new();
+    for own in joined {
+        let (key, alone) = (&own.name, format!("{stack}_{}", own.name));
+        let has_it = |spec: &ServiceSpec| {
+            spec.name == alone || spec.task.joined_services().any(|other| other.name == *key)
+        };
+        let holder = state.services().find(|s| {
+            s.spec.labels.get(STACK_LABEL) == Some(stack) && s.spec.one_off_of().is_none() && has_it(&s.spec)
+        });
+        let Some(holder) = holder.filter(|_| !has_it(current)) else {
+            continue;
+        };
+        earlier.task.companions.retain(|other| other.name != *key);
+        let called = own.container.labels.get(model::spec::JOINED_LABEL);
+        for network in &mut earlier.task.networks {
+            network
+                .aliases
+                .retain(|alias| alias != key && Some(alias) != called);
+        }
+        told.push(format!(
+            "the sidecar {key} is left out, because service {} runs it now: `rswarm up --remove-orphans` with the earlier files moves it back",
+            holder.spec.name
+        ));
+    }
+    told
+}
+
 /// Makes an earlier spec of the service the current one: the revision `to`, or by default the target of a rollback. The
 /// number of replicas stays (trap D5). The spec gets a new revision number, so that the history stays complete.
 pub(crate) fn roll_back(
@@ -122,6 +159,9 @@ pub(crate) fn roll_back(
     if let Some(why) = routes::why_kept(scratch, &service, &spec, to) {
         routes::keep(&mut spec, &service.spec);
         message = format!("{message}; the routes and ports stay as they are ({why})");
+    }
+    for why in drop_moved_sidecars(scratch, &service.spec, &mut spec) {
+        message = format!("{message}; {why}");
     }
     scratch.edit_service(id, |s| {
         supersede(

@@ -662,6 +662,10 @@ fn a_service_that_joins_or_leaves_another_never_runs_twice() {
         container: app.task.container.clone(),
         ..Default::default()
     });
+    both.task.companions[0]
+        .container
+        .labels
+        .insert(model::spec::JOINED_LABEL.into(), "app".into());
     let up = |sim: &mut Sim, specs: &[&ServiceSpec], prune: bool| {
         let mut stack = model::spec::StackSpec {
             namespace: "p".into(),
@@ -686,6 +690,9 @@ fn a_service_that_joins_or_leaves_another_never_runs_twice() {
     assert!(sim.waits("p_app").contains("whose sidecar app writes"));
     sim.run(30);
     sim.host_of("p_app");
+    let back = admit::rollback_service(&sim.state, "p_vpn", None, None, sim.now);
+    assert!(sim.admit(back).warnings.concat().contains("app is left out"));
+    assert!(sim.state.services().all(|s| s.spec.task.companions.is_empty()));
     assert!(up(&mut sim, &[&both], false).is_err());
     assert!(up(&mut sim, &[&both], true).is_ok());
 }
