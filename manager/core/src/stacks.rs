@@ -22,7 +22,7 @@ use crate::txn::Change;
 /// The objects of a stack at one revision, including the earlier versions of secrets and configs that its services used.
 pub type StackObjects = BTreeMap<Key, Object>;
 
-/// The objects of a stack as they were after the revision `number`. Services have only their specs.
+/// The objects of a stack as they were after the revision `number`. Services have only their specs, and hooks their last run.
 pub fn objects_at(state: &State, stack: &Stack, number: u64) -> StackObjects {
     let described = state.stack_objects(&stack.name).filter(|o| !o.is_one_off());
     let mut objects = described.map(|o| (o.key(), o)).to_map();

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use model::job::RunState;
-use model::object::{ObjectKind, Service, SourceRole};
+use model::object::{ObjectKind, Service, SourceRole, Stack};
 use model::spec::{RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, ServiceMode, ServiceSpec, StackSpec};
 
+use super::Refusal;
 use crate::orchestrate::dependencies::runs_for_upgrade;
 use crate::orchestrate::has_run;
-use crate::stacks::generated;
+use crate::stacks::{self, StackObjects, generated};
 use crate::state::{Kind, Scratch, State};
 
 /// Chooses the jobs that a deploy runs. Returns a warning.
@@ -37,6 +38,77 @@ pub(super) fn choose(state: &State, scratch: &mut Scratch, stack: &mut StackSpec
     });
     (!skipped.is_empty()).then(|| format!(
         "stack {} is installed already, so these new jobs for installs are skipped (--force-recreate runs them): {skipped:.1000}", stack.namespace))
+}
+
+/// The name of a job for upgrades that has kept the workloads of a revision from starting.
+fn unfinished_migration(state: &State, record: &Stack, number: u64) -> Option<String> {
+    let services = Vec::from_iter(
+        stacks::objects_at(state, record, number)
+            .into_values()
+            .filter_map(Service::of),
+    );
+    let is_awaited = |name: &str| {
+        services
+            .iter()
+            .filter(|s| !s.spec.mode.is_job())
+            .flat_map(|s| &s.spec.task.depends_on)
+            .any(|on| on.service == name)
+    };
+    let job = services
+        .iter()
+        .find(|job| runs_for_upgrade(job) && !is_settled(job) && is_awaited(&job.spec.name))?;
+    Some(job.spec.name.clone())
+}
+
+/// Refuses a rollback that would start a revision without its migration. If the user has given its number, returns a warning instead.
+pub(super) fn check_migrated(
+    state: &State,
+    record: &Stack,
+    number: u64,
+    is_named: bool,
+) -> Result<Option<String>, Refusal> {
+    let Some(job) = unfinished_migration(state, record, number) else {
+        return Ok(None);
+    };
+    let name = &record.name;
+    let fact = format!(
+        "the job {job} did not complete in revision {number}, and a rollback does not run it, so the data may not fit that revision"
+    );
+    if is_named {
+        return Ok(Some(fact));
+    }
+    let earlier = record.history.iter().rfind(|r| {
+        r.number < number && !r.is_removed && unfinished_migration(state, record, r.number).is_none()
+    });
+    let advice = match earlier {
+        Some(earlier) => format!("Run `rswarm stack rollback --to {} {name}`", earlier.number),
+        None => "Deploy the files of a working version".to_owned(),
+    };
+    Err(Refusal::invalid(format!(
+        "stack {name} was not changed: {fact}. {advice}, or accept the risk with --to {number}"
+    )))
+}
+
+/// Keeps the rollback of a removed stack from repeating its completed jobs for installs on its volumes. Returns a warning.
+pub(super) fn keep_install(state: &State, objects: &StackObjects, stack: &mut StackSpec) -> Option<String> {
+    if state
+        .stack_objects(&stack.namespace)
+        .any(|o| !o.is_one_off() && Service::of(o).is_some())
+        || !generated::has_volumes(state, &stack.namespace)
+    {
+        return None;
+    }
+    let done = Vec::from_iter(
+        objects
+            .values()
+            .cloned()
+            .filter_map(Service::of)
+            .filter(|job| is_settled(job)),
+    );
+    let skipped = skip(stack, |spec| {
+        runs_at(spec, RUNS_AT_INSTALL) && done.iter().any(|job| job.spec.name == spec.name)
+    });
+    (!skipped.is_empty()).then(|| format!("stack {} still has volumes, so these jobs for installs do not run again (`rswarm up --force-recreate` runs them): {skipped:.1000}", stack.namespace))
 }
 
 /// As [`choose`], but a rollback runs no job for upgrades.

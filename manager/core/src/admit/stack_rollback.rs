@@ -135,6 +135,13 @@ pub fn rollback_stack(
         .extend(generated_secrets::keep_secrets_in_rollback(
             state, &mut stack, record, number,
         ));
+    let is_named = matches!(to, Some(StackPoint::Revision(_)));
+    change
+        .warnings
+        .extend(hook_jobs::check_migrated(state, record, number, is_named)?);
+    change
+        .warnings
+        .extend(hook_jobs::keep_install(state, &objects, &mut stack));
     let skipped = hook_jobs::choose_in_rollback(state, &mut change.scratch, &mut stack);
     change.warnings.extend(skipped);
     change.deploy(stack, true, now, ids)?;

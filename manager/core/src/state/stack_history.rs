@@ -8,11 +8,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use model::fields::EncodedSize;
+use model::job::JobStatus;
 use model::object::{
     Key, Kind, Meta, Object, RevisionOrigin, STACK_HISTORY_BYTES, STACK_REVISIONS_MAX, Service, SourceRole,
     Stack, StackRevision,
 };
-use model::spec::{Reading, ServiceMode, ServiceSpec, StackSource};
+use model::spec::{RUNS_LABEL, Reading, ServiceMode, ServiceSpec, StackSource};
 use model::{StackId, Timestamp};
 
 use super::{State, name_key};
@@ -272,12 +273,21 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stac
     stack
 }
 
-/// Leaves out the rollout and the earlier specs of a service.
+/// Leaves out the rollout and the earlier specs of a service. A hook keeps its last run, which a rollback needs.
 fn without_status(object: Object) -> Object {
     let Object::Service(service) = &object else {
         return object;
     };
+    let hook = service
+        .job
+        .as_ref()
+        .filter(|_| service.spec.labels.contains_key(RUNS_LABEL));
     Object::Service(Arc::new(Service {
+        job: hook.map(|job| JobStatus {
+            iteration: job.iteration,
+            runs: Vec::from_iter(job.runs.last().cloned()),
+            ..JobStatus::default()
+        }),
         owner: service.owner.clone(),
         spec: service.spec.clone(),
         ..Service::new(service.id, service.meta, ServiceSpec::default())

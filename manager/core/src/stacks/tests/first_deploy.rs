@@ -19,6 +19,16 @@ fn rendered(password: &str, wish: Generated) -> StackSpec {
     stack
 }
 
+fn add_volume(sim: &mut Sim) {
+    let mut scratch = Scratch::new(&sim.state);
+    scratch.put(Object::Volume(Arc::new(Volume {
+        owner: Some(VolumeOwner::Stack("shop".into())),
+        scope: VolumeScope::Cluster,
+        ..crate::state::volumes::blank(&sim.state, "data".into())
+    })));
+    sim.admit(Ok(Admitted::new(scratch, Vec::new())));
+}
+
 #[test]
 fn only_other_inputs_change_or_refuse_a_partly_random_secret() {
     use Generated::{Ask, Keep, Rehash, Renew};
@@ -81,13 +91,7 @@ fn a_generated_secret_lasts_as_long_as_the_volumes() {
     sim.goes_back(Some(StackPoint::Revision(1)));
     assert_eq!(sim.files_of("shop_db").1, "b");
 
-    let mut scratch = Scratch::new(&sim.state);
-    scratch.put(Object::Volume(Arc::new(Volume {
-        owner: Some(VolumeOwner::Stack("shop".into())),
-        scope: VolumeScope::Cluster,
-        ..crate::state::volumes::blank(&sim.state, "data".into())
-    })));
-    sim.admit(Ok(Admitted::new(scratch, Vec::new())));
+    add_volume(&mut sim);
     for (leaving, is_told) in [("other", true), ("data", false)] {
         let down = admit::take_down_stacks(&sim.state, &["shop".into()], false, &[leaving.into()]);
         assert_eq!(
@@ -415,4 +419,38 @@ fn a_deploy_names_the_password_that_a_service_had_rolled_back() {
         .warnings
         .concat();
     assert!(warnings.contains("had earlier values") && !warnings.contains("keep their"));
+}
+
+#[test]
+fn a_rollback_refuses_a_revision_whose_migration_has_failed() {
+    for image in ["exit", "broken"] {
+        let mut sim = Sim::new(2);
+        for site in ["one", "two", "three"] {
+            let mut stack = with_job(model::spec::RUNS_AT_UPGRADE, site);
+            stack.services[2].task.container.image = image.into();
+            stack.services[1].task.depends_on.push(Dependency {
+                service: "shop_seed".into(),
+                condition: DependencyCondition::Completed,
+                optional: false,
+                restart: false,
+            });
+            sim.deploys(stack, false);
+        }
+        let back = admit::rollback_stack(&sim.state, "shop", None, sim.now, &mut sim.ids);
+        assert_eq!(
+            back.err().map(|why| why.to_string().contains("--to 1 shop")),
+            (image == "broken").then_some(true)
+        );
+    }
+}
+
+#[test]
+fn a_rollback_repeats_no_job_for_installs_on_old_volumes() {
+    let mut sim = Sim::new(2);
+    sim.deploys(with_job(RUNS_AT_INSTALL, "one"), false);
+    add_volume(&mut sim);
+    sim.removes_shop();
+    sim.run(15);
+    sim.goes_back(None);
+    assert!(sim.tasks("shop_seed").is_empty());
 }
