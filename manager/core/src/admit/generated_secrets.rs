@@ -17,6 +17,9 @@ use crate::state::State;
 /// Label of a generated secret that only hashes passwords of the user. No data depends on it, so it follows each rollback.
 const USER_HASH_LABEL: &str = "rswarm.project.user-hash";
 
+/// The lengths of a password that other secrets may contain. A shorter text occurs in them by chance.
+const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 6..=256;
+
 /// Whether a mount has data that `down -v` leaves.
 fn outlives_stack(mount: &Mount) -> bool {
     let is_external = matches!(&mount.kind, MountKind::Volume { name, labels, .. } if !name.is_empty() && !labels.contains_key(STACK_LABEL));
@@ -173,6 +176,59 @@ fn is_rolled_back(state: &State, services: &[Arc<ServiceSpec>], last: &SecretSpe
             .any(|used| used.spec.name == last.name && used.spec.data != last.data)
 }
 
+/// Keeps a password equal in all secrets that contain it in the request `sent`. A new value gets the kept password, or is refused.
+fn align_passwords(
+    state: &State,
+    stack: &str,
+    sent: &[SecretSpec],
+    secrets: &mut [SecretSpec],
+) -> Result<(), Refusal> {
+    fn text(spec: &SecretSpec) -> &str {
+        std::str::from_utf8(&spec.data).unwrap_or_default()
+    }
+    let last = |at: usize| generated::last_version(state, stack, &sent[at].name);
+    let (kept, fresh): (Vec<usize>, Vec<usize>) = (0..sent.len())
+        .filter(|at| Generated::of(&sent[*at].labels).is_some())
+        .partition(|at| last(*at).is_some_and(|last| last.spec.data == secrets[*at].data));
+    let is_torn = |now: &[SecretSpec], part: usize, whole: usize| {
+        let password = text(&sent[part]);
+        PASSWORD_BYTES.contains(&password.len())
+            && !password.contains('\n')
+            && text(&sent[whole]).contains(password)
+            && !text(&now[whole]).contains(text(&now[part]))
+    };
+    for new in fresh {
+        for &old in &kept {
+            // Other characters may need escapes in the surrounding text.
+            let may_follow = || {
+                if sent[old].data == sent[new].data {
+                    last(new).is_none()
+                } else {
+                    is_one_word(&secrets[old].data)
+                }
+            };
+            if is_torn(secrets, old, new) && may_follow() {
+                let value = text(&secrets[new]).replace(text(&sent[old]), text(&secrets[old]));
+                secrets[new].data = value.as_str().into();
+            }
+        }
+        let torn = Vec::from_iter(
+            kept.iter()
+                .copied()
+                .filter(|&old| is_torn(secrets, old, new) || is_torn(secrets, new, old))
+                .map(|old| sent[old].name.as_str()),
+        );
+        if !torn.is_empty() {
+            return Err(Refusal::invalid(format!(
+                "stack {stack} was not changed: the secret {} would get a new password, while other secrets keep the old one. Set the password in the values of the chart. If the database accepts a new one, add --new-secrets={:.1000}",
+                sent[new].name,
+                torn.join(" --new-secrets=")
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Gives the generated secrets of a request the values that the stack has. Returns warnings.
 pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<String>, Refusal> {
     if stack
@@ -193,6 +249,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
     let has_past = state.has_stack(name) || generated::has_volumes(state, name);
     settle_wishes(state, stack, has_past || has_outside_data)?;
     let (mut kept, mut new, mut doubtful) = (Vec::new(), Vec::new(), Vec::new());
+    let request = stack.secrets.clone();
     let mut returning = Vec::new();
     let mut staying = services.clone();
     staying.retain(|old| stack.services.iter().any(|sent| sent.name == old.name));
@@ -241,18 +298,19 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             (Generated::Ask, None) | (Generated::Replace | Generated::Renew | Generated::Rehash, _) => {}
         }
     }
+    if !doubtful.is_empty() {
+        return Err(Refusal::invalid(format!(
+            "stack {name} was not changed: Helm may have made up the new values of the secrets {:.1000}, and a database would refuse a new password. Add --keep-secrets or --new-secrets, or deploy the folder of the chart with fixed values for them",
+            doubtful.join(", ")
+        )));
+    }
+    align_passwords(state, name, &request, &mut stack.secrets)?;
     for spec in stack
         .secrets
         .iter_mut()
         .filter(|spec| spec.labels.contains_key(GENERATED_LABEL))
     {
         note_inputs(state, name, spec);
-    }
-    if !doubtful.is_empty() {
-        return Err(Refusal::invalid(format!(
-            "stack {name} was not changed: Helm may have made up the new values of the secrets {:.1000}, and a database would refuse a new password. Add --keep-secrets or --new-secrets, or deploy the folder of the chart with fixed values for them",
-            doubtful.join(", ")
-        )));
     }
     let told = [
         (kept, "keep their values (--new-secrets=NAME replaces one)"),

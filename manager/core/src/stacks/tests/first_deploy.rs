@@ -454,3 +454,27 @@ fn a_rollback_repeats_no_job_for_installs_on_old_volumes() {
     sim.goes_back(None);
     assert!(sim.tasks("shop_seed").is_empty());
 }
+
+#[test]
+fn a_password_stays_equal_in_all_secrets_that_contain_it() {
+    for prefix in ["", "db://app:"] {
+        let both = |password: &str, wish| {
+            let mut stack = rendered(password, wish);
+            let mut url = rendered(&format!("{prefix}{password}"), Generated::Keep)
+                .secrets
+                .remove(0);
+            url.name = "shop_url".into();
+            stack.secrets.push(url);
+            stack.services[1].task.container.secrets[0].name = "shop_url".into();
+            stack
+        };
+        let mut sim = Sim::new(2);
+        sim.deploys(rendered("aaaaaaaa", Generated::Keep), false);
+        sim.deploys(both("bbbbbbbb", Generated::Keep), false);
+        assert_eq!(sim.files_of("shop_db").1, format!("{prefix}aaaaaaaa"));
+        assert!(
+            refusal(sim.tries(both("cccccccc", Generated::Replace), false))
+                .contains("--new-secrets=shop_url")
+        );
+    }
+}
