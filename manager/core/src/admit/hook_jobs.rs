@@ -60,23 +60,15 @@ fn unfinished_migration(state: &State, record: &Stack, number: u64) -> Option<St
     Some(job.spec.name.clone())
 }
 
-/// Refuses a rollback that would start a revision without its migration. If the user has given its number, returns a warning instead.
-pub(super) fn check_migrated(
-    state: &State,
-    record: &Stack,
-    number: u64,
-    is_named: bool,
-) -> Result<Option<String>, Refusal> {
+/// Refuses a rollback that would start a revision without its migration.
+pub(super) fn check_migrated(state: &State, record: &Stack, number: u64) -> Result<(), Refusal> {
     let Some(job) = unfinished_migration(state, record, number) else {
-        return Ok(None);
+        return Ok(());
     };
     let name = &record.name;
     let fact = format!(
         "the job {job} did not complete in revision {number}, and a rollback does not run it, so the data may not fit that revision"
     );
-    if is_named {
-        return Ok(Some(fact));
-    }
     let earlier = record.history.iter().rfind(|r| {
         r.number < number && !r.is_removed && unfinished_migration(state, record, r.number).is_none()
     });
@@ -85,7 +77,7 @@ pub(super) fn check_migrated(
         None => "Deploy the files of a working version".to_owned(),
     };
     Err(Refusal::invalid(format!(
-        "stack {name} was not changed: {fact}. {advice}, or accept the risk with --to {number}"
+        "stack {name} was not changed: {fact}. {advice}, or deploy the files of revision {number}, which runs the job"
     )))
 }
 

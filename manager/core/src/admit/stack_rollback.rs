@@ -135,10 +135,7 @@ pub fn rollback_stack(
         .extend(generated_secrets::keep_secrets_in_rollback(
             state, &mut stack, record, number,
         ));
-    let is_named = matches!(to, Some(StackPoint::Revision(_)));
-    change
-        .warnings
-        .extend(hook_jobs::check_migrated(state, record, number, is_named)?);
+    hook_jobs::check_migrated(state, record, number)?;
     change
         .warnings
         .extend(hook_jobs::keep_install(state, &objects, &mut stack));
