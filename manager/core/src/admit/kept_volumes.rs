@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::object::WorkKind;
 use model::spec::{ServiceSpec, StackSpec};
 use model::{ServiceId, template};
 
@@ -35,6 +36,9 @@ pub(super) fn check(state: &State, stack: &StackSpec) -> Result<(), Refusal> {
                 stack.namespace, new.name
             )));
         }
+        if remembered.iter().all(|old| old.name != new.name) {
+            check_restored(state, &stack.namespace, new)?;
+        }
     }
     Ok(())
 }
@@ -59,25 +63,50 @@ fn named_volumes(spec: &ServiceSpec) -> Vec<NamedVolume<'_>> {
     named.collect()
 }
 
-/// Describes a volume of `old` that `new` replaces with an empty one, or that the slots lose. A change to an existing volume is a choice.
-fn left_behind(state: &State, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
-    let exists = |name: &str| match state.volume(name) {
+fn exists(state: &State, name: &str) -> bool {
+    match state.volume(name) {
         Some(volume) => !volume.is_removed(),
         None => state
             .nodes()
             .flat_map(|node| node.description.volumes.iter())
             .any(|(other, _)| other == name),
+    }
+}
+
+/// Refuses to start a new service with a restored volume beside a missing one. A new cluster does not know the groups of the backups.
+fn check_restored(state: &State, stack: &str, new: &ServiceSpec) -> Result<(), Refusal> {
+    let volumes = named_volumes(new);
+    let names = || volumes.iter().map(|volume| volume.name.as_str());
+    let restored = names().find(|name| {
+        state.volume(name).is_some_and(|v| {
+            let ended = v.upkeep.outcomes.iter().map(|outcome| outcome.kind);
+            !v.is_removed()
+                && ended
+                    .chain(v.upkeep.handover.iter().map(|h| h.kind))
+                    .any(|kind| kind == WorkKind::Restore)
+        })
+    });
+    let Some((restored, missing)) = restored.zip(names().find(|name| !exists(state, name))) else {
+        return Ok(());
     };
+    Err(Refusal::invalid(format!(
+        "stack {stack} was not changed: service {} would start with the restored volume {restored} and the empty volume {missing}. Run `rswarm volume restore {missing} ID` with the same ID, --from and --secret, also for its other volumes and slots, or deploy with --start-empty",
+        new.name
+    )))
+}
+
+/// Describes a volume of `old` that `new` replaces with an empty one, or that the slots lose. A change to an existing volume is a choice.
+fn left_behind(state: &State, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
     let wanted = named_volumes(new);
     let was = named_volumes(old).into_iter().find(|was| {
         let starts_empty = || match wanted.iter().find(|is| is.target == was.target) {
-            Some(is) => !exists(&is.name),
+            Some(is) => !exists(state, &is.name),
             None => was.is_of_slot && old.name == new.name,
         };
         // A node may not have reported the volume of a present service yet.
         wanted.iter().all(|is| is.name != was.name)
             && starts_empty()
-            && (state.named(Kind::Service, &old.name).is_some() || exists(&was.name))
+            && (state.named(Kind::Service, &old.name).is_some() || exists(state, &was.name))
     })?;
     Some(format!(
         "volume {}, which {} had at {}",

@@ -234,6 +234,11 @@ fn volumes_that_are_restored_one_by_one_get_one_home() {
     let mut hosts = with_backups();
     carry_out(&mut hosts, "restore one latest from=/b secret=key node=n3 | one:b1");
     check(&hosts, &[("restore two latest from=/b secret=key | two:b1", "ok two b1 on 3")]);
+    let mut stack = StackSpec { namespace: "shop".into(), services: vec![service("shop_db", 1, &["one", "two"])], ..StackSpec::default() };
+    stack.services[0].discovery.namespace = "shop".into();
+    let sim = &mut hosts.sim;
+    let early = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+    assert!(early.unwrap_err().to_string().contains("volume restore two"));
     hosts.add(service("other", 0, &["one", "two"]));
     check(&hosts, &[("restore data b1 to=two | data:b1", "ok two b1 on 3")]);
 }
