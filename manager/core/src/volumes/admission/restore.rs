@@ -323,6 +323,7 @@ pub fn restore_volume(
     }
     let (mut admitted, work) = begun(group, target, work);
     if !request.keep_secrets {
+        warnings.extend(restore_secrets::newer_than_snapshot(state, name, line));
         let contents = (line, histories[name].secrets.as_slice());
         warnings.extend(restore_secrets::admit(
             state,

@@ -79,6 +79,17 @@ pub(super) fn admit(
     )))
 }
 
+/// Warns of the generated secrets that a deploy has made since a snapshot, which has no secrets of its own.
+pub(super) fn newer_than_snapshot(state: &State, name: &str, line: &SavedVolume) -> Option<String> {
+    let stack = owner::of(state, name).stack().filter(|_| line.node.is_some())?;
+    let returning = marks::replaced_since(state, stack, name, line.at);
+    let mut newer = generated::of_stack(state, stack);
+    newer.retain(|s| s.meta.created_at > line.at && returning.iter().all(|spec| spec.name != s.spec.name));
+    let names = listed(newer.iter().map(|s| &s.spec.name));
+    (!names.is_empty()).then(|| format!(
+        "these generated secrets are newer than snapshot {} and keep their values, so the application may be unable to log in: {names:.1000}. If the last deploy has replaced them, `rswarm stack rollback {stack}` undoes that. Otherwise set the old passwords in the chart, or the new ones in the database", line.id))
+}
+
 /// Checks that the secrets of a backup are those of this stack, and agree with the backups that its other volumes have just got.
 fn check_backup(
     state: &State,

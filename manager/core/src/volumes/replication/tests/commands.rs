@@ -277,6 +277,7 @@ fn generated_secrets_change_together_with_the_files() {
         check(&hosts, &[(line.as_str(), wanted)]);
     }
     assert_eq!(deploy_shop(&mut hosts).unwrap(), b"a");
+    assert!(answer(&hosts, "restore shop_a s | shop_a:s@1").contains("newer than snapshot s"));
     let other = restore("shop_a", "", "shop=b");
     for (lines, wanted) in [
         (vec![other.as_str(), "cancel shop_a"], b"a"),
