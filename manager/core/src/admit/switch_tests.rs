@@ -305,7 +305,7 @@ fn an_ended_sidecar_restarts_its_service_only_on_request() {
 fn only_a_broken_sidecar_fails_a_rollout() {
     for (has_failed, wanted) in [(false, UpdateState::Completed), (true, UpdateState::Paused)] {
         let (mut sim, mut services) = (sim(), with_independent_sidecar("a"));
-        services[0].update.monitor = std::time::Duration::from_secs(60);
+        services[0].update.monitor = Some(std::time::Duration::from_secs(60));
         up(&mut sim, &services);
         services[0].task.container.image = "b".into();
         up(&mut sim, &services);
