@@ -9,6 +9,10 @@ use model::{NodeId, TaskId, Timestamp};
 
 /// One change in a transaction.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "the status of a task is the most frequent action"
+)]
 pub enum Action {
     /// Creates or replaces an object of the state.
     Put(Object),
