@@ -431,10 +431,10 @@ fn uses_of_first_container<'a>(path: &str, code: &'a str) -> Vec<&'a str> {
     let mut found = Vec::new();
     for field in [".container", ".resources"] {
         for (at, _) in code.match_indices(field) {
-            let follows = |words: [&str; 2]| words.iter().any(|word| code[..at].ends_with(word));
+            let follows = |words: &[&str]| words.iter().any(|word| code[..at].ends_with(word));
             // Outside the manager's core, many requests have fields with these names.
-            let is_of_spec = follows(["task", "spec"])
-                || (path.starts_with("manager/core/") && !follows(["status", "deploy"]));
+            let is_of_spec = follows(&["task", "spec"])
+                || (path.starts_with("manager/core/") && !follows(&["status", "deploy", "companion"]));
             if is_of_spec && !code[at + field.len()..].starts_with(['_', 's', '(']) {
                 found.push(&code[at + 1..]);
             }

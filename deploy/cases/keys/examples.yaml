@@ -773,7 +773,7 @@ services:
     create_subpaths: maybe
     open_new_volumes: maybe
     primary_group: staff
-    companions: [{name: [b], role: last}, {imag: x, ports: [80], deploy: {replicas: 2}}, b]
+    companions: [{name: [b], role: last, own_restart: x}, {imag: x, ports: [80], deploy: {replicas: 2}}, b]
     secrets: [{source: s, variable: [S]}]
     volumes:
       - {type: scratch, source: w, target: /w, scratch: {memory: maybe, size: big, subpath: [a]}}

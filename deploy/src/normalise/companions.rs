@@ -8,7 +8,7 @@ use crate::schema::{COMPANION, SERVICE, is_task_key};
 
 pub(super) fn companion(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     let mut container = node.clone();
-    let own = container.take_all(&|key| matches!(key, "name" | "role"));
+    let own = container.take_all(&|key| matches!(key, "name" | "role" | "own_restart"));
     let mut foreign = container.take_all(&is_task_key);
     container.edit(&["deploy"], &mut |deploy| {
         for mut entry in deploy.take_all(&|key| key != "resources" && !key.starts_with("x-")) {

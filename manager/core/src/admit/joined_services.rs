@@ -19,7 +19,7 @@ fn members<'a>(namespace: &str, spec: &'a ServiceSpec) -> Vec<(&'a str, &'a Cont
     let joined = spec
         .task
         .joined_services()
-        .map(|own| (own.name.as_str(), &own.container));
+        .map(|companion| (companion.name.as_str(), &companion.container));
     first.chain(joined).collect()
 }
 

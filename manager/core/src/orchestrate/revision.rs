@@ -96,8 +96,8 @@ pub(crate) fn drop_moved_sidecars(
     };
     let joined = Vec::from_iter(earlier.task.joined_services().cloned());
     let mut told = Vec::new();
-    for own in joined {
-        let (key, alone) = (&own.name, format!("{stack}_{}", own.name));
+    for companion in joined {
+        let (key, alone) = (&companion.name, format!("{stack}_{}", companion.name));
         let has_it = |spec: &ServiceSpec| {
             spec.name == alone || spec.task.joined_services().any(|other| other.name == *key)
         };
@@ -108,7 +108,7 @@ pub(crate) fn drop_moved_sidecars(
             continue;
         };
         earlier.task.companions.retain(|other| other.name != *key);
-        let called = own.container.labels.get(model::spec::JOINED_LABEL);
+        let called = companion.container.labels.get(model::spec::JOINED_LABEL);
         for network in &mut earlier.task.networks {
             network
                 .aliases
