@@ -107,7 +107,9 @@ impl PodMember {
         match (&self.seen, self.restarts) {
             _ if self.stopped_by_us => false,
             // An agent that has just started lacks the secrets until a manager answers.
-            (Seen::Failed { rejected, .. }, _) => *rejected,
+            (Seen::Failed { rejected, .. }, restarts) => {
+                *rejected || (self.is_independent && restarts != RestartCondition::None)
+            }
             (Seen::Ended { .. }, RestartCondition::Any) => true,
             (Seen::Ended { .. }, RestartCondition::OnFailure) => !self.has_succeeded(),
             (Seen::Ended { .. }, RestartCondition::None)
@@ -376,6 +378,8 @@ mod tests {
             (Any, Any, "rs", false, 0, ".+.."),
             (Any, Any, "r1", false, 1, ".+.."),
             (Any, Any, "r1", false, 3, "..+."),
+            (Any, Any, "ru", false, 1, ".+.."),
+            (Any, OnFailure, "ru", false, 3, "..+."),
             (Any, Any, "rr", true, 3, "...."),
             (Any, Any, "rl", true, 0, "+.+."),
         ] {

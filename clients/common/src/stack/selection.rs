@@ -163,14 +163,18 @@ impl ServiceSelection {
         Ok(only_scaled)
     }
 
-    /// The paths of those containers of a service that the command names.
+    /// The paths of those containers of a service that the command names. The name of the service includes its companions,
+    /// except the independent ones, such as joined services.
     fn named_paths(&self, spec: &ServiceSpec, at: usize, keys: &[String]) -> Vec<String> {
         let mut paths = spec.container_paths();
         if !self.keys.is_empty() {
-            let mut is_named = vec![self.keys.contains(&keys[at])];
+            let names_service = self.keys.contains(&keys[at]);
+            let mut is_named = vec![names_service];
             let others = spec.task.companions.iter();
-            is_named
-                .extend(others.map(|other| self.keys.contains(&other.name) && !keys.contains(&other.name)));
+            is_named.extend(others.map(|other| {
+                (names_service && other.own_restart.is_none())
+                    || (self.keys.contains(&other.name) && !keys.contains(&other.name))
+            }));
             keep(&mut paths, &is_named);
         }
         paths
@@ -314,7 +318,12 @@ mod tests {
             name: "s".into(),
             ..Companion::default()
         });
-        for (named, renewed) in [("", "c c/s"), ("c", "c"), ("s", "c/s")] {
+        services[2].task.companions.push(Companion {
+            name: "j".into(),
+            own_restart: Some(model::spec::RestartCondition::Any),
+            ..Companion::default()
+        });
+        for (named, renewed) in [("", "c c/s c/j"), ("c", "c c/s"), ("j", "c/j"), ("s", "c/s")] {
             let selection = ServiceSelection {
                 keys: named.chars().map(String::from).collect(),
                 ..ServiceSelection::default()

@@ -89,7 +89,7 @@ pub(super) fn crashed_inside(
     task: &Task,
 ) -> bool {
     // Such a task is ready, so no deadline would end the rollout.
-    if task.broken_companion().is_some() && of_rollout(service, task) {
+    if has_failed_sidecar(status, config, task) && of_rollout(service, task) {
         return true;
     }
     let Some(at) = task
@@ -106,6 +106,14 @@ pub(super) fn crashed_inside(
         || task
             .running_at
             .is_some_and(|ran| ran < at && is_watched(status, config, at.since(ran)))
+}
+
+/// Whether an independent sidecar is broken. After the watch, only its end for good or repeated crashes count.
+fn has_failed_sidecar(status: &UpdateStatus, config: &UpdateConfig, task: &Task) -> bool {
+    let watched = |ran| is_watched(status, config, task.meta.updated_at.since(ran));
+    let is_lasting = task.ended_companion() == task.broken_companion()
+        || task.crashes().is_some_and(|(count, _)| count > 1);
+    task.broken_companion().is_some() && (is_lasting || task.running_at.is_none_or(watched))
 }
 
 fn is_watched(status: &UpdateStatus, config: &UpdateConfig, age: Duration) -> bool {
@@ -131,5 +139,33 @@ pub(super) fn last_error(scratch: &Scratch, service: &Service) -> QuotedText {
         Some(t) if !ended_by_itself(t) => t.status.quoted_message().about(&t.name()),
         Some(t) => t.status.quoted_error().about(&t.name()),
         None => QuotedText::default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::task_state::DesiredState;
+
+    use super::*;
+
+    #[test]
+    fn a_brief_fault_of_a_sidecar_counts_only_during_the_watch() {
+        let status = UpdateStatus::begun(UpdateState::Updating, Timestamp(0), "");
+        let config = UpdateConfig::default();
+        for (age, crashes, wanted) in [(0, 0, true), (3600, 0, false), (3600, 3, true)] {
+            let mut task = Task {
+                desired: DesiredState::Running,
+                running_at: Some(Timestamp(0)),
+                ..Task::default()
+            };
+            task.meta.updated_at = Timestamp(0) + Duration::from_secs(age);
+            let container = task.status.container.get_or_insert_default();
+            (container.broken_companion, container.crashes) = ("app".into(), crashes);
+            assert_eq!(
+                has_failed_sidecar(&status, &config, &task),
+                wanted,
+                "{age} {crashes}"
+            );
+        }
     }
 }

@@ -117,7 +117,11 @@ impl Worker {
                         return;
                     }
                     let cause = seat.state.cause().unwrap_or_else(|| "its shim was killed".into());
-                    let is_crash = !restarts.is_planned() && matches!(seat.state.seen, Seen::Ended { .. });
+                    let is_crash = !restarts.is_planned()
+                        && matches!(
+                            seat.state.seen,
+                            Seen::Ended { .. } | Seen::Failed { rejected: false, .. }
+                        );
                     let (board, index) = (seat.board.clone(), seat.index);
                     let due = restarts.due_at(&self.task.spec.restart, now);
                     if self.task.desired != DesiredState::Running {
