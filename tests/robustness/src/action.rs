@@ -277,8 +277,13 @@ impl Turn<'_> {
 
     /// Deploys a new version from the files until that succeeds, as an operator does to repair a mistake.
     pub(crate) fn deploy_again(&self, workload: Workload) -> Outcome {
+        self.deploy_again_with(workload, "")
+    }
+
+    /// Like [`Self::deploy_again`], and appends `options` to the command.
+    pub(crate) fn deploy_again_with(&self, workload: Workload, options: &str) -> Outcome {
         let version = self.world.fresh();
-        let outcome = self.insist(&workload.deploy(&version));
+        let outcome = self.insist(&(workload.deploy(&version) + options));
         (self.world.expected.lock()).learn(&deployed(workload, &version), outcome.is_ok());
         outcome.map(drop).map_err(|violation| Violation {
             subject: workload.name().to_owned(),

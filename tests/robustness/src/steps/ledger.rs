@@ -210,14 +210,26 @@ pub(crate) fn back_up(turn: &Turn) -> Outcome {
     Ok(())
 }
 
+/// Returns a space and an option that must not change the result, if the event is on h2 and the program has the option.
+/// The host decides, because a new variant would change the schedules of the seeds.
+fn needless_option(turn: &Turn, command: &str, option: &str) -> Outcome<String> {
+    let is_used = turn.host.number == 2 && turn.world.knows(&format!("{command} {option}"))?;
+    Ok(if is_used {
+        format!(" {option}")
+    } else {
+        String::new()
+    })
+}
+
 fn restore(turn: &Turn) -> Outcome {
+    let option = needless_option(turn, "volume restore", "--keep-secrets")?;
     let (id, began) = (format!("before{}", turn.world.fresh()), Instant::now());
     if turn
         .attempt(&format!("rswarm volume snapshot {VOLUME} {id}"))?
         .ok()
     {
         let taken = Instant::now();
-        let output = turn.attempt(&format!("sleep 1; rswarm volume restore {VOLUME} {id}"))?;
+        let output = turn.attempt(&format!("sleep 1; rswarm volume restore {VOLUME} {id}{option}"))?;
         let restore = Restore {
             began,
             between: taken..taken + Duration::from_secs(1),
@@ -244,7 +256,8 @@ fn redeploy(turn: &Turn) -> Outcome {
                 Err(Check::ItTellsTheTruth.broken("backups-end-silently", "bank_db", last_words(&output)));
         }
     }
-    turn.deploy_again(Workload::Ledger)?;
+    let option = needless_option(turn, "stack deploy", "--start-empty")?;
+    turn.deploy_again_with(Workload::Ledger, &option)?;
     outcome
 }
 
