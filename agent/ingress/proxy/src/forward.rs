@@ -91,6 +91,11 @@ impl Delivery {
         };
         let (mut authority, mut kept) = (Some(to.authority), None);
         loop {
+            // The last backend may have left during the previous attempt.
+            if let Some(load) = self.held_load() {
+                Box::pin(wait_for_backend(&worker.process, load)).await?;
+                now = clock::now();
+            }
             let backend = self
                 .choose(&terms, to.sticky, &[], now)
                 .ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
@@ -214,6 +219,14 @@ impl Delivery {
         Ok((attempt, terms))
     }
 
+    /// Returns the load of the request, if it has attempts left and must wait for the next backend of its pool.
+    fn held_load(&mut self) -> Option<&mut PoolRequest> {
+        let has_attempts = (self.attempts as usize) < MAX_ATTEMPTS;
+        self.load
+            .as_mut()
+            .filter(|load| has_attempts && load.pool.holds_requests())
+    }
+
     /// Chooses a backend on another machine than those in `connecting`, and counts the attempt.
     fn choose(
         &mut self,
@@ -284,7 +297,11 @@ impl Delivery {
                 let link = tokio::time::timeout(terms.worker.process.limits.connect, link);
                 connecting.push((backend, Box::pin(async { link.await? })));
             } else if connecting.is_empty() {
-                return Err(StatusCode::BAD_GATEWAY);
+                // The last backend may have left while the proxy tried to connect to it.
+                let load = self.held_load().ok_or(StatusCode::BAD_GATEWAY)?;
+                wait_for_backend(&terms.worker.process, load).await?;
+                next = self.choose(terms, None, &[], clock::now());
+                continue;
             }
             match first_result(&mut connecting).await {
                 Some((backend, Ok(link))) => {
@@ -396,7 +413,9 @@ fn with_kept_body(mut head: Request<RequestBody>, terms: &AttemptTerms) -> Optio
 /// Holds a request while its pool is asleep or waking.
 async fn wait_for_backend(process: &ProcessState, request: &mut PoolRequest) -> Result<(), StatusCode> {
     let pool = request.pool.clone();
-    let place = (clock::now() < pool.holds_until.get()).then(|| WaitingPlace::take(process, &pool.key));
+    let place = pool
+        .holds_requests()
+        .then(|| WaitingPlace::take(process, &pool.key));
     let _place = place.flatten().ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
     request.set_waiting(true);
     let woken = async {

@@ -119,6 +119,11 @@ impl LivePool {
         self.changed.notify_waiters();
     }
 
+    /// Whether the pool has no backend, and requests wait for the next one.
+    pub(crate) fn holds_requests(&self) -> bool {
+        self.backends.borrow().is_empty() && clock::now() < self.holds_until.get()
+    }
+
     /// Whether a backend is younger than `time`, or the pool is so young and awaits its first one.
     pub(crate) fn is_starting(&self, time: Duration) -> bool {
         let newest = self.backends.borrow().iter().map(|backend| backend.added).max();

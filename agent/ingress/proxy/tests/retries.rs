@@ -75,6 +75,42 @@ async fn a_connection_that_takes_long_gets_a_rival_on_another_machine() {
 }
 
 #[tokio::test]
+async fn a_request_whose_last_backend_leaves_waits_for_the_successor() {
+    for (request, is_connected) in [("POST /", false), ("GET /", true)] {
+        let (old, socket) = refusing("old");
+        let listener = socket.listen(0).unwrap();
+        // The kernel ignores new connections while the queue of a listener is full.
+        let _queued = if is_connected {
+            None
+        } else {
+            Some(TcpStream::connect(old.address).await.unwrap())
+        };
+        let limits = ProxyLimits {
+            connect: Duration::from_secs(600),
+            ..Default::default()
+        };
+        let mut proxy = TestProxy::with(1, limits, &[old]).await;
+        let mut client = proxy.begin(request, "").await;
+        eventually("the request has a backend", async || {
+            proxy.pool().await.in_flight == 1
+        })
+        .await;
+
+        proxy
+            .edit_pool(|pool| (pool.backends, pool.asleep) = (Vec::new(), true))
+            .await;
+        drop(listener);
+        eventually("the request waits", async || proxy.pool().await.waiting == 1).await;
+
+        let new = TestBackend::start("new").await;
+        proxy
+            .edit_pool(|pool| (pool.backends, pool.asleep) = (vec![new.spec.clone()], false))
+            .await;
+        assert_eq!(client.answer().await.status, 200, "{request}");
+    }
+}
+
+#[tokio::test]
 async fn only_a_harmless_request_is_repeated_after_it_was_sent() {
     let (bad, good) = (RawBackend::start("bad").await, TestBackend::start("good").await);
     let mut proxy = TestProxy::start(&[]).await;
