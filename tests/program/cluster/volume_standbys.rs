@@ -110,8 +110,13 @@ pub(crate) fn standbys_replace_a_lost_home(bed: &Bed) -> Outcome {
 }
 
 fn operators_see_the_standbys(bed: &Bed) -> Outcome {
-    let row = bed.ok(1, "volume ls --cluster --filter name=postgres_data")?;
-    for part in ["STANDBY", "PAUSE", "h3, ", " behind", "MB"] {
+    // The home measures sizes at intervals, and may have done so before the database made its files.
+    let mut row = String::new();
+    until("the list has the size of the database", PATIENCE, || {
+        row = bed.ok(1, "volume ls --cluster --filter name=postgres_data")?;
+        Ok(is(row.contains("MB"), true).map_err(|_| row.clone()))
+    })?;
+    for part in ["STANDBY", "PAUSE", "h3, ", " behind"] {
         contains(&row, part)?;
     }
     until("the metrics have the volume", PATIENCE, || {
