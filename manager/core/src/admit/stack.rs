@@ -93,7 +93,7 @@ pub fn deploy_stack(
         }
     }
     change.deploy(stack, prune, now, ids)?;
-    Ok(change.finish())
+    change.finish()
 }
 
 /// Whether a stack will differ from the source of its deploy. An edit in the console keeps the changes of other commands, and a deploy of
@@ -221,9 +221,13 @@ impl<'a> StackUpdate<'a> {
         }
     }
 
-    pub(super) fn finish(mut self) -> Admitted {
+    /// Makes the transaction, unless it removes a service that must stay.
+    pub(super) fn finish(mut self) -> Result<Admitted, Refusal> {
         let txn = self.scratch.into_txn();
         for action in &txn.actions {
+            if let Action::Delete(key) = action {
+                service::check_no_held_slot(self.state, *key)?;
+            }
             if let Action::Put(Object::Stack(stack)) = action
                 && (stack.history.last()).is_some_and(|r| r.number == stack.oldest && r.number > 1)
             {
@@ -234,13 +238,13 @@ impl<'a> StackUpdate<'a> {
                 ));
             }
         }
-        Admitted {
+        Ok(Admitted {
             txn,
             keys: self.changes.iter().map(|c| c.key).collect(),
             warnings: self.warnings,
             changes: self.changes,
             ..Admitted::default()
-        }
+        })
     }
 
     /// Brings a removed network back with its id and its subnets, unless another object has taken any of them.

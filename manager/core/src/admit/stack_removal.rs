@@ -73,7 +73,6 @@ fn remove(
         }
         let mut has_generated = false;
         for object in state.stack_objects(namespace) {
-            super::service::check_no_held_slot(state, object.key())?;
             let stays = generated::stays_with_volumes(state, object.key(), &[]);
             has_generated |= generated::stays_with_volumes(state, object.key(), leaving);
             if stays && !purge {
@@ -112,5 +111,5 @@ fn remove(
     change
         .warnings
         .extend(crate::network::floating::loss_warning(state, &change.scratch));
-    Ok(change.finish())
+    change.finish()
 }

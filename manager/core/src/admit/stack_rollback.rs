@@ -142,7 +142,7 @@ pub fn rollback_stack(
     let skipped = hook_jobs::choose_in_rollback(state, &mut change.scratch, &mut stack);
     change.warnings.extend(skipped);
     change.deploy(stack, true, now, ids)?;
-    Ok(change.finish())
+    change.finish()
 }
 
 /// Whether the name of a secret or config means the same content today.

@@ -478,3 +478,22 @@ fn a_password_stays_equal_in_all_secrets_that_contain_it() {
         );
     }
 }
+
+#[test]
+fn no_change_of_a_stack_removes_an_ordered_service_from_a_silent_node() {
+    let mut sim = Sim::new(1);
+    sim.deploys(shop("one", "first"), false);
+    let (mut stack, mut members) = (shop("one", "first"), service("shop_members"));
+    members.slots.ordered = model::spec::SlotOrder::All;
+    stack.services.push(members);
+    sim.deploys(stack, false);
+    sim.node_seen(1, model::object::NodeState::Down);
+    for answer in [
+        sim.tries(shop("one", "first"), true),
+        sim.tries_back(None),
+        admit::remove_stacks(&sim.state, &["shop".into()]),
+    ] {
+        assert!(refusal(answer).contains("rswarm node rm n1"));
+    }
+    assert!(sim.tries(shop("one", "first"), false).is_ok());
+}
