@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use model::object::{NodeState, SlotKey, Task, UpdateState};
 use model::spec::ServiceMode;
+use model::{NodeId, ServiceId};
 
 use super::{State, volumes};
 
@@ -78,4 +79,20 @@ pub(crate) fn why_needed(state: &State, task: &Task) -> Option<String> {
         task.name(),
         task.service_name
     ))
+}
+
+/// The node of each other member of an ordered service. A member whose volume moves counts for the target.
+pub(crate) fn nodes_of_others(state: &State, service: ServiceId, slot: SlotKey) -> Vec<NodeId> {
+    if !state.service(service).is_some_and(|s| s.spec.slots.is_ordered()) {
+        return Vec::new();
+    }
+    let mut places = BTreeSet::new();
+    for task in state
+        .tasks_of_service(service)
+        .filter(|t| t.slot != slot && t.is_live())
+    {
+        let of_data = volumes::known_to(state, task).find_map(|v| v.target().or(v.home));
+        places.extend(of_data.or(task.node).map(|node| (task.slot, node)));
+    }
+    places.into_iter().map(|(_, node)| node).collect()
 }

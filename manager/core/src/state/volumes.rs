@@ -85,7 +85,7 @@ pub fn is_unfilled(volume: &Volume) -> bool {
 }
 
 /// The volumes of a task that the managers know.
-fn known_to<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = &'a Arc<Volume>> {
+pub(super) fn known_to<'a>(state: &'a State, task: &'a Task) -> impl Iterator<Item = &'a Arc<Volume>> {
     of_task(task).filter_map(|(name, _)| state.volume(&name))
 }
 

@@ -12,7 +12,7 @@ use model::{Bytes, Level, NodeId};
 use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
 use crate::schedule::filter;
 use crate::state::volumes::{self, host_name};
-use crate::state::{Kind, Scratch, State, has_replication, volume_id};
+use crate::state::{Kind, Scratch, State, has_replication, members, volume_id};
 use crate::volumes::replication::{Group, VolumeReports, pending_removals, record_of_removal, refuse_during};
 
 /// Maximum number of volumes or services that one message names.
@@ -69,10 +69,34 @@ pub(crate) fn drain_warnings(state: &State, node: NodeId, order: UpdateOrder) ->
             "service {service} starts on another node without the files of its volume {name}: {advice}"
         ))
     };
+    let crowding = |task: &Arc<Task>| {
+        let taken = members::nodes_of_others(state, task.service, task.slot);
+        if taken.is_empty() {
+            return None;
+        }
+        let targets: Vec<NodeId> = match volumes::of_task(task).find(|(name, _)| is_here(name)) {
+            Some((name, _)) => {
+                let group = Group::of(state, &reports, &name, state.time()).ok()?;
+                vec![group.choose_node().ok()?]
+            }
+            None => state
+                .nodes()
+                .filter(|n| n.id != node && filter::takes(n) && filter::suits(n, &task.spec))
+                .map(|n| n.id)
+                .collect(),
+        };
+        (!targets.is_empty() && targets.iter().all(|id| taken.contains(id))).then(|| {
+            format!(
+                "two members of service {} may share a node after the drain, and then fail together: add a node, or move one member back later",
+                task.service_name
+            )
+        })
+    };
     let mut all = BTreeSet::new();
     for task in state.tasks_of_node(node).filter(|t| t.is_live()) {
         if all.len() < NAMED_MAX {
             all.extend(warning(task));
+            all.extend(crowding(task));
         }
     }
     all.into_iter().collect()

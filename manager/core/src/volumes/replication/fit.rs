@@ -13,7 +13,7 @@ use ordered::OrderBy;
 use super::group::Group;
 use crate::allocate;
 use crate::schedule::{OFF_MANAGERS, constraint, explain, filter};
-use crate::state::volumes;
+use crate::state::{members, volumes};
 
 /// Maximum number of nodes whose reasons one message has.
 const NAMED_MAX: usize = 3;
@@ -55,9 +55,20 @@ impl Group<'_> {
         ))
     }
 
-    /// All nodes but the home, the best first: a node that has not failed, has a copy, and has few assignments and tasks.
+    /// All nodes but the home, the best first: a node that has not failed, has few other members of an ordered service, has a copy,
+    /// and has few assignments and tasks.
     pub(super) fn ranked_nodes(&self) -> Vec<NodeId> {
         let upkeep = &self.first().upkeep;
+        let mut taken = Vec::new();
+        for user in &self.users {
+            if let Some(number) = user.slot {
+                taken.extend(members::nodes_of_others(
+                    self.state,
+                    user.service.id,
+                    SlotKey::Replica(number),
+                ));
+            }
+        }
         let rank = |node: &Arc<Node>| {
             let last = upkeep
                 .outcomes
@@ -68,6 +79,7 @@ impl Group<'_> {
                 !filter::takes(node) || self.hindrance(node.id).is_some(),
                 last.filter(|outcome| !outcome.error.is_empty())
                     .map(|outcome| outcome.at),
+                taken.iter().filter(|id| **id == node.id).count(),
                 !upkeep.standbys.contains(&node.id),
                 Reverse(left.map(|left| left.until)),
                 // No constraint keeps a volume without services off the managers.

@@ -814,3 +814,50 @@ fn a_drain_moves_the_volumes_of_ordered_members_one_after_the_other() {
     }
     assert!(hosts.live("many").iter().all(|t| t.node == Some(NodeId(2))));
 }
+
+/// Three nodes, and the ordered service `many` with a volume for each member.
+fn with_members(replicas: u32) -> (Hosts, ServiceSpec) {
+    let mut hosts = Hosts::with(3, database(""));
+    hosts.remove_web();
+    let mut spec = service("many", replicas, &["own{{.Task.Slot}}"]);
+    spec.slots.ordered = model::spec::SlotOrder::Updates;
+    hosts.add(spec.clone());
+    (hosts, spec)
+}
+
+#[test]
+fn a_drain_keeps_ordered_members_apart_or_warns() {
+    let nodes = |hosts: &Hosts| Vec::from_iter(hosts.live("many").iter().filter_map(|t| t.node));
+    for replicas in [2, 3] {
+        let (mut hosts, _) = with_members(replicas);
+        let before = nodes(&hosts);
+        if let Some(free) = (1..=3).find(|n| !before.contains(&NodeId(*n))) {
+            hosts.add(on(service("load", 4, &[]), &format!("n{free}")));
+        }
+        let said =
+            crate::volumes::admission::home::drain_warnings(&hosts.state, before[0], UpdateOrder::StartFirst);
+        assert_eq!(said.concat().contains("share a node"), replicas == 3);
+        hosts.drain(before[0].0);
+        hosts.steps(40);
+        let after = BTreeSet::from_iter(nodes(&hosts));
+        assert!(after.len() == 2 && !after.contains(&before[0]), "{after:?}");
+    }
+}
+
+#[test]
+fn a_rollout_and_a_drain_together_stop_one_member_at_a_time() {
+    for node in 1..=3 {
+        let (mut hosts, mut spec) = with_members(3);
+        spec.task.force_update += 1;
+        let update = admit::update_service(&hosts.state, "many", None, spec, hosts.now);
+        hosts.admit(update);
+        hosts.drain(node);
+        for _ in 0..120 {
+            hosts.steps(1);
+            assert!(
+                hosts.live("many").iter().filter(|t| t.is_ready()).count() >= 2,
+                "{node}"
+            );
+        }
+    }
+}
