@@ -14,7 +14,7 @@ mod service;
 
 #[cfg(test)]
 pub(crate) use companion::CONTAINER_KEYS;
-pub(crate) use companion::{COMPANION, is_task_key};
+pub(crate) use companion::{COMPANION, COMPANION_KEYS, is_task_key};
 pub(crate) use deploy::{ON_DISCONNECT, SCHEDULE};
 pub(crate) use entries::{
     ATTACHMENT, DEPENDENCY, DEVICE, FILE_REF, LOGIN, MOUNT, PORT, PROPAGATION, ROUTE, ROUTE_TLS, ULIMIT,

@@ -4,11 +4,11 @@ use super::long_form;
 use super::trail::KeyTrail;
 use crate::node::{YamlNode, YamlValue};
 use crate::problem::Report;
-use crate::schema::{COMPANION, SERVICE, is_task_key};
+use crate::schema::{COMPANION, COMPANION_KEYS, SERVICE, is_task_key};
 
 pub(super) fn companion(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     let mut container = node.clone();
-    let own = container.take_all(&|key| matches!(key, "name" | "role" | "own_restart"));
+    let own = container.take_all(&|key| COMPANION_KEYS.iter().any(|own| own.name == key));
     let mut foreign = container.take_all(&is_task_key);
     container.edit(&["deploy"], &mut |deploy| {
         for mut entry in deploy.take_all(&|key| key != "resources" && !key.starts_with("x-")) {

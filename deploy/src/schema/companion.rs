@@ -1,14 +1,15 @@
 //! The keys of a further container of a task.
 
 use super::service::SERVICE_KEYS;
-use super::{KeyRule, Shape, used};
+use super::{KeyRule, SchemaKey, Shape, used};
 
 /// The keys that only a companion has.
-pub(crate) const COMPANION: Shape = Shape::Object(&[
+pub(crate) const COMPANION: Shape = Shape::Object(COMPANION_KEYS);
+pub(crate) const COMPANION_KEYS: &[SchemaKey] = &[
     used("name", Shape::Text),
     used("role", Shape::Word(&["init", "early", "sidecar", "late"])),
     used("own_restart", Shape::Word(&["none", "on-failure", "any"])),
-]);
+];
 
 /// The keys of a service that describe one container, with spaces between them. Of `deploy`, only `resources` does.
 pub(crate) const CONTAINER_KEYS: &str = "image build pull_policy command entrypoint environment env_file expand_variables \
