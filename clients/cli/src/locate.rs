@@ -7,7 +7,7 @@ use futures::StreamExt;
 use ordered::OrderBy;
 
 use model::object::{Node, Object, Service, Task};
-use model::spec::{Companion, JOINED_LABEL, STACK_LABEL};
+use model::spec::{Companion, STACK_LABEL};
 use model::task_state::TaskState;
 use model::{NodeId, TaskId};
 use proto::host::{Container, ContainerRequest};
@@ -200,17 +200,11 @@ pub(crate) fn joined_name(task: &Task, own: &Companion) -> String {
         .replacen(&task.service_name, &deploy::service_name(stack, &own.name), 1)
 }
 
-/// The joined service with this key, `container_name` or name of the form `PROJECT-SERVICE-1`.
+/// The joined service with this key, `container_name`, alias from `links`, or name of the form `PROJECT-SERVICE-1`.
 fn joined_called<'a>(task: &'a Task, name: &str) -> Option<&'a Companion> {
-    task.spec.joined_services().find(|own| {
-        own.name == name
-            || own
-                .container
-                .labels
-                .get(JOINED_LABEL)
-                .is_some_and(|called| called == name)
-            || dashed(&joined_name(task, own)) == dashed(name)
-    })
+    task.spec
+        .joined_services()
+        .find(|own| own.is_joined_as(name) || dashed(&joined_name(task, own)) == dashed(name))
 }
 
 /// Whether a name is `PROJECT-SERVICE-1` or one of the names of a task in its networks, which include its `container_name`.
@@ -410,9 +404,10 @@ mod tests {
             ..Companion::default()
         };
         own.container.labels.insert(STACK_LABEL.into(), "photos".into());
-        own.container.labels.insert(JOINED_LABEL.into(), "gallery".into());
+        own.join_as("gallery");
+        own.join_as("linked");
         Arc::make_mut(&mut task.spec).companions.push(own);
-        for name in ["app", "gallery", "photos-app-1", "photos_app.1"] {
+        for name in ["app", "gallery", "linked", "photos-app-1", "photos_app.1"] {
             assert!(joined_called(&task, name).is_some(), "{name}");
         }
         assert!(names.iter().all(|name| joined_called(&task, name).is_none()));

@@ -41,6 +41,7 @@ pub(crate) struct ComposeCompanion {
     pub name: String,
     pub role: CompanionRole,
     pub own_restart: Option<RestartCondition>,
+    pub was_service: bool,
     /// It has only the keys of a container.
     pub settings: ComposeService,
 }
@@ -140,10 +141,7 @@ impl ComposeService {
 
     /// The companions that the file describes as services.
     pub(crate) fn former_services(&self) -> impl Iterator<Item = &Self> {
-        let former = self
-            .companions
-            .iter()
-            .filter(|other| other.name == other.settings.key);
+        let former = self.companions.iter().filter(|other| other.was_service);
         former.map(|other| &other.settings)
     }
 
@@ -161,6 +159,7 @@ impl ComposeService {
             )
             .unwrap_or_default(),
             own_restart: parse_restart(&text(node, "own_restart")).map(|policy| policy.condition),
+            was_service: flag(node, WAS_SERVICE),
             settings: Self::read_node(node, companion_key(task, node), node.at, task),
         };
         // The long form of a host is `NAME:ADDRESS`.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::spec::{JOINED_LABEL, NetworkAttachment, ServiceSpec};
+use model::spec::{NetworkAttachment, ServiceSpec};
 
 use super::context::StackContext;
 use crate::compose::{ComposeService, Keyed};
@@ -32,9 +32,7 @@ pub(super) fn add(specs: &mut [ServiceSpec], stack: &mut StackContext<'_>) {
                 .iter_mut()
                 .find(|own| own.name == sidecar.key)
             {
-                own.container
-                    .labels
-                    .insert(JOINED_LABEL.to_owned(), called.clone());
+                own.join_as(called);
             }
         }
         let hostname = Some(&service.hostname).filter(|name| !name.is_empty() && !name.contains("{{"));
@@ -103,20 +101,26 @@ fn link(
             "a service with network_mode cannot reach {key} by name: remove network_mode"
         ));
     }
-    for joined in specs[to]
-        .task
-        .networks
+    let task = &mut specs[to].task;
+    let mut sidecar = task
+        .companions
         .iter_mut()
-        .filter(|n| own.contains(&n.name))
-    {
+        .find(|other| other.is_joined() && other.name == key);
+    for joined in task.networks.iter_mut().filter(|n| own.contains(&n.name)) {
+        if joined.aliases.iter().any(|known| known == name) {
+            continue;
+        }
         let owner = *owners.entry((joined.name.clone(), name.to_owned())).or_insert(to);
-        if owner != to && !joined.aliases.iter().any(|known| known == name) {
+        if owner != to {
             let other = &services[owner].key;
             return Err(format!(
                 "{name} is a name of the service {other} too, and a name holds for the whole network: choose another alias"
             ));
         }
         alias(joined, name);
+        if let Some(sidecar) = &mut sidecar {
+            sidecar.join_as(name);
+        }
     }
     Ok(())
 }

@@ -62,7 +62,8 @@ fn a_sidecar_may_wait_until_the_joined_service_is_healthy() {
   a: {image: x, network_mode: 'service:vpn', depends_on: [b]}
   b: {image: x, network_mode: 'service:vpn', depends_on: {vpn: {condition: service_healthy}}}
   c: {image: x, network_mode: 'service:vpn', depends_on: [vpn]}
-  vpn: {image: x}",
+  vpn: {image: x}
+  web: {image: x, links: ['c:api', 'vpn:gate']}",
     );
     let mut compose = case.load(Reading::Compose, FOLDER).unwrap();
     let stack = case
@@ -76,6 +77,8 @@ fn a_sidecar_may_wait_until_the_joined_service_is_healthy() {
         .map(|other| other.role.as_str());
     assert_eq!(Vec::from_iter(roles), ["late", "late", "sidecar"]);
     assert_eq!(stack.services[0].task.joined_services().count(), 3);
+    let linked = &stack.services[0].task.companions[2];
+    assert!(linked.is_joined_as("api") && !linked.is_joined_as("gate"));
 }
 
 #[test]

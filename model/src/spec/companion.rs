@@ -13,7 +13,8 @@ use crate::{Bytes, NanoCpus};
 pub const COMPANIONS_MAX: usize = 16;
 /// Name of the first container of a task, unless [`TaskSpec::container_name`] gives another.
 pub const MAIN_CONTAINER: &str = "main";
-/// Label of a companion that its Compose file describes as a service. Its value is the `container_name`, or else the key.
+/// Label of a companion that its Compose file describes as a service. Its value has the `container_name`, or else the
+/// key, and then the aliases from `links`, with commas between them.
 pub const JOINED_LABEL: &str = "rswarm.project.joined";
 /// Shortest grace period of an early container, after the others have used up the time. Kubernetes has the same.
 pub const LAST_GRACE: Duration = Duration::from_secs(2);
@@ -32,6 +33,30 @@ pub struct Companion {
     pub container: ContainerSpec,
     /// Limits and reservations of the container.
     pub resources: Resources,
+}
+
+impl Companion {
+    /// Whether its Compose file describes it as a service.
+    pub fn is_joined(&self) -> bool {
+        self.container.labels.contains_key(JOINED_LABEL)
+    }
+
+    /// Whether it is a joined service, and this alias of its task means it.
+    pub fn is_joined_as(&self, alias: &str) -> bool {
+        let names = self.container.labels.get(JOINED_LABEL);
+        names.is_some_and(|names| self.name == alias || names.split(',').any(|name| name == alias))
+    }
+
+    /// Makes it a joined service, and adds an alias.
+    pub fn join_as(&mut self, alias: &str) {
+        if !self.is_joined_as(alias) {
+            let names = self.container.labels.entry(JOINED_LABEL.to_owned()).or_default();
+            if !names.is_empty() {
+                names.push(',');
+            }
+            names.push_str(alias);
+        }
+    }
 }
 
 /// When a companion runs. Those with the roles `Init` and `Early` start one after the other, in the order of the spec.
@@ -104,9 +129,7 @@ impl TaskSpec {
 
     /// The companions that have [`JOINED_LABEL`].
     pub fn joined_services(&self) -> impl Iterator<Item = &Companion> {
-        self.companions
-            .iter()
-            .filter(|other| other.container.labels.contains_key(JOINED_LABEL))
+        self.companions.iter().filter(|other| other.is_joined())
     }
 
     /// Whether the task outlives the runs of its containers, which restart in it. Companions and scratch folders need that.

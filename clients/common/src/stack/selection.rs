@@ -131,10 +131,11 @@ impl ServiceSelection {
             let is_named = named.is_empty() || named.contains(&at);
             spec.task.force_update = u64::from(if is_named { is_forced } else { self.recreates_deps });
             if is_named && self.renews_volumes {
-                converted
-                    .stack
-                    .renews_volumes
-                    .extend(self.named_paths(spec, at, keys));
+                converted.stack.renews_volumes.extend(self.named_paths(
+                    spec,
+                    self.keys.contains(&keys[at]),
+                    keys,
+                ));
             }
             let old = stored
                 .iter()
@@ -151,8 +152,7 @@ impl ServiceSelection {
                 .started
                 .extend((is_chosen && start == Start::All).then(|| spec.name.clone()));
             if start == Start::All && !self.keys.is_empty() {
-                let paths = self.named_paths(spec, at, keys).into_iter();
-                starts.started.extend(paths.filter(|path| *path != spec.name));
+                starts.started.extend(self.named_paths(spec, false, keys));
             }
         }
         starts.stops_changed = start == Start::Nothing;
@@ -164,15 +164,14 @@ impl ServiceSelection {
     }
 
     /// The paths of those containers of a service that the command names. The name of the service includes its companions,
-    /// except the independent ones, such as joined services.
-    fn named_paths(&self, spec: &ServiceSpec, at: usize, keys: &[String]) -> Vec<String> {
+    /// except the joined services.
+    fn named_paths(&self, spec: &ServiceSpec, names_service: bool, keys: &[String]) -> Vec<String> {
         let mut paths = spec.container_paths();
         if !self.keys.is_empty() {
-            let names_service = self.keys.contains(&keys[at]);
             let mut is_named = vec![names_service];
             let others = spec.task.companions.iter();
             is_named.extend(others.map(|other| {
-                (names_service && other.own_restart.is_none())
+                (names_service && !other.is_joined())
                     || (self.keys.contains(&other.name) && !keys.contains(&other.name))
             }));
             keep(&mut paths, &is_named);
@@ -316,19 +315,23 @@ mod tests {
         });
         services[2].task.companions.push(Companion {
             name: "s".into(),
+            own_restart: Some(model::spec::RestartCondition::Any),
             ..Companion::default()
         });
         services[2].task.companions.push(Companion {
             name: "j".into(),
-            own_restart: Some(model::spec::RestartCondition::Any),
             ..Companion::default()
         });
+        services[2].task.companions[1].join_as("j");
         for (named, renewed) in [("", "c c/s c/j"), ("c", "c c/s"), ("j", "c/j"), ("s", "c/s")] {
             let selection = ServiceSelection {
                 keys: named.chars().map(String::from).collect(),
                 ..ServiceSelection::default()
             };
-            assert_eq!(selection.named_paths(&services[2], 2, &keys).join(" "), renewed);
+            assert_eq!(
+                selection.named_paths(&services[2], named == "c", &keys).join(" "),
+                renewed
+            );
         }
         let stored = [Arc::new(services[1].clone())];
         // The result has the services that are sent, kept and started.
@@ -339,6 +342,7 @@ mod tests {
             ("a", false, true, Some("a/bc/ab")),
             ("b", false, true, Some("b/ac/b")),
             ("s", false, false, Some("c/ab/cc/s")),
+            ("c", false, false, Some("c/ab/c")),
             ("x", false, false, None),
         ] {
             let selection = ServiceSelection {

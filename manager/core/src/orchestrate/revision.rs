@@ -108,11 +108,8 @@ pub(crate) fn drop_moved_sidecars(
             continue;
         };
         earlier.task.companions.retain(|other| other.name != *key);
-        let called = companion.container.labels.get(model::spec::JOINED_LABEL);
         for network in &mut earlier.task.networks {
-            network
-                .aliases
-                .retain(|alias| alias != key && Some(alias) != called);
+            network.aliases.retain(|alias| !companion.is_joined_as(alias));
         }
         told.push(format!(
             "the sidecar {key} is left out, because service {} runs it now: `rswarm up --remove-orphans` with the earlier files moves it back",
