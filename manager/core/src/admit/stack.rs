@@ -376,17 +376,8 @@ impl<'a> StackUpdate<'a> {
                     "the rollout of service {name} has failed earlier, so it is tried again"
                 ));
             }
-            if let Some(ended) = switch::ended_companion(&self.scratch, id) {
-                let outcome = if switch::names_companion(found, &ended, &starts.started) {
-                    switch::restart_whole(&mut self.scratch, found, now)?;
-                    "so this deploy".to_owned()
-                } else {
-                    format!("and does not run again: `rswarm up {ended}`")
-                };
-                self.warnings.push(format!(
-                    "{ended} has ended, {outcome} restarts all containers of service {name}"
-                ));
-            }
+            let ended = switch::start_companion(&mut self.scratch, found, &starts.started, now)?;
+            self.warnings.extend(ended);
             if state.level() >= Level::STOPPED {
                 switch::start(&mut self.scratch, id, now)?;
             } else if has_ended(&self.scratch, found) {

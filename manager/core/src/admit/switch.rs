@@ -76,9 +76,7 @@ pub fn switch_services(
                 if is_failed_restart {
                     scratch.edit_service(id, |s| s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now)));
                 }
-                if ended_companion(&scratch, id).is_some() {
-                    restart_whole(&mut scratch, found, now)?;
-                }
+                warnings.extend(start_companion(&mut scratch, found, &[], now)?);
                 start(&mut scratch, id, now)?;
             }
         }
@@ -138,7 +136,7 @@ pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Resu
     Ok(())
 }
 
-/// An independent companion that has ended, and that only [`restart_whole`] starts again.
+/// An independent companion that has ended, and that only [`start_companion`] starts again.
 pub(super) fn ended_companion(state: &State, id: ServiceId) -> Option<String> {
     let found = state
         .service(id)
@@ -148,7 +146,7 @@ pub(super) fn ended_companion(state: &State, id: ServiceId) -> Option<String> {
 }
 
 /// Whether `started` has the path of a companion that can end. A task reports only one of those that have ended.
-pub(super) fn names_companion(found: &Service, ended: &str, started: &[String]) -> bool {
+fn names_companion(found: &Service, ended: &str, started: &[String]) -> bool {
     let paths = found.spec.container_paths().into_iter().skip(1);
     paths.zip(&found.spec.task.companions).any(|(path, own)| {
         started.contains(&path)
@@ -159,11 +157,27 @@ pub(super) fn names_companion(found: &Service, ended: &str, started: &[String]) 
     })
 }
 
-/// Restarts all containers of a service, with their files.
-pub(super) fn restart_whole(scratch: &mut Scratch, found: &Service, now: Timestamp) -> Result<(), Refusal> {
-    force_update(scratch, found, now)?;
-    scratch.edit_service(found.id, |s| s.restart_version = Some(s.spec_version));
-    Ok(())
+/// Restarts all containers of a service with their files, if `started` names an ended companion. Returns a warning if one has ended.
+pub(super) fn start_companion(
+    scratch: &mut Scratch,
+    found: &Service,
+    started: &[String],
+    now: Timestamp,
+) -> Result<Option<String>, Refusal> {
+    let Some(ended) = ended_companion(scratch, found.id) else {
+        return Ok(None);
+    };
+    let outcome = if names_companion(found, &ended, started) {
+        force_update(scratch, found, now)?;
+        scratch.edit_service(found.id, |s| s.restart_version = Some(s.spec_version));
+        "so this deploy".to_owned()
+    } else {
+        format!("and does not run again: `rswarm up {ended}`")
+    };
+    Ok(Some(format!(
+        "{ended} has ended, {outcome} restarts all containers of service {}",
+        found.spec.name
+    )))
 }
 
 /// Starts a stopped service, or the slots of a service whose programs have ended. Running tasks stay.

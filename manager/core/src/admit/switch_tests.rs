@@ -297,7 +297,7 @@ fn an_ended_sidecar_restarts_its_service_only_on_request() {
         assert_eq!(sim.tasks("web").len(), 2);
         end_sidecar(&mut sim, has_failed);
         switch(&mut sim, Switch::Start);
-        assert_eq!(sim.tasks("web").len(), 3);
+        assert_eq!(sim.tasks("web").len(), 2);
     }
 }
 
