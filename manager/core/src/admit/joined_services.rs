@@ -3,7 +3,7 @@
 use model::object::Key;
 use model::spec::{ContainerSpec, ImageRef, ServiceSpec};
 
-use super::{Refusal, RefusalKind, owner};
+use super::{Refusal, RefusalKind, owner, switch};
 use crate::state::State;
 
 /// The key of a service in its files.
@@ -23,13 +23,15 @@ fn members<'a>(namespace: &str, spec: &'a ServiceSpec) -> Vec<(&'a str, &'a Cont
     first.chain(joined).collect()
 }
 
-/// Refuses half of a move, after which two services would have the container. Returns a warning for each sidecar that ends.
+/// Refuses half of a move, after which two services would have the container. As with an orphan, only `prune` ends a
+/// running sidecar that the deploy leaves out. Returns a warning for each sidecar that ends.
 pub(super) fn check(
     before: &State,
     after: &State,
     namespace: &str,
     sent: &[String],
     kept: &[String],
+    prune: bool,
 ) -> Result<Vec<String>, Refusal> {
     let all =
         Vec::from_iter(after.services().filter(|s| {
@@ -78,6 +80,15 @@ pub(super) fn check(
         }
         for (key, _) in had {
             if !present.contains(&key) && new.spec.task.companions.iter().all(|other| other.name != key) {
+                let rests = before.service(new.id).is_some_and(|was| was.is_stopped)
+                    || switch::ended_companion(before, new.id).as_deref() == Some(key);
+                if !prune && !rests {
+                    let text = format!(
+                        "service {name} would lose its sidecar {key}. To keep {key}, enable its profile, or run `rswarm up {} {key}`. To remove it and all other orphans, add --remove-orphans or --prune, which keeps the volumes",
+                        key_of(namespace, &new.spec)
+                    );
+                    return Err(Refusal::new(RefusalKind::InUse, text));
+                }
                 warnings.push(format!(
                     "service {name} loses its sidecar {key}, whose volumes stay: if the files still have {key}, as in a profile, `rswarm up {key}` starts it again"
                 ));

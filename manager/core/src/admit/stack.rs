@@ -327,8 +327,14 @@ impl<'a> StackUpdate<'a> {
         }
         self.start_services(&namespace, &starts, now)?;
         if stack.reading == Reading::Compose {
-            let lost =
-                super::joined_services::check(self.state, &self.scratch, &namespace, &sent, &starts.kept)?;
+            let lost = super::joined_services::check(
+                self.state,
+                &self.scratch,
+                &namespace,
+                &sent,
+                &starts.kept,
+                prune,
+            )?;
             self.warnings.extend(lost);
         }
         super::renamed_service::check(self.state, &self.scratch, &namespace, &starts, &sent)?;

@@ -681,7 +681,8 @@ fn a_service_that_joins_or_leaves_another_never_runs_twice() {
     let made = up(&mut sim, &[&both], false);
     sim.admit(made);
     sim.run(10);
-    let said = up(&mut sim, &[&vpn], false).unwrap().warnings.concat();
+    assert!(up(&mut sim, &[&vpn], false).is_err());
+    let said = up(&mut sim, &[&vpn], true).unwrap().warnings.concat();
     assert!(said.contains("loses its sidecar app"), "{said}");
     assert!(up(&mut sim, &[&app], false).is_err());
     let made = up(&mut sim, &[&vpn, &app], false);
