@@ -1,8 +1,9 @@
 //! Keeps the values of generated secrets across deploys and rollbacks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::object::Stack;
+use model::object::{ObjectKind, Secret, Service, Stack};
 use model::spec::{
     CERTIFIED_LABEL, CHART_INPUTS_LABEL, FITS_LABEL, GENERATED_LABEL, Generated, Mount, MountKind,
     RANDOM_PARTS_LABEL, RandomParts, STACK_LABEL, SecretSpec, ServiceSpec, StackSpec,
@@ -19,6 +20,9 @@ const USER_HASH_LABEL: &str = "rswarm.project.user-hash";
 
 /// The lengths of a password that other secrets may contain. A shorter text occurs in them by chance.
 const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 6..=256;
+
+/// The version of each generated secret that a deploy starts from, by name.
+type PresentSecrets = BTreeMap<String, Arc<Secret>>;
 
 /// Whether a mount has data that `down -v` leaves.
 fn outlives_stack(mount: &Mount) -> bool {
@@ -94,10 +98,11 @@ fn has_other_text(last: &SecretSpec, new: &SecretSpec) -> bool {
 }
 
 /// Refuses to drop a change of the user. Leaves only the wishes `Keep`, `Replace` and `Ask`.
-fn settle_wishes(state: &State, stack: &mut StackSpec, has_past: bool) -> Result<(), Refusal> {
+fn settle_wishes(present: &PresentSecrets, stack: &mut StackSpec, has_past: bool) -> Result<(), Refusal> {
     let name = &stack.namespace;
     let last_of = |spec: &SecretSpec| {
-        generated::last_version(state, name, &spec.name)
+        present
+            .get(&spec.name)
             .filter(|last| has_past || last.spec.labels.contains_key(OUTSIDE_DATA_LABEL))
     };
     let renews = stack.secrets.iter().any(|spec| {
@@ -115,19 +120,13 @@ fn settle_wishes(state: &State, stack: &mut StackSpec, has_past: bool) -> Result
         let wish = match wish {
             Generated::Replace => wish,
             Generated::Renew if renews => Generated::Replace,
-            _ if last
-                .as_ref()
-                .is_some_and(|last| has_same_inputs(&last.spec, spec)) =>
-            {
-                Generated::Keep
-            }
+            _ if last.is_some_and(|last| has_same_inputs(&last.spec, spec)) => Generated::Keep,
             Generated::Rehash => Generated::Replace,
             Generated::Ask => wish,
             // The user has named this secret, so it may take the place of a renamed one.
             Generated::Renew if last.is_none() => Generated::Replace,
             Generated::Keep | Generated::Renew => {
                 if last
-                    .as_ref()
                     .is_some_and(|last| has_other_names(&last.spec, spec) || has_other_text(&last.spec, spec))
                 {
                     outdated.push(spec.name.clone());
@@ -153,9 +152,9 @@ fn settle_wishes(state: &State, stack: &mut StackSpec, has_past: bool) -> Result
 }
 
 /// Records the inputs that a secret fits. Without inputs, as with `--keep-secrets`, the earlier record stays.
-fn note_inputs(state: &State, stack: &str, spec: &mut SecretSpec) {
+fn note_inputs(present: &PresentSecrets, spec: &mut SecretSpec) {
     let label = fit_label(&spec.data, spec).or_else(|| {
-        let last = generated::last_version(state, stack, &spec.name)?;
+        let last = present.get(&spec.name)?;
         last.spec.labels.get(FITS_LABEL).cloned()
     });
     spec.labels.remove(CHART_INPUTS_LABEL);
@@ -165,20 +164,73 @@ fn note_inputs(state: &State, stack: &str, spec: &mut SecretSpec) {
     }
 }
 
-/// Whether a service has another value than the stack, as after its own rollback. After a restore, the difference is meant.
-fn is_rolled_back(state: &State, services: &[Arc<ServiceSpec>], last: &SecretSpec) -> bool {
-    !last.labels.contains_key(stacks::restore_marks::RESTORED)
-        && services
+/// The versions of secrets that the services of a request have, or had when their stack was removed.
+fn used_versions(state: &State, stack: &StackSpec) -> Vec<(String, Arc<Secret>)> {
+    let last = state
+        .stack(&stack.namespace)
+        .and_then(|record| record.history.last());
+    let mut objects = Vec::from_iter(state.stack_objects(&stack.namespace));
+    if let Some(removal) = last.filter(|revision| revision.is_removed) {
+        objects.extend(removal.before.iter().cloned());
+    }
+    let secrets = Vec::from_iter(objects.iter().cloned().filter_map(Secret::of));
+    let mut found = Vec::new();
+    for service in objects.into_iter().filter_map(Service::of) {
+        let spec = &service.spec;
+        if spec.mode.is_job() || stack.services.iter().all(|sent| sent.name != spec.name) {
+            continue;
+        }
+        for used in spec.task.secrets() {
+            let version = state
+                .secret(used.id)
+                .or_else(|| secrets.iter().find(|s| s.id == used.id));
+            found.extend(version.map(|version| (spec.name.clone(), Arc::clone(version))));
+        }
+    }
+    found
+}
+
+/// Prefers the value that services use to that of the last deploy, because their rollback has rejected the latter.
+/// Also returns the services of each secret about which they disagree, for a message.
+fn present_secrets(state: &State, stack: &StackSpec) -> (PresentSecrets, BTreeMap<String, String>) {
+    let used = used_versions(state, stack);
+    let (mut present, mut disputed) = (PresentSecrets::new(), BTreeMap::new());
+    for spec in stack
+        .secrets
+        .iter()
+        .filter(|spec| spec.labels.contains_key(GENERATED_LABEL))
+    {
+        let Some(mut last) = generated::last_version(state, &stack.namespace, &spec.name) else {
+            continue;
+        };
+        // A restored value fits the data, and no data depends on a hash of the user.
+        let is_settled = [stacks::restore_marks::RESTORED, USER_HASH_LABEL]
             .iter()
-            .filter(|spec| !spec.mode.is_job())
-            .flat_map(|spec| spec.task.secrets())
-            .filter_map(|used| state.secret(used.id))
-            .any(|used| used.spec.name == last.name && used.spec.data != last.data)
+            .any(|label| last.spec.labels.contains_key(*label));
+        let users = Vec::from_iter(
+            used.iter()
+                .filter(|(_, s)| s.spec.name == spec.name && !s.spec.data.is_empty()),
+        );
+        if !is_settled
+            && let Some((service, earlier)) = users.iter().find(|(_, s)| s.spec.data != last.spec.data)
+        {
+            if let Some((other, _)) = users.iter().find(|(_, s)| s.spec.data != earlier.spec.data) {
+                disputed.insert(
+                    spec.name.clone(),
+                    format!("{service} (from an earlier deploy) and {other}"),
+                );
+            } else {
+                last = Arc::clone(earlier);
+            }
+        }
+        present.insert(spec.name.clone(), last);
+    }
+    (present, disputed)
 }
 
 /// Keeps a password equal in all secrets that contain it in the request `sent`. A new value gets the kept password, or is refused.
 fn align_passwords(
-    state: &State,
+    present: &PresentSecrets,
     stack: &str,
     sent: &[SecretSpec],
     secrets: &mut [SecretSpec],
@@ -186,7 +238,7 @@ fn align_passwords(
     fn text(spec: &SecretSpec) -> &str {
         std::str::from_utf8(&spec.data).unwrap_or_default()
     }
-    let last = |at: usize| generated::last_version(state, stack, &sent[at].name);
+    let last = |at: usize| present.get(&sent[at].name);
     let (kept, fresh): (Vec<usize>, Vec<usize>) = (0..sent.len())
         .filter(|at| Generated::of(&sent[*at].labels).is_some())
         .partition(|at| last(*at).is_some_and(|last| last.spec.data == secrets[*at].data));
@@ -247,12 +299,10 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         .flat_map(|spec| spec.task.mounts())
         .any(outlives_stack);
     let has_past = state.has_stack(name) || generated::has_volumes(state, name);
-    settle_wishes(state, stack, has_past || has_outside_data)?;
+    let (present, disputed) = present_secrets(state, stack);
+    settle_wishes(&present, stack, has_past || has_outside_data)?;
     let (mut kept, mut new, mut doubtful) = (Vec::new(), Vec::new(), Vec::new());
     let request = stack.secrets.clone();
-    let mut returning = Vec::new();
-    let mut staying = services.clone();
-    staying.retain(|old| stack.services.iter().any(|sent| sent.name == old.name));
     for spec in &mut stack.secrets {
         let Some(wish) = Generated::of(&spec.labels) else {
             continue;
@@ -260,9 +310,8 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         spec.labels.remove(RANDOM_PARTS_LABEL);
         spec.labels
             .insert(GENERATED_LABEL.into(), Generated::Keep.as_str().into());
-        let last = generated::last_version(state, name, &spec.name);
-        let was_outside = last
-            .as_ref()
+        let last = present.get(&spec.name);
+        let was_outside = generated::last_version(state, name, &spec.name)
             .is_some_and(|last| last.spec.labels.contains_key(OUTSIDE_DATA_LABEL));
         let is_outside = has_outside_data || was_outside;
         if is_outside {
@@ -280,6 +329,14 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
                 spec.name
             )));
         }
+        if wish != Generated::Replace
+            && let Some(users) = disputed.get(&spec.name)
+        {
+            return Err(Refusal::invalid(format!(
+                "stack {name} was not changed: the services {users} have different values of the generated secret {0}. Run `rswarm service rollback` or `rswarm service rm` for the service with the wrong value; if the stack is down, first deploy only the other service. Or set the password in the values of the chart, or add --new-secrets={0}",
+                spec.name
+            )));
+        }
         match (wish, last) {
             (_, Some(last)) if last.spec.data == spec.data => {}
             (Generated::Keep, Some(last)) if !last.spec.data.is_empty() => {
@@ -287,11 +344,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
                 if let Some(names) = last.spec.labels.get(CERTIFIED_LABEL) {
                     spec.labels.insert(CERTIFIED_LABEL.into(), names.clone());
                 }
-                if is_rolled_back(state, &staying, &last.spec) {
-                    returning.push(spec.name.clone());
-                } else {
-                    kept.push(spec.name.clone());
-                }
+                kept.push(spec.name.clone());
             }
             (Generated::Keep, _) => new.push(spec.name.clone()),
             (Generated::Ask, Some(_)) => doubtful.push(spec.name.clone()),
@@ -304,20 +357,16 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             doubtful.join(", ")
         )));
     }
-    align_passwords(state, name, &request, &mut stack.secrets)?;
+    align_passwords(&present, name, &request, &mut stack.secrets)?;
     for spec in stack
         .secrets
         .iter_mut()
         .filter(|spec| spec.labels.contains_key(GENERATED_LABEL))
     {
-        note_inputs(state, name, spec);
+        note_inputs(&present, spec);
     }
     let told = [
         (kept, "keep their values (--new-secrets=NAME replaces one)"),
-        (
-            returning,
-            "change in services that had earlier values (if a database refuses them, run `rswarm service rollback`, and set the earlier passwords in the values of the chart)",
-        ),
         (
             new,
             "are new, and may not fit the data and the other secrets that the stack has",

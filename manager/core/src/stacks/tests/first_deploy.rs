@@ -407,18 +407,33 @@ fn a_login_of_the_values_follows_each_rollback() {
 }
 
 #[test]
-fn a_deploy_names_the_password_that_a_service_had_rolled_back() {
-    let mut sim = Sim::new(2);
-    sim.deploys(rendered("a", Generated::Keep), false);
-    sim.deploys(rendered("b", Generated::Replace), false);
-    sim.finishes(admit::rollback_service(
-        &sim.state, "shop_db", None, None, sim.now,
-    ));
-    let warnings = sim
-        .deploys(rendered("c", Generated::Keep), false)
-        .warnings
-        .concat();
-    assert!(warnings.contains("had earlier values") && !warnings.contains("keep their"));
+fn a_deploy_keeps_the_password_that_the_services_have_rolled_back_to() {
+    let shared = |password: &str, wish| {
+        let mut stack = rendered(password, wish);
+        let secret = stack.services[1].task.container.secrets[0].clone();
+        stack.services[0].task.container.secrets = vec![secret];
+        stack
+    };
+    for is_down in [false, true] {
+        let mut sim = Sim::new(2);
+        sim.deploys(shared("a", Generated::Keep), false);
+        add_volume(&mut sim);
+        sim.deploys(shared("b", Generated::Replace), false);
+        sim.finishes(admit::rollback_service(
+            &sim.state, "shop_db", None, None, sim.now,
+        ));
+        assert!(refusal(sim.tries(shared("c", Generated::Keep), false)).contains("different values"));
+        sim.finishes(admit::rollback_service(
+            &sim.state, "shop_web", None, None, sim.now,
+        ));
+        if is_down {
+            sim.removes_shop();
+            sim.run(15);
+        }
+        sim.deploys(shared("c", Generated::Keep), false);
+        assert_eq!(sim.files_of("shop_db").1, "a", "down: {is_down}");
+        assert_eq!(told(&sim.deploys(shared("d", Generated::Keep), false)), "");
+    }
 }
 
 #[test]
