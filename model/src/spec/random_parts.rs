@@ -1,5 +1,8 @@
 //! Separates the random parts of a generated secret from the text that the user controls.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::Labels;
 
 /// Label of a generated secret in a request, with its [`RandomParts`]. It is not stored.
@@ -12,12 +15,39 @@ pub const CHART_INPUTS_LABEL: &str = "rswarm.project.chart-inputs";
 pub const FITS_LABEL: &str = "rswarm.project.fits";
 /// Shorter texts are equal in two renderings by chance.
 const ANCHOR_BYTES: usize = 4;
+/// A shorter random word is the Base64 of a text by chance.
+const ENCODED_BYTES: usize = 16;
 /// Bounds the work for each line of a value.
 const PARTS_MAX: usize = 200;
 
 /// Whether a word is a hash of bcrypt, as Helm's `htpasswd` makes it.
 pub fn is_password_hash(word: &str) -> bool {
     word.len() == 60 && word.starts_with("$2a$")
+}
+
+/// Decodes each word that is the Base64 of a text, because it may join a value of the user with a random part.
+fn decoded(mut text: &str) -> String {
+    let is_text = |bytes: &Vec<u8>| {
+        bytes
+            .iter()
+            .all(|c| c.is_ascii_graphic() || c.is_ascii_whitespace())
+    };
+    let mut plain = String::new();
+    while let Some(first) = text.chars().next() {
+        let after = text
+            .trim_start_matches(|c: char| c.is_ascii_alphanumeric() || "+/".contains(c))
+            .trim_start_matches('=');
+        let (word, rest) = text.split_at((text.len() - after.len()).max(first.len_utf8()));
+        text = rest;
+        if word.len() >= ENCODED_BYTES
+            && let Some(bytes) = STANDARD.decode(word).ok().filter(is_text)
+        {
+            plain.extend(bytes.into_iter().map(char::from));
+        } else {
+            plain.push_str(word);
+        }
+    }
+    plain
 }
 
 /// The lines as words and single signs. The body of a PEM block is one word, because its number of lines varies.
@@ -69,10 +99,18 @@ struct RandomPart {
 pub struct RandomParts(Vec<RandomPart>);
 
 impl RandomParts {
+    /// Whether a value is one word also when it is decoded, so that it has no room for text of the user.
+    pub fn is_one_word(value: &[u8]) -> bool {
+        decoded(&String::from_utf8_lossy(value))
+            .bytes()
+            .all(|c| c.is_ascii_alphanumeric())
+    }
+
     /// Compares two renderings. `None` if they are no texts with the same structure.
     pub fn between(first: &[u8], second: &[u8]) -> Option<Self> {
-        let first = lines_of(std::str::from_utf8(first).ok()?);
-        let second = lines_of(std::str::from_utf8(second).ok()?);
+        let first = decoded(std::str::from_utf8(first).ok()?);
+        let second = decoded(std::str::from_utf8(second).ok()?);
+        let (first, second) = (lines_of(&first), lines_of(&second));
         let mut parts = Vec::new();
         for (line, (a, b)) in first.iter().zip(&second).enumerate() {
             let pairs = || a.iter().zip(b);
@@ -131,7 +169,7 @@ impl RandomParts {
 
     /// The fixed text of a value, and its random parts.
     pub fn split(&self, value: &[u8]) -> (String, Vec<String>) {
-        let text = String::from_utf8_lossy(value);
+        let text = decoded(&String::from_utf8_lossy(value));
         let (mut lines, mut random) = (lines_of(&text), Vec::new());
         for part in &self.0 {
             let Some(line) = lines.get_mut(part.line) else {
@@ -163,7 +201,11 @@ mod tests {
     fn only_a_change_outside_the_random_parts_counts() {
         let pem = |body| format!("-----BEGIN KEY-----\n{body}\n-----END KEY-----\n");
         let keys = ["aaaa", "bbbb\nb=", "c\nc\nc"].map(pem);
+        let logins = ["ann:aaaaaaaaa", "ann:bbbbbbbbb", "ann:ccccccccc", "bob:ccccccccc"]
+            .map(|text| format!("auth={}", STANDARD.encode(text)));
         for (first, second, stored, fits) in [
+            (logins[0].as_str(), logins[1].as_str(), logins[2].as_str(), true),
+            (logins[0].as_str(), logins[1].as_str(), logins[3].as_str(), false),
             ("t=aaaa\nx=1", "t=abbb\nx=1", "t=cccc\nx=1", true),
             ("t=aaaa\nx=1", "t=bbbb\nx=1", "t=cccc\nx=2", false),
             ("t=aaaa", "t=bbbb", "t=cccc\nx=1", false),

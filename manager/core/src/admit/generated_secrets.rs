@@ -62,11 +62,6 @@ fn replaced_secret(
         .then(|| first.spec.name.clone())
 }
 
-/// Whether a value is one word, which has no room for text of the user.
-fn is_one_word(value: &[u8]) -> bool {
-    value.iter().all(u8::is_ascii_alphanumeric)
-}
-
 /// The [`FITS_LABEL`] of a value that fits the inputs of a request.
 fn fit_label(value: &[u8], new: &SecretSpec) -> Option<String> {
     let inputs = new.labels.get(CHART_INPUTS_LABEL)?;
@@ -92,7 +87,7 @@ fn has_other_names(last: &SecretSpec, new: &SecretSpec) -> bool {
 /// Whether the text beside the random parts seems changed. Chance can cause that, so it must never replace a value.
 fn has_other_text(last: &SecretSpec, new: &SecretSpec) -> bool {
     let is_all_random =
-        last.data.is_empty() || (is_one_word(&last.data) && last.data.len() == new.data.len());
+        last.data.is_empty() || (RandomParts::is_one_word(&last.data) && last.data.len() == new.data.len());
     let differs = |parts: RandomParts| parts.split(&last.data).0 != parts.split(&new.data).0;
     !is_all_random && RandomParts::of(&new.labels).is_some_and(differs)
 }
@@ -159,7 +154,7 @@ fn note_inputs(present: &PresentSecrets, spec: &mut SecretSpec) {
     });
     spec.labels.remove(CHART_INPUTS_LABEL);
     // Otherwise each change of a value would show all passwords as updated.
-    if let Some(label) = label.filter(|_| !is_one_word(&spec.data)) {
+    if let Some(label) = label.filter(|_| !RandomParts::is_one_word(&spec.data)) {
         spec.labels.insert(FITS_LABEL.into(), label);
     }
 }
@@ -256,7 +251,7 @@ fn align_passwords(
                 if sent[old].data == sent[new].data {
                     last(new).is_none()
                 } else {
-                    is_one_word(&secrets[old].data)
+                    secrets[old].data.iter().all(u8::is_ascii_alphanumeric)
                 }
             };
             if is_torn(secrets, old, new) && may_follow() {

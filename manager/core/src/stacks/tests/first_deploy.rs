@@ -56,10 +56,15 @@ fn only_other_inputs_change_or_refuse_a_partly_random_secret() {
         ("ann:d", Keep, "2", "x", "ann:a"),
         ("ann:e", Rehash, "3", "x", "ann:e"),
         ("ann:f", Renew, "4", "y", "ann:f"),
+        // The Base64 of `ann:aaaaaaaa` and of `ann:bbbbbbbb`.
+        ("YW5uOmFhYWFhYWFh", Renew, "5", "z", "YW5uOmFhYWFhYWFh"),
+        ("YW5uOmJiYmJiYmJi", Keep, "6", "z", "YW5uOmFhYWFhYWFh"),
     ] {
         sim.deploys(mixed(text, wish, inputs, names), false);
         assert_eq!(sim.files_of("shop_db").1, wanted);
     }
+    let of_bob = mixed("Ym9iOmFhYWFhYWFh", Keep, "7", "z");
+    assert!(refusal(sim.tries(of_bob, false)).contains("generated parts"));
 }
 
 #[test]
