@@ -1,9 +1,11 @@
 //! Finds out how much of a generated secret depends on the values of the user.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use deploy::kubernetes::ManifestFile;
 use model::spec::{CERTIFIED_LABEL, Generated, Labels, RANDOM_PARTS_LABEL, RandomParts, is_password_hash};
 
-/// Most passwords that are tried for one secret. Each takes about 60 ms.
+/// Most passwords that are tried for all secrets of a project. Each takes about 60 ms.
 const TRIES_MAX: usize = 200;
 /// bcrypt takes no longer password.
 const PASSWORD_BYTES: usize = 72;
@@ -47,29 +49,48 @@ fn may_hide_password(file: &ManifestFile) -> bool {
     file.second_data.is_some() && !is_whole && !has_none
 }
 
-/// A salt hides whether the user has changed a password. So a hash is kept only if its password is generated too.
-pub(super) fn wish(file: &ManifestFile, all: &[ManifestFile]) -> Generated {
-    let random = random_texts(file);
-    let hashes = Vec::from_iter(random.iter().filter(|text| is_password_hash(text)));
-    if hashes.is_empty() {
-        return Generated::Keep;
-    }
-    let mut passwords = Vec::new();
-    for other in all.iter().filter(|other| other.second_data.is_some()) {
-        passwords.push(String::from_utf8_lossy(&other.data).into_owned());
-        passwords.extend(random_texts(other));
+/// Tells for each hash whether its password is generated. Hashes beyond [`TRIES_MAX`] are absent.
+pub(super) fn check_hashes(all: &[ManifestFile]) -> BTreeMap<String, bool> {
+    let (mut passwords, mut checked) = (BTreeSet::new(), BTreeMap::new());
+    for file in all.iter().filter(|file| file.second_data.is_some()) {
+        passwords.insert(String::from_utf8_lossy(&file.data).into_owned());
+        passwords.extend(random_texts(file));
     }
     passwords.retain(|text| text.len() <= PASSWORD_BYTES && !text.contains("$2a$"));
-    passwords.dedup();
-    if passwords.len() * hashes.len() > TRIES_MAX {
+    for hash in all
+        .iter()
+        .flat_map(random_texts)
+        .filter(|text| is_password_hash(text))
+    {
+        if (checked.len() + 1) * passwords.len() > TRIES_MAX {
+            break;
+        }
+        checked.entry(hash).or_insert_with_key(|hash: &String| {
+            passwords
+                .iter()
+                .any(|text| bcrypt::verify(text, hash).unwrap_or(false))
+        });
+    }
+    checked
+}
+
+/// A salt hides whether the user has changed a password. So a hash is kept only if its password is generated too.
+pub(super) fn wish(file: &ManifestFile, all: &[ManifestFile], checked: &BTreeMap<String, bool>) -> Generated {
+    let random = random_texts(file);
+    let hashes = Vec::from_iter(
+        random
+            .iter()
+            .filter(|text| is_password_hash(text))
+            .map(|hash| checked.get(hash).copied()),
+    );
+    if hashes.contains(&None) {
         return Generated::Ask;
     }
-    let is_generated = |hash: &str| {
-        passwords
-            .iter()
-            .any(|text| bcrypt::verify(text, hash).unwrap_or(false))
-    };
-    match hashes.iter().filter(|hash| !is_generated(hash)).count() {
+    match hashes
+        .iter()
+        .filter(|is_generated| **is_generated == Some(false))
+        .count()
+    {
         0 => Generated::Keep,
         of_user if of_user == random.len() && !all.iter().any(may_hide_password) => Generated::Rehash,
         _ => Generated::Ask,
@@ -108,8 +129,10 @@ mod tests {
                 ),
                 file(made_up.into(), "bbbb".into()),
             ];
+            assert_eq!(wish(&all[0], &all, &BTreeMap::new()), Generated::Ask);
+            let checked = check_hashes(&all);
             assert_eq!(
-                (wish(&all[0], &all), wish(&all[1], &all)),
+                (wish(&all[0], &all, &checked), wish(&all[1], &all, &checked)),
                 (wanted, Generated::Keep)
             );
         }

@@ -1,6 +1,8 @@
 //! Gathers the Kubernetes manifests of a project from files, folders, charts and kustomizations.
 
+use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use deploy::kubernetes::{ManifestOptions, is_manifests};
 use deploy::{Compose, EntryKind, FolderEntry, Problem, ReadError, Source};
@@ -143,6 +145,8 @@ pub(super) struct ProjectTexts {
     pub(super) has_chart: bool,
     /// The digest of the inputs of each chart.
     inputs: Vec<Option<String>>,
+    /// The slow result of [`generated::check_hashes`]. A deploy may convert its project several times.
+    hashes: OnceLock<BTreeMap<String, bool>>,
     /// Whether a file is the output of `helm template`.
     has_helm_output: bool,
 }
@@ -357,7 +361,8 @@ impl ProjectTexts {
                     spec.labels.insert(CHART_INPUTS_LABEL.into(), inputs.clone());
                 }
                 generated::describe(file, &mut spec.labels);
-                usual = generated::wish(file, files);
+                let hashes = self.hashes.get_or_init(|| generated::check_hashes(files));
+                usual = generated::wish(file, files, hashes);
             }
             // The options of a followed repository apply to each commit.
             let only_renews = is_commit && random.is_some();

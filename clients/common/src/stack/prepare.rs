@@ -122,6 +122,7 @@ pub async fn prepare<F: Frontend>(
         Err(_) => ProjectNode::Unknown,
     };
     let here = node(info.as_ref().map_or("", |info| &info.node_id));
+    // An error ends the deploy below, after the problems of the files. Only a host without a cluster, and so without secrets, goes on.
     if existing.is_ok() {
         find_certificates(client, project, &stored).await?;
     }
