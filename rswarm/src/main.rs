@@ -73,13 +73,15 @@ enum Command {
     },
 }
 
-/// Parses a frequent command without the options of all others, which take a fifth of the time that the start of a task needs.
+/// Parses a frequent command without the options of all others. Building those takes milliseconds, and memory that a daemon would keep.
 /// Help and errors are left to the full parser.
 fn match_frequent(words: &[OsString]) -> Option<ArgMatches> {
     let program = GlobalOptions::augment_args(clap::Command::new("rswarm"));
-    cli::Command::augment_frequent(program)
-        .try_get_matches_from(words)
-        .ok()
+    let program = match words.iter().any(|word| word == "daemon") {
+        true => program.subcommand(node::DaemonArgs::augment_args(clap::Command::new("daemon"))),
+        false => cli::Command::augment_frequent(program),
+    };
+    program.try_get_matches_from(words).ok()
 }
 
 fn main() -> ExitCode {
@@ -225,6 +227,8 @@ mod tests {
             ("rswarm -H s service scale a=1", true),
             ("rswarm service -H s create --name a box sh -c true", true),
             ("rswarm stack deploy -c a.yml shop -H s", true),
+            ("rswarm -H s daemon --data-dir d", true),
+            ("rswarm service rm daemon", false),
             ("rswarm", false),
             ("rswarm service", false),
             ("rswarm service ls --help", false),
