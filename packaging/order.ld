@@ -13,6 +13,8 @@ SECTIONS {
         *(.text._ZN6deploy* .text.*deploy..* .text.*saphyr* .text.*gotmpl*)
         *(.text.*devtools* .text._ZN5hosts*)
         *(.text.*ingress_proxy*)
+        *(.text.*serde_core..* .text.*5slice4sort*)
+        *(.text._ZN12manager_core7volumes* .text._ZN5image* .text.*host_api* .text.*generated7control* .text.*generated..control*)
         *(.text.*clap_builder*)
         *(.text._ZN3cli* .text.*$cli..* .text._ZN6client* .text.*$client..*)
         *(SORT_BY_NAME(.text.*))
