@@ -160,7 +160,7 @@ fn note_inputs(present: &PresentSecrets, spec: &mut SecretSpec) {
 }
 
 /// The versions of secrets that the services of a request have, or had when their stack was removed.
-fn used_versions(state: &State, stack: &StackSpec) -> Vec<(String, Arc<Secret>)> {
+fn used_versions(state: &State, stack: &StackSpec) -> Vec<(Arc<Service>, Arc<Secret>)> {
     let last = state
         .stack(&stack.namespace)
         .and_then(|record| record.history.last());
@@ -179,7 +179,7 @@ fn used_versions(state: &State, stack: &StackSpec) -> Vec<(String, Arc<Secret>)>
             let version = state
                 .secret(used.id)
                 .or_else(|| secrets.iter().find(|s| s.id == used.id));
-            found.extend(version.map(|version| (spec.name.clone(), Arc::clone(version))));
+            found.extend(version.map(|version| (Arc::clone(&service), Arc::clone(version))));
         }
     }
     found
@@ -202,8 +202,11 @@ fn present_secrets(state: &State, stack: &StackSpec) -> (PresentSecrets, BTreeMa
         let is_settled = [stacks::restore_marks::RESTORED, USER_HASH_LABEL]
             .iter()
             .any(|label| last.spec.labels.contains_key(*label));
+        // A service that a partial deploy has left out has not rejected the new value.
+        let since = last.meta.created_at;
         let users = Vec::from_iter(
             used.iter()
+                .filter(|(user, s)| s.id == last.id || user.meta.updated_at >= since)
                 .filter(|(_, s)| s.spec.name == spec.name && !s.spec.data.is_empty()),
         );
         if !is_settled
@@ -212,7 +215,10 @@ fn present_secrets(state: &State, stack: &StackSpec) -> (PresentSecrets, BTreeMa
             if let Some((other, _)) = users.iter().find(|(_, s)| s.spec.data != earlier.spec.data) {
                 disputed.insert(
                     spec.name.clone(),
-                    format!("{service} (from an earlier deploy) and {other}"),
+                    format!(
+                        "{} (from an earlier deploy) and {}",
+                        service.spec.name, other.spec.name
+                    ),
                 );
             } else {
                 last = Arc::clone(earlier);

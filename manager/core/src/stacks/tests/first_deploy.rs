@@ -517,3 +517,17 @@ fn no_change_of_a_stack_removes_an_ordered_service_from_a_silent_node() {
     }
     assert!(sim.tries(shop("one", "first"), false).is_ok());
 }
+
+#[test]
+fn a_service_that_a_deploy_left_out_gets_the_new_password_later() {
+    let mut sim = Sim::new(2);
+    sim.deploys(rendered("a", Generated::Keep), false);
+    let mut partial = rendered("b", Generated::Replace);
+    partial.starts = Some(Starts {
+        kept: vec![partial.services.remove(1).name],
+        ..Starts::default()
+    });
+    sim.deploys(partial, false);
+    sim.deploys(rendered("c", Generated::Keep), false);
+    assert_eq!(sim.files_of("shop_db").1, "b");
+}
