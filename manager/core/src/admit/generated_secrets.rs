@@ -234,6 +234,7 @@ fn present_secrets(state: &State, stack: &StackSpec) -> (PresentSecrets, BTreeMa
 
 /// Keeps a password equal in all secrets that contain it in the request `sent`. A new value gets the kept password, or is refused.
 fn align_passwords(
+    state: &State,
     present: &PresentSecrets,
     stack: &str,
     sent: &[SecretSpec],
@@ -253,6 +254,19 @@ fn align_passwords(
             && text(&sent[whole]).contains(password)
             && !text(&now[whole]).contains(text(&now[part]))
     };
+    for &back in &kept {
+        let deployed = generated::last_version(state, stack, &sent[back].name);
+        if deployed.is_some_and(|deployed| deployed.spec.data != secrets[back].data)
+            && let Some(&other) = kept
+                .iter()
+                .find(|&&other| is_torn(secrets, back, other) || is_torn(secrets, other, back))
+        {
+            return Err(Refusal::invalid(format!(
+                "stack {stack} was not changed: after the rollback of a service, the secrets {0} and {1} have different passwords. Run `rswarm service rollback` for the services with the wrong one, or set the password in the values of the chart, or add --new-secrets={0} --new-secrets={1}",
+                sent[back].name, sent[other].name
+            )));
+        }
+    }
     for new in fresh {
         for &old in &kept {
             // Other characters may need escapes in the surrounding text.
@@ -361,7 +375,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             doubtful.join(", ")
         )));
     }
-    align_passwords(&present, name, &request, &mut stack.secrets)?;
+    align_passwords(state, &present, name, &request, &mut stack.secrets)?;
     for spec in stack
         .secrets
         .iter_mut()

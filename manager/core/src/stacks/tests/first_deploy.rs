@@ -497,6 +497,15 @@ fn a_password_stays_equal_in_all_secrets_that_contain_it() {
             refusal(sim.tries(both("cccccccc", Generated::Replace), false))
                 .contains("--new-secrets=shop_url")
         );
+        let mut renewed = both("dddddddd", Generated::Replace);
+        renewed.secrets[1]
+            .labels
+            .insert(GENERATED_LABEL.into(), Generated::Replace.as_str().into());
+        sim.deploys(renewed, false);
+        sim.finishes(admit::rollback_service(
+            &sim.state, "shop_db", None, None, sim.now,
+        ));
+        assert!(refusal(sim.tries(both("eeeeeeee", Generated::Keep), false)).contains("different passwords"));
     }
 }
 
