@@ -11,6 +11,10 @@ pub struct EncodingError;
 /// One sentence: the file has another encoding or is not a text.
 pub fn decode(mut bytes: Vec<u8>) -> Result<String, EncodingError> {
     let (word, begin): (fn([u8; 2]) -> u16, usize) = match bytes[..] {
+        // UTF-32 would pass for UTF-16 or UTF-8.
+        [0xff, 0xfe, 0, 0, ..] | [1..=255, 0, 0, 0, ..] | [0, 0, 0, 1..=255, ..] => {
+            return Err(EncodingError);
+        }
         [0xff, 0xfe, ..] => (u16::from_le_bytes, 2),
         [0xfe, 0xff, ..] => (u16::from_be_bytes, 2),
         // Files begin with an ASCII character. In UTF-16 it has a zero byte beside it.
@@ -53,7 +57,14 @@ mod tests {
             assert_eq!(decode(bytes.clone()).as_deref(), Ok(text), "{bytes:?}");
         }
         assert_eq!(decode(Vec::new()).as_deref(), Ok(""));
-        for wrong in [&b"gr\xf6\xdfe"[..], b"a\0b", b"\xff\xfea\0\0\xd8"] {
+        for wrong in [
+            &b"gr\xf6\xdfe"[..],
+            b"a\0b",
+            b"\xff\xfea\0\0\xd8",
+            b"\xff\xfe\0\0a\0\0\0",
+            b"a\0\0\0",
+            b"\0\0\0a",
+        ] {
             assert!(decode(wrong.to_vec()).is_err(), "{wrong:?}");
         }
     }
