@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::KubeObject;
 use super::field::{Field, FieldLog};
+use super::workloads::may_get_token;
 use crate::node::{Position, YamlNode};
 use crate::normalise::nearest;
 
@@ -105,6 +106,8 @@ pub(super) fn objects<'a>(
         log.report.borrow_mut().warn(Position::default(), "", message);
     }
     all.retain(|object| !skip.iter().any(|pattern| is_named(*object, pattern)));
+    // Without a token, no program can use the rights of a role.
+    let has_token = all.iter().copied().any(may_get_token);
     let (mut used, mut unneeded, mut seen) = (Vec::<KubeObject<'a>>::new(), Vec::new(), BTreeSet::new());
     for object in all {
         let (title, events) = (format!("{}/{}", object.kind, object.name), hook_events(object));
@@ -133,7 +136,7 @@ pub(super) fn objects<'a>(
                     .root
                     .problem(&format!("is already at {place}: remove one of the two"));
             }
-            Some(Unneeded) if !object.root.get("rules").is_empty() => refuse(WANTS_API),
+            Some(Unneeded) if has_token && !object.root.get("rules").is_empty() => refuse(WANTS_API),
             Some(Unneeded) => unneeded.push((object.root.at(), title)),
             Some(Refused(why)) => refuse(why),
             None => match nearest(object.kind, KINDS.iter().flat_map(|row| row.1.split(' ')))

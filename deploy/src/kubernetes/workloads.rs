@@ -28,18 +28,30 @@ pub(super) fn add(draft: &mut StackDraft<'_>) {
     }
 }
 
-fn workload<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Workload<'a> {
-    let (at, kind) = (object.root.at(), object.kind);
-    let spec = if kind == "CronJob" {
+/// The `spec` that governs the pods of an object, and their template.
+fn spec_and_template(object: KubeObject<'_>) -> (Field<'_>, Field<'_>) {
+    let spec = if object.kind == "CronJob" {
         object.spec().get("jobTemplate").get("spec")
     } else {
         object.spec()
     };
-    let template = if kind == "Pod" {
+    let template = if object.kind == "Pod" {
         object.root
     } else {
         spec.get("template")
     };
+    (spec, template)
+}
+
+/// Whether Kubernetes may give the pods of an object a token for its API.
+pub(super) fn may_get_token(object: KubeObject<'_>) -> bool {
+    let pod = || spec_and_template(object).1.get("spec");
+    KINDS.contains(&object.kind) && pod().get("automountServiceAccountToken").flag() != Some(false)
+}
+
+fn workload<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Workload<'a> {
+    let (at, kind) = (object.root.at(), object.kind);
+    let (spec, template) = spec_and_template(object);
     let pod = template.get("spec");
     let is_taken = draft.workloads.iter().any(|other| other.key == object.name);
     let mut workload = Workload {

@@ -267,3 +267,17 @@ fn a_group_needs_no_user() {
     let got = rewritten(&format!("{POD}    securityContext: {{runAsGroup: 7}}\n")).unwrap();
     assert!(got.contains("primary_group:") && !got.contains("user:"), "{got}");
 }
+
+#[test]
+fn a_role_is_left_out_if_no_pod_gets_a_token() {
+    let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: r}, rules: [{verbs: [get]}]}";
+    let without = format!("{POD}  automountServiceAccountToken: false\n---\n{role}\n");
+    assert!(rewritten(&without).unwrap().contains("no use for them: Role/r"));
+    let second = POD.replace("{name: a}", "{name: b}");
+    for with in [
+        without.replace("false", "true"),
+        format!("{without}---\n{second}"),
+    ] {
+        assert!(rewritten(&with).unwrap_err().contains("--skip Role/r"));
+    }
+}
