@@ -213,16 +213,13 @@ fn present_secrets(state: &State, stack: &StackSpec) -> (PresentSecrets, BTreeMa
             && let Some((service, earlier)) = users.iter().find(|(_, s)| s.spec.data != last.spec.data)
         {
             if let Some((other, _)) = users.iter().find(|(_, s)| s.spec.data != earlier.spec.data) {
-                // A followed stack may replace this secret, and nobody is there to settle the dispute.
-                if Generated::of(&spec.labels) != Some(Generated::Renew) {
-                    disputed.insert(
-                        spec.name.clone(),
-                        format!(
-                            "{} (from an earlier deploy) and {}",
-                            service.spec.name, other.spec.name
-                        ),
-                    );
-                }
+                disputed.insert(
+                    spec.name.clone(),
+                    format!(
+                        "{} (from an earlier deploy) and {}",
+                        service.spec.name, other.spec.name
+                    ),
+                );
             } else {
                 last = Arc::clone(earlier);
             }

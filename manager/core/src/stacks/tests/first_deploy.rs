@@ -428,7 +428,6 @@ fn a_deploy_keeps_the_password_that_the_services_have_rolled_back_to() {
             &sim.state, "shop_db", None, None, sim.now,
         ));
         assert!(refusal(sim.tries(shared("c", Generated::Keep), false)).contains("different values"));
-        assert!(sim.tries(shared("c", Generated::Renew), false).is_ok());
         sim.finishes(admit::rollback_service(
             &sim.state, "shop_web", None, None, sim.now,
         ));
