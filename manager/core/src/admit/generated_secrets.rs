@@ -185,6 +185,19 @@ fn used_versions(state: &State, stack: &StackSpec) -> Vec<(Arc<Service>, Arc<Sec
     found
 }
 
+/// Whether the history of a service begins before a version of a secret, and no earlier spec has that version.
+fn never_had(service: &Service, version: &Secret) -> bool {
+    let oldest = service.history.first().map(|revision| &revision.origin);
+    let mut used = service
+        .history
+        .iter()
+        .flat_map(|revision| revision.spec.task.secrets());
+    oldest
+        .or(service.origin.as_ref())
+        .is_some_and(|origin| origin.at < version.meta.created_at)
+        && used.all(|used| used.id != version.id)
+}
+
 /// Prefers the value that services use to that of the last deploy, because their rollback has rejected the latter.
 /// Also returns the services of each secret about which they disagree, for a message.
 fn present_secrets(state: &State, stack: &StackSpec) -> (PresentSecrets, BTreeMap<String, String>) {
@@ -203,10 +216,9 @@ fn present_secrets(state: &State, stack: &StackSpec) -> (PresentSecrets, BTreeMa
             .iter()
             .any(|label| last.spec.labels.contains_key(*label));
         // A service that a partial deploy has left out has not rejected the new value.
-        let since = last.meta.created_at;
         let users = Vec::from_iter(
             used.iter()
-                .filter(|(user, s)| s.id == last.id || user.meta.updated_at >= since)
+                .filter(|(user, s)| s.id == last.id || !never_had(user, &last))
                 .filter(|(_, s)| s.spec.name == spec.name && !s.spec.data.is_empty()),
         );
         if !is_settled

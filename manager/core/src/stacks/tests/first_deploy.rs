@@ -427,7 +427,9 @@ fn a_deploy_keeps_the_password_that_the_services_have_rolled_back_to() {
         sim.finishes(admit::rollback_service(
             &sim.state, "shop_db", None, None, sim.now,
         ));
-        assert!(refusal(sim.tries(shared("c", Generated::Keep), false)).contains("different values"));
+        for wish in [Generated::Keep, Generated::Renew] {
+            assert!(refusal(sim.tries(shared("c", wish), false)).contains("different values"));
+        }
         sim.finishes(admit::rollback_service(
             &sim.state, "shop_web", None, None, sim.now,
         ));
@@ -537,6 +539,7 @@ fn a_service_that_a_deploy_left_out_gets_the_new_password_later() {
         ..Starts::default()
     });
     sim.deploys(partial, false);
+    sim.finishes(admit::scale_services(&sim.state, &[("shop_db".into(), 2)]));
     sim.deploys(rendered("c", Generated::Keep), false);
     assert_eq!(sim.files_of("shop_db").1, "b");
 }
