@@ -91,6 +91,12 @@ pub(super) fn hook_events(object: KubeObject<'_>) -> Vec<&str> {
     events.map_or(Vec::new(), |events| events.split(',').map(str::trim).collect())
 }
 
+/// Whether an object is no hook, or a hook that a deploy runs.
+fn is_deployed(object: KubeObject<'_>) -> bool {
+    let events = hook_events(object);
+    events.is_empty() || events.iter().any(|event| DEPLOY_EVENTS.contains(event))
+}
+
 /// The objects of the used kinds, without the skipped ones.
 pub(super) fn objects<'a>(
     documents: &'a [YamlNode],
@@ -107,11 +113,13 @@ pub(super) fn objects<'a>(
     }
     all.retain(|object| !skip.iter().any(|pattern| is_named(*object, pattern)));
     // Without a token, no program can use the rights of a role.
-    let has_token = all.iter().copied().any(may_get_token);
+    let has_token = all
+        .iter()
+        .any(|object| is_deployed(*object) && may_get_token(*object));
     let (mut used, mut unneeded, mut seen) = (Vec::<KubeObject<'a>>::new(), Vec::new(), BTreeSet::new());
     for object in all {
         let (title, events) = (format!("{}/{}", object.kind, object.name), hook_events(object));
-        if !events.is_empty() && !events.iter().any(|event| DEPLOY_EVENTS.contains(event)) {
+        if !is_deployed(object) {
             object
                 .root
                 .warn(&format!("left out: hooks for {} do not run", events.join(", ")));

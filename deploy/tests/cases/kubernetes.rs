@@ -273,6 +273,8 @@ fn a_role_is_left_out_if_no_pod_gets_a_token() {
     let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: r}, rules: [{verbs: [get]}]}";
     let without = format!("{POD}  automountServiceAccountToken: false\n---\n{role}\n");
     assert!(rewritten(&without).unwrap().contains("no use for them: Role/r"));
+    let test = POD.replace("{name: a}", "{name: b, annotations: {helm.sh/hook: test}}");
+    rewritten(&format!("{without}---\n{test}")).unwrap();
     let second = POD.replace("{name: a}", "{name: b}");
     for with in [
         without.replace("false", "true"),
