@@ -17,7 +17,7 @@ use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
 use model::task_state::TaskState;
 use model::{Bytes, Level, NodeId, ServiceId, template};
 
-use crate::state::{Scratch, State, has_replication, is_closed, is_stranded, volume_id};
+use crate::state::{Scratch, State, is_closed, is_stranded, volume_id};
 
 /// The least step of an epoch when a restored cluster replaces a home. Few volumes move so often between two backups of the cluster.
 const LIFE_STEP: u64 = 1000;
@@ -220,7 +220,8 @@ pub(crate) fn is_lost_unwritten(state: &State, volume: &Volume) -> bool {
                 .is_some_and(|v| v.content == VolumeContent::Unwritten)
     };
     matches!(volume.role, VolumeRole::Create | VolumeRole::Home)
-        && !has_replication(volume)
+        && volume.upkeep.group.is_empty()
+        && !index::has_work_beside_leftovers(volume)
         && volume.home.and_then(|home| state.node(home)).is_some_and(says_so)
 }
 

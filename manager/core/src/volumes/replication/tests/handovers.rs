@@ -50,6 +50,20 @@ fn a_move_stops_the_task_only_for_the_last_changes_and_leaves_nothing_behind() {
 }
 
 #[test]
+fn the_leftover_of_a_move_ties_no_unwritten_volume_to_its_lost_home() {
+    for (content, home) in [(VolumeContent::Unwritten, 1), (VolumeContent::Files, 2)] {
+        let mut hosts = Hosts::with(2, service("web", 1, &["data"]));
+        hosts.move_to(2).unwrap();
+        hosts.steps(20);
+        assert_eq!((hosts.home(), hosts.leftovers()), (2, vec![1]));
+        hosts.sim.reports(2, "data", content);
+        hosts.lose(2, 60);
+        hosts.steps(20);
+        assert_eq!(hosts.home(), home, "{content:?}");
+    }
+}
+
+#[test]
 fn any_fault_before_the_end_leaves_the_home_in_charge() {
     type Row = (&'static str, fn(&mut Hosts));
     let rows: [Row; 9] = [
