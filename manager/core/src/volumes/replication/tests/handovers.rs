@@ -60,6 +60,7 @@ fn the_leftover_of_a_move_ties_no_unwritten_volume_to_its_lost_home() {
         hosts.lose(2, 60);
         hosts.steps(20);
         assert_eq!(hosts.home(), home, "{content:?}");
+        assert_eq!(hosts.upkeep().ancestry.is_empty(), home == 1);
     }
 }
 
