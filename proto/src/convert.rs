@@ -155,13 +155,19 @@ mod tests {
                 .into(),
             disk_is_short: true,
             volume_disk: model::Bytes(1 << 40),
-            volumes: [(
-                "data".to_owned(),
-                model::object::ReportedVolume {
-                    content: model::object::VolumeContent::Files,
-                    owner: Some(model::object::VolumeOwner::Project("hr".into())),
-                },
-            )]
+            volumes: [
+                (
+                    "data".to_owned(),
+                    model::object::ReportedVolume {
+                        content: model::object::VolumeContent::Files,
+                        owner: Some(model::object::VolumeOwner::Project("hr".into())),
+                    },
+                ),
+                (
+                    "cache".to_owned(),
+                    model::object::VolumeContent::Unwritten { epoch: 2 }.into(),
+                ),
+            ]
             .into(),
             ..NodeDescription::default()
         };

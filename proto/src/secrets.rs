@@ -282,7 +282,7 @@ classify! {
     }
     types::Volume { id, meta, name, owner, is_reassigned, scope, home, epoch, role, may_have_data, size_bytes, upkeep: nothing }
     types::VolumeClaim { name, epoch, role }
-    types::NodeVolumes { files, mounts, owners, unwritten }
+    types::NodeVolumes { files, mounts, owners, unwritten, epochs }
     types::Object { object }
     types::Key { kind, id }
     control::Info {

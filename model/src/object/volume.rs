@@ -117,7 +117,10 @@ pub enum VolumeContent {
     /// A driver or options, which mount something else, such as a folder of a file server.
     Mount,
     /// The volume of an image, which is empty or has only the unchanged files of that image.
-    Unwritten,
+    Unwritten {
+        /// The epoch of the folder; zero: it has none. The report says nothing about the contents of another epoch.
+        epoch: u64,
+    },
 }
 
 /// A volume as a node reports it.

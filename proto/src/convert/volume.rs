@@ -30,13 +30,18 @@ impl From<&m::NodeVolumes> for w::NodeVolumes {
             let found = volumes.iter().filter(|(_, volume)| volume.content == wanted);
             found.map(|(name, _)| name.clone()).collect()
         };
+        let unwritten = volumes.iter().filter_map(|(name, volume)| match volume.content {
+            m::VolumeContent::Unwritten { epoch } => Some((name.clone(), epoch)),
+            m::VolumeContent::Files | m::VolumeContent::Mount => None,
+        });
         Self {
             files: with(m::VolumeContent::Files),
             mounts: with(m::VolumeContent::Mount),
             owners: (volumes.iter())
                 .filter_map(|(name, volume)| Some((name.clone(), volume.owner.as_ref()?.to_string())))
                 .to_map(),
-            unwritten: with(m::VolumeContent::Unwritten),
+            unwritten: unwritten.clone().map(|(name, _)| name).collect(),
+            epochs: unwritten.to_map(),
         }
     }
 }
@@ -47,11 +52,16 @@ impl From<w::NodeVolumes> for m::NodeVolumes {
         let all = [
             (volumes.files, m::VolumeContent::Files),
             (volumes.mounts, m::VolumeContent::Mount),
-            (volumes.unwritten, m::VolumeContent::Unwritten),
         ];
+        let epochs = volumes.epochs;
+        let unwritten = volumes.unwritten.into_iter().map(|name| {
+            let epoch = epochs.get(&name).copied().unwrap_or(0);
+            (name, m::VolumeContent::Unwritten { epoch })
+        });
         let valid = all
             .into_iter()
             .flat_map(|(names, content)| names.into_iter().map(move |name| (name, content)))
+            .chain(unwritten)
             .filter(|(name, _)| check_name("volume", name).is_ok());
         let owners = volumes.owners;
         let with_owner = |(name, content): (String, m::VolumeContent)| {

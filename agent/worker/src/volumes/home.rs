@@ -324,8 +324,8 @@ impl Volumes {
             }
             let path = [self.path(&v.name)];
             let is_silent = servers.check(&path, SHORT_PATIENCE).is_err();
-            if !is_silent && self.is_unwritten(&v) {
-                return Some((v.name, reported(VolumeContent::Unwritten)));
+            if !is_silent && let Some(epoch) = self.unwritten_epoch(&v) {
+                return Some((v.name, reported(VolumeContent::Unwritten { epoch })));
             }
             (is_silent || !is_empty(&path[0])).then_some((v.name, reported(VolumeContent::Files)))
         };

@@ -60,16 +60,21 @@ impl Volumes {
         self.changes.send_replace(());
     }
 
-    /// Whether this is the volume of an image, and certainly has nothing but the files of that image.
-    pub(super) fn is_unwritten(&self, record: &VolumeRecord) -> bool {
+    /// The epoch of the volume of an image, if it certainly has nothing but the files of that image. Zero: the folder has no epoch.
+    pub(crate) fn unwritten_epoch(&self, record: &VolumeRecord) -> Option<u64> {
+        // Without its disk, the folder of a volume looks empty.
+        if !is_of_image(record) || self.remembers_disk(&record.name) {
+            return None;
+        }
+        // The epoch is read first, because a folder with data may arrive during the look.
+        let epoch = self.epoch_start(&record.name).map_or(0, |start| start.epoch);
         let path = self.path(&record.name);
         let is_as_filled = || {
             let filled = records::read_json::<ChangeTimes>(&self.fill_file(&record.name));
             let filled = filled.ok().flatten();
             filled.is_some_and(|sum| change_times(&path, sum.names).is_ok_and(|now| now == Some(sum)))
         };
-        // Without its disk, the folder of a volume looks empty.
-        is_of_image(record) && !self.remembers_disk(&record.name) && (is_empty(&path) || is_as_filled())
+        (is_empty(&path) || is_as_filled()).then_some(epoch)
     }
 }
 
@@ -93,11 +98,17 @@ mod tests {
             ..VolumeRecord::default()
         };
         volumes.ensure(&record).unwrap();
-        assert_eq!(volumes.contents().unwrap()["data"].content, Unwritten);
+        assert_eq!(
+            volumes.contents().unwrap()["data"].content,
+            Unwritten { epoch: 0 }
+        );
         let file = volumes.path("data").join("etc/settings");
         let copy = |folder: &Path| fs::create_dir(folder.join("etc")).and_then(|()| fs::write(&file, "a"));
         volumes.fill("data", copy).unwrap();
-        assert_eq!(volumes.contents().unwrap()["data"].content, Unwritten);
+        assert_eq!(
+            volumes.contents().unwrap()["data"].content,
+            Unwritten { epoch: 0 }
+        );
         fs::write(&file, "ab").unwrap();
         assert_eq!(volumes.contents().unwrap()["data"].content, Files);
     }

@@ -67,7 +67,7 @@ impl DescriptionChanges {
                         .volume(name)
                         .is_none_or(|v| v.home != Some(id) || owner::is_pending(state, v)),
                     VolumeContent::Mount => true,
-                    VolumeContent::Unwritten => level >= Level::UNWRITTEN,
+                    VolumeContent::Unwritten { .. } => level >= Level::UNWRITTEN,
                 };
                 is_news && !state.is_deleting(id, name)
             };

@@ -54,7 +54,7 @@ pub(crate) fn survey(
         if is_lost_unwritten(state, known) {
             (volume.home, volume.epoch) = (None, known.epoch + 1);
             (volume.role, volume.may_have_data) = (VolumeRole::Create, false);
-            // The report may be older than the last move, so nodes must keep their copies.
+            // The new contents descend from no copy, so nodes must keep their copies.
             volume.upkeep.ancestry.clear();
         }
         if mount.size.is_some() || volume.size.0 > 0 {

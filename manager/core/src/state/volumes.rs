@@ -217,7 +217,7 @@ pub(crate) fn is_lost_unwritten(state: &State, volume: &Volume) -> bool {
         home.status.state == NodeState::Down
             && !home.status.host_answers
             && (home.description.volumes.get(&volume.name))
-                .is_some_and(|v| v.content == VolumeContent::Unwritten)
+                .is_some_and(|v| v.content == VolumeContent::Unwritten { epoch: volume.epoch })
     };
     matches!(volume.role, VolumeRole::Create | VolumeRole::Home)
         && volume.upkeep.group.is_empty()

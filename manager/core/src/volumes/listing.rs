@@ -68,7 +68,7 @@ pub fn list<'a>(state: &'a State, held: impl IntoIterator<Item = (&'a String, No
         holders.entry(&record.name).or_default().extend(nodes);
     }
     let reported = (state.nodes().flat_map(|n| &n.description.volumes))
-        .filter(|(_, volume)| volume.content != VolumeContent::Unwritten)
+        .filter(|(_, volume)| !matches!(volume.content, VolumeContent::Unwritten { .. }))
         .map(|(name, _)| name);
     let known = state.volumes().map(|v| &v.name);
     let names: BTreeSet<&String> = known.chain(reported).chain(holders.keys().copied()).collect();

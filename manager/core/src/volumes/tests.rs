@@ -788,7 +788,7 @@ fn a_volume_to_which_nothing_was_written_begins_again_when_its_home_is_lost() {
     let mut sim = Sim::new(2);
     sim.create(service("web", 1, &["data"]));
     let home = sim.host_of("web");
-    sim.reports(home, "data", VolumeContent::Unwritten);
+    sim.reports(home, "data", VolumeContent::Unwritten { epoch: 1 });
     sim.update(|s| s.task.force_update += 1);
     sim.run(30);
     assert_eq!(

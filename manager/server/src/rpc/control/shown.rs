@@ -129,6 +129,7 @@ fn completed(sight: Sight<'_>, object: &Object, mut wire: types::Object) -> type
             volumes.files.retain(|name| sight.sees_volume(name));
             volumes.mounts.retain(|name| sight.sees_volume(name));
             volumes.owners.retain(|name, _| sight.sees_volume(name));
+            volumes.epochs.retain(|name, _| sight.sees_volume(name));
             volumes.unwritten.retain(|name| sight.sees_volume(name));
         }
     }

@@ -51,7 +51,13 @@ fn a_move_stops_the_task_only_for_the_last_changes_and_leaves_nothing_behind() {
 
 #[test]
 fn the_leftover_of_a_move_ties_no_unwritten_volume_to_its_lost_home() {
-    for (content, home) in [(VolumeContent::Unwritten, 1), (VolumeContent::Files, 2)] {
+    for (content, home) in [
+        (VolumeContent::Unwritten { epoch: 2 }, 1),
+        // These reports are about a folder that the move has replaced.
+        (VolumeContent::Unwritten { epoch: 1 }, 2),
+        (VolumeContent::Unwritten { epoch: 0 }, 2),
+        (VolumeContent::Files, 2),
+    ] {
         let mut hosts = Hosts::with(2, service("web", 1, &["data"]));
         hosts.move_to(2).unwrap();
         hosts.steps(20);
