@@ -211,8 +211,14 @@ pub fn is_bound(state: &State, volume: &Volume) -> bool {
 }
 
 /// Whether the home of a volume is down, and has last reported that nothing was written to it. Then the volume may begin again on another
-/// node. A host that answers runs its tasks without a daemon, so nobody knows what they have written.
+/// node. A host that answers runs its tasks without a daemon, so nobody knows what they have written. The same must hold for its whole group.
 pub(crate) fn is_lost_unwritten(state: &State, volume: &Volume) -> bool {
+    // A member with another home has begun again already.
+    let agrees = |member: &Arc<Volume>| member.home != volume.home || is_itself_lost_unwritten(state, member);
+    is_itself_lost_unwritten(state, volume) && state.volumes_of_group(volume.group()).all(agrees)
+}
+
+fn is_itself_lost_unwritten(state: &State, volume: &Volume) -> bool {
     let says_so = |home: &Arc<Node>| {
         home.status.state == NodeState::Down
             && !home.status.host_answers
@@ -220,7 +226,6 @@ pub(crate) fn is_lost_unwritten(state: &State, volume: &Volume) -> bool {
                 .is_some_and(|v| v.content == VolumeContent::Unwritten { epoch: volume.epoch })
     };
     matches!(volume.role, VolumeRole::Create | VolumeRole::Home)
-        && volume.upkeep.group.is_empty()
         && !index::has_work_beside_leftovers(volume)
         && volume.home.and_then(|home| state.node(home)).is_some_and(says_so)
 }

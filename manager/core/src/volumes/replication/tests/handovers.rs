@@ -71,6 +71,24 @@ fn the_leftover_of_a_move_ties_no_unwritten_volume_to_its_lost_home() {
 }
 
 #[test]
+fn a_moved_group_begins_again_only_if_all_its_volumes_are_unwritten() {
+    let unwritten = VolumeContent::Unwritten { epoch: 2 };
+    for (wal, home) in [(unwritten, 1), (VolumeContent::Files, 2)] {
+        let mut hosts = Hosts::with(2, database(""));
+        hosts.move_to(2).unwrap();
+        hosts.steps(20);
+        assert_eq!((hosts.home(), hosts.leftovers()), (2, vec![1]));
+        hosts.sim.reports(2, "data", unwritten);
+        hosts.sim.reports(2, "wal", wal);
+        hosts.lose(2, 60);
+        hosts.steps(20);
+        for volume in hosts.state.volumes() {
+            assert_eq!(volume.home, Some(NodeId(home)), "{wal:?}");
+        }
+    }
+}
+
+#[test]
 fn any_fault_before_the_end_leaves_the_home_in_charge() {
     type Row = (&'static str, fn(&mut Hosts));
     let rows: [Row; 9] = [
