@@ -165,13 +165,17 @@ impl RunningStep {
                     &link.about(index),
                     &WholeCopy {
                         label: label_of(moment.into()),
-                        checksum: offer.checksum,
+                        checksum: offer.checksum.clone(),
                     },
                     &self.progress,
                 ),
                 None => copy.pull(&link.about(index), None, &self.progress),
             };
             received.map_err(copy_failure)?;
+            if let Some(moment) = offer.moment.filter(|_| offer.is_unwritten) {
+                self.store()
+                    .note_unwritten_copy(name, moment.into(), &offer.checksum);
+            }
             crash::point(if is_live {
                 "volume.after_pass"
             } else {

@@ -325,7 +325,10 @@ impl ServedPull {
             }
             let record = store.read(name).ok().flatten().unwrap_or_default();
             let gaps = store.gaps(name).map_err(Status::data_loss)?.into_iter();
+            // Only a sealed folder is certain to equal the offered contents.
+            let is_sealed = matches!(self.request.source, PullSource::Sealed(_));
             let offered = w::OfferedContents {
+                is_unwritten: is_sealed && store.unwritten_epoch(&record).is_some(),
                 moment: contents.map(|contents| (&contents.moment).into()),
                 checksum: source.checksum(),
                 used_bytes: source.totals().used,

@@ -329,9 +329,13 @@ impl Volumes {
                         if is_checked {
                             copy.skip_next_look();
                         }
-                        copy.into_folder(&data, &CopyProgress::default())
+                        let unwritten = self.unwritten_copy(name);
+                        let taken = copy.into_folder(&data, &CopyProgress::default())?;
+                        if unwritten == Some(taken) {
+                            self.note_unwritten(name);
+                        }
+                        Ok(())
                     })
-                    .map(drop)
                     .map_err(chain),
                 Origin::Restored(_) => (fs::rename(&source, &data).and_then(|()| files::sync_parent(&data)))
                     .map_err(failed("rename", &source)),
@@ -558,6 +562,29 @@ mod tests {
         assert_eq!(fs::read(volumes.path("data").join("rows")).unwrap(), b"1");
         assert_eq!(volumes.get("data").unwrap().labels, record().labels);
         assert!(!volumes.has_copies("data"));
+    }
+
+    #[test]
+    fn a_taken_copy_is_unwritten_only_with_the_contents_that_were_offered_so() {
+        let of_image = VolumeRecord {
+            labels: [(model::spec::IMAGE_VOLUME_LABEL.into(), "web".into())].into(),
+            ..record()
+        };
+        for (at, other_checksum, epoch) in [
+            (MOMENT.at, None, Some(3)),
+            (Timestamp(6), None, None),
+            (MOMENT.at, Some("ab"), None),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let volumes = former_home(dir.path());
+            let whole = volumes.look("data").copy.whole.unwrap();
+            let checksum = other_checksum.map_or(whole.checksum, str::to_owned);
+            volumes.note_unwritten_copy("data", Moment { at, ..MOMENT }, &checksum);
+            volumes.take("data", 3, Origin::Copy(MOMENT), false).unwrap();
+            assert_eq!(volumes.unwritten_epoch(&of_image), epoch);
+            fs::write(volumes.path("data").join("rows"), "12").unwrap();
+            assert_eq!(volumes.unwritten_epoch(&of_image), None);
+        }
     }
 
     #[test]

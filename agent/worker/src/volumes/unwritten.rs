@@ -4,10 +4,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use model::object::Moment;
 use model::spec::IMAGE_VOLUME_LABEL;
 use serde::{Deserialize, Serialize};
+use volume_copies::WholeCopy;
 
-use super::{VolumeRecord, Volumes, is_empty};
+use super::{VolumeRecord, Volumes, is_empty, label_of};
 use crate::records;
 
 /// A volume with more names counts as written. The node looks at all of them every few seconds.
@@ -48,9 +50,34 @@ impl Volumes {
 
     /// Remembers the files that a volume has just got from its image. After an error, they count as written.
     pub(super) fn note_fill(&self, name: &str) {
-        if !self.get(name).is_some_and(|record| is_of_image(&record)) {
-            return;
+        if self.get(name).is_some_and(|record| is_of_image(&record)) {
+            self.note_unwritten(name);
         }
+    }
+
+    /// The file is in the folder of the copy, so it is deleted with the copy.
+    fn unwritten_copy_file(&self, name: &str) -> PathBuf {
+        self.copy_folder(name).join("unwritten.json")
+    }
+
+    /// Remembers that the home has offered these contents as unwritten. After an error, they count as written.
+    pub(crate) fn note_unwritten_copy(&self, name: &str, moment: Moment, checksum: &str) {
+        let note = WholeCopy {
+            label: label_of(moment),
+            checksum: checksum.to_owned(),
+        };
+        if let Err(error) = records::write_json(&self.unwritten_copy_file(name), &note) {
+            tracing::warn!(volume = name, %error, "cannot record that a copy has only the files of an image");
+        }
+    }
+
+    /// The contents of [`Self::note_unwritten_copy`]. The copy may have got other contents since.
+    pub(super) fn unwritten_copy(&self, name: &str) -> Option<WholeCopy> {
+        records::read_json(&self.unwritten_copy_file(name)).ok().flatten()
+    }
+
+    /// Remembers the present files of a volume as those of its image. The caller keeps all writers away.
+    pub(super) fn note_unwritten(&self, name: &str) {
         if let Ok(Some(sum)) = change_times(&self.path(name), NAMES_MAX)
             && sum.names > 0
             && let Err(error) = records::write_json(&self.fill_file(name), &sum)
