@@ -222,9 +222,20 @@ fn forget(socket: &mut Socket, flows: &[Flow], is_stale: impl Fn(&Flow) -> bool)
 /// Maximum number of IPv4 servers for which the kernel is asked separately for the flows to each server. For more
 /// servers, all IPv4 flows are read at once.
 const PICKED_MAX: usize = 4;
+/// The transfer of about so many flows takes as long as one more read of the kernel's table, which visits all empty buckets too.
+const FLOWS_PER_READ: usize = 4_000;
+
+/// Whether one read for each IPv4 server is quicker than one list of all `tracked` flows.
+fn reads_each(servers: usize, tracked: usize) -> bool {
+    servers <= PICKED_MAX.min(1 + tracked / FLOWS_PER_READ)
+}
 
 /// Lists flows. The list contains all flows to `servers`, and may contain flows to other servers.
 fn flows_to(socket: &mut Socket, servers: &BTreeSet<IpAddr>) -> io::Result<Vec<Flow>> {
+    let tracked = conntrack::count(socket)? as usize;
+    if tracked == 0 {
+        return Ok(Vec::new());
+    }
     let ipv4: Vec<Ipv4Addr> = (servers.iter())
         .filter_map(|server| match server {
             IpAddr::V4(server) => Some(*server),
@@ -232,15 +243,33 @@ fn flows_to(socket: &mut Socket, servers: &BTreeSet<IpAddr>) -> io::Result<Vec<F
         })
         .collect();
     let mut flows = Vec::new();
-    if ipv4.len() > PICKED_MAX {
-        flows = conntrack::flows(socket, Family::V4)?;
-    } else {
+    if reads_each(ipv4.len(), tracked) {
         for server in &ipv4 {
             flows.extend(conntrack::flows_of(socket, *server)?);
         }
+    } else {
+        flows = conntrack::flows(socket, Family::V4)?;
     }
     if ipv4.len() < servers.len() {
         flows.extend(conntrack::flows(socket, Family::V6)?);
     }
     Ok(flows)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_many_flows_are_worth_several_reads_of_the_table() {
+        for (servers, tracked, wanted) in [
+            (0, 1, true),
+            (1, 1, true),
+            (2, 100, false),
+            (4, 100_000, true),
+            (5, 100_000, false),
+        ] {
+            assert_eq!(reads_each(servers, tracked), wanted, "{servers} {tracked}");
+        }
+    }
 }

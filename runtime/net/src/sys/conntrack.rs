@@ -9,6 +9,7 @@ use crate::family::{Family, octets};
 /// Types of messages.
 const IPCTNL_MSG_CT_GET: u16 = short(libc::NFNL_SUBSYS_CTNETLINK << 8 | 1);
 const IPCTNL_MSG_CT_DELETE: u16 = short(libc::NFNL_SUBSYS_CTNETLINK << 8 | 2);
+const IPCTNL_MSG_CT_GET_STATS: u16 = short(libc::NFNL_SUBSYS_CTNETLINK << 8 | 5);
 
 /// Attributes. The two tuples are the addresses and ports of each direction.
 const CTA_TUPLE_ORIG: u16 = 1;
@@ -25,6 +26,7 @@ const CTA_PROTO_SRC_PORT: u16 = 2;
 const CTA_PROTO_DST_PORT: u16 = 3;
 const CTA_PROTOINFO_TCP: u16 = 1;
 const CTA_PROTOINFO_TCP_STATE: u16 = 1;
+const CTA_STATS_GLOBAL_ENTRIES: u16 = 1;
 
 /// The bit of a connection's status that says that an answer was seen (linux/netfilter/nf_conntrack_common.h).
 const IPS_SEEN_REPLY: u8 = 2;
@@ -70,6 +72,18 @@ impl Flow {
         self.tcp
             .is_some_and(|state| (TCP_CONNTRACK_SYN_SENT..=TCP_CONNTRACK_CLOSE_WAIT).contains(&state))
     }
+}
+
+/// The number of flows in the namespace of the socket. The kernel knows it without reading its table.
+pub(crate) fn count(socket: &mut Socket) -> io::Result<u32> {
+    let answers = socket.dump(Message::new(IPCTNL_MSG_CT_GET_STATS, REQUEST | ACK, &[0; HEADER]))?;
+    let read = |body: &Vec<u8>| {
+        find(body.get(HEADER..)?, CTA_STATS_GLOBAL_ENTRIES)?
+            .try_into()
+            .ok()
+    };
+    let count = answers.iter().find_map(read).map(u32::from_be_bytes);
+    count.ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
 /// Lists all flows of a family.
