@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use deploy::kubernetes::ManifestFile;
 use model::spec::{CERTIFIED_LABEL, Generated, Labels, RANDOM_PARTS_LABEL, RandomParts, is_password_hash};
 
-/// Most passwords that are tried for all secrets of a project. Each takes about 60 ms.
-const TRIES_MAX: usize = 200;
+/// Most passwords that are tried for all secrets of a project. Each takes about 60 ms, so all take a minute.
+const TRIES_MAX: usize = 1_000;
 /// bcrypt takes no longer password.
 const PASSWORD_BYTES: usize = 72;
 
@@ -51,6 +51,10 @@ fn may_hide_password(file: &ManifestFile) -> bool {
 
 /// Tells for each hash whether its password is generated. Hashes beyond [`TRIES_MAX`] are absent.
 pub(super) fn check_hashes(all: &[ManifestFile]) -> BTreeMap<String, bool> {
+    check_hashes_within(all, TRIES_MAX)
+}
+
+fn check_hashes_within(all: &[ManifestFile], mut tries: usize) -> BTreeMap<String, bool> {
     let (mut passwords, mut checked) = (BTreeSet::new(), BTreeMap::new());
     for file in all.iter().filter(|file| file.second_data.is_some()) {
         passwords.insert(String::from_utf8_lossy(&file.data).into_owned());
@@ -62,13 +66,14 @@ pub(super) fn check_hashes(all: &[ManifestFile]) -> BTreeMap<String, bool> {
         .flat_map(random_texts)
         .filter(|text| is_password_hash(text))
     {
-        if (checked.len() + 1) * passwords.len() > TRIES_MAX {
+        if passwords.len() > tries {
             break;
         }
         checked.entry(hash).or_insert_with_key(|hash: &String| {
-            passwords
-                .iter()
-                .any(|text| bcrypt::verify(text, hash).unwrap_or(false))
+            passwords.iter().any(|text| {
+                tries -= 1;
+                bcrypt::verify(text, hash).unwrap_or(false)
+            })
         });
     }
     checked
@@ -116,6 +121,25 @@ mod tests {
                 .unwrap()
                 .format_for_version(bcrypt::Version::TwoA)
         };
+        // The first of two passwords fits, so each hash takes one try.
+        let login = |salt: u8| {
+            file(
+                format!("ann:{} same", hash("aaaa", salt)),
+                format!("ann:{} same", hash("aaaa", 9)),
+            )
+        };
+        let logins = [
+            login(1),
+            login(2),
+            file("aaaa".into(), "bbbb".into()),
+            file("cccc".into(), "dddd".into()),
+        ];
+        for (tries, wanted) in [(2, Generated::Ask), (3, Generated::Keep)] {
+            assert_eq!(
+                wish(&logins[1], &logins, &check_hashes_within(&logins, tries)),
+                wanted
+            );
+        }
         for (password, token, made_up, wanted) in [
             ("mine", "same", "aaaa", Generated::Rehash),
             ("aaaa", "same", "aaaa", Generated::Keep),
