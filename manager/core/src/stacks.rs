@@ -2,6 +2,7 @@
 
 pub(crate) mod generated;
 pub(crate) mod restore_marks;
+pub(crate) mod secret_users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

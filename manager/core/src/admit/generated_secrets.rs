@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::object::{ObjectKind, Secret, Service, Stack};
+use model::object::{Secret, Stack};
 use model::spec::{
     CERTIFIED_LABEL, CHART_INPUTS_LABEL, FITS_LABEL, GENERATED_LABEL, Generated, Mount, MountKind,
     RANDOM_PARTS_LABEL, RandomParts, STACK_LABEL, SecretSpec, ServiceSpec, StackSpec,
@@ -13,10 +13,8 @@ use sha2::{Digest, Sha256};
 use super::Refusal;
 use crate::stacks;
 use crate::stacks::generated::{self, OUTSIDE_DATA_LABEL};
+use crate::stacks::secret_users::{SecretUsers, USER_HASH_LABEL};
 use crate::state::State;
-
-/// Label of a generated secret that only hashes passwords of the user. No data depends on it, so it follows each rollback.
-const USER_HASH_LABEL: &str = "rswarm.project.user-hash";
 
 /// The lengths of a password that other secrets may contain. A shorter text occurs in them by chance.
 const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 6..=256;
@@ -159,84 +157,28 @@ fn note_inputs(present: &PresentSecrets, spec: &mut SecretSpec) {
     }
 }
 
-/// The versions of secrets that the services of a request have, or had when their stack was removed.
-fn used_versions(state: &State, stack: &StackSpec) -> Vec<(Arc<Service>, Arc<Secret>)> {
-    let last = state
-        .stack(&stack.namespace)
-        .and_then(|record| record.history.last());
-    let mut objects = Vec::from_iter(state.stack_objects(&stack.namespace));
-    if let Some(removal) = last.filter(|revision| revision.is_removed) {
-        objects.extend(removal.before.iter().cloned());
-    }
-    let secrets = Vec::from_iter(objects.iter().cloned().filter_map(Secret::of));
-    let mut found = Vec::new();
-    for service in objects.into_iter().filter_map(Service::of) {
-        let spec = &service.spec;
-        if spec.mode.is_job() || stack.services.iter().all(|sent| sent.name != spec.name) {
-            continue;
-        }
-        for used in spec.task.secrets() {
-            let version = state
-                .secret(used.id)
-                .or_else(|| secrets.iter().find(|s| s.id == used.id));
-            found.extend(version.map(|version| (Arc::clone(&service), Arc::clone(version))));
-        }
-    }
-    found
-}
-
-/// Whether the history of a service begins before a version of a secret, and no earlier spec has that version.
-fn never_had(service: &Service, version: &Secret) -> bool {
-    let oldest = service.history.first().map(|revision| &revision.origin);
-    let mut used = service
-        .history
-        .iter()
-        .flat_map(|revision| revision.spec.task.secrets());
-    oldest
-        .or(service.origin.as_ref())
-        .is_some_and(|origin| origin.at < version.meta.created_at)
-        && used.all(|used| used.id != version.id)
-}
-
-/// Prefers the value that services use to that of the last deploy, because their rollback has rejected the latter.
+/// The versions that the services of a request have accepted.
 /// Also returns the services of each secret about which they disagree, for a message.
 fn present_secrets(state: &State, stack: &StackSpec) -> (PresentSecrets, BTreeMap<String, String>) {
-    let used = used_versions(state, stack);
+    let mut users = SecretUsers::of(state, &stack.namespace);
+    users.limit_to(&stack.services);
     let (mut present, mut disputed) = (PresentSecrets::new(), BTreeMap::new());
     for spec in stack
         .secrets
         .iter()
         .filter(|spec| spec.labels.contains_key(GENERATED_LABEL))
     {
-        let Some(mut last) = generated::last_version(state, &stack.namespace, &spec.name) else {
+        let Some(last) = generated::last_version(state, &stack.namespace, &spec.name) else {
             continue;
         };
-        // A restored value fits the data, and no data depends on a hash of the user.
-        let is_settled = [stacks::restore_marks::RESTORED, USER_HASH_LABEL]
-            .iter()
-            .any(|label| last.spec.labels.contains_key(*label));
-        // A service that a partial deploy has left out has not rejected the new value.
-        let users = Vec::from_iter(
-            used.iter()
-                .filter(|(user, s)| s.id == last.id || !never_had(user, &last))
-                .filter(|(_, s)| s.spec.name == spec.name && !s.spec.data.is_empty()),
-        );
-        if !is_settled
-            && let Some((service, earlier)) = users.iter().find(|(_, s)| s.spec.data != last.spec.data)
-        {
-            if let Some((other, _)) = users.iter().find(|(_, s)| s.spec.data != earlier.spec.data) {
-                disputed.insert(
-                    spec.name.clone(),
-                    format!(
-                        "{} (from an earlier deploy) and {}",
-                        service.spec.name, other.spec.name
-                    ),
-                );
-            } else {
-                last = Arc::clone(earlier);
-            }
+        let (accepted, dispute) = users.accepted(last);
+        if let Some([service, other]) = dispute {
+            disputed.insert(
+                spec.name.clone(),
+                format!("{service} (from an earlier deploy) and {other}"),
+            );
         }
-        present.insert(spec.name.clone(), last);
+        present.insert(spec.name.clone(), accepted);
     }
     (present, disputed)
 }
@@ -360,7 +302,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             && let Some(users) = disputed.get(&spec.name)
         {
             return Err(Refusal::invalid(format!(
-                "stack {name} was not changed: the services {users} have different values of the generated secret {0}. Run `rswarm service rollback` or `rswarm service rm` for the service with the wrong value; if the stack is down, first deploy only the other service. Or set the password in the values of the chart, or add --new-secrets={0}",
+                "stack {name} was not changed: the services {users} have different values of the generated secret {0}. Run `rswarm service rollback` or `rswarm service rm` for the service with the wrong value; if both are removed, first deploy only the other service. Or set the password in the values of the chart, or add --new-secrets={0}",
                 spec.name
             )));
         }

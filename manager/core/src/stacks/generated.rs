@@ -8,6 +8,7 @@ use model::spec::{GENERATED_LABEL, SECRET_MAX, SecretSpec};
 use ordered::OrderBy;
 
 use super::restore_marks as marks;
+use super::secret_users::SecretUsers;
 use crate::state::volumes::owner;
 use crate::state::{Scratch, State};
 
@@ -77,7 +78,7 @@ pub(crate) fn stays_with_volumes(state: &State, key: Key, leaving: &[String]) ->
         && (secret.spec.labels.contains_key(OUTSIDE_DATA_LABEL) || has_volumes_except(state, stack, leaving))
 }
 
-/// The generated secrets of a stack, the smallest first.
+/// The generated secrets of a stack in the versions that its services have accepted, the smallest first.
 pub(crate) fn of_stack(state: &State, stack: &str) -> Vec<Arc<Secret>> {
     let is_generated = |s: &Secret| {
         s.owner.as_deref() == Some(stack)
@@ -89,7 +90,8 @@ pub(crate) fn of_stack(state: &State, stack: &str) -> Vec<Arc<Secret>> {
         true => last_version(state, stack, &s.spec.name),
         false => Some(Arc::clone(s)),
     });
-    let mut all = Vec::from_iter(last.filter(|s| is_generated(s)));
+    let users = std::cell::LazyCell::new(|| SecretUsers::of(state, stack));
+    let mut all = Vec::from_iter(last.filter(|s| is_generated(s)).map(|s| users.accepted(s).0));
     all.order_by_key(|s| (s.spec.data.len(), s.id));
     all.dedup_by_key(|s| s.id);
     all

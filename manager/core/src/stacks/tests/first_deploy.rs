@@ -543,3 +543,29 @@ fn a_service_that_a_deploy_left_out_gets_the_new_password_later() {
     sim.deploys(rendered("c", Generated::Keep), false);
     assert_eq!(sim.files_of("shop_db").1, "b");
 }
+
+#[test]
+fn a_rejected_password_is_in_no_backup_and_does_not_return_with_its_service() {
+    for (is_left_out, wanted) in [(false, "a"), (true, "b")] {
+        let mut sim = Sim::new(2);
+        sim.deploys(rendered("a", Generated::Keep), false);
+        let mut second = rendered("b", Generated::Replace);
+        if is_left_out {
+            second.starts = Some(Starts {
+                kept: vec![second.services.remove(1).name],
+                ..Starts::default()
+            });
+        }
+        sim.deploys(second, false);
+        if !is_left_out {
+            sim.finishes(admit::rollback_service(
+                &sim.state, "shop_db", None, None, sim.now,
+            ));
+        }
+        let saved = stacks::generated::of_stack(&sim.state, "shop");
+        assert_eq!(saved[0].spec.data, wanted.as_bytes());
+        sim.finishes(admit::remove_services(&sim.state, &["shop_db".into()]));
+        sim.deploys(rendered("c", Generated::Keep), false);
+        assert_eq!(sim.files_of("shop_db").1, wanted);
+    }
+}

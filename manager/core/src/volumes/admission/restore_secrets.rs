@@ -9,6 +9,7 @@ use model::{Level, SecretId, Timestamp};
 use super::history::SavedVolume;
 use super::work::BegunWork;
 use crate::decision::{Refusal, require_level};
+use crate::stacks::secret_users::SecretUsers;
 use crate::stacks::{generated, restore_marks as marks};
 use crate::state::volumes::owner;
 use crate::state::{State, stack_by_name, stack_of_service, volume_id};
@@ -19,6 +20,15 @@ const BY_HAND: &str = "`restic snapshots --json` shows their values, which you c
 
 fn listed<'a>(names: impl Iterator<Item = &'a String>) -> String {
     Vec::from_iter(names.map(String::as_str)).join(" ")
+}
+
+/// Lists the services of a stack that use any version of these secrets.
+fn services_using(state: &State, stack: &str, secrets: &[SecretSpec]) -> String {
+    let is_named = |name: &str| secrets.iter().any(|spec| spec.name == name);
+    let users = state.services().filter(|s| {
+        stack_of_service(s) == Some(stack) && s.spec.task.secrets().any(|used| is_named(&used.name))
+    });
+    listed(users.map(|service| &service.spec.name))
 }
 
 /// Adds the secrets to `txn` that the stack gets if the restore of `name` succeeds. `saved` are those in the backup. Returns a warning.
@@ -43,10 +53,15 @@ pub(super) fn admit(
     if line.node.is_none() {
         check_backup(state, (stack, to), (line, saved), work).map_err(refuse)?;
     }
+    let users = SecretUsers::of(state, stack);
     let differs = |spec: &SecretSpec| {
         generated::last_stored(state, stack, &spec.name).is_none()
-            || generated::last_version(state, stack, &spec.name)
-                .is_none_or(|last| last.spec.data != spec.data)
+            || generated::last_version(state, stack, &spec.name).is_none_or(|last| {
+                // Without a service, only the history knows of a rollback, and the history expires.
+                (last.spec.data != spec.data
+                    && services_using(state, stack, std::slice::from_ref(spec)).is_empty())
+                    || users.accepted(last).0.spec.data != spec.data
+            })
     };
     let differing = Vec::from_iter(wanted.into_iter().filter(differs));
     if differing.is_empty() {
@@ -168,11 +183,7 @@ fn check_change(
             set.spec.name
         ));
     }
-    let is_changed = |name: &str| differing.iter().any(|spec| spec.name == name);
-    let users = state.services().filter(|s| {
-        stack_of_service(s) == Some(stack) && s.spec.task.secrets().any(|used| is_changed(&used.name))
-    });
-    let users = listed(users.map(|service| &service.spec.name));
+    let users = services_using(state, stack, differing);
     if users.is_empty() {
         return Ok(());
     }
