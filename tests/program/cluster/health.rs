@@ -113,8 +113,8 @@ fn askers(bed: &Bed, service: &str) -> Result<Vec<Asker>, Failed> {
 }
 
 /// Waits until those hosts all see so many tasks, by name and behind the virtual address.
-fn until_all_see(askers: &[Asker], count: usize, what: &str) -> Result<Duration, Failed> {
-    until(what, PATIENCE, || {
+fn all_see(askers: &[Asker], count: usize, what: &str) -> Outcome {
+    let took = until(what, PATIENCE, || {
         for asker in askers {
             let (named, answering) = asker.sees("web")?;
             if let Err(not_yet) = is((named, answering.len()), (count, count)) {
@@ -122,12 +122,8 @@ fn until_all_see(askers: &[Asker], count: usize, what: &str) -> Result<Duration,
             }
         }
         Ok(Ok(()))
-    })
-}
-
-/// Like [`until_all_see`], within the time that a change of readiness may take.
-fn all_see(askers: &[Asker], count: usize, what: &str) -> Outcome {
-    within(what, until_all_see(askers, count, what)?, OUT)
+    })?;
+    within(what, took, OUT)
 }
 
 fn begin(bed: &Bed) -> Result<Vec<Asker>, Failed> {
@@ -327,10 +323,10 @@ pub(crate) fn never_ready_stops_nothing(bed: &Bed) -> Outcome {
         )?;
         // Long enough for the next slot, and for every slot after that.
         std::thread::sleep(Duration::from_secs(3));
-        until_all_see(&askers, 3 - lost, "those that are left serve")?;
         let now = by_host_all(bed)?;
         let kept = before.values().filter(|task| now.contains(task)).count();
         equal(&format!("tasks that were stopped ({order})"), 3 - kept, lost)?;
+        all_see(&askers, 3 - lost, "those that are left serve")?;
         if lost > 0 {
             break;
         }
@@ -341,7 +337,7 @@ pub(crate) fn never_ready_stops_nothing(bed: &Bed) -> Outcome {
     }
     bed.ok(1, "service update -q --no-readiness web")?;
     bed.runs(1, "web", 3)?;
-    until_all_see(&askers, 3, "without a check they are ready")?;
+    all_see(&askers, 3, "without a check they are ready")?;
     fail_if_unready(bed)
 }
 
