@@ -237,8 +237,10 @@ fn volumes_that_are_restored_one_by_one_get_one_home() {
     let mut stack = StackSpec { namespace: "shop".into(), services: vec![service("shop_db", 1, &["one", "two"])], ..StackSpec::default() };
     stack.services[0].discovery.namespace = "shop".into();
     let sim = &mut hosts.sim;
-    let early = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+    let early = admit::deploy_stack(&sim.state, stack.clone(), false, sim.now, &mut sim.ids);
     assert!(early.unwrap_err().to_string().contains("volume restore two"));
+    stack.starts_empty = true;
+    admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).unwrap();
     hosts.add(service("other", 0, &["one", "two"]));
     check(&hosts, &[("restore data b1 to=two | data:b1", "ok two b1 on 3")]);
 }
@@ -268,13 +270,14 @@ fn generated_secrets_change_together_with_the_files() {
     for (line, wanted) in [
         (restore("shop_b", "", "shop=a"), "ok shop_b"),
         (restore("shop_b", "", "shop=b"), "Choose backups of the same time"),
-        (restore("shop_b", "keep=", "shop=b"), "ok shop_b"),
+        (restore("shop_b", "", "=a"), "are malformed"),
         (restore("shop_b", "", "b0"), "the backup has no generated secrets"),
         (restore("blog_a", "", "shop=a"), "does not own the volume"),
         (restore("shop_a", "to=copy", "shop=a"), "ok copy"),
         (restore("shop_a", "to=drill_a", "shop=a"), "to no other stack"),
     ] {
-        check(&hosts, &[(line.as_str(), wanted)]);
+        let kept = line.replace(" | ", " keep= | ");
+        check(&hosts, &[(line.as_str(), wanted), (kept.as_str(), "ok")]);
     }
     assert_eq!(deploy_shop(&mut hosts).unwrap(), b"a");
     assert!(answer(&hosts, "restore shop_a s | shop_a:s@1").contains("newer than snapshot s"));
@@ -315,6 +318,66 @@ fn generated_secrets_change_together_with_the_files() {
         volume.upkeep.protection.backup.as_mut().unwrap().secret = key.into();
         let (chosen, warning) = crate::volumes::replication::saved_secrets::choose(&hosts.state, &volume);
         assert!(chosen.len() == count && warning.unwrap().contains(words), "{words}");
+    }
+}
+
+#[test]
+fn only_the_files_are_restored_if_a_secret_cannot_change() {
+    for (flags, is_generated, wanted) in [
+        ("to=copy", true, "--to changes no secret"),
+        ("", false, "a user has set shop_password"),
+        ("", true, "service rm shop_db"),
+    ] {
+        let mut hosts = with_backups();
+        let (mut db, mut secret) = (service("shop_db", 1, &["shop_a"]), password("shop", "new"));
+        db.task.container.secrets.push(model::spec::SecretRef {
+            variable: String::new(),
+            id: model::SecretId::NIL,
+            name: secret.name.clone(),
+            target: model::spec::FileTarget {
+                name: "password".into(),
+                uid: 0,
+                gid: 0,
+                mode: 0o444,
+            },
+        });
+        if !is_generated {
+            secret.labels.remove(GENERATED_LABEL);
+        }
+        let stack = StackSpec {
+            namespace: "shop".into(),
+            services: vec![db],
+            secrets: vec![secret],
+            ..StackSpec::default()
+        };
+        let sim = &mut hosts.sim;
+        let made = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        sim.admit(made);
+        hosts.steps(10);
+        let line = format!("restore shop_a b1 from=/b secret=key {flags} | shop_a:b1 shop_a:shop=a");
+        let kept = line.replace(" | ", " keep= | ");
+        check(&hosts, &[(line.as_str(), wanted), (kept.as_str(), "ok")]);
+    }
+}
+
+#[test]
+fn unreadable_secrets_stop_a_restore_unless_it_keeps_the_present_ones() {
+    let (hosts, mut all) = (with_backups(), histories("data:b1"));
+    let own = all.get_mut("data").unwrap();
+    own.has_secrets = true;
+    for read in [VolumeHistory::default(), own.clone()] {
+        let refusal = own.take_secrets("data", read).unwrap_err();
+        assert!(refusal.to_string().contains("--keep-secrets"));
+    }
+    for keep_secrets in [false, true] {
+        let request = RestoreRequest {
+            name: "data".into(),
+            id: "b1".into(),
+            keep_secrets,
+            ..RestoreRequest::default()
+        };
+        let needed = request.backup_with_secrets(&hosts.state, &["data".to_owned()], &all);
+        assert_eq!(needed.unwrap().is_none(), keep_secrets);
     }
 }
 
