@@ -213,15 +213,17 @@ pub fn awaits_all(has_served: bool, crashes: u32) -> bool {
     !has_served && crashes < AWAITED_CRASHES
 }
 
-/// An independent member that is broken, and one that has ended for good. Both prefer a member that has failed for good.
-pub fn broken_and_ended(members: &[PodMember], awaits_all: bool) -> (Option<usize>, Option<usize>) {
+/// An independent member that is broken, and all that have ended for good. In both, a member that has failed for good comes first.
+pub fn broken_and_ended(members: &[PodMember], awaits_all: bool) -> (Option<usize>, Vec<usize>) {
     let failed = members
         .iter()
         .position(|m| m.has_ended_alone() && !m.has_succeeded());
     let is_broken = |m: &PodMember| m.is_independent && !awaits_all && !m.is_ready && !m.is_complete();
+    let others =
+        (0..members.len()).filter(|&index| Some(index) != failed && members[index].has_ended_alone());
     (
         failed.or(members.iter().position(is_broken)),
-        failed.or(members.iter().position(PodMember::has_ended_alone)),
+        failed.into_iter().chain(others).collect(),
     )
 }
 
@@ -391,11 +393,23 @@ mod tests {
                 deciding(&members, Running, of_task),
                 awaited(&members, Running, all),
                 broken,
-                ended,
+                ended.first().copied(),
             ];
             let signs = found.map(|index| index.map_or('.', |_| '+'));
             assert_eq!(String::from_iter(signs), wanted, "{states} {own:?}");
         }
+    }
+
+    #[test]
+    fn a_task_names_all_ended_containers_and_a_failed_one_first() {
+        let mut task = task(&[Sidecar, Sidecar], Any);
+        for companion in &mut Arc::make_mut(&mut task.spec).companions {
+            companion.own_restart = Some(RestartCondition::None);
+        }
+        assert_eq!(
+            broken_and_ended(&members(&task, "r01"), false),
+            (Some(2), vec![2, 1])
+        );
     }
 
     #[test]

@@ -145,10 +145,17 @@ impl Task {
         (self.is_live() && !name.is_empty()).then_some(name)
     }
 
-    /// [`ContainerStatus::ended_companion`] of a live task.
+    /// [`ContainerStatus::ended_companions`] of a live task.
+    pub fn ended_companions(&self) -> &[String] {
+        match &self.status.container {
+            Some(status) if self.is_live() => &status.ended_companions,
+            Some(_) | None => &[],
+        }
+    }
+
+    /// The first of [`Self::ended_companions`].
     pub fn ended_companion(&self) -> Option<&str> {
-        let name = self.status.container.as_ref()?.ended_companion.as_str();
-        (self.is_live() && !name.is_empty()).then_some(name)
+        self.ended_companions().first().map(String::as_str)
     }
 
     /// Whether the task is ready, and no independent companion is broken.
@@ -375,8 +382,8 @@ pub struct ContainerStatus {
     pub failed_companion: String,
     /// Name of an independent companion that does not work, while the task goes on without it; empty: there is none.
     pub broken_companion: String,
-    /// Name of an independent companion that has ended for good; empty: there is none. Both fields prefer one that has failed for good.
-    pub ended_companion: String,
+    /// Names of the independent companions that have ended for good. If any has failed, the first is `broken_companion`.
+    pub ended_companions: Vec<String>,
 }
 
 /// What is known about the health check of a task of a Compose project. It only grows.

@@ -1,9 +1,10 @@
 //! Follows the services of a Compose project that become sidecars of another service, or stop being that.
 
+use model::ServiceId;
 use model::object::Key;
 use model::spec::{ContainerSpec, ImageRef, ServiceSpec};
 
-use super::{Refusal, RefusalKind, owner, switch};
+use super::{Refusal, RefusalKind, owner};
 use crate::state::State;
 
 /// The key of a service in its files.
@@ -21,6 +22,12 @@ fn members<'a>(namespace: &str, spec: &'a ServiceSpec) -> Vec<(&'a str, &'a Cont
         .joined_services()
         .map(|companion| (companion.name.as_str(), &companion.container));
     first.chain(joined).collect()
+}
+
+/// Whether a service has live tasks, and this sidecar has ended for good in each of them.
+fn has_ended_everywhere(state: &State, id: ServiceId, key: &str) -> bool {
+    let mut live = state.tasks_of_service(id).filter(|t| t.is_live()).peekable();
+    live.peek().is_some() && live.all(|t| t.ended_companions().iter().any(|name| name == key))
 }
 
 /// Refuses half of a move, after which two services would have the container. As with an orphan, only `prune` ends a
@@ -81,7 +88,7 @@ pub(super) fn check(
         for (key, _) in had {
             if !present.contains(&key) && new.spec.task.companions.iter().all(|other| other.name != key) {
                 let rests = before.service(new.id).is_some_and(|was| was.is_stopped)
-                    || switch::ended_companion(before, new.id).as_deref() == Some(key);
+                    || has_ended_everywhere(before, new.id, key);
                 if !prune && !rests {
                     let text = format!(
                         "service {name} would lose its sidecar {key}. To keep {key}, enable its profile, or run `rswarm up {} {key}`. To remove it and all other orphans, add --remove-orphans or --prune, which keeps the volumes",

@@ -1,7 +1,7 @@
 //! Stops, starts and restarts services. Their specs, replicas and volumes stay.
 
-use model::object::{Key, Service, UpdateState};
-use model::spec::{DependencyCondition, RestartCondition};
+use model::object::{Key, Service, Task, UpdateState};
+use model::spec::DependencyCondition;
 use model::{Level, ServiceId, Timestamp};
 
 use super::{Admitted, Refusal, RefusalKind, dependencies, hook_jobs, level, service};
@@ -13,7 +13,7 @@ use crate::state::{Kind, Scratch, State};
 /// What a user does with a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Switch {
-    /// Starts the service if it is stopped or has ended.
+    /// Starts the service if it is stopped or has ended. Restarts it if a sidecar has failed for good.
     Start,
     /// Ends all tasks until the next start.
     Stop,
@@ -76,7 +76,8 @@ pub fn switch_services(
                 if is_failed_restart {
                     scratch.edit_service(id, |s| s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now)));
                 }
-                warnings.extend(start_companion(&mut scratch, found, &[], now)?);
+                let has_failed = |task: &Task, name: &str| task.broken_companion() == Some(name);
+                warnings.extend(start_companion(&mut scratch, found, &has_failed, now)?);
                 start(&mut scratch, id, now)?;
             }
         }
@@ -136,41 +137,35 @@ pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Resu
     Ok(())
 }
 
-/// An independent companion that has ended, and that only [`start_companion`] starts again.
-pub(super) fn ended_companion(state: &State, id: ServiceId) -> Option<String> {
-    let found = state
-        .service(id)
-        .filter(|s| !s.is_stopped && !s.rollout_waits())?;
-    let mut current = state.tasks_of_service(id).filter(|t| found.is_current(t));
-    current.find_map(|t| t.ended_companion().map(str::to_owned))
-}
-
-/// Whether `started` has the path of a companion that can end. A task reports only one of those that have ended.
-fn names_companion(found: &Service, ended: &str, started: &[String]) -> bool {
-    let paths = found.spec.container_paths().into_iter().skip(1);
-    paths.zip(&found.spec.task.companions).any(|(path, own)| {
-        started.contains(&path)
-            && (own.name == ended
-                || own
-                    .own_restart
-                    .is_some_and(|condition| condition != RestartCondition::Any))
-    })
-}
-
-/// Restarts all containers of a service with their files, if `started` names an ended companion. Returns a warning if one has ended.
+/// Restarts all containers of a service with their files, if `is_wanted` holds for an ended companion. Returns a warning if one has ended.
 pub(super) fn start_companion(
     scratch: &mut Scratch,
     found: &Service,
-    started: &[String],
+    is_wanted: &dyn Fn(&Task, &str) -> bool,
     now: Timestamp,
 ) -> Result<Option<String>, Refusal> {
-    let Some(ended) = ended_companion(scratch, found.id) else {
+    let Some(service) = scratch
+        .service(found.id)
+        .filter(|s| !s.is_stopped && !s.rollout_waits())
+    else {
         return Ok(None);
     };
-    let outcome = if names_companion(found, &ended, started) {
+    let mut all = Vec::new();
+    for task in scratch
+        .tasks_of_service(found.id)
+        .filter(|t| service.is_current(t))
+    {
+        for name in task.ended_companions() {
+            all.push((is_wanted(task, name), name.clone()));
+        }
+    }
+    let Some((restarts, ended)) = all.into_iter().max() else {
+        return Ok(None);
+    };
+    let outcome = if restarts {
         force_update(scratch, found, now)?;
         scratch.edit_service(found.id, |s| s.restart_version = Some(s.spec_version));
-        "so this deploy".to_owned()
+        "so this command".to_owned()
     } else {
         format!("and does not run again: `rswarm up {ended}`")
     };

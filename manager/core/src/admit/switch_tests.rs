@@ -256,14 +256,14 @@ fn with_independent_sidecar(image: &str) -> [ServiceSpec; 1] {
     [web]
 }
 
-fn end_sidecar(sim: &mut Sim, has_failed: bool) {
+fn end_sidecar(sim: &mut Sim, name: &str, has_failed: bool) {
     let task = sim.running()[0].clone();
     let mut status = task.status;
     status.at = sim.now;
     let container = status.container.get_or_insert_default();
-    container.ended_companion = "app".into();
+    container.ended_companions.push(name.into());
     if has_failed {
-        container.broken_companion = "app".into();
+        container.broken_companion = name.into();
     }
     sim.commit(crate::txn::Txn {
         expect: Vec::new(),
@@ -280,7 +280,7 @@ fn an_ended_sidecar_restarts_its_service_only_on_request() {
     for has_failed in [false, true] {
         let (mut sim, services) = (sim(), with_independent_sidecar("a"));
         up(&mut sim, &services);
-        end_sidecar(&mut sim, has_failed);
+        end_sidecar(&mut sim, "app", has_failed);
         let reasons = crate::orchestrate::shortfall::reasons(&sim.state, sim.web());
         assert_eq!(reasons.len(), usize::from(has_failed));
         up(&mut sim, &services);
@@ -295,9 +295,38 @@ fn an_ended_sidecar_restarts_its_service_only_on_request() {
             },
         );
         assert_eq!(sim.tasks("web").len(), 2);
-        end_sidecar(&mut sim, has_failed);
+        end_sidecar(&mut sim, "app", has_failed);
         switch(&mut sim, Switch::Start);
-        assert_eq!(sim.tasks("web").len(), 2);
+        assert_eq!(sim.tasks("web").len(), 2 + usize::from(has_failed));
+    }
+}
+
+#[test]
+fn a_deploy_without_prune_drops_sidecars_once_all_have_ended() {
+    let (mut sim, mut services) = (sim(), with_independent_sidecar("a"));
+    let companions = &mut services[0].task.companions;
+    companions[0]
+        .container
+        .labels
+        .insert(model::spec::JOINED_LABEL.into(), "app".into());
+    let mut seed = companions[0].clone();
+    seed.name = "seed".into();
+    seed.container
+        .labels
+        .insert(model::spec::JOINED_LABEL.into(), "seed".into());
+    companions.push(seed);
+    up(&mut sim, &services);
+    for (name, wanted) in [("app", Some(RefusalKind::InUse)), ("seed", None)] {
+        end_sidecar(&mut sim, name, false);
+        sim.run(1);
+        let stack = StackSpec {
+            namespace: "st".into(),
+            reading: Reading::Compose,
+            services: vec![spec("a", 1)],
+            ..StackSpec::default()
+        };
+        let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+        assert_eq!(made.err().as_ref().map(Refusal::kind), wanted, "{name}");
     }
 }
 
@@ -309,7 +338,7 @@ fn only_a_broken_sidecar_fails_a_rollout() {
         up(&mut sim, &services);
         services[0].task.container.image = "b".into();
         up(&mut sim, &services);
-        end_sidecar(&mut sim, has_failed);
+        end_sidecar(&mut sim, "app", has_failed);
         sim.run(60);
         assert_eq!(sim.rollout(), Some(wanted));
     }

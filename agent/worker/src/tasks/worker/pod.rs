@@ -331,10 +331,12 @@ impl Worker {
             self.show_progress(&pod, &board, waits_for);
             let (broken, ended) = broken_and_ended(&states, all);
             if let Some(status) = &mut self.container {
-                let name = |index: Option<usize>| index.map_or("", |index| pod.name(index)).to_owned();
-                (status.broken_companion, status.ended_companion) = (name(broken), name(ended));
+                let name = |index: usize| pod.name(index).to_owned();
+                status.broken_companion = broken.map(name).unwrap_or_default();
+                status.ended_companions = ended.iter().copied().map(name).collect();
             }
-            if let Some(index) = broken.or(ended).filter(|_| waits_for.is_none()) {
+            let shown = broken.or(ended.first().copied());
+            if let Some(index) = shown.filter(|_| waits_for.is_none()) {
                 let why = trouble(&board.reports[index]);
                 self.set_activity(
                     Activity::Other,
