@@ -7,6 +7,8 @@ use crate::yaml::{MANIFESTS_MAX, NODES_MAX, TEXT_MAX, parse};
 
 const UNRENDERED: &str =
     "this is a template that was not rendered: give the folder of its chart to `rswarm up -f`";
+/// Most templates that are named in one file. The file is parsed again after each.
+const TEMPLATES_MAX: usize = 16;
 
 /// Whether a text has Kubernetes manifests, and is no stack file. It may have mistakes.
 pub fn is_manifests(text: &str) -> bool {
@@ -36,23 +38,50 @@ fn documents(file: usize, text: &str, report: &mut Report) -> Vec<YamlNode> {
         .collect()
 }
 
+/// Reports the documents that are no YAML because they are templates, and returns the others.
+fn without_templates(file: usize, text: &str, report: &mut Report) -> Vec<YamlNode> {
+    let mut text = text.to_owned();
+    for _ in 0..TEMPLATES_MAX {
+        let known = report.problems.len();
+        let trees = documents(file, &text, report);
+        let Some(at) = report
+            .problems
+            .get(known)
+            .and_then(|first| action_near(file, &text, first.line))
+        else {
+            return trees;
+        };
+        report.problems.truncate(known);
+        report.problem(at, "", UNRENDERED);
+        text = without_document(&text, at.line);
+    }
+    Vec::new()
+}
+
+/// Empties the document that has this line. The other lines keep their numbers.
+fn without_document(text: &str, line: u64) -> String {
+    let lines = || (1_u64..).zip(text.split_inclusive('\n'));
+    let starts = || lines().filter_map(|(number, text)| text.starts_with("---").then_some(number));
+    let first = starts().take_while(|start| *start <= line).last().unwrap_or(1);
+    let end = starts().find(|start| *start > line).unwrap_or(u64::MAX);
+    lines()
+        .map(|(number, text)| {
+            if (first..end).contains(&number) {
+                "\n"
+            } else {
+                text
+            }
+        })
+        .collect()
+}
+
 /// The documents of all files that have content. A `List` gives its items.
 pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<YamlNode> {
     report.of_manifests = true;
     let (mut all, mut nodes, mut bytes) = (Vec::new(), 0, 0);
     for source in sources {
-        let (file, known) = (report.file(&source.name), report.problems.len());
-        let trees = documents(file, &source.text, report);
-        if let Some(at) = report
-            .problems
-            .get(known)
-            .and_then(|first| action_near(file, &source.text, first.line))
-        {
-            report.problems.truncate(known);
-            report.problem(at, "", UNRENDERED);
-            continue;
-        }
-        for tree in trees {
+        let file = report.file(&source.name);
+        for tree in without_templates(file, &source.text, report) {
             let size = tree.size();
             (nodes, bytes) = (nodes + size.0, bytes + size.1);
             match quoted_action(&tree) {

@@ -152,6 +152,21 @@ fn all_forms_of_a_manifest_mean_the_same() {
 }
 
 #[test]
+fn a_template_hides_no_problem_of_another_document() {
+    let value = POD.replace("a:1", "{{ .Values.image }}");
+    let block = format!("{{{{- if .Values.on }}}}\n{POD}{{{{- end }}}}\n");
+    let got = rewritten(&["a: b\n", value.as_str(), block.as_str(), "a: b\n"].join("---\n")).unwrap_err();
+    for want in [
+        "m:1:1: the document is no manifest",
+        "m:9:12: this is a template",
+        "m:11:1: this is a template",
+        "m:21:1: the document is no manifest",
+    ] {
+        assert!(got.contains(want) && got.lines().count() == 4, "{got}");
+    }
+}
+
+#[test]
 fn input_that_is_no_manifest_gets_one_message() {
     for (text, want) in [
         (
