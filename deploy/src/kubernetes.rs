@@ -36,7 +36,7 @@ use std::cell::RefCell;
 
 use crate::files::Source;
 use crate::node::{Position, YamlNode};
-use crate::problem::Report;
+use crate::problem::{Problem, Report};
 use field::{Field, FieldLog};
 
 /// What the user has said about a set of manifests.
@@ -54,6 +54,8 @@ pub struct ManifestOptions<'a> {
     pub keeps_secrets: bool,
     /// Those of [`ManifestGaps::certificates`] that the cluster has.
     pub certificates: &'a [String],
+    /// The problems of files that could not be read. With any, the load fails, and names them first.
+    pub unread: &'a [Problem],
 }
 
 /// What the routes of the manifests lack. Its effect depends on the cluster.

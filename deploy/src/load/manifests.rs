@@ -21,6 +21,7 @@ use crate::schema::FILE;
 /// All problems.
 pub fn load_manifests(sources: &[Source], options: &ManifestOptions<'_>) -> Result<Compose, Vec<Problem>> {
     let mut report = Report::new(Vec::new(), Reading::Compose);
+    report.problems.extend_from_slice(options.unread);
     let rewritten = rewrite(sources, options, &mut report);
     let tree = normalise(&rewritten.tree, &FILE, "", &mut report).unwrap_or(rewritten.tree);
     let mut compose = Compose {

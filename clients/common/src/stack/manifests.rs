@@ -270,9 +270,18 @@ impl ProjectTexts {
     }
 
     /// Refuses unreadable files, and options that would have no effect or a harmful one.
-    pub(super) fn check(&self, machine: &Machine, choices: &ManifestChoices) -> Result<(), StackError> {
+    pub(super) fn check(
+        &self,
+        machine: &Machine,
+        stack: &str,
+        choices: &ManifestChoices,
+    ) -> Result<(), StackError> {
         if !self.problems.is_empty() {
-            return Err(StackError::Problems(self.problems.clone()));
+            let mut problems = self.problems.clone();
+            if self.sources.iter().any(|source| is_manifests(&source.text)) {
+                problems = self.load_manifests(stack, choices, &[]).err().unwrap_or(problems);
+            }
+            return Err(StackError::Problems(problems));
         }
         let has_values = !choices.values.is_empty() || !choices.set.is_empty();
         let why = if has_values && !self.has_chart {
@@ -298,7 +307,7 @@ impl ProjectTexts {
     ) -> Result<Compose, Vec<Problem>> {
         let encrypted = |name: &String| {
             let why = "it has text that SOPS has encrypted: decrypt it first. `rswarm stack follow` decrypts the files of --values and those below the folder, if they are encrypted for the stack";
-            vec![problem_of(name.clone(), why.into())]
+            [self.problems.clone(), vec![problem_of(name.clone(), why.into())]].concat()
         };
         if let Some(source) = self.sources.iter().find(|source| source.text.contains(SOPS_MARK)) {
             return Err(encrypted(&source.name));
@@ -310,6 +319,7 @@ impl ProjectTexts {
             second_rendering: self.has_chart.then_some(self.again.as_slice()),
             keeps_secrets: choices.keeps_secrets,
             certificates,
+            unread: &self.problems,
         };
         let compose = deploy::load_manifests(&self.sources, &options)?;
         if let Some(file) = compose

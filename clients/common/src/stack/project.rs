@@ -339,7 +339,7 @@ impl<'a> FoundProject<'a> {
                 .iter()
                 .all(|name| Path::new(name) != Path::new(&folder.file))
         }));
-        self.texts.check(self.machine, choices)
+        self.texts.check(self.machine, &stack, choices)
     }
 
     fn merge(&self, profiles: &[String]) -> Result<Compose, StackError> {

@@ -209,6 +209,21 @@ fn manifests_are_found_in_files_and_folders() {
 }
 
 #[test]
+fn a_file_in_another_encoding_hides_no_problem_of_other_manifests() {
+    let wrong = POD.replace("kind: Pod", "kind: Pood");
+    for words in ["-f=sub", "-f=sub/a.yml -f=sub/b.yml"] {
+        for (text, is_wrong) in [(POD, false), (wrong.as_str(), true)] {
+            let found = outcome(&[("sub/a.yml", "a\0\0\0"), ("sub/b.yml", text)], words);
+            assert!(
+                found.starts_with("error read sub/a.yml: it is neither"),
+                "{found}"
+            );
+            assert_eq!(found.contains("sub/b.yml:"), is_wrong, "{found}");
+        }
+    }
+}
+
+#[test]
 fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
     use std::sync::atomic::{AtomicU8, Ordering};
 
