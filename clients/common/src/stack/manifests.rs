@@ -115,15 +115,24 @@ pub(super) fn is_project(machine: &Machine, folder: &str) -> bool {
             .is_ok_and(|entries| entries.iter().any(counts))
 }
 
-/// Divides the output of a program, so that problems name the template.
+/// Divides the output of a program, so that problems name the template, and the document in which their lines count.
 fn rendered_sources(name: &str, output: &str) -> Vec<Source> {
     let output = format!("\n{}", output.strip_suffix('\n').unwrap_or(output));
     let documents = output
         .split(HELM_HEADING)
         .filter_map(|part| part.split_once('\n'));
-    let sources = documents.map(|(template, text)| Source {
-        name: format!("{} (rendered)", if template.is_empty() { name } else { template }),
-        text: format!("{text}\n"),
+    let mut counts = BTreeMap::<&str, usize>::new();
+    let sources = documents.map(|(template, text)| {
+        let number = counts.entry(template).or_default();
+        *number += 1;
+        Source {
+            name: if template.is_empty() {
+                format!("{name} (rendered)")
+            } else {
+                format!("{template} (rendered document {number})")
+            },
+            text: format!("{text}\n"),
+        }
     });
     sources.collect()
 }

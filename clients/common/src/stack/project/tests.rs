@@ -267,6 +267,8 @@ fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
             .unwrap()
             .load()
             .unwrap();
+        let name = &project.found.texts.sources[0].name;
+        assert_eq!(name.ends_with("db.yaml (rendered document 1)"), file != "-");
         let warns = project.found.warnings.iter().any(|w| w.message.contains("crds/"));
         assert_eq!(warns, file != "-");
         let secrets = project.convert(ProjectNode::Unknown, &[]).unwrap().stack.secrets;
