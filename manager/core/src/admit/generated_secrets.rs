@@ -362,6 +362,7 @@ pub(super) fn keep_secrets_in_rollback(
         .iter()
         .any(|s| s.spec.labels.contains_key(stacks::restore_marks::RESTORED));
     let is_undo = !was_removed && !was_restored && record.previous().is_some_and(|r| r.number == number);
+    let users = SecretUsers::of(state, &stack.namespace);
     let mut differing = Vec::new();
     for spec in &mut stack.secrets {
         let Some(last) = generated::last_version(state, &stack.namespace, &spec.name) else {
@@ -373,10 +374,15 @@ pub(super) fn keep_secrets_in_rollback(
         if last.spec.labels.contains_key(GENERATED_LABEL)
             || (was_removed && spec.labels.contains_key(GENERATED_LABEL))
         {
+            let outside = last.spec.labels.get(OUTSIDE_DATA_LABEL).cloned();
+            let last = if is_undo { last } else { users.accepted(last).0 };
             let differs = last.spec.data != spec.data;
             differing.extend(differs.then(|| spec.name.clone()));
             if !(is_undo && differs) {
                 *spec = (*last.spec).clone();
+                if let Some(value) = outside {
+                    spec.labels.insert(OUTSIDE_DATA_LABEL.into(), value);
+                }
             }
         }
     }

@@ -121,12 +121,20 @@ pub(crate) fn complete_restore(scratch: &mut Scratch, volume: &str, until: Times
         };
         let mut new = Arc::unwrap_or_clone(new);
         if let Some(old) = last_stored(scratch, &stack, &new.spec.name) {
+            let (accepted, _) = SecretUsers::of(scratch, &stack).accepted(Arc::clone(&old));
             let mut old = Arc::unwrap_or_clone(old);
             // A current version would make a removed stack exist again.
             new.is_earlier = std::mem::replace(&mut old.is_earlier, true);
             Arc::make_mut(&mut new.spec)
                 .labels
                 .extend(old.spec.labels.clone());
+            // Snapshots of the former contents need the value that the services have rolled back to.
+            if accepted.id != old.id && scratch.secret(accepted.id).is_some() {
+                if !new.is_earlier {
+                    scratch.put(old.into_object());
+                }
+                old = Arc::unwrap_or_clone(accepted);
+            }
             marks::set(Arc::make_mut(&mut old.spec), marks::REPLACED, until.0, &volumes);
             scratch.put(old.into_object());
         }

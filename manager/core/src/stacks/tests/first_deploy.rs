@@ -569,3 +569,15 @@ fn a_rejected_password_is_in_no_backup_and_does_not_return_with_its_service() {
         assert_eq!(sim.files_of("shop_db").1, wanted);
     }
 }
+
+#[test]
+fn a_rejected_password_does_not_return_with_an_older_revision() {
+    let mut sim = Sim::new(2);
+    sim.deploys(rendered("a", Generated::Keep), false);
+    sim.deploys(rendered("b", Generated::Replace), false);
+    sim.finishes(admit::rollback_service(
+        &sim.state, "shop_db", None, None, sim.now,
+    ));
+    sim.goes_back(Some(StackPoint::Revision(1)));
+    assert_eq!(sim.files_of("shop_db").1, "a");
+}

@@ -321,6 +321,63 @@ fn generated_secrets_change_together_with_the_files() {
     }
 }
 
+/// Deploys the stack `shop` with a service that uses this secret.
+fn deploy_database(hosts: &mut Hosts, secret: SecretSpec, volumes: &[&str]) {
+    let mut db = service("shop_db", 1, volumes);
+    db.task.container.secrets.push(model::spec::SecretRef {
+        variable: String::new(),
+        id: model::SecretId::NIL,
+        name: secret.name.clone(),
+        target: model::spec::FileTarget {
+            name: "password".into(),
+            uid: 0,
+            gid: 0,
+            mode: 0o444,
+        },
+    });
+    let stack = StackSpec {
+        namespace: "shop".into(),
+        services: vec![db],
+        secrets: vec![secret],
+        ..StackSpec::default()
+    };
+    let sim = &mut hosts.sim;
+    let made = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+    sim.admit(made);
+    hosts.steps(10);
+}
+
+#[test]
+fn a_restore_follows_the_password_that_a_service_has_rolled_back_to() {
+    let restore =
+        |value: &str| format!("restore shop_a b1 from=/b secret=key node=n1 | shop_a:b1 shop_a:shop={value}");
+    let (mut hosts, mut rejected) = (with_backups(), password("shop", "b"));
+    rejected
+        .labels
+        .insert(GENERATED_LABEL.into(), Generated::Replace.as_str().into());
+    deploy_database(&mut hosts, password("shop", "a"), &[]);
+    deploy_database(&mut hosts, rejected, &[]);
+    let back = admit::rollback_service(&hosts.state, "shop_db", None, None, hosts.now);
+    hosts.admit(back);
+    hosts.steps(10);
+    for (value, wanted) in [("a", "ok shop_a"), ("b", "service rm shop_db")] {
+        check(&hosts, &[(restore(value).as_str(), wanted)]);
+    }
+    let removal = admit::remove_services(&hosts.state, &["shop_db".into()]);
+    hosts.admit(removal);
+    for value in ["a", "b"] {
+        assert!(answer(&hosts, &restore(value)).contains("come back"), "{value}");
+    }
+    for (line, wanted) in [
+        (restore("c").as_str(), b"c"),
+        ("restore shop_a before | shop_a:before@1", b"a"),
+    ] {
+        carry_out(&mut hosts, line);
+        hosts.steps(10);
+        assert_eq!(deploy_shop(&mut hosts).unwrap(), wanted);
+    }
+}
+
 #[test]
 fn only_the_files_are_restored_if_a_secret_cannot_change() {
     for (flags, is_generated, wanted) in [
@@ -329,31 +386,11 @@ fn only_the_files_are_restored_if_a_secret_cannot_change() {
         ("", true, "service rm shop_db"),
     ] {
         let mut hosts = with_backups();
-        let (mut db, mut secret) = (service("shop_db", 1, &["shop_a"]), password("shop", "new"));
-        db.task.container.secrets.push(model::spec::SecretRef {
-            variable: String::new(),
-            id: model::SecretId::NIL,
-            name: secret.name.clone(),
-            target: model::spec::FileTarget {
-                name: "password".into(),
-                uid: 0,
-                gid: 0,
-                mode: 0o444,
-            },
-        });
+        let mut secret = password("shop", "new");
         if !is_generated {
             secret.labels.remove(GENERATED_LABEL);
         }
-        let stack = StackSpec {
-            namespace: "shop".into(),
-            services: vec![db],
-            secrets: vec![secret],
-            ..StackSpec::default()
-        };
-        let sim = &mut hosts.sim;
-        let made = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
-        sim.admit(made);
-        hosts.steps(10);
+        deploy_database(&mut hosts, secret, &["shop_a"]);
         let line = format!("restore shop_a b1 from=/b secret=key {flags} | shop_a:b1 shop_a:shop=a");
         let kept = line.replace(" | ", " keep= | ");
         check(&hosts, &[(line.as_str(), wanted), (kept.as_str(), "ok")]);
