@@ -375,7 +375,7 @@ pub(super) fn keep_secrets_in_rollback(
             || (was_removed && spec.labels.contains_key(GENERATED_LABEL))
         {
             let outside = last.spec.labels.get(OUTSIDE_DATA_LABEL).cloned();
-            let last = if is_undo { last } else { users.accepted(last).0 };
+            let last = if is_undo { last } else { users.of_data(last) };
             let differs = last.spec.data != spec.data;
             differing.extend(differs.then(|| spec.name.clone()));
             if !(is_undo && differs) {

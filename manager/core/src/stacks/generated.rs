@@ -78,7 +78,7 @@ pub(crate) fn stays_with_volumes(state: &State, key: Key, leaving: &[String]) ->
         && (secret.spec.labels.contains_key(OUTSIDE_DATA_LABEL) || has_volumes_except(state, stack, leaving))
 }
 
-/// The generated secrets of a stack in the versions that its services have accepted, the smallest first.
+/// The generated secrets of a stack in the versions that fit its data, the smallest first.
 pub(crate) fn of_stack(state: &State, stack: &str) -> Vec<Arc<Secret>> {
     let is_generated = |s: &Secret| {
         s.owner.as_deref() == Some(stack)
@@ -91,7 +91,7 @@ pub(crate) fn of_stack(state: &State, stack: &str) -> Vec<Arc<Secret>> {
         false => Some(Arc::clone(s)),
     });
     let users = std::cell::LazyCell::new(|| SecretUsers::of(state, stack));
-    let mut all = Vec::from_iter(last.filter(|s| is_generated(s)).map(|s| users.accepted(s).0));
+    let mut all = Vec::from_iter(last.filter(|s| is_generated(s)).map(|s| users.of_data(s)));
     all.order_by_key(|s| (s.spec.data.len(), s.id));
     all.dedup_by_key(|s| s.id);
     all
@@ -121,7 +121,7 @@ pub(crate) fn complete_restore(scratch: &mut Scratch, volume: &str, until: Times
         };
         let mut new = Arc::unwrap_or_clone(new);
         if let Some(old) = last_stored(scratch, &stack, &new.spec.name) {
-            let (accepted, _) = SecretUsers::of(scratch, &stack).accepted(Arc::clone(&old));
+            let accepted = SecretUsers::of(scratch, &stack).of_data(Arc::clone(&old));
             let mut old = Arc::unwrap_or_clone(old);
             // A current version would make a removed stack exist again.
             new.is_earlier = std::mem::replace(&mut old.is_earlier, true);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::SecretId;
 use model::object::{Object, ObjectKind, Secret, Service, StackRevision};
-use model::spec::ServiceSpec;
+use model::spec::{Mount, ServiceSpec};
 
 use super::restore_marks::RESTORED;
 use crate::state::{State, stack_of_service};
@@ -21,6 +21,8 @@ pub(crate) struct SecretUsers<'a> {
     state: &'a State,
     history: &'a [Arc<StackRevision>],
     users: UsersBySecret<'a>,
+    /// The users that write to a volume or a host path. Removed services count, because their data stays.
+    writers: UsersBySecret<'a>,
 }
 
 fn services_before(revision: &StackRevision) -> impl Iterator<Item = &Arc<Service>> {
@@ -53,13 +55,27 @@ impl<'a> SecretUsers<'a> {
         for revision in history {
             users.extend(by_secret(services_before(revision)));
         }
-        users.extend(by_secret(
-            state.services().filter(|s| stack_of_service(s) == Some(stack)),
-        ));
+        let present = Vec::from_iter(state.services().filter(|s| stack_of_service(s) == Some(stack)));
+        let mut latest = BTreeMap::new();
+        let former = history.iter().flat_map(|revision| services_before(revision));
+        for service in former.chain(present.iter().copied()) {
+            latest.insert(service.spec.name.as_str(), service);
+        }
+        let writers = by_secret(
+            latest
+                .into_values()
+                .filter(|s| s.spec.task.mounts().any(Mount::is_shared_and_writable)),
+        );
+        // The order in which services were removed must not hide the value of the data.
+        for (name, all) in &writers {
+            users.entry(*name).or_default().extend_from_slice(all);
+        }
+        users.extend(by_secret(present.into_iter()));
         Self {
             state,
             history,
             users,
+            writers,
         }
     }
 
@@ -73,22 +89,7 @@ impl<'a> SecretUsers<'a> {
     /// Prefers the version that services use to `last`, that of the last deploy, because their rollback has rejected the latter.
     /// If they disagree, returns `last` and the names of two of them. The first has an earlier value.
     pub(crate) fn accepted(&self, last: Arc<Secret>) -> (Arc<Secret>, Option<[&'a str; 2]>) {
-        // A restored value fits the data, and no data depends on a hash of the user.
-        if [RESTORED, USER_HASH_LABEL]
-            .iter()
-            .any(|label| last.spec.labels.contains_key(*label))
-        {
-            return (last, None);
-        }
-        let mut used: Vec<(&'a str, Arc<Secret>)> = Vec::new();
-        for &(user, id) in self.users.get(last.spec.name.as_str()).into_iter().flatten() {
-            // A service that a partial deploy has left out has not rejected the new value.
-            if (id == last.id || !self.never_had(user, &last))
-                && let Some(version) = self.version(id).filter(|s| !s.spec.data.is_empty())
-            {
-                used.push((user.spec.name.as_str(), version));
-            }
-        }
+        let used = self.versions_used(&self.users, &last);
         let Some((service, earlier)) = used.iter().find(|(_, s)| s.spec.data != last.spec.data) else {
             return (last, None);
         };
@@ -96,6 +97,40 @@ impl<'a> SecretUsers<'a> {
             Some((other, _)) => (last, Some([*service, *other])),
             None => (Arc::clone(earlier), None),
         }
+    }
+
+    /// The version that fits the data. The services that write data decide if they agree, and otherwise [`Self::accepted`] does.
+    pub(crate) fn of_data(&self, last: Arc<Secret>) -> Arc<Secret> {
+        let used = self.versions_used(&self.writers, &last);
+        let agreed = used
+            .first()
+            .filter(|(_, first)| used.iter().all(|(_, s)| s.spec.data == first.spec.data));
+        match agreed {
+            Some((_, version)) if version.spec.data == last.spec.data => last,
+            Some((_, version)) => Arc::clone(version),
+            None => self.accepted(last).0,
+        }
+    }
+
+    /// The services that have accepted or rejected `last`, each with its version.
+    fn versions_used(&self, users: &UsersBySecret<'a>, last: &Secret) -> Vec<(&'a str, Arc<Secret>)> {
+        // A restored value fits the data, and no data depends on a hash of the user.
+        if [RESTORED, USER_HASH_LABEL]
+            .iter()
+            .any(|label| last.spec.labels.contains_key(*label))
+        {
+            return Vec::new();
+        }
+        let mut used: Vec<(&'a str, Arc<Secret>)> = Vec::new();
+        for &(user, id) in users.get(last.spec.name.as_str()).into_iter().flatten() {
+            // A service that a partial deploy has left out has not rejected the new value.
+            if (id == last.id || !self.never_had(user, last))
+                && let Some(version) = self.version(id).filter(|s| !s.spec.data.is_empty())
+            {
+                used.push((user.spec.name.as_str(), version));
+            }
+        }
+        used
     }
 
     fn version(&self, id: SecretId) -> Option<Arc<Secret>> {

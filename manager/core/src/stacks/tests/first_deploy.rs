@@ -571,6 +571,31 @@ fn a_rejected_password_is_in_no_backup_and_does_not_return_with_its_service() {
 }
 
 #[test]
+fn a_backup_has_the_password_of_the_service_that_writes_data() {
+    let shared = |password: &str, wish| {
+        let mut stack = rendered(password, wish);
+        let db = &mut stack.services[1].task.container;
+        db.mounts.push(crate::volumes::tests::volume("shop_data", None));
+        let secret = db.secrets[0].clone();
+        stack.services[0].task.container.secrets = vec![secret];
+        stack
+    };
+    let saved = |sim: &Sim| stacks::generated::of_stack(&sim.state, "shop").remove(0);
+    for (back, wanted) in [("shop_db", "a"), ("shop_web", "b")] {
+        let mut sim = Sim::new(2);
+        sim.deploys(shared("a", Generated::Keep), false);
+        sim.deploys(shared("b", Generated::Replace), false);
+        sim.finishes(admit::rollback_service(&sim.state, back, None, None, sim.now));
+        assert_eq!(saved(&sim).spec.data, wanted.as_bytes(), "{back}");
+        for removed in ["shop_db", "shop_web"] {
+            sim.finishes(admit::remove_services(&sim.state, &[removed.into()]));
+            assert_eq!(saved(&sim).spec.data, wanted.as_bytes(), "{back} {removed}");
+        }
+        assert!(refusal(sim.tries(shared("c", Generated::Keep), false)).contains("different values"));
+    }
+}
+
+#[test]
 fn a_rejected_password_does_not_return_with_an_older_revision() {
     let mut sim = Sim::new(2);
     sim.deploys(rendered("a", Generated::Keep), false);

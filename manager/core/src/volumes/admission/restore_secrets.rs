@@ -60,6 +60,7 @@ pub(super) fn admit(
                 // Without a service, only the history knows of a rollback, and the history expires.
                 (last.spec.data != spec.data
                     && services_using(state, stack, std::slice::from_ref(spec)).is_empty())
+                    || users.of_data(Arc::clone(&last)).spec.data != spec.data
                     || users.accepted(last).0.spec.data != spec.data
             })
     };
