@@ -79,6 +79,10 @@ pub(crate) fn write_sector(path: &Path, value: &impl Serialize) -> io::Result<()
 }
 
 fn seal_json(object: &[u8]) -> Vec<u8> {
+    debug_assert!(
+        serde_json::from_slice(object).is_ok_and(|own: serde_json::Value| own.get("checksum").is_none()),
+        "a record with a second field `checksum` cannot be read"
+    );
     let fields = object.get(1..).unwrap_or_default();
     seal(JSON_MARK, &[b"\",", fields].concat())
 }

@@ -23,6 +23,12 @@ struct ChangeTimes {
     nanoseconds: i64,
 }
 
+/// The record of a copy that its home has offered as unwritten.
+#[derive(Serialize, Deserialize)]
+struct UnwrittenCopy {
+    contents: WholeCopy,
+}
+
 /// `None` if the folder has more than `most` names.
 fn change_times(root: &Path, most: usize) -> io::Result<Option<ChangeTimes>> {
     let (mut sum, mut open) = (ChangeTimes::default(), vec![root.to_owned()]);
@@ -62,18 +68,20 @@ impl Volumes {
 
     /// Remembers that the home has offered these contents as unwritten. After an error, they count as written.
     pub(crate) fn note_unwritten_copy(&self, name: &str, moment: Moment, checksum: &str) {
-        let note = WholeCopy {
+        let contents = WholeCopy {
             label: label_of(moment),
             checksum: checksum.to_owned(),
         };
-        if let Err(error) = records::write_json(&self.unwritten_copy_file(name), &note) {
+        if let Err(error) = records::write_json(&self.unwritten_copy_file(name), &UnwrittenCopy { contents })
+        {
             tracing::warn!(volume = name, %error, "cannot record that a copy has only the files of an image");
         }
     }
 
     /// The contents of [`Self::note_unwritten_copy`]. The copy may have got other contents since.
     pub(super) fn unwritten_copy(&self, name: &str) -> Option<WholeCopy> {
-        records::read_json(&self.unwritten_copy_file(name)).ok().flatten()
+        let record: UnwrittenCopy = records::read_json(&self.unwritten_copy_file(name)).ok()??;
+        Some(record.contents)
     }
 
     /// Remembers the present files of a volume as those of its image. The caller keeps all writers away.
