@@ -302,7 +302,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             && let Some(users) = disputed.get(&spec.name)
         {
             return Err(Refusal::invalid(format!(
-                "stack {name} was not changed: the services {users} have different values of the generated secret {0}. Run `rswarm service rollback` or `rswarm service rm` for the service with the wrong value; if both are removed, first deploy only the other service. Or set the password in the values of the chart, or add --new-secrets={0}",
+                "stack {name} was not changed: the services {users} have different values of the generated secret {0}. Run `rswarm service rollback` for the service with the wrong value; if that is the second one and it is removed, first deploy only the other service. Or set the password in the values of the chart, or add --new-secrets={0}",
                 spec.name
             )));
         }
@@ -375,9 +375,11 @@ pub(super) fn keep_secrets_in_rollback(
             || (was_removed && spec.labels.contains_key(GENERATED_LABEL))
         {
             let outside = last.spec.labels.get(OUTSIDE_DATA_LABEL).cloned();
-            let last = if is_undo { last } else { users.of_data(last) };
+            let of_data = users.of_data(Arc::clone(&last));
+            let changes_data_user = of_data.spec.data != spec.data;
+            let last = if is_undo { last } else { of_data };
             let differs = last.spec.data != spec.data;
-            differing.extend(differs.then(|| spec.name.clone()));
+            differing.extend((differs || changes_data_user).then(|| spec.name.clone()));
             if !(is_undo && differs) {
                 *spec = (*last.spec).clone();
                 if let Some(value) = outside {

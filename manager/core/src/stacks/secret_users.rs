@@ -16,7 +16,8 @@ pub(crate) const USER_HASH_LABEL: &str = "rswarm.project.user-hash";
 /// Services with their version of a secret, by the name of the secret.
 type UsersBySecret<'a> = BTreeMap<&'a str, Vec<(&'a Service, SecretId)>>;
 
-/// The services of a stack that use each secret. For an unused secret, the services that used it last.
+/// The services of a stack that use each secret, also removed ones that have written data.
+/// For an unused secret, the services that used it last.
 pub(crate) struct SecretUsers<'a> {
     state: &'a State,
     history: &'a [Arc<StackRevision>],
@@ -66,11 +67,11 @@ impl<'a> SecretUsers<'a> {
                 .into_values()
                 .filter(|s| s.spec.task.mounts().any(Mount::is_shared_and_writable)),
         );
-        // The order in which services were removed must not hide the value of the data.
+        users.extend(by_secret(present.into_iter()));
+        // The removal of a service must not hide the value that its data has.
         for (name, all) in &writers {
             users.entry(*name).or_default().extend_from_slice(all);
         }
-        users.extend(by_secret(present.into_iter()));
         Self {
             state,
             history,

@@ -590,8 +590,8 @@ fn a_backup_has_the_password_of_the_service_that_writes_data() {
         for removed in ["shop_db", "shop_web"] {
             sim.finishes(admit::remove_services(&sim.state, &[removed.into()]));
             assert_eq!(saved(&sim).spec.data, wanted.as_bytes(), "{back} {removed}");
+            assert!(refusal(sim.tries(shared("c", Generated::Keep), false)).contains("different values"));
         }
-        assert!(refusal(sim.tries(shared("c", Generated::Keep), false)).contains("different values"));
     }
 }
 
@@ -605,4 +605,20 @@ fn a_rejected_password_does_not_return_with_an_older_revision() {
     ));
     sim.goes_back(Some(StackPoint::Revision(1)));
     assert_eq!(sim.files_of("shop_db").1, "a");
+}
+
+#[test]
+fn undoing_the_rollback_of_a_service_warns_of_its_password() {
+    let mut sim = Sim::new(2);
+    sim.deploys(rendered("a", Generated::Keep), false);
+    sim.deploys(rendered("b", Generated::Replace), false);
+    sim.finishes(admit::rollback_service(
+        &sim.state, "shop_db", None, None, sim.now,
+    ));
+    let said = sim
+        .tries_back(None)
+        .expect("the stack has a past")
+        .warnings
+        .concat();
+    assert!(said.contains("roll back once more"), "{said}");
 }
