@@ -16,8 +16,7 @@ pub(crate) const USER_HASH_LABEL: &str = "rswarm.project.user-hash";
 /// Services with their version of a secret, by the name of the secret.
 type UsersBySecret<'a> = BTreeMap<&'a str, Vec<(&'a Service, SecretId)>>;
 
-/// The services of a stack that use each secret, also removed ones that have written data.
-/// For an unused secret, the services that used it last.
+/// The services of a stack that use each secret. For an unused secret, the services that used it last.
 pub(crate) struct SecretUsers<'a> {
     state: &'a State,
     history: &'a [Arc<StackRevision>],
@@ -68,10 +67,6 @@ impl<'a> SecretUsers<'a> {
                 .filter(|s| s.spec.task.mounts().any(Mount::is_shared_and_writable)),
         );
         users.extend(by_secret(present.into_iter()));
-        // The removal of a service must not hide the value that its data has.
-        for (name, all) in &writers {
-            users.entry(*name).or_default().extend_from_slice(all);
-        }
         Self {
             state,
             history,
@@ -80,8 +75,11 @@ impl<'a> SecretUsers<'a> {
         }
     }
 
-    /// Forgets the services that a request leaves out.
+    /// Counts only the services of a request. A removed writer among them counts too, because it returns to its data.
     pub(crate) fn limit_to(&mut self, sent: &[ServiceSpec]) {
+        for (name, all) in &self.writers {
+            self.users.entry(*name).or_default().extend_from_slice(all);
+        }
         for users in self.users.values_mut() {
             users.retain(|(user, _)| sent.iter().any(|spec| spec.name == user.spec.name));
         }

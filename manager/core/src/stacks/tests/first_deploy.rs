@@ -622,3 +622,26 @@ fn undoing_the_rollback_of_a_service_warns_of_its_password() {
         .concat();
     assert!(said.contains("roll back once more"), "{said}");
 }
+
+#[test]
+fn of_two_writers_the_remaining_one_gives_a_backup_its_password() {
+    let mut sim = Sim::new(2);
+    for (password, wish) in [("a", Generated::Keep), ("b", Generated::Replace)] {
+        let mut stack = rendered(password, wish);
+        let secret = stack.services[1].task.container.secrets[0].clone();
+        for service in &mut stack.services {
+            let own = &mut service.task.container;
+            own.mounts.push(crate::volumes::tests::volume("shop_data", None));
+            own.secrets = vec![secret.clone()];
+        }
+        sim.deploys(stack, false);
+    }
+    sim.finishes(admit::rollback_service(
+        &sim.state, "shop_db", None, None, sim.now,
+    ));
+    sim.finishes(admit::remove_services(&sim.state, &["shop_web".into()]));
+    assert_eq!(
+        stacks::generated::of_stack(&sim.state, "shop")[0].spec.data,
+        "a".as_bytes()
+    );
+}
