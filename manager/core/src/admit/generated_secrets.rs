@@ -302,7 +302,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             && let Some(users) = disputed.get(&spec.name)
         {
             return Err(Refusal::invalid(format!(
-                "stack {name} was not changed: the services {users} have different values of the generated secret {0}. Run `rswarm service rollback` for the service with the wrong value; if a removed service has a wrong newer value, first deploy only the other service. Or set the password in the values of the chart, or add --new-secrets={0}",
+                "stack {name} was not changed: the services {users} have different values of the generated secret {0}. Run `rswarm service rollback` for the service with the wrong value, unless it is removed. Or set the password in the values of the chart, or add --new-secrets={0}",
                 spec.name
             )));
         }
