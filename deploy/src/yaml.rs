@@ -79,8 +79,25 @@ struct WrittenFile<'a> {
     text_lines: Vec<Range<u64>>,
 }
 
+/// Why a parse has ended early.
+pub(crate) enum YamlFailure {
+    /// A syntax error. The other documents of the file may be right.
+    Syntax(Position),
+    /// The file exceeds a limit.
+    Limit,
+}
+
 /// Parses one file, and reports its problems. A syntax error ends the parse, and gives `None`.
 pub(crate) fn parse(file: usize, text: &str, report: &mut Report) -> Option<Vec<YamlDocument>> {
+    try_parse(file, text, report).ok()
+}
+
+/// Like [`parse`], and also returns why the parse has ended early.
+pub(crate) fn try_parse(
+    file: usize,
+    text: &str,
+    report: &mut Report,
+) -> Result<Vec<YamlDocument>, YamlFailure> {
     if text.len() > FILE_MAX {
         let message = format!("the file has more than {FILE_MAX} bytes, which is the maximum: split it");
         report.problem(
@@ -91,7 +108,7 @@ pub(crate) fn parse(file: usize, text: &str, report: &mut Report) -> Option<Vec<
             "",
             message,
         );
-        return None;
+        return Err(YamlFailure::Limit);
     }
     let mut written = WrittenFile {
         roots_max: if report.of_manifests {
@@ -105,10 +122,14 @@ pub(crate) fn parse(file: usize, text: &str, report: &mut Report) -> Option<Vec<
     messages::odd_spaces(file, text, &written.text_lines, report);
     if let Err((at, message)) = result {
         report.problem(at, "", message);
-        return None;
+        return Err(if written.check_limits().is_ok() {
+            YamlFailure::Syntax(at)
+        } else {
+            YamlFailure::Limit
+        });
     }
     let document = |root: &usize| tree::document(&written.values, *root, report);
-    Some(written.roots.iter().map(document).collect())
+    Ok(written.roots.iter().map(document).collect())
 }
 
 fn position(file: usize, marker: &Marker) -> Position {

@@ -3,12 +3,12 @@
 use crate::files::Source;
 use crate::node::{Position, YamlNode, YamlValue};
 use crate::problem::Report;
-use crate::yaml::{MANIFESTS_MAX, NODES_MAX, TEXT_MAX, parse};
+use crate::yaml::{MANIFESTS_MAX, NODES_MAX, TEXT_MAX, YamlFailure, try_parse};
 
 const UNRENDERED: &str =
     "this is a template that was not rendered: give the folder of its chart to `rswarm up -f`";
-/// Most templates that are named in one file. The file is parsed again after each.
-const TEMPLATES_MAX: usize = 16;
+/// Most templates and syntax errors that are named in one file. The file is parsed again after each.
+const BROKEN_MAX: usize = 16;
 
 /// Whether a text has Kubernetes manifests, and is no stack file. It may have mistakes.
 pub fn is_manifests(text: &str) -> bool {
@@ -22,54 +22,74 @@ pub fn is_manifests(text: &str) -> bool {
         let has = |key: &str| tree.get(key).is_some();
         has("apiVersion") || (has("kind") && has("metadata") && !has("services"))
     };
-    begins_line("apiVersion:") || documents(0, text, &mut report).iter().any(is_manifest)
+    begins_line("apiVersion:")
+        || documents(0, &separated(text), &mut report)
+            .unwrap_or_else(|_| readable_documents(0, text, &mut report))
+            .iter()
+            .any(is_manifest)
 }
 
-fn documents(file: usize, text: &str, report: &mut Report) -> Vec<YamlNode> {
-    // kubectl prints several objects as JSON without a separator. The lines keep their numbers.
-    let separated = text
-        .starts_with('{')
-        .then(|| text.replace("\r\n", "\n").replace("}\n{", "}\n--- {"));
-    let parsed = parse(file, separated.as_deref().unwrap_or(text), report);
-    parsed
-        .into_iter()
-        .flatten()
-        .map(|document| document.tree)
-        .collect()
+/// Adds the separators that kubectl leaves out between objects in JSON. The lines keep their numbers.
+fn separated(text: &str) -> String {
+    if text.starts_with('{') && !text.starts_with("{{") {
+        text.replace("\r\n", "\n").replace("}\n{", "}\n--- {")
+    } else {
+        text.to_owned()
+    }
 }
 
-/// Reports the documents that are no YAML because they are templates, and returns the others.
-fn without_templates(file: usize, text: &str, report: &mut Report) -> Vec<YamlNode> {
-    let mut text = text.to_owned();
-    for _ in 0..TEMPLATES_MAX {
+fn documents(file: usize, text: &str, report: &mut Report) -> Result<Vec<YamlNode>, YamlFailure> {
+    let parsed = try_parse(file, text, report)?;
+    Ok(parsed.into_iter().map(|document| document.tree).collect())
+}
+
+/// Reports the documents that are templates or have a syntax error, and returns the others.
+fn readable_documents(file: usize, text: &str, report: &mut Report) -> Vec<YamlNode> {
+    let mut text = separated(text);
+    for _ in 0..BROKEN_MAX {
         let known = report.problems.len();
-        let trees = documents(file, &text, report);
-        let Some(at) = report
+        let parsed = documents(file, &text, report);
+        let action = report
             .problems
             .get(known)
-            .and_then(|first| action_near(file, &text, first.line))
-        else {
-            return trees;
+            .and_then(|first| action_near(file, &text, first.line));
+        let at = match (action, parsed) {
+            (Some(at), _) => {
+                report.problems.truncate(known);
+                report.problem(at, "", UNRENDERED);
+                at
+            }
+            (None, Err(YamlFailure::Syntax(at))) => at,
+            (None, Err(YamlFailure::Limit)) => break,
+            (None, Ok(trees)) => return trees,
         };
-        report.problems.truncate(known);
-        report.problem(at, "", UNRENDERED);
-        text = without_document(&text, at.line);
+        text = without_document(&text, at);
     }
     Vec::new()
 }
 
-/// Empties the document that has this line. The other lines keep their numbers.
-fn without_document(text: &str, line: u64) -> String {
-    let lines = || (1_u64..).zip(text.split_inclusive('\n'));
-    let starts = || lines().filter_map(|(number, text)| text.starts_with("---").then_some(number));
-    let first = starts().take_while(|start| *start <= line).last().unwrap_or(1);
-    let end = starts().find(|start| *start > line).unwrap_or(u64::MAX);
+/// Whether a line begins or ends a document.
+fn is_separator(line: &str) -> bool {
+    matches!(line.split([' ', '\t']).next(), Some("---" | "..."))
+}
+
+/// Empties the document that has a mistake at this position. The other lines keep their numbers.
+fn without_document(text: &str, at: Position) -> String {
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let lines = || (1_u64..).zip(text.lines());
+    let starts = || lines().filter_map(|(number, line)| is_separator(line).then_some(number));
+    // A mistake that the parser notices at a separator belongs to the document above.
+    let is_above = |start: &u64| (*start, 1) < (at.line, at.column);
+    let first = starts().take_while(is_above).last().unwrap_or(1);
+    let end = starts().find(|start| !is_above(start)).unwrap_or(u64::MAX);
     lines()
-        .map(|(number, text)| {
-            if (first..end).contains(&number) {
-                "\n"
+        .flat_map(|(number, line)| {
+            if number == first {
+                ["---", "\n"]
+            } else if (first..end).contains(&number) {
+                ["", "\n"]
             } else {
-                text
+                [line, "\n"]
             }
         })
         .collect()
@@ -81,7 +101,7 @@ pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<YamlNode> {
     let (mut all, mut nodes, mut bytes) = (Vec::new(), 0, 0);
     for source in sources {
         let file = report.file(&source.name);
-        for tree in without_templates(file, &source.text, report) {
+        for tree in readable_documents(file, &source.text, report) {
             let size = tree.size();
             (nodes, bytes) = (nodes + size.0, bytes + size.1);
             match quoted_action(&tree) {

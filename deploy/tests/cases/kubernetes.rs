@@ -167,6 +167,27 @@ fn a_template_hides_no_problem_of_another_document() {
 }
 
 #[test]
+fn a_syntax_error_hides_no_problem_of_another_document() {
+    let places = |text: &str| {
+        let got = rewritten(text).unwrap_err();
+        Vec::from_iter(got.lines().map(|line| line.split(':').nth(1).unwrap())).join(" ")
+    };
+    for broken in ["a: b: c\n", "a: \"b\n", "a: [b\n", "a: *b\n", "@\n-----BEGIN"] {
+        for separator in ["\n---\n", "\n--- # next\n", "\n...\n"] {
+            let text = [broken, "a: b", broken, "a: b", broken].join(separator);
+            for line_end in ["\n", "\r\n", "\r"] {
+                let text = text.replace('\n', line_end);
+                assert_eq!(places(&text), "1 6 11 4 9", "{text:?}");
+            }
+        }
+    }
+    let json = "{\"a\": [}\n{\"apiVersion\": \"v1\"}\n{\"a\": [}\n";
+    assert!(is_manifests(json));
+    assert_eq!(places(json), "1 3 2");
+    assert_eq!(places(&"---\n@\n".repeat(17)).split(' ').count(), 16);
+}
+
+#[test]
 fn input_that_is_no_manifest_gets_one_message() {
     for (text, want) in [
         (
