@@ -1,6 +1,10 @@
 //! A service with a volume keeps its files, whatever happens to its tasks and hosts.
 
 use libtest_mimic::Failed;
+use model::spec::IMAGE_VOLUME_LABEL;
+use proto::control::GetRequest;
+use proto::control::control_client::ControlClient;
+use proto::types::{Kind, object};
 
 use crate::bed::{Bed, Outcome, PATIENCE, equal, is, until};
 
@@ -22,7 +26,34 @@ fn says(bed: &Bed, line: &str, part: &str) -> Outcome {
     .map(drop)
 }
 
+/// The volumes that a host has reported as unwritten, each as `NAME@EPOCH`. No command shows them.
+fn unwritten_on(bed: &Bed, host: u8) -> Result<String, Failed> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let request = GetRequest {
+        kind: Kind::Node.into(),
+        reference: format!("h{host}"),
+    };
+    let found = runtime.block_on(async {
+        let channel = proto::channel::connect(&bed.host(1).socket()).await?;
+        Ok::<_, Failed>(ControlClient::new(channel).get(request).await?.into_inner())
+    })?;
+    let Some(object::Object::Node(node)) = found.object else {
+        return Err(format!("h{host} is no node").into());
+    };
+    let volumes = node.description.and_then(|own| own.volumes).unwrap_or_default();
+    Ok(Vec::from_iter(
+        volumes
+            .epochs
+            .iter()
+            .map(|(name, epoch)| format!("{name}@{epoch}")),
+    )
+    .join(" "))
+}
+
 /// Updates, a new service, a drain and a lost host: the task is on the host with the files, or waits and says why.
+/// The volumes of an image stay unwritten across moves, until they are written.
 pub(crate) fn files_stay_with_their_service(bed: &Bed) -> Outcome {
     bed.ok(
         1,
@@ -36,14 +67,23 @@ pub(crate) fn files_stay_with_their_service(bed: &Bed) -> Outcome {
     }
     bed.ok(1, "service rm db")?;
     bed.ok(2, "volume prune -a -f")?;
-    bed.ok(1, &format!("{CREATE} web:v1 sleep 1000000"))?;
+    let [bin, www] = ["bin", "www"]
+        .map(|name| format!("--mount src=image-{name},dst=/{name},volume-label={IMAGE_VOLUME_LABEL}=db"));
+    bed.ok(1, &format!("{CREATE} {bin} {www} web:v1 sleep 1000000"))?;
     equal("host of the new service", host_of_db(bed)?, 2)?;
     bed.refused(1, "volume reset -f data", "in use by task db.1")?;
 
     bed.ok(1, "node update --availability pause h1")?;
-    for (from, to) in [(2, 3), (3, 2)] {
+    for (from, to, unwritten) in [(2, 3, "image-bin@2 image-www@2"), (3, 2, "image-bin@3")] {
         bed.ok(1, &format!("node drain h{from} --wait --timeout 1m"))?;
         equal("host after the drain", host_of_db(bed)?, to)?;
+        until("the unwritten volumes after the drain", PATIENCE, || {
+            Ok(is(unwritten_on(bed, to)?.as_str(), unwritten))
+        })?;
+        std::fs::write(
+            bed.host(to).data().join("volumes/image-www/_data/index.html"),
+            "HELLO\n",
+        )?;
         bed.ok(1, &format!("node update --availability active h{from}"))?;
     }
 
