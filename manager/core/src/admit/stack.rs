@@ -382,16 +382,8 @@ impl<'a> StackUpdate<'a> {
                     "the rollout of service {name} has failed earlier, so it is tried again"
                 ));
             }
-            // A restart interrupts the whole service. So it spares a mere dependency, and the tasks that a failed update has left.
-            let starts_failed = starts.kept.is_empty()
-                && state
-                    .tasks_of_service(id)
-                    .all(|t| !t.is_live() || found.is_current(t));
-            let is_wanted = |task: &Task, own: &str| {
-                (starts_failed && task.broken_companion() == Some(own))
-                    || starts.started.contains(&format!("{name}/{own}"))
-            };
-            let ended = switch::start_companion(&mut self.scratch, found, &is_wanted, now)?;
+            let is_named = |_: &Task, own: &str| starts.started.contains(&format!("{name}/{own}"));
+            let ended = switch::start_companion(&mut self.scratch, found, &is_named, now)?;
             self.warnings.extend(ended);
             if state.level() >= Level::STOPPED {
                 switch::start(&mut self.scratch, id, now)?;

@@ -283,12 +283,7 @@ fn an_ended_sidecar_restarts_its_service_only_on_request() {
         end_sidecar(&mut sim, "app", has_failed);
         let reasons = crate::orchestrate::shortfall::reasons(&sim.state, sim.web());
         assert_eq!(reasons.len(), usize::from(has_failed));
-        let partial = Starts {
-            started: vec!["web".into()],
-            kept: vec!["other".into()],
-            ..Starts::default()
-        };
-        deploy(&mut sim, &services, partial);
+        up(&mut sim, &services);
         assert_eq!(sim.tasks("web").len(), 1);
         let started = vec!["web".into(), "web/app".into()];
         deploy(
@@ -336,7 +331,7 @@ fn a_deploy_without_prune_drops_sidecars_once_all_have_ended() {
 }
 
 #[test]
-fn only_a_broken_sidecar_fails_a_rollout_and_restarts_with_up() {
+fn only_a_broken_sidecar_fails_a_rollout() {
     for (has_failed, wanted) in [(false, UpdateState::Completed), (true, UpdateState::Paused)] {
         let (mut sim, mut services) = (sim(), with_independent_sidecar("a"));
         services[0].update.monitor = Some(std::time::Duration::from_secs(60));
@@ -346,8 +341,5 @@ fn only_a_broken_sidecar_fails_a_rollout_and_restarts_with_up() {
         end_sidecar(&mut sim, "app", has_failed);
         sim.run(60);
         assert_eq!(sim.rollout(), Some(wanted));
-        let before = sim.running()[0].id;
-        up(&mut sim, &services);
-        assert_eq!(sim.running()[0].id != before, has_failed);
     }
 }
