@@ -156,10 +156,11 @@ pub(super) fn start_companion(
         .filter(|t| service.is_current(t))
     {
         for name in task.ended_companions() {
-            all.push((is_wanted(task, name), name.clone()));
+            let has_failed = task.broken_companion() == Some(name.as_str());
+            all.push((is_wanted(task, name), has_failed, name.clone()));
         }
     }
-    let Some((restarts, ended)) = all.into_iter().max() else {
+    let Some((restarts, _, ended)) = all.into_iter().max() else {
         return Ok(None);
     };
     let outcome = if restarts {

@@ -343,3 +343,28 @@ fn only_a_broken_sidecar_fails_a_rollout() {
         assert_eq!(sim.rollout(), Some(wanted));
     }
 }
+
+#[test]
+fn the_warning_names_a_failed_sidecar_before_a_completed_one() {
+    let (mut sim, mut services) = (sim(), with_independent_sidecar("a"));
+    let mut seed = services[0].task.companions[0].clone();
+    seed.name = "seed".into();
+    services[0].task.companions.push(seed);
+    up(&mut sim, &services);
+    end_sidecar(&mut sim, "app", true);
+    sim.run(1);
+    end_sidecar(&mut sim, "seed", false);
+    let stack = StackSpec {
+        namespace: "st".into(),
+        reading: Reading::Compose,
+        services: services.to_vec(),
+        starts: Some(Starts {
+            started: vec!["web".into()],
+            ..Starts::default()
+        }),
+        ..StackSpec::default()
+    };
+    let made = deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids);
+    let said = made.unwrap().warnings.concat();
+    assert!(said.contains("`rswarm up app`"), "{said}");
+}
