@@ -176,9 +176,20 @@ struct StackDraft<'a> {
     file: YamlNode,
     files: Vec<ManifestFile>,
     gaps: RefCell<ManifestGaps>,
+    /// Whether a file or a document could not be read, so that `objects` may lack some.
+    is_partial: bool,
 }
 
 impl<'a> StackDraft<'a> {
+    /// What to do about a missing object: `usual`, unless the object may be in an unreadable document.
+    fn advice_for_missing(&self, usual: &'static str) -> &'static str {
+        if self.is_partial {
+            "it may be in a document that could not be read, so correct that first"
+        } else {
+            usual
+        }
+    }
+
     /// The objects of a kind. The iterator does not borrow the draft.
     fn all(&self, kind: &'static str) -> impl Iterator<Item = KubeObject<'a>> + use<'a> {
         self.objects
@@ -223,6 +234,7 @@ pub(crate) fn rewrite(sources: &[Source], options: &ManifestOptions<'_>, report:
 
 fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut Report) -> Rewritten {
     let documents = documents::read(sources, report);
+    let is_partial = report.lacks_documents || !options.unread.is_empty();
     let log = FieldLog::new(std::mem::take(report));
     let objects = kinds::objects(&documents, options.skip, &log);
     let top = Position::default();
@@ -235,6 +247,7 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
         file: YamlNode::mapping(top),
         files: Vec::new(),
         gaps: RefCell::default(),
+        is_partial,
     };
     data::check(&draft);
     claims::add(&mut draft);

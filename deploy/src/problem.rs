@@ -42,6 +42,8 @@ pub(crate) struct Report {
     pub(crate) reading: Reading,
     /// Whether the files are Kubernetes manifests. They may have more documents, and the last of two equal keys wins.
     pub(crate) of_manifests: bool,
+    /// Whether documents of the manifests were left out because they could not be read.
+    pub(crate) lacks_documents: bool,
     pub(crate) files: Vec<String>,
     pub(crate) problems: Vec<Problem>,
     pub(crate) warnings: Vec<Problem>,

@@ -72,7 +72,11 @@ pub(super) fn candidates<'a>(claim: Field<'a>, draft: &StackDraft<'a>) -> Vec<Ku
     }
     selector::matches(labels, &[]);
     if found.is_empty() && (wanted.is_some() || !labels.is_empty()) {
-        spec.problem("asks for a PersistentVolume that the manifests lack: add it, or remove volumeName and selector to get an empty volume");
+        let advice =
+            draft.advice_for_missing("add it, or remove volumeName and selector to get an empty volume");
+        spec.problem(&format!(
+            "asks for a PersistentVolume that the manifests lack: {advice}"
+        ));
     }
     found
 }

@@ -186,7 +186,8 @@ impl<'a> StackDraft<'a> {
                 "left out: it is optional, and the manifests have no {kind}/{name}"
             )),
             (None, false) => user.problem(&format!(
-                "the manifests have no {kind}/{name}: add a file with it"
+                "the manifests have no {kind}/{name}: {}",
+                self.advice_for_missing("add a file with it")
             )),
         }
         found

@@ -53,6 +53,7 @@ fn readable_documents(file: usize, text: &str, report: &mut Report) -> Vec<YamlN
             .problems
             .get(known)
             .and_then(|first| action_near(file, &text, first.line));
+        report.lacks_documents |= action.is_some() || parsed.is_err();
         let at = match (action, parsed) {
             (Some(at), _) => {
                 report.problems.truncate(known);
@@ -105,7 +106,10 @@ pub(super) fn read(sources: &[Source], report: &mut Report) -> Vec<YamlNode> {
             let size = tree.size();
             (nodes, bytes) = (nodes + size.0, bytes + size.1);
             match quoted_action(&tree) {
-                Some(at) => report.problem(at, "", UNRENDERED),
+                Some(at) => {
+                    report.lacks_documents = true;
+                    report.problem(at, "", UNRENDERED);
+                }
                 None => add(tree, &mut all),
             }
         }

@@ -41,7 +41,8 @@ impl<'a> KubeRoutes<'a> {
         let (text, wanted) = (name.required().text()?, port.required().text()?);
         let Some(service) = self.services.iter().find(|service| service.object.name == text) else {
             name.problem(&format!(
-                "the manifests have no Service/{text} with a selector: add a file with it"
+                "the manifests have no Service/{text} with a selector: {}",
+                draft.advice_for_missing("add a file with it")
             ));
             return None;
         };

@@ -188,6 +188,16 @@ fn a_syntax_error_hides_no_problem_of_another_document() {
 }
 
 #[test]
+fn a_missing_object_may_be_in_a_broken_document() {
+    let pod = "apiVersion: v1\nkind: Pod\nmetadata: {name: a}\n\
+        spec: {containers: [{name: a, image: a, envFrom: [{configMapRef: {name: x}}]}]}\n";
+    for (rest, advice) in [("", "add a file"), ("---\na: b: c\n", "it may be in a document")] {
+        let got = rewritten(&format!("{pod}{rest}")).unwrap_err();
+        assert!(got.contains(&format!("no ConfigMap/x: {advice}")), "{got}");
+    }
+}
+
+#[test]
 fn input_that_is_no_manifest_gets_one_message() {
     for (text, want) in [
         (
