@@ -5,7 +5,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::{COMPANIONS_MAX, Reading};
-use ordered::ToMap;
 
 use crate::compose::read_route;
 use crate::node::{YamlEntry, YamlNode, YamlValue};
@@ -143,7 +142,7 @@ pub(crate) fn maps(
     more: Vec<YamlEntry>,
     mut both: impl FnMut(&str, &mut YamlNode, YamlNode),
 ) {
-    let known: BTreeMap<&str, usize> = all.iter().enumerate().map(|(i, e)| (e.key.as_str(), i)).to_map();
+    let known: BTreeMap<&str, usize> = all.iter().enumerate().map(|(i, e)| (e.key.as_str(), i)).collect();
     let places: Vec<_> = more.iter().map(|e| known.get(e.key.as_str()).copied()).collect();
     for (entry, place) in more.into_iter().zip(places) {
         match place {

@@ -2,8 +2,6 @@
 //!
 //! `0440`, `1e3` or `yes` mean different things for different keys, so the schema decides about them.
 
-use ordered::ToMap;
-
 /// Largest file, in bytes.
 pub const FILE_MAX: usize = 4 << 20;
 
@@ -233,7 +231,7 @@ impl YamlNode {
                 a.len() == b.len() && a.iter().zip(b).all(|(a, b)| a.means_the_same(b))
             }
             (YamlValue::Map(a), YamlValue::Map(b)) => {
-                let b: std::collections::BTreeMap<_, _> = b.iter().map(|e| (&e.key, &e.node)).to_map();
+                let b: std::collections::BTreeMap<_, _> = b.iter().map(|e| (&e.key, &e.node)).collect();
                 a.len() == b.len()
                     && a.iter()
                         .all(|e| b.get(&e.key).is_some_and(|b| e.node.means_the_same(b)))

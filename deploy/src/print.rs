@@ -1,7 +1,6 @@
 //! Writes YAML.
 
 use granit_parser::{Event, Parser, ScalarStyle};
-use ordered::OrderBy;
 use serde::ser::{Serialize, SerializeMap, SerializeSeq, Serializer};
 
 use crate::node::{YamlNode, YamlValue};
@@ -81,7 +80,7 @@ impl Serialize for Printed<'_> {
             }
             YamlValue::Map(entries) => {
                 let mut sorted: Vec<_> = entries.iter().collect();
-                sorted.order_by(|a, b| a.key.cmp(&b.key));
+                sorted.sort_by(|a, b| a.key.cmp(&b.key));
                 let mut map = to.serialize_map(Some(sorted.len()))?;
                 let keeps_order = self
                     .0

@@ -91,7 +91,7 @@ mod tests {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let outer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (mut inner, _) = listener.accept().await.unwrap();
-        background::spawn(async move {
+        tokio::spawn(async move {
             let mut input = ReceiverStream::new(input).map(Ok);
             carry(&mut inner, &mut input, &output).await.unwrap();
         });

@@ -123,7 +123,7 @@ impl Drop for ConnectionSlot {
 /// the receiver is dropped.
 pub fn accept(listener: TcpListener, keychain: Keychain) -> mpsc::Receiver<io::Result<Accepted>> {
     let (ready, queue) = mpsc::channel(QUEUED);
-    background::spawn(async move {
+    tokio::spawn(async move {
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         let strangers = Arc::default();
         let everyone = Arc::default();
@@ -151,7 +151,7 @@ pub fn accept(listener: TcpListener, keychain: Keychain) -> mpsc::Receiver<io::R
                 continue;
             };
             let (handshakes, ready) = (handshakes.clone(), ready.clone());
-            background::spawn(async move {
+            tokio::spawn(async move {
                 let Ok(_permit) = handshakes.acquire().await else {
                     return;
                 };

@@ -5,8 +5,6 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 
-use ordered::OrderBy;
-
 /// Why the name of an interface or host gives no address.
 #[derive(Debug, thiserror::Error)]
 pub enum OwnAddressError {
@@ -68,7 +66,7 @@ pub fn looked_up(text: &str) -> Result<String, OwnAddressError> {
     let wrong = |why| OwnAddressError::Lookup(name.into(), why);
     let mut all = resolver::lookup_blocking(name).map_err(wrong)?;
     // Prefer IPv4 addresses.
-    all.order_by_key(IpAddr::is_ipv6);
+    all.sort_by_key(IpAddr::is_ipv6);
     let ip = *all
         .first()
         .ok_or_else(|| wrong(io::Error::other("the lookup found no address")))?;

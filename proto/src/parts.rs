@@ -10,7 +10,6 @@ use bytes::Bytes;
 use model::assignment::{AssignmentDiff, Peer, ServiceEndpoints};
 use model::object::Key;
 use model::{NodeId, ServiceId, TaskId};
-use ordered::{MapOf, ToMap};
 use prost::Message;
 
 use crate::convert::WireError;
@@ -47,7 +46,7 @@ fn access_of(service: &ServiceEndpoints, task: TaskId) -> Option<w::ServiceAcces
         moved_ports,
         unfit_ports: Vec::from_iter(unfit),
         canaries: Vec::from_iter(is_canary.then(|| task.to_string())),
-        exposed_ports: BTreeMap::of(port.map(|port| (task.to_string(), (*port).into()))),
+        exposed_ports: BTreeMap::from_iter(port.map(|port| (task.to_string(), (*port).into()))),
         ..w::ServiceAccess::default()
     })
 }
@@ -175,7 +174,7 @@ impl SentLists {
     /// Begins with the lists that a node holds from an earlier session. A malformed list counts as missing.
     pub fn new(held: Vec<w::PartList>) -> Self {
         let readable = |list: w::PartList| Some((key_of(&list).ok()?, list.digests));
-        Self(held.into_iter().filter_map(readable).to_map())
+        Self(held.into_iter().filter_map(readable).collect())
     }
 
     /// Adds everything to `message` that the node needs to hold exactly the lists in `wanted`. A `full` message names every
@@ -258,7 +257,7 @@ impl HeldParts {
         }
         let tasks = std::mem::take(&mut frame.tasks).into_iter();
         let tasks = tasks.map(|task| self.specs.read_task(task, |_| None).map(|task| (task.id, task)));
-        let tasks = tasks.try_to_map()?;
+        let tasks = tasks.collect::<Result<_, _>>()?;
         if !frame.more {
             self.specs = SharedSpecs::default();
             self.arrived.clear();
@@ -276,7 +275,7 @@ impl HeldParts {
     /// Stores the new version of a list, and writes its content to the fields that `frame` has for it.
     fn replace(&mut self, list: &w::PartList, frame: &mut w::AssignmentsMessage) -> Result<(), WireError> {
         let key = key_of(list)?;
-        let mut before: BTreeMap<Digest, Bytes> = self.lists.remove(&key).into_iter().flatten().to_map();
+        let mut before: BTreeMap<Digest, Bytes> = self.lists.remove(&key).into_iter().flatten().collect();
         let (mut parts, mut content) = (Vec::new(), Vec::new());
         for digest in digests(&list.digests) {
             let kept = before.remove(digest);

@@ -7,7 +7,6 @@
 use std::collections::BTreeMap;
 use std::convert::identity;
 
-use ordered::ToMap;
 use prost::DecodeError;
 use serde_json::Value;
 
@@ -124,7 +123,7 @@ impl<T: Classified> Classified for Vec<T> {
 
 impl<T: Classified> Classified for BTreeMap<String, T> {
     fn for_viewer(self) -> Self {
-        self.into_iter().map(|(k, v)| (k, v.for_viewer())).to_map()
+        self.into_iter().map(|(k, v)| (k, v.for_viewer())).collect()
     }
 }
 

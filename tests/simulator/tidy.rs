@@ -17,21 +17,9 @@ fn layers() -> BTreeMap<&'static str, (Vec<&'static str>, bool)> {
     table
 }
 
-/// Crates that need no mention in the rows of [`layers`], because they stand in for the standard library and tokio.
-const FOR_ALL: &[&str] = &["ordered", "background"];
-
 /// Crates that a pure crate must not use, because they provide a clock, sockets or randomness.
 const IMPURE: &[&str] = &[
-    "background",
-    "tokio",
-    "tonic",
-    "openraft",
-    "sled",
-    "rand",
-    "rustix",
-    "libc",
-    "tracing",
-    "futures",
+    "tokio", "tonic", "openraft", "sled", "rand", "rustix", "libc", "tracing", "futures",
 ];
 
 fn root() -> PathBuf {
@@ -123,7 +111,7 @@ fn every_crate_uses_only_the_layers_above_it() {
                 dependency["name"].as_str().expect("a name"),
                 dependency["kind"] == "dev",
             );
-            if ours.contains(used) && !dev && !uses.contains(&used) && !FOR_ALL.contains(&used) {
+            if ours.contains(used) && !dev && !uses.contains(&used) {
                 problems.push(format!(
                     "{name} uses {used}, which its row in ARCHITECTURE.md does not allow"
                 ));
@@ -271,54 +259,6 @@ fn a_folder_that_cannot_be_read_is_not_taken_for_an_empty_one() {
                     "{path}: the error of `read_dir` is dropped: use `files::entries_in`"
                 ));
             }
-        }
-    }
-    fail_with(&problems);
-}
-
-/// Whether a statement without white space starts a task of tokio, or imports a function for that, without `lib/background`.
-fn spawns_directly(statement: &str) -> bool {
-    let has = |words: &[&str]| words.iter().any(|word| statement.contains(word));
-    // Processes and threads have a method of the same name. It takes nothing, or a closure.
-    let takes_future = |call: &str| {
-        let others = [")", "||", "move||", "background::boxed("];
-        (statement.split(call).skip(1)).any(|rest| !others.iter().any(|other| rest.starts_with(other)))
-    };
-    has(&["tokio::spawn", "task::spawn", ".spawn_blocking("])
-        || (statement.starts_with("usetokio::") && has(&["spawn"]))
-        || takes_future(".spawn_on(")
-        || (takes_future(".spawn(") && !has(&["thread::Builder", "scope.spawn(", "self.spawn("]))
-}
-
-#[test]
-fn tasks_start_through_the_crate_background() {
-    for (code, is_direct) in [
-        ("tokio::spawn(run())", true),
-        ("tokio::task::spawn_blocking(|| 1)", true),
-        ("use tokio::task::{JoinSet, spawn_blocking}", true),
-        ("tasks.spawn(run())", true),
-        ("tracker.spawn(background::boxed(run()))", false),
-        ("thread::Builder::new().spawn(run)", false),
-        ("command.spawn()", false),
-    ] {
-        assert_eq!(spawns_directly(&product_code(code)), is_direct, "{code}");
-    }
-    let exceptions = [
-        "lib/background/",
-        // A box would cost an allocation for each connection or request.
-        "agent/ingress/proxy/",
-        // Only tests compile this file.
-        "clients/cli/src/command/container/test_daemon.rs",
-    ];
-    let mut problems = Vec::new();
-    for (path, text) in sources() {
-        if path.split('/').any(is_for_tests) || exceptions.iter().any(|start| path.starts_with(start)) {
-            continue;
-        }
-        for statement in product_code(&text).split(';').filter(|s| spawns_directly(s)) {
-            problems.push(format!(
-                "{path}: start the task through `lib/background` (STYLE.md): {statement:.200}"
-            ));
         }
     }
     fail_with(&problems);

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ordered::MapOf;
 use rustic_core::jiff::Timestamp;
 use rustic_core::jiff::tz::TimeZone;
 use rustic_core::repofile::{IndexFile, SnapshotFile, SnapshotId};
@@ -55,7 +54,7 @@ fn check_packs(repository: &OpenRepository, rustic: &Repository<OpenStatus>) -> 
         );
     }
     // A pack is written before its index, so a list that is made now has all of them.
-    let sizes = BTreeMap::of(repository.store.list(FileType::Pack.dirname())?);
+    let sizes = BTreeMap::from_iter(repository.store.list(FileType::Pack.dirname())?);
     match indexed
         .iter()
         .find(|(id, size)| sizes.get(id.to_hex().as_str()) != Some(size))

@@ -8,7 +8,6 @@ use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::Path;
 
-use ordered::OrderBy;
 use rustic_core::jiff::{SignedDuration, Timestamp};
 use rustic_core::repofile::{self, Node, NodeType};
 use rustix::fs::{AtFlags, CWD, FileType, Timespec, Timestamps, XattrFlags};
@@ -58,7 +57,7 @@ fn read_attributes(path: &Path, meta: &mut repofile::Metadata) -> io::Result<()>
             })?);
         }
     }
-    meta.extended_attributes.order();
+    meta.extended_attributes.sort();
     Ok(())
 }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ordered::OrderBy;
 use rustic_core::repofile::{Chunker, ConfigFile, MasterKey, SnapshotFile};
 use rustic_core::{
     ConfigOptions, Credentials, FileType, IndexedFullStatus, KeyOptions, OpenStatus, Repository,
@@ -160,7 +159,7 @@ impl OpenRepository {
             }
         }
         self.activity.step()?;
-        all.order_by_key(|snapshot| (snapshot.time.timestamp(), snapshot.id));
+        all.sort_by_key(|snapshot| (snapshot.time.timestamp(), snapshot.id));
         Ok((all, damaged))
     }
 }

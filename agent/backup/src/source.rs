@@ -8,7 +8,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ordered::OrderBy;
 use parking_lot::Mutex;
 use rustic_core::{ReadSource, ReadSourceEntry, RusticResult};
 use rustix::fs::{Mode, OFlags};
@@ -99,7 +98,7 @@ impl SourceWalk {
             let opened = OpenFolder::open(place)?;
             let names = fs::read_dir(opened.entry("."))?.map(|entry| Ok(entry?.file_name()));
             let mut names = names.collect::<io::Result<Vec<_>>>()?;
-            names.order();
+            names.sort_unstable();
             self.stack.push((opened, path.to_owned(), names.into_iter()));
         }
         let mut counts = self.source.counts.lock();

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::InvalidValue;
-use ordered::ToMap;
 
 /// Name of the option with the name of the interface.
 const IFNAME: &str = "com.docker.network.endpoint.ifname";
@@ -48,7 +47,10 @@ pub fn read_all<'a>(
         let settings = options.get(SYSCTLS).into_iter().flat_map(|list| list.split(','));
         let read = EndpointOptions {
             interface: name.filter(|name| *name != SHARED).cloned(),
-            sysctls: settings.map(parse_sysctl).try_to_map().map_err(invalid)?,
+            sysctls: settings
+                .map(parse_sysctl)
+                .collect::<Result<_, _>>()
+                .map_err(invalid)?,
         };
         for (key, value) in read.sysctls.iter().filter(|_| read.interface.is_none()) {
             if shared

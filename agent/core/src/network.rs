@@ -9,7 +9,6 @@ use model::object::{Network, Task};
 use model::spec::{EndpointMode, PortSpec, Protocol};
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, TaskId};
-use ordered::ToMap;
 
 use crate::network_access::{NetworkPolicy, canary_shares, first_ipv4, keep_policy, policy};
 use crate::stack_names::StackNames;
@@ -165,7 +164,7 @@ pub fn wanted_network(
         without_ipv4: peers_without_ipv4(&set.peers),
         network_names: (set.networks.values())
             .map(|n| (n.vni, n.spec.name.to_ascii_lowercase()))
-            .to_map(),
+            .collect(),
         node_ports: (set.peers.values())
             .filter_map(|peer| Some(peer.address.parse::<SocketAddr>().ok()?.port()))
             .collect(),
@@ -504,7 +503,7 @@ pub fn nodes_by_address(peers: &BTreeMap<NodeId, Peer>) -> BTreeMap<Ipv4Addr, No
 /// Nodes without an IPv4 address, and the address that each one has instead.
 pub fn peers_without_ipv4(peers: &BTreeMap<NodeId, Peer>) -> BTreeMap<NodeId, String> {
     let those = peers.iter().filter(|(_, peer)| host(&peer.address).is_none());
-    those.map(|(id, peer)| (*id, peer.address.clone())).to_map()
+    those.map(|(id, peer)| (*id, peer.address.clone())).collect()
 }
 
 /// The IPv4 address in a text such as `10.0.0.1:2377`.

@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use model::{NodeId, Timestamp};
-use ordered::ToMap;
 
 use crate::network::{RemoteAddress, WantedNetwork};
 
@@ -198,7 +197,7 @@ pub fn leave_out_avoided(net: &mut WantedNetwork, avoided: &AvoidedPaths) {
     let lost: BTreeMap<IpAddr, OverlayPath> = (net.remote.iter())
         .map(|(address, there)| (*address, OverlayPath::to(there)))
         .filter(|(_, path)| paths.contains(path))
-        .to_map();
+        .collect();
     let mut removed = Vec::new();
     for (_, behind) in net.vips.values_mut() {
         removed.extend(leave_out(behind, |address| *address, &lost));

@@ -7,7 +7,6 @@ use model::assignment::{AssignmentSet, NeededPorts, ServiceAccess};
 use model::object::Task;
 use model::route_ports::{CHECKED_PORTS_MAX, PortFault, checked_ports};
 use model::spec::{PortSpec, RouteTls, TaskPort};
-use ordered::ToMap;
 
 use crate::routes::rules::backend_tls;
 
@@ -92,7 +91,7 @@ impl PortPlan {
                 .chain(&access.fallback_ports)
                 .filter_map(resolve)
                 .map(|port| (port.clone(), check_of(&port)))
-                .to_map(),
+                .collect(),
             fallback: access.fallback_ports.iter().map(resolve).collect(),
             awaited: reached.filter(is_awaited).collect(),
             is_one_enough,

@@ -13,7 +13,6 @@ use model::assignment::{AssignmentSet, Backend, ChallengeKind, IngressAssignment
 use model::object::RouteHandover;
 use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls, TaskPort};
 use model::{NodeId, ServiceId, TaskId};
-use ordered::ToMap;
 
 use crate::network_access::routed_address;
 
@@ -71,7 +70,7 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
         set,
         node,
         ingress,
-        logins: logins.map(|s| (s.name.as_str(), &**s)).to_map(),
+        logins: logins.map(|s| (s.name.as_str(), &**s)).collect(),
         wanted: WantedRoutes::default(),
     };
     builder.add_issued_certificates();
@@ -362,7 +361,7 @@ fn handed_over<'a>(
             .filter(|s| !s.backends.is_empty())?;
         Some((handover.route.name(), (&**earlier, handover)))
     });
-    served.to_map()
+    served.collect()
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use model::{NodeId, Timestamp};
-use ordered::OrderBy;
 
 /// The managers end the session of an agent after this many missed heartbeats.
 pub const MISSED_MAX: u32 = 3;
@@ -64,7 +63,7 @@ pub fn manager_order(managers: &[NodeId], own: NodeId, lost: Option<NodeId>, sha
     let first = (share * managers.len() as f64) as usize;
     let mut all = managers.to_vec();
     all.rotate_left(first % managers.len().max(1));
-    all.order_by_key(|id| match *id {
+    all.sort_by_key(|id| match *id {
         id if Some(id) == lost => 2,
         id if id == own => 0,
         _ => 1,

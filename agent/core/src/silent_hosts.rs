@@ -6,8 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use ordered::OrderBy;
-
 use crate::peer_probes::{AvoidedPaths, OverlayPath};
 
 /// Shortest time between two rounds. On a fast line, a host is silent three to four rounds after its last answer.
@@ -159,7 +157,7 @@ impl SilenceDetector {
             }
         }
         // The oldest doubts come first, so that they end even if many hosts are lost together.
-        urgent.order_by_key(|(_, record)| std::cmp::Reverse(record.doubts));
+        urgent.sort_by_key(|(_, record)| std::cmp::Reverse(record.doubts));
         let mut probes = BTreeMap::new();
         for (path, record) in urgent.into_iter().take(PATHS_PER_ROUND) {
             record.doubts += 1;

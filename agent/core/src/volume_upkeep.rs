@@ -23,7 +23,6 @@ use std::collections::BTreeSet;
 use model::object::WorkKind;
 use model::volume_duty::{FolderState, NodeVolumeReports, VolumeReport, WorkResult};
 use model::{Bytes, Timestamp};
-use ordered::ToMap;
 
 pub use backup::next_backup;
 use choice::{Choice, REPAIR_ATTEMPTS};
@@ -191,7 +190,7 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
         };
         (member.name(), report)
     };
-    group.members.iter().map(report).to_map()
+    group.members.iter().map(report).collect()
 }
 
 /// The report for a volume without a duty; `None` if the node has no folder with an epoch and no copy.

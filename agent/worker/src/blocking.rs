@@ -27,7 +27,7 @@ impl From<ThreadError> for String {
 pub(crate) async fn blocking<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ThreadError> {
-    background::spawn_blocking(job).await.map_err(ThreadError)
+    tokio::task::spawn_blocking(job).await.map_err(ThreadError)
 }
 
 /// Runs a short blocking `job` on this thread, and lets another thread run the async tasks of this one meanwhile. Unlike with

@@ -8,7 +8,6 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use model::spec::is_cdi_device;
-use ordered::OrderBy;
 use runtime::ContainerConfig;
 
 use file::DeviceFile;
@@ -69,7 +68,7 @@ fn read(folders: &[PathBuf]) -> (Vec<DeviceFile>, Vec<String>) {
             .map(|entry| entry.path())
             .collect();
         paths.retain(|path| path.extension().is_some_and(|e| e == "yaml" || e == "json"));
-        paths.order();
+        paths.sort();
         for path in paths.into_iter().take(FILES_MAX) {
             match text_of(&path)
                 .map_err(|e| e.to_string())

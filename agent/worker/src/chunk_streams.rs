@@ -31,7 +31,7 @@ impl ChunkReader {
         let (sender, receiver) = mpsc::channel(QUEUE);
         let mut this = Self::of(receiver);
         this.rest = io::Cursor::new(first);
-        background::spawn(async move {
+        tokio::spawn(async move {
             loop {
                 let item = match tokio::time::timeout(STALL_LIMIT, stream.message()).await {
                     Ok(Ok(Some(chunk))) => Ok(data(chunk)),

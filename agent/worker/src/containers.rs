@@ -29,7 +29,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use agent_core::single::{Exit, Found, Record};
-use ordered::OrderBy;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::host as w;
@@ -134,7 +133,7 @@ impl HostContainers {
             tracing::warn!(%error, "cannot restore the network of the running containers");
         }
         for (entry, found, requests) in all {
-            background::spawn(worker::run(host.clone(), entry, requests, Some(found)));
+            tokio::spawn(worker::run(host.clone(), entry, requests, Some(found)));
         }
         Ok(host)
     }
@@ -204,7 +203,7 @@ impl HostContainers {
     /// All containers, the newest first.
     pub(crate) fn list(&self) -> Vec<Arc<Entry>> {
         let mut all: Vec<_> = self.all.lock().values().cloned().collect();
-        all.order_by_key(|entry| std::cmp::Reverse(entry.created_ms));
+        all.sort_by_key(|entry| std::cmp::Reverse(entry.created_ms));
         all
     }
 

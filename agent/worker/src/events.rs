@@ -10,7 +10,6 @@ use std::sync::Arc;
 use agent_core::host_network::HostAddress;
 use agent_core::single::Event as ProgramEvent;
 use model::object::{Network, Task};
-use ordered::MapOf;
 use parking_lot::Mutex;
 use proto::host::Event;
 use tokio::sync::watch;
@@ -139,7 +138,7 @@ impl EventLog {
 
     /// Adds an event about a network of this host, or about a container in it.
     pub(crate) fn network(&self, network: &Network, action: &str, member: Option<&str>) {
-        let mut attributes = BTreeMap::of([
+        let mut attributes = BTreeMap::from([
             ("name".to_owned(), network.spec.name.clone()),
             ("type".to_owned(), network.spec.driver.clone()),
         ]);
@@ -156,7 +155,7 @@ impl EventLog {
 
     /// Adds an event about an image. `id` is what Docker reports: the ID of the image, or its name in a pull or push.
     pub(crate) fn image(&self, action: &str, id: &str, name: &str) {
-        let attributes = BTreeMap::of([("name".to_owned(), name.to_owned())]);
+        let attributes = BTreeMap::from([("name".to_owned(), name.to_owned())]);
         self.add("image", action, id, attributes);
     }
 

@@ -2,7 +2,6 @@
 
 use image::Image;
 use model::spec::{PortSpec, Protocol};
-use ordered::OrderBy;
 
 /// The ports that an image exposes, with `own` ones such as `80/tcp`, in order.
 pub(crate) fn exposed_ports(image: Option<&Image>, own: &[String]) -> Vec<(Protocol, u16)> {
@@ -11,7 +10,7 @@ pub(crate) fn exposed_ports(image: Option<&Image>, own: &[String]) -> Vec<(Proto
         .iter()
         .chain(of_image.into_iter().flat_map(|ports| ports.keys()));
     let mut ports: Vec<_> = all.filter_map(|text| exposed_port(text)).collect();
-    ports.order();
+    ports.sort_unstable();
     ports.dedup();
     ports
 }
@@ -26,7 +25,7 @@ pub(crate) fn all_ports(
         let port = PortSpec::try_from(port.clone()).ok()?;
         Some((port.protocol, port.target))
     }));
-    ports.order();
+    ports.sort_unstable();
     ports.dedup();
     ports
 }

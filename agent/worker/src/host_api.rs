@@ -154,7 +154,7 @@ where
 {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let (images, log) = (host.images.clone(), host.containers.events.clone());
-    background::spawn_blocking(move || {
+    tokio::task::spawn_blocking(move || {
         let words = sender.clone();
         let mut say = move |text: &str| {
             let _ = words.blocking_send(Ok(w::ImageEvent {

@@ -18,7 +18,6 @@ use ingress_core::{AccessPage, Counters, MachineState, Table};
 use ingress_proxy::Control;
 use model::assignment::AssignmentSet;
 use model::{NodeId, ServiceId, TaskId};
-use ordered::ToMap;
 use proto::identity::Keychain;
 use runtime::Runtime;
 use tokio::sync::{Mutex, watch};
@@ -179,7 +178,7 @@ impl Ingress {
                     .iter()
                     .map(|id| (id.to_string(), MachineState::Silent));
                 let down = nodes.down.iter().map(|id| (id.to_string(), MachineState::Down));
-                silent.chain(down).to_map()
+                silent.chain(down).collect()
             };
             supervisor.reconcile(&machines).await;
             parts.publish(&supervisor, generation, &problems);

@@ -10,7 +10,6 @@ use std::{fs, io};
 
 use agent_core::kept_logs::{KeptLogBounds, KeptLogUse, OF_SERVICE_MAX, surplus};
 use model::{ServiceId, TaskId};
-use ordered::OrderBy;
 use runtime::Runtime;
 
 use crate::blocking::blocking;
@@ -139,7 +138,7 @@ impl KeptLogs {
     fn list(&self) -> io::Result<Vec<KeptLog>> {
         let entries = files::entries_in(&self.root)?;
         let mut logs = Vec::from_iter(entries.iter().filter_map(|entry| KeptLog::at(entry.path())));
-        logs.order_by_key(|log| Reverse(log.created_ms));
+        logs.sort_unstable_by_key(|log| Reverse(log.created_ms));
         Ok(logs)
     }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::spec::OnDisconnect;
-use ordered::ToMap;
 use parking_lot::Mutex;
 use runtime::{ContainerInfo, ContainerState, Lease, Runtime};
 
@@ -39,7 +38,7 @@ impl Leases {
             .map(|(id, after)| (id, (after, libc::SIGTERM)));
         Arc::new(Self {
             are_wanted: AtomicBool::new(are_wanted),
-            terms: Mutex::new(terms.to_map()),
+            terms: Mutex::new(terms.collect()),
             is_failing: AtomicBool::new(false),
             runtime,
             contact,

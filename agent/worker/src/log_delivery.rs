@@ -185,7 +185,7 @@ impl LogDelivery {
         };
         let source = LogSource::new(&info, &driver.options, &self.hostname);
         let (delivery, id) = (self.clone(), container.to_owned());
-        let task = background::spawn(async move { delivery.run(&id, receiver, &source).await });
+        let task = tokio::spawn(async move { delivery.run(&id, receiver, &source).await });
         let before = self
             .running
             .lock()

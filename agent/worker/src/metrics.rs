@@ -7,7 +7,6 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use model::TaskId;
-use ordered::MapOf;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -27,7 +26,7 @@ struct ByState {
 
 /// The number of containers in each state, in the words of Docker.
 fn count(runtime: &Runtime) -> BTreeMap<&'static str, i64> {
-    let mut counts = BTreeMap::of([("running", 0), ("paused", 0), ("stopped", 0)]);
+    let mut counts = BTreeMap::from([("running", 0), ("paused", 0), ("stopped", 0)]);
     for container in runtime.list() {
         let state = match container.state {
             ContainerState::Running { .. } if runtime.is_frozen(&container.id) => "paused",

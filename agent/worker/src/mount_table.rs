@@ -6,7 +6,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use files::unless_missing;
-use ordered::ToMap;
 use runtime::{ContainerInfo, ContainerState};
 use rustix::io::Errno;
 
@@ -77,7 +76,7 @@ pub(crate) fn file_systems() -> BTreeMap<PathBuf, (String, String)> {
         Some((at, (place.device, kind.to_owned())))
     };
     // If several mounts have the same path, the last one hides the others.
-    String::from_utf8_lossy(&bytes).lines().filter_map(read).to_map()
+    String::from_utf8_lossy(&bytes).lines().filter_map(read).collect()
 }
 
 /// Which mounts of a container count.

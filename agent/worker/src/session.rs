@@ -313,7 +313,7 @@ impl SessionContext {
         if !message.adopted.is_empty() {
             let volumes = self.volume_store.clone();
             let claims = message.adopted.into_iter().map(Into::into);
-            background::spawn_blocking(move || claims.for_each(|claim| volumes.claim_late(&claim)));
+            tokio::task::spawn_blocking(move || claims.for_each(|claim| volumes.claim_late(&claim)));
         }
         let role = if message.manager {
             NodeRole::Manager

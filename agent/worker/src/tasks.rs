@@ -139,7 +139,7 @@ impl Tasks {
         let absence = context.contact.absence();
         let guard = disconnect_guard::run(context.runtime.clone(), absence, resumed.clone());
         let mut tasks = Self {
-            guard: background::spawn(guard).abort_handle(),
+            guard: tokio::spawn(guard).abort_handle(),
             context,
             workers: BTreeMap::new(),
             set: None,
@@ -220,14 +220,12 @@ impl Tasks {
         let (sender, receiver) = watch::channel(order);
         let has_no_container = receiver.borrow().task.as_ref().is_some_and(|t| is_attachment(t));
         if has_no_container {
-            self.context.workers.spawn(background::boxed(attachment::run(
-                self.context.clone(),
-                id,
-                receiver,
-            )));
+            self.context
+                .workers
+                .spawn(attachment::run(self.context.clone(), id, receiver));
         } else {
             let worker = Worker::new(self.context.clone(), id, receiver, serving);
-            self.context.workers.spawn(background::boxed(worker.run()));
+            self.context.workers.spawn(worker.run());
         }
         self.workers.insert(id, sender);
     }

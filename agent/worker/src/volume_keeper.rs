@@ -21,7 +21,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::volume_duty::VolumeDuty;
-use ordered::{MapOf, ToMap};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use self::group::{CancelOnDrop, KeptGroup};
@@ -94,7 +93,7 @@ impl VolumeKeeper {
     /// Replaces all duties of this node, unless they come from a former leader that does not know the newest ones.
     pub(crate) fn set_duties(&self, epoch: u64, duties: Vec<VolumeDuty>) {
         self.duties.send_if_modified(|known| {
-            let versions = BTreeMap::of(
+            let versions = BTreeMap::from_iter(
                 known
                     .1
                     .iter()
@@ -143,7 +142,7 @@ impl VolumeKeeper {
                 self.groups.send_modify(|all| {
                     all.extend(group.names().into_iter().map(|name| (name, group.clone())))
                 });
-                background::spawn(worker::run(self.clone(), group));
+                tokio::spawn(worker::run(self.clone(), group));
             }
             tokio::select! {
                 _ = duties.changed() => {}
@@ -164,7 +163,7 @@ impl VolumeKeeper {
         let groups = self.groups.borrow().clone();
         let mut wanted: BTreeMap<&str, Arc<[VolumeDuty]>> = (by_group.into_values())
             .filter_map(|members| Some((*members.keys().next()?, members.into_values().cloned().collect())))
-            .to_map();
+            .collect();
         let ids = |duties: &[VolumeDuty]| Vec::from_iter(duties.iter().map(|duty| duty.volume.id));
         let firsts = groups
             .iter()

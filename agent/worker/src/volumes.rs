@@ -26,7 +26,6 @@ use causes::chain;
 use files::unless_missing;
 use model::TaskId;
 use model::spec::{VolumeMount, is_local_driver, volume_mount};
-use ordered::{MapOf, OrderBy};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedMutexGuard, watch};
@@ -222,7 +221,7 @@ impl Volumes {
         self.read(name).unwrap_or_else(|damage| {
             Some(VolumeRecord {
                 name: name.to_owned(),
-                labels: BTreeMap::of([(DAMAGE_LABEL.to_owned(), damage.to_string())]),
+                labels: BTreeMap::from([(DAMAGE_LABEL.to_owned(), damage.to_string())]),
                 ..VolumeRecord::default()
             })
         })
@@ -244,7 +243,7 @@ impl Volumes {
 
     pub(crate) fn list(&self) -> io::Result<Vec<VolumeRecord>> {
         let mut names = self.folder_names()?;
-        names.order();
+        names.sort();
         Ok(in_place(|| {
             names.iter().filter_map(|name| self.get(name)).collect()
         }))

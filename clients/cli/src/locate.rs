@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use ordered::OrderBy;
 
 use model::object::{Node, Object, Service, Task};
 use model::spec::{Companion, STACK_LABEL};
@@ -261,7 +260,7 @@ fn choose_node(
             .iter()
             .map(|(n, _)| n.description.hostname.as_str())
             .collect();
-        names.order();
+        names.sort_unstable();
         return Err(Fail::new(format!(
             "container {reference} is ambiguous: choose one of the nodes {} with --node",
             names.join(", ")
@@ -367,7 +366,7 @@ pub(crate) async fn running_tasks(client: &Client, reference: &str) -> Result<Op
     };
     let mut found = client.tasks(&[format!("service={}", service.id)]).await?;
     found.retain(|t| t.status.state == TaskState::Running && t.desired.is_live() && t.node.is_some());
-    found.order_by_key(|t| (t.slot, t.id));
+    found.sort_by_key(|t| (t.slot, t.id));
     Ok(Some(found))
 }
 

@@ -7,7 +7,6 @@ use std::fmt::Display;
 
 use model::object::{Config, Meta, Secret};
 use model::spec::Labels;
-use ordered::OrderBy;
 use serde_json::Value;
 
 pub(crate) use self::node::node;
@@ -194,7 +193,7 @@ fn level(value: &Value, depth: usize) -> String {
                         .position(|known| known == key)
                         .unwrap_or(FIRST_FIELDS.len())
                 };
-                shown.order_by_key(|(key, _)| rank(key));
+                shown.sort_by_key(|(key, _)| rank(key));
             }
             let lines = shown.into_iter().map(|(key, v)| match v {
                 Value::Object(_) | Value::Array(_) => format!("{indent}{key}:\n{}", level(v, depth + 1)),

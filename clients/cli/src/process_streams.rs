@@ -147,11 +147,11 @@ impl Connection {
                 detached: detached.clone(),
             };
             let typed = raw.as_ref().map(RawTerminal::earlier_input).unwrap_or_default();
-            background::spawn(input.forward(typed));
+            tokio::spawn(input.forward(typed));
         }
         if self.tty {
             let changed = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::window_change())?;
-            background::spawn(forward_size(changed, self.sender.clone()));
+            tokio::spawn(forward_size(changed, self.sender.clone()));
         }
         let mut code = None;
         let why = loop {

@@ -82,9 +82,9 @@ impl Remote {
     pub(crate) fn through(arguments: Vec<String>, errors: fn() -> Stdio) -> Result<Self, Fail> {
         let folder = tempfile::tempdir()?;
         let listener = UnixListener::bind(folder.path().join("socket"))?;
-        let task = background::spawn(async move {
+        let task = tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                background::spawn(carry(stream, arguments.clone(), errors()));
+                tokio::spawn(carry(stream, arguments.clone(), errors()));
             }
         });
         Ok(Self { folder, task })

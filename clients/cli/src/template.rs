@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 
 use gotmpl::{TemplateError, Value as Go};
 use model::template;
-use ordered::ToMap;
 use serde_json::Value;
 
 use crate::client::Fail;
@@ -113,7 +112,7 @@ pub(crate) fn headings(text: &str, heading: impl Fn(&str) -> String) -> Result<S
         &rest[..end]
     });
     let fields: Vec<&str> = fields.filter(|field| !field.is_empty()).collect();
-    let heads: BTreeMap<&str, String> = fields.iter().map(|field| (*field, heading(field))).to_map();
+    let heads: BTreeMap<&str, String> = fields.iter().map(|field| (*field, heading(field))).collect();
     let template = Template::parse_headings(text)?;
     // A template that accesses parts of a field fails here, because the field is only a heading. The column then gets
     // the heading of that field.

@@ -10,7 +10,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use deploy::{Files, ReadError};
 use image_spec::{IgnoreRules, RuleMatches};
-use ordered::OrderBy;
 use proto::host::{BuildOptions, Chunk, ContextFile, ImageEvent};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -145,7 +144,7 @@ pub async fn build<E: CallError + From<StackError>>(
         build: Some(options),
         ..Chunk::default()
     };
-    let packing = background::spawn_blocking(move || {
+    let packing = tokio::task::spawn_blocking(move || {
         let mut out = ChunkWriter::new(sender, first);
         // After an error, `out` must stay open until the call is cancelled. The daemon would take the end of the stream
         // for the end of the build context.
@@ -254,7 +253,7 @@ pub fn walk(
     while let Some((path, above)) = open.pop() {
         let listed = fs::read_dir(folder.join(&path)).and_then(Iterator::collect::<io::Result<Vec<_>>>);
         let mut entries = listed.map_err(|e| with_path(&path, e))?;
-        entries.order_by_key(fs::DirEntry::file_name);
+        entries.sort_by_key(fs::DirEntry::file_name);
         for entry in entries {
             let inner = path.join(entry.file_name());
             let text = inner.to_string_lossy();

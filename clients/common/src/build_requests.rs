@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use image_spec::{BuildNeeds, BuildRequest, PlanError};
-use ordered::{MapOf, ToMap};
 use proto::host::{
     BuildOptions, CompareContextReply, ContainerConfig, ContextFile, ContextFiles, RemoveContainerRequest,
 };
@@ -79,7 +78,7 @@ pub fn unknown_context(address: &str) -> String {
 
 /// Returns what programs read about a built image in the file of `--metadata-file`.
 pub fn metadata(image: &str, names: &[String]) -> BTreeMap<String, String> {
-    let mut metadata = BTreeMap::of([
+    let mut metadata = BTreeMap::from([
         ("containerimage.digest".to_owned(), image.to_owned()),
         ("containerimage.config.digest".to_owned(), image.to_owned()),
     ]);
@@ -96,10 +95,10 @@ pub fn metadata(image: &str, names: &[String]) -> BTreeMap<String, String> {
 pub fn needs(options: &BuildOptions, dockerfile: &str) -> Result<BuildNeeds, PlanError> {
     let request = BuildRequest {
         dockerfile: options.dockerfile.clone(),
-        build_args: options.build_args.clone().into_iter().to_map(),
+        build_args: options.build_args.clone().into_iter().collect(),
         target: options.target.clone(),
         platform: options.platform.clone(),
-        images: options.images.clone().into_iter().to_map(),
+        images: options.images.clone().into_iter().collect(),
         ..BuildRequest::default()
     };
     request.needs(dockerfile)

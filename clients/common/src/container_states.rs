@@ -29,7 +29,7 @@ impl ContainerStates {
                 && nodes.insert(node)
             {
                 let mut host = client.host_of(Some(node));
-                calls.push(background::spawn(async move {
+                calls.push(tokio::spawn(async move {
                     let request = ListContainersRequest {
                         all: true,
                         filters: Vec::new(),

@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use background::StartTask;
 use model::merge::{Merge, MergeTimeouts, Next};
 use model::object::{Key, Node, Object, SlotKey, Task};
 use model::task_state::TaskState;
@@ -242,7 +241,7 @@ impl<E: CallError> Follower<E> {
             .await;
         let mut changes = self.client.reply(opened).await?;
         let events = self.events.clone();
-        self.readers.start(async move {
+        self.readers.spawn(async move {
             let end = loop {
                 match changes.message().await {
                     Ok(Some(event)) => drop(events.send(Event::Changed(event)).await),
@@ -366,7 +365,7 @@ impl<E: CallError> Follower<E> {
                 self.merge.add(stream, self.now());
                 self.nodes.insert(stream, node);
                 let (host, events) = (self.client.host_of(Some(node)), self.events.clone());
-                self.readers.start(async move {
+                self.readers.spawn(async move {
                     let result = read(host, request, stream, &events).await;
                     let _ = events.send(Event::Ended(stream, result)).await;
                 });

@@ -6,7 +6,6 @@ use std::time::Duration;
 use model::object::{Access, AccessEntry, Token, TokenKind};
 use model::units::{parse_duration, rough_duration};
 use model::{InvalidValue, Timestamp};
-use ordered::OrderBy;
 use proto::control::ListAccessRequest;
 
 use crate::calls::{CallError, Client};
@@ -43,7 +42,7 @@ pub fn listed(records: &[Access]) -> Vec<ListedToken> {
             _ => {}
         }
     }
-    tokens.order_by_key(|(_, token)| (&token.name, token.expires_at));
+    tokens.sort_by_key(|(_, token)| (&token.name, token.expires_at));
     let with_grants = |(id, token): (&model::AccessId, &Token)| {
         let bound = token.bindings.iter().filter_map(|id| bindings.get(id).copied());
         ListedToken {

@@ -134,7 +134,7 @@ impl LivePage {
         let shown = shown.split(',').map(str::to_owned).collect();
         // A tab that reads slowly gets fewer updates, and each is the newest.
         let (send, events) = mpsc::channel(1);
-        background::spawn(async move {
+        tokio::spawn(async move {
             let changed = Notify::new();
             tokio::select! {
                 () = signal_changes(&visit.daemon, &self.watch, &changed) => {}

@@ -6,7 +6,6 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use futures::StreamExt;
-use ordered::OrderBy;
 use proto::host::{ListVolumesRequest, RemoveVolumesRequest, Volume};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -70,7 +69,7 @@ async fn list(
                     .push(other_hosts::unanswered(&node, &status).message().into()),
             }
         }
-        reply.volumes.order_by(|a, b| a.name.cmp(&b.name));
+        reply.volumes.sort_by(|a, b| a.name.cmp(&b.name));
         reply.volumes.dedup_by(|a, b| a.name == b.name);
     }
     let shown: Vec<_> = reply.volumes.iter().map(shown).collect();

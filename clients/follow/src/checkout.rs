@@ -12,7 +12,6 @@ use std::sync::{Arc, OnceLock};
 use deploy::{EntryKind, Files, FolderEntry, ReadError};
 use image::IgnoreRules;
 use model::spec::SECRET_MAX;
-use ordered::OrderBy;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
@@ -288,7 +287,7 @@ impl Files for Checkout {
                 entry => entry?,
             });
         }
-        entries.order_by(|a, b| a.name.cmp(&b.name));
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 

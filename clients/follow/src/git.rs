@@ -18,7 +18,6 @@ use std::time::{Duration, Instant};
 
 use image::{CommitError, CommitFetch, CommitLimits, Tether};
 use manager_server::GitAddress;
-use ordered::OrderBy;
 use parking_lot::Mutex;
 use resolver::proxy_for;
 use tokio::sync::Semaphore;
@@ -331,7 +330,7 @@ impl Git {
                 ssh::list(place, &server.addresses, &sockets, group, access).await?
             }
         };
-        server.addresses.order_by_key(|ip| *ip != listing.peer);
+        server.addresses.sort_by_key(|ip| *ip != listing.peer);
         self.servers.lock().insert(key.clone(), server);
         Ok(listing)
     }
@@ -378,7 +377,7 @@ impl Git {
         let (history, room) = (kept.take(&self.folder)?, self.history_room.clone());
         let dropped = CancellationToken::new();
         let _guard = dropped.clone().drop_guard();
-        let download = background::spawn_blocking(move || -> Result<Checkout, CommitError> {
+        let download = tokio::task::spawn_blocking(move || -> Result<Checkout, CommitError> {
             let settings = memory.add(&settings)?;
             let (submodules, history_gap) = CommitFetch {
                 ancestors: &ancestors,

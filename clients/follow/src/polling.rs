@@ -115,7 +115,7 @@ impl RunningWorker {
             awaited: None,
         };
         Self {
-            _task: AbortOnDropHandle::new(background::spawn(worker.run(order.clone(), requests))),
+            _task: AbortOnDropHandle::new(tokio::spawn(worker.run(order.clone(), requests))),
             order,
             asked,
         }
@@ -378,7 +378,7 @@ impl Poller {
         let slot = self.deploy_slots.clone().acquire_owned().await;
         let (_wanted, unwanted) = oneshot::channel::<()>();
         // The parsers and the digests of files compute for a while without a pause.
-        let thread = background::spawn_blocking(move || {
+        let thread = tokio::task::spawn_blocking(move || {
             let _slot = slot;
             tokio::runtime::Handle::current().block_on(async {
                 tokio::select! {

@@ -3,8 +3,6 @@
 use std::collections::BTreeMap;
 use std::ops::Deref;
 
-use ordered::ToMap;
-
 use super::lookup::entries;
 use crate::node::{YamlEntry, YamlNode};
 
@@ -20,7 +18,7 @@ impl<T> Keyed<T> {
         let keys = entries(tree, key, |entry| entry.key.clone());
         Self {
             items: entries(tree, key, read),
-            places: keys.into_iter().zip(0..).to_map(),
+            places: keys.into_iter().zip(0..).collect(),
         }
     }
 

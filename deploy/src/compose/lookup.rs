@@ -7,7 +7,6 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use model::units::parse_duration;
-use ordered::ToMap;
 
 use crate::node::{Positioned, YamlEntry, YamlNode};
 
@@ -70,7 +69,7 @@ pub(super) fn pairs(node: &YamlNode, key: &str) -> BTreeMap<String, String> {
         let value = entry.node.scalar().unwrap_or_default();
         (entry.key.clone(), value.to_owned())
     };
-    entries(node, key, pair).into_iter().to_map()
+    entries(node, key, pair).into_iter().collect()
 }
 
 /// Reads each item of a list.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use model::spec::{GENERATED_LABEL, Generated, Labels};
-use ordered::{MapOf, ToMap};
 
 use super::lookup::{entries, flag, items, pairs, parsed, positioned, text};
 use crate::node::{Position, Positioned, YamlEntry, YamlNode, YamlValue};
@@ -63,7 +62,7 @@ impl ComposeNetwork {
             driver_opts: pairs(node, "driver_opts"),
             option_positions: entries(node, "driver_opts", |e| (e.key.clone(), e.at))
                 .into_iter()
-                .to_map(),
+                .collect(),
             internal: flag(node, "internal"),
             attachable: flag(node, "attachable"),
             enable_ipv6: flag(node, "enable_ipv6"),
@@ -97,7 +96,7 @@ pub(crate) struct ProtectionSection {
 impl ProtectionSection {
     fn read(entry: &YamlEntry) -> Option<Self> {
         // An empty mapping must not count as no setting.
-        let mut settings = BTreeMap::of(match entry.key.as_str() {
+        let mut settings = BTreeMap::from_iter(match entry.key.as_str() {
             "max_pause" => None,
             "standby" => Some(("standby.copies".to_owned(), "1".to_owned())),
             "backup" => Some(("backup.keep.last".to_owned(), "0".to_owned())),

@@ -5,7 +5,6 @@ use std::time::Duration;
 use model::spec::{
     Cors, ErrorPage, HeaderRules, Hsts, Maintenance, PageSource, RateLimit, RouteRules, TaskTls,
 };
-use ordered::ToMap;
 
 use super::lookup::{duration, flag, items, pairs, parsed, text, texts};
 use crate::grammar::{parse_statuses, parse_subnet};
@@ -45,7 +44,7 @@ fn headers(route: &YamlNode, side: &str) -> HeaderRules {
     let all = route.get("headers").map(|node| pairs(node, side));
     (all.into_iter().flatten())
         .map(|(name, value)| (name, value.trim().to_owned()))
-        .to_map()
+        .collect()
 }
 
 /// Reads the rules. A page from a file is still empty.

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use model::spec::{Reading, SECRET_MAX};
-use ordered::ToMap;
 
 use super::context::StackContext;
 use super::data;
@@ -234,7 +233,7 @@ impl BuildReader<'_, '_> {
             Some(path) => format!("{id}={}", self.stack.path(path)),
         };
         let mut inputs = Build {
-            args: build.args.iter().filter_map(argument).to_map(),
+            args: build.args.iter().filter_map(argument).collect(),
             target: build.target.clone(),
             ssh: build.ssh.iter().map(agent).collect(),
             secrets: self.secrets(),

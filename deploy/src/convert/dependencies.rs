@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::InvalidValue;
 use model::spec::{DEPENDENCIES_MAX, Dependency, DependencyCondition, Reading, ServiceSpec};
-use ordered::ToMap;
 
 use super::context::StackContext;
 use crate::compose::{ComposeDependency, ComposeService, Keyed};
@@ -135,7 +134,7 @@ pub(super) fn check(
     as_compose: bool,
     report: &mut Report,
 ) {
-    let spec_of: BTreeMap<&str, &ServiceSpec> = services.iter().map(|s| s.key.as_str()).zip(specs).to_map();
+    let spec_of: BTreeMap<&str, &ServiceSpec> = services.iter().map(|s| s.key.as_str()).zip(specs).collect();
     let path = |service: &ComposeService| format!("services.{}.depends_on", service.key);
     let reading = report.reading;
     let mut needs = Needs::new();

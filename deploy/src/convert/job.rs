@@ -6,7 +6,6 @@ use model::spec::{
     DependencyCondition, HISTORY_DEFAULT, Reading, RestartCondition, RestartPolicy, Schedule, ServiceMode,
     ServiceSpec,
 };
-use ordered::ToMap;
 
 use crate::compose::{ComposeDeploy, ComposeMode, ComposeSchedule, ComposeService};
 use crate::node::Position;
@@ -88,7 +87,7 @@ pub(super) fn let_end(services: &[ComposeService], specs: &mut [ServiceSpec], re
         let ends = entries.filter(|d| d.condition == DependencyCondition::Completed);
         ends.map(|d| (&d.service, &service.key))
     });
-    let awaited: BTreeMap<&String, &String> = awaited.to_map();
+    let awaited: BTreeMap<&String, &String> = awaited.collect();
     for (service, spec) in services.iter().zip(specs) {
         if spec.task.restart.condition != RestartCondition::Any || spec.mode.is_job() {
             continue;

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::Reading;
-use ordered::ToMap;
 
 use super::context::StackContext;
 use crate::compose::{ComposeMount, ComposeMountKind, ComposeService};
@@ -52,7 +51,7 @@ pub(super) fn of_service<'a>(service: &'a ComposeService, stack: &mut StackConte
     if stack.report.reading == Reading::Compose || !service.volumes_from.is_empty() {
         // The last mount at a target counts.
         let target = |m: &Mounted<'a>| m.mount.target.trim_end_matches('/');
-        let last: BTreeMap<&str, usize> = all.iter().map(target).zip(0..).to_map();
+        let last: BTreeMap<&str, usize> = all.iter().map(target).zip(0..).collect();
         let mut places = 0..;
         all.retain(|m| last.get(target(m)).copied() == places.next());
     }

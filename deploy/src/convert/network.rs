@@ -6,7 +6,6 @@ use std::str::FromStr;
 
 use model::NetworkId;
 use model::spec::{ENCRYPTED, Labels, NetworkAttachment, NetworkSpec, Reading, without_effect};
-use ordered::{OrderBy, ToMap};
 
 use super::context::StackContext;
 use crate::compose::{ComposeNetwork, ComposeService};
@@ -71,7 +70,7 @@ pub(super) fn attachments(service: &ComposeService, stack: &mut StackContext<'_>
         };
         all.push((Reverse(joined.rank), attachment));
     }
-    all.order_by(|a, b| (a.0, &a.1.name).cmp(&(b.0, &b.1.name)));
+    all.sort_by(|a, b| (a.0, &a.1.name).cmp(&(b.0, &b.1.name)));
     all.into_iter().map(|(_, attachment)| attachment).collect()
 }
 
@@ -141,7 +140,7 @@ pub(super) fn networks(stack: &mut StackContext<'_>) -> (Vec<NetworkSpec>, Vec<S
             ..NetworkSpec::default()
         });
     }
-    new.order_by(|a, b| a.name.cmp(&b.name));
+    new.sort_by(|a, b| a.name.cmp(&b.name));
     (new, external)
 }
 
@@ -204,7 +203,7 @@ fn driver(network: &ComposeNetwork, stack: &mut StackContext<'_>) -> String {
     };
     for (option, value) in network.driver_opts.iter().filter(|_| is_bridge) {
         let alone = NetworkSpec {
-            options: [(option.clone(), value.clone())].to_map(),
+            options: [(option.clone(), value.clone())].into(),
             ..NetworkSpec::default()
         };
         // Without these options, the services would be more open than their owner believes.

@@ -7,7 +7,6 @@ use model::spec::{
     SECRET_MAX, SecretRef, StackSpec, TmpfsMount,
 };
 use model::{ConfigId, SecretId};
-use ordered::{MapOf, OrderBy};
 
 use super::context::StackContext;
 use crate::{EntryKind, FolderEntry, ReadError};
@@ -95,7 +94,7 @@ impl Luggage {
     /// Adds the files to the stack.
     pub(super) fn store(self, spec: &mut StackSpec, stack: &StackContext<'_>) {
         for (name, (path, is_secret, data)) in self.contents {
-            let labels = stack.labels(&Labels::of([(PROJECT_FILE_LABEL.to_owned(), path)]));
+            let labels = stack.labels(&Labels::from([(PROJECT_FILE_LABEL.to_owned(), path)]));
             if is_secret {
                 spec.secrets.push(FileSpec {
                     name,
@@ -159,7 +158,7 @@ fn walk(
             }
         }
     }
-    found.order_by(|a, b| a.0.cmp(&b.0));
+    found.sort_by(|a, b| a.0.cmp(&b.0));
     Ok(found)
 }
 

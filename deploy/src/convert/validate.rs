@@ -2,7 +2,6 @@
 
 use model::check::{self, SpecPart, SpecProblem, StackObject};
 use model::spec::{Reading, SECRET_MAX, StackSpec};
-use ordered::OrderBy;
 
 use crate::compose::{companion_key, read_route};
 use crate::node::{Position, YamlNode};
@@ -72,7 +71,7 @@ pub(crate) fn validate(tree: &YamlNode, stack: &StackSpec, report: &mut Report) 
             ));
         }
     }
-    found.order_by_key(|(key, _)| key.at);
+    found.sort_by_key(|(key, _)| key.at);
     for (key, message) in found {
         report.problem(key.at, &key.path, message);
     }

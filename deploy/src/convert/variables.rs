@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::{Labels, Reading};
-use ordered::ToMap;
 
 use super::context::StackContext;
 use crate::compose::{ComposeHook, ComposeService, ComposeVariable};
@@ -101,7 +100,7 @@ fn written(
         }
         (name.clone(), value)
     };
-    variables.iter().map(entry).to_map()
+    variables.iter().map(entry).collect()
 }
 
 /// `NAME=VALUE`, or the name alone for a variable that a secret fills, or that the container must not have.

@@ -7,7 +7,6 @@ use model::spec::{
     ConfigSpec, ContainerSpec, Labels, MountKind, NetworkAttachment, NetworkSpec, STACK_LABEL, SecretSpec,
     ServiceSpec, StackSpec, check_name,
 };
-use ordered::OrderBy;
 
 use super::equivalence::comparable;
 
@@ -131,7 +130,7 @@ fn rename(service: &mut ServiceSpec, name: String, namespace: &str) {
         joined
             .aliases
             .extend([old.clone(), service_key(namespace, &service.name).to_owned()]);
-        joined.aliases.order();
+        joined.aliases.sort();
         joined.aliases.dedup();
     }
     service

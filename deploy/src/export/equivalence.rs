@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use model::spec::{
     ContainerSpec, HOST_NETWORK, MountKind, RestartCondition, STACK_LABEL, ServiceSpec, UpdateConfig,
 };
-use ordered::{OrderBy, ToMap};
 
 use crate::convert::IMAGE_LABEL;
 use crate::paths::absolute;
@@ -21,9 +20,9 @@ pub fn comparable(spec: &ServiceSpec) -> ServiceSpec {
     task.placement.image_architecture.clear();
     task.host_network |= task.networks.iter().any(|n| n.name == HOST_NETWORK);
     task.networks.retain(|n| n.name != HOST_NETWORK);
-    task.networks.order_by(|a, b| a.name.cmp(&b.name));
+    task.networks.sort_by(|a, b| a.name.cmp(&b.name));
     for joined in &mut task.networks {
-        joined.aliases.order();
+        joined.aliases.sort();
         joined.aliases.dedup();
     }
     // Docker shows the defaults of services for jobs as well. A job has no rollout, and never repeats a completed task.
@@ -43,11 +42,11 @@ fn container(container: &mut ContainerSpec) {
         // The last value of a variable wins.
         let name = |line: &String| line.split('=').next().unwrap_or_default().to_owned();
         let variables: BTreeMap<String, String> =
-            container.env.drain(..).map(|line| (name(&line), line)).to_map();
+            container.env.drain(..).map(|line| (name(&line), line)).collect();
         container.env = variables.into_values().collect();
     }
-    container.ulimits.order_by(|a, b| a.name.cmp(&b.name));
-    container.mounts.order_by(|a, b| a.target.cmp(&b.target));
+    container.ulimits.sort_by(|a, b| a.name.cmp(&b.name));
+    container.mounts.sort_by(|a, b| a.target.cmp(&b.target));
     for mount in &mut container.mounts {
         match &mut mount.kind {
             MountKind::Volume { labels, .. } => drop(labels.remove(STACK_LABEL)),

@@ -11,7 +11,6 @@ use ipnet::IpNet;
 use model::InvalidValue;
 use model::spec::{Route, RouteAuth, RouteProtocol, RouteTls};
 use model::units::parse_duration;
-use ordered::OrderBy;
 
 use super::{fields, yes};
 use crate::files::Files;
@@ -96,7 +95,7 @@ pub fn parse_route_with_files(text: &str, files: Option<&dyn Files>) -> Result<R
     let (mut route, mut headers) = (Route::default(), Vec::new());
     let mut protocol = "";
     // A burst changes a limit that may be written after it.
-    all.order_by_key(|(key, _)| key == "rate_burst");
+    all.sort_by_key(|(key, _)| key == "rate_burst");
     for (key, value) in &all {
         let filled = || match value.as_str() {
             "" => Err(InvalidValue(format!("{key} has no value"))),

@@ -2,7 +2,6 @@
 
 use base64::Engine;
 use model::spec::check_name;
-use ordered::OrderBy;
 
 use super::field::Field;
 use super::{KubeObject, ManifestFile, StackDraft};
@@ -54,7 +53,7 @@ pub(super) fn entries(object: KubeObject<'_>) -> Vec<DataEntry<'_>> {
                 }),
         );
     }
-    all.order_by(|a, b| (a.key, a.is_base64).cmp(&(b.key, b.is_base64)));
+    all.sort_by(|a, b| (a.key, a.is_base64).cmp(&(b.key, b.is_base64)));
     all.dedup_by_key(|entry| entry.key);
     all
 }

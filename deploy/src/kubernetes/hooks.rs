@@ -1,7 +1,5 @@
 //! Orders the jobs that are hooks of Helm or Argo CD, with `depends_on`.
 
-use ordered::OrderBy;
-
 use super::kinds::hook_events;
 use super::{StackDraft, Workload};
 use crate::node::YamlValue;
@@ -82,7 +80,7 @@ pub(super) fn add(draft: &mut StackDraft<'_>) {
         }
     }
     for hooks in [&mut before, &mut after] {
-        hooks.order_by(|a, b| (weight(a), &a.key).cmp(&(weight(b), &b.key)));
+        hooks.sort_by(|a, b| (weight(a), &a.key).cmp(&(weight(b), &b.key)));
         for i in 1..hooks.len() {
             let (earlier, later) = hooks.split_at_mut(i);
             // The hook just before may not run in this deploy.
@@ -125,6 +123,6 @@ fn wait(workload: &mut Workload<'_>, other: &str, condition: &str, restarts: boo
     }
     // The printed file has sorted keys, and must give the same spec.
     if let YamlValue::Map(entries) = &mut workload.service.child("depends_on", at).value {
-        entries.order_by(|a, b| a.key.cmp(&b.key));
+        entries.sort_by(|a, b| a.key.cmp(&b.key));
     }
 }

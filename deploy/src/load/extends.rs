@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use model::spec::Reading;
-use ordered::ToMap;
 
 use super::{ProjectLoader, ProjectScope, clear_empty_commands};
 use crate::merge::{clear, merge};
@@ -56,7 +55,7 @@ impl ProjectLoader<'_> {
             document: services
                 .iter()
                 .map(|entry| (entry.key.as_str(), &entry.node))
-                .to_map(),
+                .collect(),
             cleared,
             files: BTreeMap::new(),
             services: BTreeMap::new(),

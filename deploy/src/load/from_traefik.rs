@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use model::spec::Reading;
-use ordered::OrderBy;
 
 use super::{Compose, Project, ProjectLoader, ProjectScope};
 use crate::env_file::add_variables;
@@ -84,7 +83,7 @@ impl Compose {
         let mut report = loader.report;
         report.reading = self.reading;
         let (tree, new_secrets) = rewrite(&sources, &mut report);
-        (report.problems).order_by_key(|problem| (problem.file.clone(), problem.line));
+        (report.problems).sort_by_key(|problem| (problem.file.clone(), problem.line));
         let files = report.files.clone();
         self.warnings.extend(report.finish()?);
         (self.tree, self.new_secrets, self.files) = (tree, new_secrets, files);

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::Reading;
-use ordered::ToMap;
 
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
@@ -24,7 +23,7 @@ impl ServiceProfiles {
         let services =
             (tree.entries_of("services").iter()).filter(|s| !s.node.items_of("profiles").is_empty());
         let all = services.map(|s| (s.key.clone(), profiles(&s.node).map(str::to_owned).collect()));
-        Self(all.to_map())
+        Self(all.collect())
     }
 
     /// The keys of the services that have none of the `chosen` profiles.
@@ -55,7 +54,7 @@ pub(super) fn select(
         };
         disabled.extend(enabled.extract_if(.., |service| inactive.contains(&service.key)));
         forget_messages(&disabled, enabled, bases, report);
-        let disabled: BTreeMap<_, _> = disabled.iter().map(|s| (s.key.as_str(), &s.node)).to_map();
+        let disabled: BTreeMap<_, _> = disabled.iter().map(|s| (s.key.as_str(), &s.node)).collect();
         for service in enabled.iter_mut() {
             service.node.take("profiles");
             check_dependencies(service, &disabled, report);
@@ -113,7 +112,7 @@ fn forget_messages(
     let mut needed: BTreeMap<&str, bool> = disabled
         .iter()
         .map(|service| (service.key.as_str(), false))
-        .to_map();
+        .collect();
     let names = enabled.iter().map(|service| &service.key).chain(bases);
     needed.extend(names.map(|name| (name.as_str(), true)));
     report.forget(|path| {

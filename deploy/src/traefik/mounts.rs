@@ -1,7 +1,5 @@
 //! Finds the files in Traefik's container on the user's machine.
 
-use ordered::OrderBy;
-
 use crate::files::{EntryKind, Files, ReadError, Source, read_source};
 use crate::node::YamlNode;
 use crate::paths::absolute;
@@ -58,7 +56,7 @@ pub(crate) fn configuration_files(files: &dyn Files, path: &str) -> Result<Vec<S
         entries.retain(|entry| entry.kind == EntryKind::Folder || is_configuration(&entry.name));
         open.extend(entries.iter().map(|entry| format!("{path}/{}", entry.name)));
     }
-    all.order_by(|a, b| a.name.cmp(&b.name));
+    all.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(all)
 }
 

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ordered::OrderBy;
-
 use super::candidate::{OmittedRouter, RouterRoute, Schemes};
 use super::expression::{RuleExpression, parse};
 use super::setting::Remark;
@@ -20,7 +18,7 @@ pub(super) fn join<'a>(
     let mut twins: Vec<RouterRoute<'a>> = Vec::new();
     close_redirected(&mut all);
     // A router for HTTPS comes before its twin for plain HTTP.
-    all.order_by_key(|new| new.schemes);
+    all.sort_by_key(|new| new.schemes);
     for mut new in all {
         if let Some(other) = omitted.iter().find(|other| takes_requests(other, &new)) {
             let why = format!(

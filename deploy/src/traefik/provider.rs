@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ordered::OrderBy;
-
 use super::setting::{Remark, TraefikSetting, is_among};
 use crate::node::{YamlEntry, YamlNode};
 
@@ -47,7 +45,7 @@ impl LabelPlace {
             all.extend(own_key(&entry.key).map(|key| TraefikSetting::new(key, value, entry.at, path)));
         }
         let mut sorted: Vec<&mut TraefikSetting> = all.iter_mut().collect();
-        sorted.order_by(|a, b| a.path.cmp(&b.path));
+        sorted.sort_by(|a, b| a.path.cmp(&b.path));
         let mut names: BTreeMap<String, String> = BTreeMap::new();
         for label in sorted {
             let group = Vec::from_iter(label.key.split('.').take(3)).join(".");

@@ -13,7 +13,6 @@ use std::sync::Arc;
 use model::audit::{Actor, AuditRecord, AuditedObject};
 use model::object::{AccessEntry, Key, Object};
 use model::{Level, Timestamp};
-use ordered::ToMap;
 
 use crate::access::stack_of;
 use crate::state::State;
@@ -114,7 +113,7 @@ fn written(txn: &Txn) -> BTreeMap<Key, Option<&Object>> {
         Action::Delete(key) => Some((*key, None)),
         Action::TaskStatus { .. } | Action::NodeSeen { .. } | Action::Answer(_) | Action::Audit(_) => None,
     });
-    written.to_map()
+    written.collect()
 }
 
 /// Whether a record names an object.

@@ -6,7 +6,6 @@ use model::object::{
     AcmeFailure, Availability, Certificate, Node, NodeRole, Object, Service, WorkKind, WorkOutcome,
 };
 use model::spec::{ATTACHMENT_LABEL, ServiceMode};
-use ordered::{MapOf, ToMap};
 
 use crate::state::{Kind, State};
 use crate::txn::{Change, Changes};
@@ -116,7 +115,7 @@ fn event(change: &Change) -> Option<ClusterEvent> {
     let (kind, _) = change.key.parts().filter(|(kind, _)| has_events(*kind))?;
     let object = after.or(before)?;
     let facts = describe(object)?;
-    let mut attributes = BTreeMap::of([("name".to_owned(), object.name().to_owned())]);
+    let mut attributes = BTreeMap::from([("name".to_owned(), object.name().to_owned())]);
     let action = match (before, after) {
         (None, Some(_)) => "create",
         (Some(_), None) => "remove",
@@ -160,7 +159,7 @@ fn volume_events(change: &Change) -> Vec<ClusterEvent> {
             kind: Kind::Volume.as_str(),
             action,
             id: is.name.clone(),
-            attributes: facts.map(|(key, value)| (key.to_owned(), value)).to_map(),
+            attributes: facts.map(|(key, value)| (key.to_owned(), value)).collect(),
         }
     };
     let ended = |outcome: &WorkOutcome| {

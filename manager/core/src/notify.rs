@@ -16,7 +16,6 @@ mod tests;
 use model::Timestamp;
 use model::notify::{Notice, NoticeEvent, Notification, Receiver};
 use model::problem::{ClusterProblem, Severity};
-use ordered::OrderBy;
 
 use crate::access::{Sight, follow};
 use crate::admit::{Admitted, Refusal};
@@ -49,7 +48,7 @@ pub fn plan(state: &State, now: Timestamp, wall_clock: Timestamp) -> Admitted {
     let mut admitted = Admitted::default();
     let mut receivers: Vec<&Receiver> = state.receivers().filter(|_| !state.is_drill()).collect();
     // Busy receivers must not keep the others out of the entry.
-    receivers.order_by_cached_key(|r| {
+    receivers.sort_by_cached_key(|r| {
         state
             .access(receiver_id(&r.name))
             .map(|record| record.meta.version)

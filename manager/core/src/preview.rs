@@ -17,7 +17,6 @@ use model::ids::IdSource;
 use model::object::{Object, Service};
 use model::spec::ServiceSpec;
 use model::{ConfigId, NetworkId, SecretId, Timestamp};
-use ordered::OrderBy;
 
 pub use check_index::check;
 pub use effects::{TaskEffects, TasksByHost};
@@ -104,7 +103,7 @@ pub fn change(
             .is_some_and(|given| !given.contains(name))
     };
     let mut kept: Vec<String> = names.filter(is_lacking).collect();
-    kept.order();
+    kept.sort();
     Preview {
         index: check_index::of(state, &deployed, admitted, namespace, &request.built),
         objects: (admitted.changes.iter())

@@ -14,7 +14,6 @@ use model::object::{
 };
 use model::policy::{NO_STACK, Policy};
 use model::spec::ServiceSpec;
-use ordered::{OrderBy, ToMap};
 
 use crate::state::stack_history::{differs, with_counters_of};
 use crate::state::{Scratch, State, policy_id, references, stack_of_service, user_of_object};
@@ -26,7 +25,7 @@ pub type StackObjects = BTreeMap<Key, Object>;
 /// The objects of a stack as they were after the revision `number`. Services have only their specs, and hooks their last run.
 pub fn objects_at(state: &State, stack: &Stack, number: u64) -> StackObjects {
     let described = state.stack_objects(&stack.name).filter(|o| !o.is_one_off());
-    let mut objects = described.map(|o| (o.key(), o)).to_map();
+    let mut objects = described.map(|o| (o.key(), o)).collect();
     for revision in stack.history.iter().rev().take_while(|r| r.number > number) {
         undo(&mut objects, revision);
     }
@@ -151,7 +150,7 @@ pub(crate) fn forget_unneeded(scratch: &mut Scratch, now: Timestamp) -> Option<T
     let mut removed: Vec<_> = (scratch.stacks())
         .filter_map(|s| Some((s.removed_at()?, s.id)))
         .collect();
-    removed.order();
+    removed.sort_unstable();
     for (newer, (at, id)) in removed.into_iter().rev().enumerate() {
         if newer >= REMOVED_STACKS_MAX || at + REMOVED_STACK_AGE <= now {
             scratch.delete(Key::Stack(id));

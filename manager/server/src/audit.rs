@@ -19,7 +19,6 @@ use manager_core::Txn;
 use manager_core::audit::{AuditQuery, RefusalLimit, records_in};
 use model::audit::AuditRecord;
 use model::{ClusterId, Timestamp};
-use ordered::OrderBy;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -380,7 +379,7 @@ impl AuditLog {
             }
         }
         warnings.dedup();
-        files.order_by_key(|file| std::cmp::Reverse(file.newest_ms));
+        files.sort_by_key(|file| std::cmp::Reverse(file.newest_ms));
         let mut found = search::search(&files, query, limit);
         let gap = self.gap().filter(|gap| gap.noticed >= query.since);
         warnings.extend(gap.map(|AuditGap { first, last, .. }| {
@@ -430,7 +429,7 @@ impl AuditLog {
             }
             let (log, (applied, now)) = (self.clone(), progress());
             // This fails only while the runtime shuts down.
-            let _ = background::spawn_blocking(move || {
+            let _ = tokio::task::spawn_blocking(move || {
                 if is_due {
                     log.expire(now);
                 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::spawn_blocking;
 use model::NodeId;
 use model::audit::AuditRecord;
 use proto::control::audit_client::AuditClient;
 use proto::control::{EntryRange, StoredAuditRecord};
+use tokio::task::spawn_blocking;
 
 use crate::audit::{AuditGap, RecordKey};
 use crate::raft::{Log, MESSAGE_MAX};

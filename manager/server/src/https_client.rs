@@ -38,7 +38,7 @@ pub(crate) fn retry_after(headers: &http::HeaderMap) -> Option<Duration> {
 
 /// Begins a client that trusts `roots` and those of the host, and follows no redirect.
 pub(crate) async fn builder(mut roots: RootCertStore) -> Result<reqwest::ClientBuilder, String> {
-    let of_host = background::spawn_blocking(|| rustls_native_certs::load_native_certs().certs);
+    let of_host = tokio::task::spawn_blocking(|| rustls_native_certs::load_native_certs().certs);
     roots.add_parsable_certificates(of_host.await.map_err(causes::chain)?);
     let tls = rustls::ClientConfig::builder_with_provider(proto::identity::provider())
         .with_safe_default_protocol_versions()

@@ -8,7 +8,6 @@ mod volumes;
 use std::collections::BTreeMap;
 
 use manager_core::State;
-use ordered::MapOf;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -135,11 +134,11 @@ fn add_raft(registry: &mut Registry, log: &Log) {
 
 fn add_state(registry: &mut Registry, state: &State) {
     // States without an object are zero, and not missing.
-    let mut nodes = BTreeMap::of([("unknown", 0), ("ready", 0), ("disconnected", 0), ("down", 0)]);
+    let mut nodes = BTreeMap::from([("unknown", 0), ("ready", 0), ("disconnected", 0), ("down", 0)]);
     for node in state.nodes() {
         *nodes.entry(node.status.state.as_str()).or_default() += 1;
     }
-    let mut tasks = BTreeMap::of([("running", 0), ("pending", 0), ("failed", 0)]);
+    let mut tasks = BTreeMap::from([("running", 0), ("pending", 0), ("failed", 0)]);
     for task in state.tasks() {
         *tasks.entry(task.status.state.as_str()).or_default() += 1;
     }

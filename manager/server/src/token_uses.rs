@@ -36,7 +36,7 @@ impl Manager {
         let mut used = self.shared.used_tokens.lock();
         if used.is_empty() {
             let manager = self.clone();
-            background::spawn(async move {
+            tokio::spawn(async move {
                 tokio::time::sleep(COLLECT_FOR).await;
                 let ids = std::mem::take(&mut *manager.shared.used_tokens.lock());
                 // After a failure, the next use of each token tries again.

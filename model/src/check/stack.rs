@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ordered::ToMap;
-
 use super::endpoint::{fixed_addresses, published};
 use super::{KnownNetwork, Problems, RouteClaims, SpecPart, SpecProblem};
 use crate::Level;
@@ -28,7 +26,8 @@ pub fn stack(stack: &StackSpec) -> Vec<(StackObject<'_>, SpecProblem)> {
     let mut all: Vec<(StackObject<'_>, SpecProblem)> = Vec::new();
     let mut add =
         |object, found: Vec<SpecProblem>| all.extend(found.into_iter().map(|problem| (object, problem)));
-    let networks: BTreeMap<&str, &NetworkSpec> = stack.networks.iter().map(|n| (n.name.as_str(), n)).to_map();
+    let networks: BTreeMap<&str, &NetworkSpec> =
+        stack.networks.iter().map(|n| (n.name.as_str(), n)).collect();
     let (mut holders, mut routes) = (Holders::default(), RouteClaims::default());
     for spec in &stack.services {
         let object = StackObject::Service(&spec.name);

@@ -6,8 +6,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ordered::ToMap;
-
 use super::{Labels, Mount, MountKind, check_name};
 use crate::units::{format_duration, parse_duration};
 use crate::{InvalidValue, Timestamp, cron};
@@ -356,7 +354,7 @@ impl Protection {
         let mut settings: BTreeMap<&str, &str> = settings
             .into_iter()
             .map(|(key, value)| (key, value.trim()))
-            .to_map();
+            .collect();
         settings.retain(|_, value| !value.is_empty());
         let bounds = (Duration::from_millis(1), MAX_PAUSE_MAX);
         let protection = Self {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use ordered::OrderBy;
 use proto::control::Filter;
 use proto::host::{Container, Prunable, PruneBuildsRequest, PruneImagesRequest, PruneRequest, Volume};
 
@@ -55,7 +54,7 @@ impl PruneRule {
         if rule.kinds.len() < request.kinds.len() {
             return refuse("this daemon cannot prune such objects: upgrade it");
         }
-        rule.kinds.order();
+        rule.kinds.sort_unstable();
         if request.dry_run && rule.kinds.last() >= Some(&Prunable::Images) {
             return refuse("a dry run names only containers, networks and volumes");
         }

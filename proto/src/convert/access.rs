@@ -7,7 +7,6 @@ use model::object as m;
 use model::policy::{Allowance, Policy};
 use model::problem::{AffectedObject, ClusterProblem, ProblemKind, Severity};
 use model::quota::{Quota, QuotaResource};
-use ordered::ToMap;
 
 use super::{WireError, need, parse};
 use crate::types as w;
@@ -68,8 +67,8 @@ flags! {
 
 values! {
     Quota, std::collections::BTreeMap<String, u64>:
-        |quota| quota.iter().map(|(resource, bound)| (resource.flag().to_owned(), *bound)).to_map(),
-        |all| all.into_iter().filter_map(|(flag, bound)| Some((QuotaResource::named(&flag)?, bound))).to_map();
+        |quota| quota.iter().map(|(resource, bound)| (resource.flag().to_owned(), *bound)).collect(),
+        |all| all.into_iter().filter_map(|(flag, bound)| Some((QuotaResource::named(&flag)?, bound))).collect();
     ProblemKind, String: |kind| kind.as_str().to_owned(), |name| ProblemKind::named(&name);
     m::TokenDigest, Vec<u8>: |digest| digest.0.to_vec(), |bytes| m::TokenDigest(bytes.try_into().unwrap_or_default());
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use model::assignment as m;
 use model::spec::TaskPort;
-use ordered::ToMap;
 
 use super::table::{self, Field};
 use super::{WireError, need, parse, small};
@@ -26,7 +25,7 @@ checked_messages! {
         unfit_ports: a.unfit_ports.keys().filter_map(|task| w::UnfitPorts::of(a, *task)).collect(),
         allow_from: a.allow_from.as_ref().map(|ids| crate::types::AllowFrom { services: ids.to_wire() }),
         canaries: a.canaries.iter().map(ToString::to_string).collect(),
-        exposed_ports: a.exposed_ports.iter().map(|(task, port)| (task.to_string(), (*port).into())).to_map()
+        exposed_ports: a.exposed_ports.iter().map(|(task, port)| (task.to_string(), (*port).into())).collect()
     }
     read {
         moved_ports: moved_ports(a.moved_ports)?,

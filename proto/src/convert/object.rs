@@ -8,7 +8,6 @@ use model::object as m;
 use model::spec::TaskPort;
 use model::task_state::{DesiredState, TaskState};
 use model::{NetworkId, ServiceId, Timestamp};
-use ordered::ToMap;
 
 use super::table::Field;
 use super::{WireError, need, parse};
@@ -174,7 +173,7 @@ fn read_route_ports(ports: w::RoutePorts) -> BTreeMap<TaskPort, bool> {
             .all(|tls| tls.server_name.len() + tls.ca_secret.len() <= TLS_NAMES_MAX)
     });
     // A node probes the present and earlier ports of the routes, those of logins, and both ends of as many moved ports.
-    valid.take(5 * model::route_ports::CHECKED_PORTS_MAX).to_map()
+    valid.take(5 * model::route_ports::CHECKED_PORTS_MAX).collect()
 }
 
 enums! {

@@ -8,7 +8,6 @@ use ipnet::IpNet;
 use model::object::TunnelKey;
 use model::spec::{Labels, SharedNamespace};
 use model::{Bytes, Level, NanoCpus, Timestamp};
-use ordered::ToMap;
 
 use super::{WireError, nanos, parse, small};
 
@@ -49,8 +48,8 @@ checked_values! {
     Option<u16>, u32: |port| port.map_or(0, u32::from), |n, name| Ok(Some(small(n, name)?).filter(|port| *port != 0));
     f64, f64: |n| *n, finite;
     BTreeMap<String, IpAddr>, Labels:
-        |all| all.iter().map(|(key, address)| (key.clone(), address.to_string())).to_map(),
-        |all, name| all.into_iter().map(|(key, address)| Ok((key, parse(&address, name)?))).try_to_map();
+        |all| all.iter().map(|(key, address)| (key.clone(), address.to_string())).collect(),
+        |all, name| all.into_iter().map(|(key, address)| Ok((key, parse(&address, name)?))).collect();
 }
 
 fn finite(number: f64, field: &'static str) -> Result<f64, WireError> {

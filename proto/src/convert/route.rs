@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use model::spec as m;
-use ordered::ToMap;
 
 use crate::secrets::{Classified, classify, field};
 use crate::types as w;
@@ -55,8 +54,8 @@ checked_messages! {
 values! {
     Vec<String>, w::AllowFrom: |services| w::AllowFrom { services: services.clone() }, |allowed| allowed.services;
     BTreeMap<String, m::RouteAuth>, BTreeMap<String, w::RouteLogin>:
-        |all| all.iter().map(|(name, login)| (name.clone(), write_login(login))).to_map(),
-        |all| all.into_iter().map(|(name, login)| (name, read_login(login))).to_map();
+        |all| all.iter().map(|(name, login)| (name.clone(), write_login(login))).collect(),
+        |all| all.into_iter().map(|(name, login)| (name, read_login(login))).collect();
 }
 
 /// A definition that names another login becomes an empty one. The checks of a spec refuse both.

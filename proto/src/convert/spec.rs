@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use model::spec as m;
 use model::{ConfigId, NetworkId, SecretId};
-use ordered::ToMap;
 
 use super::table::Field;
 use super::{WireError, id_or_empty, nanos, need, parse_or_nil};
@@ -295,7 +294,7 @@ fn wire_reserved(reserved: &m::Reservations) -> Vec<w::GenericResource> {
 }
 
 fn amounts(wire: Vec<w::GenericResource>) -> m::Amounts {
-    wire.into_iter().map(|r| (r.kind, r.count)).to_map()
+    wire.into_iter().map(|r| (r.kind, r.count)).collect()
 }
 
 /// Converts the names of generic resources, grouped by kind.
@@ -310,7 +309,7 @@ fn wire_names(names: &m::Names) -> Vec<w::GenericResource> {
 
 fn names(wire: Vec<w::GenericResource>) -> m::Names {
     let named = wire.into_iter().filter(|r| !r.names.is_empty());
-    named.map(|r| (r.kind, r.names.into_iter().collect())).to_map()
+    named.map(|r| (r.kind, r.names.into_iter().collect())).collect()
 }
 
 fn wire_generic(all: &m::GenericResources) -> Vec<w::GenericResource> {

@@ -2,7 +2,6 @@
 
 use model::object as m;
 use model::spec::{NODE_VOLUMES_MAX, VolumeScope, check_name};
-use ordered::ToMap;
 
 use crate::types as w;
 
@@ -39,9 +38,9 @@ impl From<&m::NodeVolumes> for w::NodeVolumes {
             mounts: with(m::VolumeContent::Mount),
             owners: (volumes.iter())
                 .filter_map(|(name, volume)| Some((name.clone(), volume.owner.as_ref()?.to_string())))
-                .to_map(),
+                .collect(),
             unwritten: unwritten.clone().map(|(name, _)| name).collect(),
-            epochs: unwritten.to_map(),
+            epochs: unwritten.collect(),
         }
     }
 }
@@ -68,6 +67,6 @@ impl From<w::NodeVolumes> for m::NodeVolumes {
             let owner = (owners.get(&name)).map(|text| text.parse().unwrap_or(m::VolumeOwner::Nobody));
             (name, m::ReportedVolume { content, owner })
         };
-        valid.take(NODE_VOLUMES_MAX).map(with_owner).to_map()
+        valid.take(NODE_VOLUMES_MAX).map(with_owner).collect()
     }
 }

@@ -103,7 +103,7 @@ pub(crate) async fn serve(
             .then(|| link_usual_place(&path))
             .flatten();
         let served = run(listener, services, entrance, local_user, stopping.clone());
-        background::spawn(async move {
+        tokio::spawn(async move {
             served.await;
             // The next daemon continues with a kept socket.
             if !is_kept {
@@ -116,7 +116,7 @@ pub(crate) async fn serve(
     }
     if let Some(address) = options.docker_tls_addr {
         let listener = TLS.bind(address, &options.docker_tls_folder).await?;
-        background::spawn(run(listener, full, Entrance::Full, remote_user, stopping.clone()));
+        tokio::spawn(run(listener, full, Entrance::Full, remote_user, stopping.clone()));
     }
     Ok(())
 }

@@ -4,7 +4,6 @@ use std::net::IpAddr;
 
 use agent_worker::IngressAddresses;
 use model::spec::ROUTE_PORTS;
-use ordered::OrderBy;
 
 use crate::DaemonError;
 
@@ -43,7 +42,7 @@ impl IngressOptions {
     /// Checks the options.
     pub(crate) fn addresses(self) -> Result<IngressAddresses, DaemonError> {
         let (mut addresses, most) = (self.ingress_address, IngressAddresses::MAX);
-        addresses.order();
+        addresses.sort_unstable();
         addresses.dedup();
         if addresses.len() > most {
             return Err(DaemonError::new(format!(

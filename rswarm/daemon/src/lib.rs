@@ -334,9 +334,9 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
     let (full, reading) = (behind(ListenerKind::Socket), behind(ListenerKind::ReadSocket));
     docker_api::serve(args.docker, &socket, &full, &reading, &stopping).await?;
     let checkouts = data.join("checkouts");
-    let polls = background::spawn(follow::run(manager.follower(), full.clone(), checkouts));
+    let polls = tokio::spawn(follow::run(manager.follower(), full.clone(), checkouts));
     let webhooks = follow::webhooks(manager.follower(), full.clone());
-    let users = background::spawn(user_port::run(
+    let users = tokio::spawn(user_port::run(
         manager.clone(),
         behind(ListenerKind::Api),
         webhooks,
@@ -345,7 +345,7 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
         metrics::serve(args.metrics, manager.clone(), agent.clone(), stopping.clone()).await?;
     }
     let mut served = stopping.clone();
-    let server = background::spawn(
+    let server = tokio::spawn(
         proto::listener::socket_server()
             .layer(gateway)
             .add_routes(services)
@@ -353,16 +353,16 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
                 let _ = served.wait_for(|s| *s).await;
             }),
     );
-    let roles = background::spawn(follow_role(manager.clone(), agent.role()));
+    let roles = tokio::spawn(follow_role(manager.clone(), agent.role()));
     let (reporter, reported) = (manager.clone(), agent.clone());
-    background::spawn(async move {
+    tokio::spawn(async move {
         let report = |event: ClusterEvent| {
             reported.add_cluster_event(event.kind, event.action, &event.id, event.attributes);
         };
         reporter.report_events(report).await;
     });
     let last_agent = agent.clone();
-    let agents = background::spawn(follow(manager.clone(), agent, stopping));
+    let agents = tokio::spawn(follow(manager.clone(), agent, stopping));
     tracing::info!(node = %manager.node_id(), socket = %socket.display(), "the daemon is ready");
     // systemd now starts the units that wait for this one. Without systemd the call does nothing.
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
@@ -373,7 +373,7 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
     let trim = async {
         loop {
             tokio::time::sleep(TRIM_EVERY).await;
-            let _ = background::spawn_blocking(runtime::trim_memory).await;
+            let _ = tokio::task::spawn_blocking(runtime::trim_memory).await;
         }
     };
     let code = tokio::select! {
@@ -433,7 +433,7 @@ fn serve_port(manager: &Manager, agent: &Agent, mut ended: watch::Receiver<bool>
     let router = proto::listener::server()
         .layer(manager.gateway(ListenerKind::Port))
         .add_routes(agent.add_port_services(manager.port_services()));
-    background::spawn(async move {
+    tokio::spawn(async move {
         tokio::select! {
             result = router.serve_with_incoming(ReceiverStream::new(connections)) => {
                 if let Err(error) = result {
@@ -478,7 +478,7 @@ async fn follow(manager: Manager, agent: Agent, mut stopping: watch::Receiver<bo
         let (end, ended) = watch::channel(false);
         let runner = {
             let (manager, agent) = (manager.clone(), agent.clone());
-            background::spawn(async move {
+            tokio::spawn(async move {
                 let unlocked = serve_port_when_unlocked(&manager, &agent, ended.clone());
                 agent.run(unlocked, ended).await;
             })

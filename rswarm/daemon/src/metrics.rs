@@ -111,11 +111,11 @@ pub(crate) async fn serve(
         .with_state(Parts { manager, agent });
     if let Some(folder) = tls_folder {
         let listener = MetricsListener::Tls(TLS.bind(address, folder).await?);
-        background::spawn(run(listener, router, stopping));
+        tokio::spawn(run(listener, router, stopping));
         return Ok(());
     }
     match TcpListener::bind(address).await {
-        Ok(listener) => drop(background::spawn(run(
+        Ok(listener) => drop(tokio::spawn(run(
             MetricsListener::Plain(listener),
             router,
             stopping,

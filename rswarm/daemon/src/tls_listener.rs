@@ -112,7 +112,7 @@ impl TlsServer {
         })?;
         let address = listener.local_addr()?;
         let (sender, ready) = mpsc::channel(HANDSHAKES_MAX);
-        background::spawn(accept(self.name, listener, acceptor, sender));
+        tokio::spawn(accept(self.name, listener, acceptor, sender));
         Ok(TlsListener { ready, address })
     }
 }
@@ -141,7 +141,7 @@ async fn accept(
             return;
         };
         let (acceptor, ready) = (acceptor.clone(), ready.clone());
-        background::spawn(async move {
+        tokio::spawn(async move {
             let _slot = slot;
             match tokio::time::timeout(HANDSHAKE_LIMIT, acceptor.accept(stream)).await {
                 Ok(Ok(stream)) => drop(ready.send((stream, address)).await),

@@ -129,7 +129,7 @@ async fn serve(
         loop {
             let (connection, address) = connections.next().await;
             let (wanted, endpoints, to_docker) = (wanted.clone(), endpoints.clone(), to_docker.clone());
-            background::spawn(async move {
+            tokio::spawn(async move {
                 let Ok(Some(stream)) =
                     tokio::time::timeout(HANDSHAKE_LIMIT, handshake(connection, wanted)).await
                 else {

@@ -251,7 +251,7 @@ async fn run_steps(demo: &Demo, dir: &Path, args: &Args) -> Result<u64, DemoErro
         },
         address: SocketAddr::from(([127, 0, 0, 1], ROUTE_PORTS[1])),
     };
-    background::spawn_blocking(move || route.run()).await??;
+    tokio::task::spawn_blocking(move || route.run()).await??;
     line(format!(
         "\n# {sent} requests, {failed} failed; deploy {deploy:.2} s, scale {scale:.2} s, update {update:.2} s, replace {replace:.3} s"
     ));

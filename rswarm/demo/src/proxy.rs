@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use ordered::ToMap;
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -89,7 +88,7 @@ fn find_routes(services: &Value, tasks: &Value, networks: &Value, network: &str)
         let addresses = tasks.filter_map(|task| address(task, port.unwrap_or(DEFAULT_PORT)));
         Some((host, addresses.collect()))
     };
-    items(services).iter().filter_map(route).to_map()
+    items(services).iter().filter_map(route).collect()
 }
 
 /// Reads the first line and the headers of a request. Returns the host name, and what the task gets: it closes the connection after its

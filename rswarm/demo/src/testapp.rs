@@ -128,7 +128,7 @@ impl Application {
             });
         } else {
             listener.set_nonblocking(true)?;
-            background::spawn(self.clone().accept(tokio::net::TcpListener::from_std(listener)?));
+            tokio::spawn(self.clone().accept(tokio::net::TcpListener::from_std(listener)?));
         }
         if self.args.ignore_term {
             // No handler is needed: the kernel ignores SIGTERM for process 1 of a container without a handler.
@@ -149,7 +149,7 @@ impl Application {
     async fn accept(self: Arc<Self>, listener: tokio::net::TcpListener) {
         loop {
             if let Ok((stream, client)) = listener.accept().await {
-                background::spawn(self.clone().serve_connection(stream, client));
+                tokio::spawn(self.clone().serve_connection(stream, client));
             }
         }
     }

@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 
 use files::kernel_paths::{MASKED, READ_ONLY};
-use ordered::OrderBy;
 use serde::{Deserialize, Serialize};
 
 use crate::config::{
@@ -391,7 +390,7 @@ fn environment(config: &ContainerConfig) -> Vec<String> {
 /// them.
 pub(crate) fn in_order(mounts: &[MountConfig]) -> Vec<MountConfig> {
     let mut mounts = mounts.to_vec();
-    mounts.order_by_key(|m| Path::new(&m.target).components().count());
+    mounts.sort_by_key(|m| Path::new(&m.target).components().count());
     for mount in &mut mounts {
         if let MountSource::Tmpfs(options) = &mut mount.source
             && options.mode == 0

@@ -11,8 +11,6 @@ mod settings;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ordered::{OrderBy, ToMap};
-
 pub use config_changes::{WrongChange, change_config};
 
 use self::copy_spec::{CopySpec, FileOrigin};
@@ -322,7 +320,7 @@ impl OpenStage {
     fn new(stage: PlannedStage) -> Self {
         let vars = stage.config.env.iter().filter_map(|e| e.split_once('='));
         Self {
-            vars: vars.map(|(k, v)| (k.to_owned(), v.to_owned())).to_map(),
+            vars: vars.map(|(k, v)| (k.to_owned(), v.to_owned())).collect(),
             own_cmd: false,
             complete: true,
             spent_before: 0,
@@ -800,7 +798,7 @@ impl Planner<'_> {
                 }
             }
         }
-        mistakes.order();
+        mistakes.sort();
         mistakes.dedup();
         if !images.is_empty() && !certain {
             return Ok(PlanResult::Needs(images));
@@ -813,7 +811,7 @@ impl Planner<'_> {
             .filter(|(n, _)| needed.contains(n))
             .map(|(n, open)| (n, open.stage));
         Ok(PlanResult::Ready(BuildPlan {
-            stages: stages.to_map(),
+            stages: stages.collect(),
             target,
         }))
     }

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 
-use ordered::OrderBy;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::{digest_of, is_digest};
@@ -156,7 +155,7 @@ pub(crate) fn candidates<'a>(manifests: &'a [Descriptor], wanted: &Platform) -> 
         .filter_map(|entry| Some((wanted.rank_for_pull(entry.platform.as_ref()?)?, entry)))
         .collect();
     // Equal candidates keep their order, so the first one is taken, as in Docker.
-    ranked.order_by_key(|(rank, _)| *rank);
+    ranked.sort_by_key(|(rank, _)| *rank);
     let unnamed = images(manifests).filter(|entry| entry.platform.is_none());
     ranked
         .into_iter()

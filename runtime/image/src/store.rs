@@ -22,7 +22,6 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ordered::OrderBy;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::config::{ConfigDocument, ImageConfig};
@@ -445,7 +444,7 @@ impl ImageStore {
             .flatten()
             .map(|e| format!("sha256:{}", e.file_name().to_string_lossy()))
             .collect();
-        ids.order();
+        ids.sort();
         ids
     }
 

@@ -12,8 +12,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-use ordered::ToMap;
-
 use crate::config::DataplaneConfig;
 use crate::conntrack::{Conntrack, Done, LostServers};
 use crate::containers::LinkSettings;
@@ -542,7 +540,7 @@ impl DataplaneWorker {
             batch
                 .commit(&mut self.host_tables)
                 .map_err(failed_to(format!("change the host's set {set}")))?;
-            plan::record(&mut self.host_elements, &[((family, set), change)].to_map());
+            plan::record(&mut self.host_elements, &[((family, set), change)].into());
         }
         let dataplane = [Family::V4, Family::V6].map(|family| self.uplink.addresses(family).1);
         done.forgotten

@@ -1,8 +1,6 @@
 //! Reads the network configuration that the kernel really has. This happens at the start and once a minute, because
 //! other programs may change the configuration.
 
-use ordered::ToMap;
-
 use crate::error::{NetError, failed_to};
 use crate::family::Family;
 use crate::host::addresses::HostAddresses;
@@ -66,7 +64,7 @@ fn make_table(
             // The other version may lack this set.
             Some((*set, nft::elements(tables, family, name, set).ok()?))
         });
-        for (set, elements) in sets::elements_to_keep(shapes, old.to_map()) {
+        for (set, elements) in sets::elements_to_keep(shapes, old.collect()) {
             replacement.add(set, &elements);
         }
         // If the elements are too many for one transaction, the table is replaced without them.
@@ -160,13 +158,13 @@ pub(crate) fn read_host_sets(
     }
     let sets = host_sets(family).iter();
     sets.map(|(set, _)| read_set(tables, &uplink.table, (family, set)))
-        .try_to_map()
+        .collect()
 }
 
 fn read_set(tables: &mut Socket, table: &str, (family, set): Set) -> Result<(Set, SetElements), NetError> {
     let elements = nft::elements(tables, family, table, set)
         .map_err(failed_to(format!("read the set {set} of the table {table}")))?;
-    Ok(((family, set), elements.into_iter().to_map()))
+    Ok(((family, set), elements.into_iter().collect()))
 }
 
 #[cfg(test)]

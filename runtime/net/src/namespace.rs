@@ -16,13 +16,6 @@ use crate::sys;
 /// # Errors
 /// [`NetError`] if the namespace does not exist or the closure panicked.
 pub fn inside<T: Send>(namespace: &Path, work: impl FnOnce() -> T + Send) -> Result<T, NetError> {
-    let mut result = None;
-    run_inside(namespace, Box::new(|| result = Some(work())))?;
-    Ok(result.expect("without an error, the work has run"))
-}
-
-/// Not generic, so that all callers of [`inside`] share the code that starts a thread.
-fn run_inside(namespace: &Path, work: Box<dyn FnOnce() + Send + '_>) -> Result<(), NetError> {
     let file = File::open(namespace).map_err(failed_to(format!(
         "open the network namespace {}",
         namespace.display()
@@ -30,8 +23,7 @@ fn run_inside(namespace: &Path, work: Box<dyn FnOnce() + Send + '_>) -> Result<(
     std::thread::scope(|scope| {
         let thread = scope.spawn(|| {
             sys::enter(&file).map_err(failed_to("enter a network namespace"))?;
-            work();
-            Ok(())
+            Ok(work())
         });
         let panicked = || failed_to("work in a network namespace")(io::Error::other("the thread panicked"));
         thread.join().unwrap_or_else(|_| Err(panicked()))

@@ -18,7 +18,6 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use boringtun::x25519::{PublicKey, StaticSecret};
-use ordered::ToMap;
 
 use crate::error::{NetError, failed_to};
 use crate::mtu;
@@ -290,7 +289,7 @@ impl Wireguard {
                 // A device with another key is of no use, because the other hosts know our key.
                 let own = own.filter(|_| secret == Some(self.secret.to_bytes()));
                 let known = peers.into_iter().filter_map(|(key, host)| Some((host?, key)));
-                Ok((own, known.to_map()))
+                Ok((own, known.collect()))
             }
             Backend::Userspace(Some(tunnel)) if tunnel.is_running() => {
                 let (own, known) = tunnel.hosts();

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::{Handover, HandoverPhase, VolumeRole, WorkKind};
-use ordered::OrderBy;
 
 use super::choice::Choice;
 use super::folders::mounted;
@@ -33,7 +32,7 @@ fn fetch(group: &VolumeGroup, number: u64) -> Option<VolumeStep> {
         .iter()
         .flat_map(|member| member.duty.images.clone())
         .collect();
-    images.order();
+    images.sort();
     images.dedup();
     let step = (!images.is_empty()).then_some(VolumeStep::FetchImages { images, number })?;
     (group.memory.fetched.as_ref() != Some(&step)).then_some(step)

@@ -268,7 +268,7 @@ impl HostContainers {
         let made = self.make(&entry).await;
         if made.is_ok() {
             self.events.container(&entry, "create", &[]);
-            background::spawn(worker::run(self.clone(), entry.clone(), requests, None));
+            tokio::spawn(worker::run(self.clone(), entry.clone(), requests, None));
             self.keep_fixed_addresses(&entry).await;
         } else {
             self.all.lock().remove(&entry.id);

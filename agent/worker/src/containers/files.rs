@@ -27,7 +27,7 @@ pub(crate) struct LentVolumes {
 impl Drop for LentVolumes {
     fn drop(&mut self) {
         let (context, user, names) = (self.context.clone(), self.user, std::mem::take(&mut self.names));
-        background::spawn_blocking(move || {
+        tokio::task::spawn_blocking(move || {
             for name in names {
                 context
                     .volumes

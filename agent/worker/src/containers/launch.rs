@@ -13,7 +13,6 @@ use image::Image;
 use model::assignment::AssignmentSet;
 use model::object::Network;
 use model::spec::{ContainerSpec, NetworkAttachment, PortSpec, PublishMode, is_cdi_device};
-use ordered::{OrderBy, ToMap};
 use proto::host as w;
 use runtime::{ContainerConfig, ContainerState, NetworkNamespace, StartError, Started};
 
@@ -232,9 +231,8 @@ pub(super) async fn join(
             }
         }
         addresses.extend(host.cluster.join(entry, &of_cluster).await?);
-        addresses.order_by_key(|a| {
-            position_of(&a.network, wanted.iter().map(|n| &n.name)).unwrap_or(wanted.len())
-        });
+        addresses
+            .sort_by_key(|a| position_of(&a.network, wanted.iter().map(|n| &n.name)).unwrap_or(wanted.len()));
         host.networks.set_addresses(&entry.id, addresses.clone());
     }
     Ok(addresses)
@@ -271,7 +269,7 @@ async fn register(
         Some((a.network.id, options.get(at)?.clone()))
     };
     let container = HostContainer {
-        interfaces: addresses.iter().filter_map(interface).to_map(),
+        interfaces: addresses.iter().filter_map(interface).collect(),
         id: entry.number(),
         name: entry.config().name.clone(),
         mac: mac(&entry.config())?,

@@ -11,7 +11,6 @@ use ipnet::{IpNet, Ipv4Net};
 use model::object::{Meta, Network};
 use model::spec::{NetworkAttachment, NetworkSpec};
 use model::{NetworkId, Timestamp};
-use ordered::ToMap;
 use parking_lot::Mutex;
 use proto::host as w;
 
@@ -85,7 +84,7 @@ impl HostNetworks {
             file,
             plane,
             state: Mutex::new(State {
-                networks: networks.into_iter().map(|n| (n.id, Arc::new(n))).to_map(),
+                networks: networks.into_iter().map(|n| (n.id, Arc::new(n))).collect(),
                 members: BTreeMap::new(),
             }),
         };

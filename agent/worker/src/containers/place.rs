@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use agent_core::endpoint_options::{self, EndpointOptions};
 use agent_core::host_network::parse_mac;
 use model::spec::NetworkAttachment;
-use ordered::OrderBy;
 use proto::host as w;
 
 use super::error::ContainerError;
@@ -67,7 +66,7 @@ pub(super) fn memberships(config: &w::ContainerConfig) -> Vec<proto::types::Netw
         }
     }
     // Among equal priorities, the network of the mode stays the first.
-    all.order_by_key(|n| Reverse(n.gw_priority));
+    all.sort_by_key(|n| Reverse(n.gw_priority));
     all
 }
 

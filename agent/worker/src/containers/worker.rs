@@ -182,7 +182,7 @@ impl Worker {
             Effect::FreeAddresses => {
                 host.networks.leave(&entry.id);
                 let (host, entry) = (host.clone(), entry.clone());
-                background::spawn(async move { host.cluster.leave_if_ended(&entry).await });
+                tokio::spawn(async move { host.cluster.leave_if_ended(&entry).await });
             }
             Effect::Remove { volumes } => return self.remove(volumes).await,
             Effect::Emit(event) => host.events.program(entry, event),
@@ -222,7 +222,7 @@ impl Worker {
         let (host, entry) = (self.host.clone(), self.entry.clone());
         let (signal, grace) = host.stop_options(&entry.id, self.stop);
         host.events.program(&entry, Event::Kill { signal });
-        background::spawn(async move {
+        tokio::spawn(async move {
             let stopped = host.tasks.runtime.stop(&entry.id, signal, grace);
             if let Err(error) = stopped.await {
                 tracing::error!(%error, container = entry.id, "cannot stop a container");

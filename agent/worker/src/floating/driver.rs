@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use agent_core::floating::DriverProgress;
-use background::StartTask;
 use model::NodeId;
 use serde_json::json;
 use tokio::process::Command;
@@ -30,7 +29,7 @@ pub(super) struct FloatingDriver {
 
 impl FloatingDriver {
     pub(super) fn start(&mut self, order: &KeeperOrder) {
-        self.runs.start(run(order.clone()));
+        self.runs.spawn(run(order.clone()));
     }
 
     pub(super) fn stop(&mut self) {

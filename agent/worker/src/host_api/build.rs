@@ -10,7 +10,6 @@ use image::{
     OnProgress, Platform, PullRequest, Reference, RegistryLogin, StepEvent,
 };
 use model::spec::HOST_GATEWAY;
-use ordered::ToMap;
 use proto::host as w;
 use runtime::{
     ContainerConfig, FileMount, LogConfig, LogQuery, MountConfig, MountSource, NetworkNamespace, Runtime,
@@ -54,7 +53,7 @@ pub(crate) fn build(
     let logins = options.logins.into_iter();
     let logins = logins
         .filter_map(|(registry, auth)| Some((registry, credentials(Some(auth))?)))
-        .to_map();
+        .collect();
     // Every other text names a network of this host.
     let (network, network_name) = match options.network.parse() {
         Ok(network) => (network, None),
@@ -65,17 +64,17 @@ pub(crate) fn build(
         dockerfile_text: options.dockerfile_text,
         context: options.context,
         tags: options.tags,
-        build_args: options.build_args.into_iter().to_map(),
-        labels: options.labels.into_iter().to_map(),
+        build_args: options.build_args.into_iter().collect(),
+        labels: options.labels.into_iter().collect(),
         target: options.target,
         platform: options.platform,
         no_cache: options.no_cache,
         pull: options.pull,
         network,
         hosts: hosts.collect(),
-        secrets: secrets.to_map(),
+        secrets: secrets.collect(),
         ssh_agents: options.ssh_agents.into_iter().collect(),
-        images: options.images.into_iter().to_map(),
+        images: options.images.into_iter().collect(),
         without_host_keys: options.without_host_keys,
         without_host_network: options.without_host_network,
     };
@@ -93,7 +92,7 @@ pub(crate) fn build(
         ssh_connections: host.ssh_connections.clone(),
     };
     let log = host.containers.events.clone();
-    background::spawn_blocking(move || {
+    tokio::task::spawn_blocking(move || {
         let _place = place;
         let last = match client.images.store.build(context, &request, &client) {
             Ok(id) => {
@@ -216,8 +215,7 @@ impl BuildHost for BuildClient {
             // The next step need not wait for this.
             let host = self.host.clone();
             let disconnect = async move { host.disconnect_step(endpoint).await };
-            self.disconnects
-                .spawn_on(background::boxed(disconnect), &self.tokio);
+            self.disconnects.spawn_on(disconnect, &self.tokio);
         }
         Ok(moved.and(ended)?)
     }
@@ -271,7 +269,7 @@ impl BuildClient {
 
     /// Waits for `work` also without a client. Only the stop of the daemon ends it early.
     fn finish<T: Send + 'static>(&self, work: impl Future<Output = T> + Send + 'static) -> Result<T, String> {
-        let task = self.tokio.spawn(background::boxed(work));
+        let task = self.tokio.spawn(work);
         self.tokio.block_on(task).map_err(chain)
     }
 

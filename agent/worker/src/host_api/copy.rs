@@ -85,7 +85,7 @@ async fn admit_copy(host: &HostService, id: &str, path: Option<&str>) -> Result<
     }
     let slot = Arc::new(Mutex::new(admit(&host.copies, 1, "copies")?));
     let (watched, hanging) = (Arc::downgrade(&slot), host.hanging_copies.clone());
-    background::spawn(async move {
+    tokio::spawn(async move {
         while !all.is_empty() && watched.strong_count() > 0 {
             let paths = all.clone();
             if let Ok(Err(_)) = blocking(move || file_servers::check(&paths, SHORT_PATIENCE)).await
@@ -137,7 +137,7 @@ pub(super) async fn from(
     };
     // The channel is empty, so there is room.
     let _ = sender.try_send(Ok(first));
-    background::spawn_blocking(move || {
+    tokio::task::spawn_blocking(move || {
         let mut out = ChunkWriter::new(sender.clone(), |data| w::CopyOutput { source: None, data });
         let packed = source.pack(&mut out).and_then(|()| {
             out.flush().map_err(|source| CopyError::Io {
@@ -149,7 +149,7 @@ pub(super) async fn from(
         if let Err(error) = packed {
             // The error waits for a slow client, which would otherwise take the stream for complete.
             let error = refused(&error);
-            background::spawn(async move { sender.send(Err(error)).await.is_ok() });
+            tokio::spawn(async move { sender.send(Err(error)).await.is_ok() });
         }
     });
     Ok(Response::new(ReceiverStream::new(receiver)))

@@ -3,7 +3,6 @@
 use std::io;
 
 use image::{DiskShare, bytes_below};
-use ordered::ToMap;
 use proto::host as w;
 use runtime::{ContainerInfo, ContainerState, Runtime};
 use tonic::Status;
@@ -28,7 +27,7 @@ pub(super) async fn disk_use(host: &HostService) -> Result<w::DiskUseReply, Stat
         let volumes = volumes(&runtime, &all_volumes)
             .map_err(|error| Status::internal(format!("cannot measure the volumes: {error}")))?;
         let containers = containers(&runtime);
-        let sizes = |found: &[Item]| found.iter().map(|i| (i.name.clone(), i.bytes)).to_map();
+        let sizes = |found: &[Item]| found.iter().map(|i| (i.name.clone(), i.bytes)).collect();
         Ok(w::DiskUseReply {
             container_bytes: sizes(&containers),
             volume_bytes: sizes(&volumes),

@@ -21,7 +21,7 @@ pub(super) fn stream(
 ) -> Events<w::Event> {
     let mut reader = log.reader(r.since_ns);
     let (sender, receiver) = mpsc::channel(QUEUE);
-    background::spawn(async move {
+    tokio::spawn(async move {
         let left = r.until_ns.saturating_sub(now().0.saturating_mul(1_000_000));
         let end = async {
             match r.until_ns {

@@ -81,7 +81,7 @@ pub(super) async fn start(
             // A start that has begun already is the one that this client waits for.
             let record = entry.record();
             let run = record.starts + u64::from(!record.phase.has_program());
-            background::spawn(async move {
+            tokio::spawn(async move {
                 let session = tokio::select! {
                     session = attach_at_start(&runtime, &entry, run, start.stdin) => session,
                     () = sender.closed() => return,
@@ -108,7 +108,7 @@ pub(super) async fn start(
             host.containers.get(&info.id),
         ) {
             (Ok(None), Some(entry)) => {
-                background::spawn(async move { tell_end(&entry, &sender).await });
+                tokio::spawn(async move { tell_end(&entry, &sender).await });
                 return Ok(Response::new(ReceiverStream::new(receiver)));
             }
             (attached, _) => {
@@ -157,7 +157,7 @@ pub(super) async fn start(
         }
     };
     let prepared = prepared.map(|exec| (exec, host.containers.clone()));
-    background::spawn(carry(session, input, client, prepared, place));
+    tokio::spawn(carry(session, input, client, prepared, place));
     Ok(Response::new(ReceiverStream::new(receiver)))
 }
 
@@ -305,10 +305,10 @@ async fn carry(
             stderr,
             ..w::ExecOutput::default()
         });
-        background::spawn(async move { tokio::join!(out, err) })
+        tokio::spawn(async move { tokio::join!(out, err) })
     };
     // This runs in a task of its own. A process that does not read its input must not delay the end of the call.
-    let mut typing = background::spawn(feed(input, session.stdin.take(), session.terminal()));
+    let mut typing = tokio::spawn(feed(input, session.stdin.take(), session.terminal()));
     let code = tokio::select! {
         code = session.wait() => code.unwrap_or(255),
         () = sender.closed(), if !keeps => {

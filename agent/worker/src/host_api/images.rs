@@ -3,7 +3,6 @@
 use std::io::Write;
 
 use image::{ImportRequest, LoadError, Platform, PruneRequest, Pruned, Removed, SaveError};
-use ordered::ToMap;
 use proto::host as w;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -117,7 +116,7 @@ pub(super) async fn list(host: &HostService) -> Result<w::ListImagesReply, Statu
         references: i.references,
         created_at_ms: i.created_ms,
         size_bytes: i.size,
-        labels: i.labels.into_iter().to_map(),
+        labels: i.labels.into_iter().collect(),
         digests: i.digests,
     };
     Ok(w::ListImagesReply {
@@ -157,7 +156,7 @@ pub(super) fn save(
     let place = admit(&host.copies, 1, "copies")?;
     let images = host.images.store.clone();
     let (sender, receiver) = mpsc::channel(QUEUE);
-    background::spawn_blocking(move || {
+    tokio::task::spawn_blocking(move || {
         let mut out = ChunkWriter::new(sender.clone(), |data| w::SavedPart { data });
         let saved = images
             .save(&r.references, wanted.as_ref(), &mut out)
@@ -190,7 +189,7 @@ pub(super) async fn prune(
     host.images.wait_until_reported().await;
     let Pruned { removed, bytes } = pruned;
     let (untagged, deleted) = reported(host, removed);
-    let attributes = [("reclaimed".to_owned(), bytes.to_string())].to_map();
+    let attributes = [("reclaimed".to_owned(), bytes.to_string())].into();
     host.containers.events.add("image", "prune", "", attributes);
     Ok(w::PruneImagesReply {
         untagged,

@@ -28,7 +28,7 @@ pub(super) async fn create(
 ) -> Result<w::CreateContainerReply, Status> {
     // A client that leaves does not interrupt the creation.
     let containers = host.containers.clone();
-    let created = background::spawn(async move { containers.create(config).await });
+    let created = tokio::spawn(async move { containers.create(config).await });
     let (entry, warnings) = created.await.map_err(|e| Status::internal(e.to_string()))??;
     Ok(w::CreateContainerReply {
         id: entry.id.clone(),
@@ -243,7 +243,7 @@ pub(super) fn wait(
             },
         }
     };
-    background::spawn(async move {
+    tokio::spawn(async move {
         let (exit_code, error) = tokio::select! {
             ended = ended => ended,
             () = sender.closed() => return,

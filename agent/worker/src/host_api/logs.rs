@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent_core::single::Phase;
-use background::StartTask;
 use model::merge::{Merge, MergeTimeouts, Next};
 use proto::host as w;
 use runtime::{ContainerInfo, ContainerState, LogLines, LogPattern, LogQuery, LogStream, read_linked_log};
@@ -200,7 +199,7 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         }
     });
     let (sender, receiver) = mpsc::channel(QUEUE);
-    background::spawn(send(kept.chain(logs).collect(), absent, sender, r.tells_progress));
+    tokio::spawn(send(kept.chain(logs).collect(), absent, sender, r.tells_progress));
     Ok(Response::new(ReceiverStream::new(receiver)))
 }
 
@@ -238,7 +237,7 @@ async fn merge(logs: Vec<OpenLog>, sender: &Sender, tells_progress: bool) {
         } else {
             merge.add(number, now());
         }
-        readers.start(read(number, log, events.clone()));
+        readers.spawn(read(number, log, events.clone()));
     }
     drop(events);
     let take = |merge: &mut Merge<_>, (number, line): LogEvent| match line {

@@ -49,7 +49,7 @@ pub(super) async fn start(
     let mut socket = connected.map_err(|error| {
         Status::aborted(format!("cannot connect to 127.0.0.1:{port} in the container: {error}: check that its program listens there"))
     })?;
-    background::spawn(async move {
+    tokio::spawn(async move {
         tokio::select! {
             _ = carry(&mut socket, &mut input, &sender) => {}
             // The client may leave while the program does not read.

@@ -44,7 +44,7 @@ pub(super) async fn prune(
         reply: w::PruneReply::default(),
     };
     // A client that leaves does not interrupt a removal.
-    let done = background::spawn(prune.run()).await;
+    let done = tokio::spawn(prune.run()).await;
     done.map_err(|e| Status::internal(e.to_string()))?
 }
 

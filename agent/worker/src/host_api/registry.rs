@@ -147,7 +147,7 @@ where
 {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let images = images.clone();
-    background::spawn(async move {
+    tokio::spawn(async move {
         let board = Arc::new(ProgressBoard::default());
         let told = board.clone();
         let on_progress: OnProgress = Arc::new(move |progress| told.put(progress));

@@ -45,7 +45,7 @@ pub(super) fn logs(host: &HostService, request: RouteLogsRequest) -> Result<Even
     let slot = admit(&host.readers, 1, "readers of logs")?;
     let (sender, receiver) = mpsc::channel(1);
     let ingress = host.ingress.clone();
-    background::spawn(async move {
+    tokio::spawn(async move {
         tokio::select! {
             () = send_pages(&ingress, request, &sender) => {}
             () = sender.closed() => {}

@@ -65,7 +65,7 @@ impl WaitingConnections {
         let (connection, place) = connection
             .ok_or_else(|| Status::not_found("the command has closed its connection to the SSH agent"))?;
         let (from_command, mut to_command) = connection.into_split();
-        background::spawn(async move {
+        tokio::spawn(async move {
             let mut next = Ok(Some(first));
             while let Ok(Some(message)) = next {
                 if to_command.write_all(&message.data).await.is_err() {
@@ -107,7 +107,7 @@ impl AgentSocket {
         let listener = UnixListener::bind(&path)?;
         chown(&path, Some(uid), Some(gid))?;
         std::fs::set_permissions(&path, Permissions::from_mode(mode))?;
-        let accepting = background::spawn(accept(listener, agent.to_owned(), waiting, events));
+        let accepting = tokio::spawn(accept(listener, agent.to_owned(), waiting, events));
         Ok(Self { folder, accepting })
     }
 

@@ -1,7 +1,6 @@
 //! The command `volume`: creates, lists and removes the volumes of this host.
 
 use model::Timestamp;
-use ordered::{MapOf, OrderBy};
 use proto::host as w;
 use tonic::Status;
 
@@ -51,7 +50,7 @@ fn unreadable(error: std::io::Error) -> Status {
 /// Adds an event about a volume.
 fn report(host: &HostService, action: &str, name: &str) {
     let driver = host.volumes.get(name).unwrap_or_default().driver_name();
-    let attributes = std::collections::BTreeMap::of([("driver".to_owned(), driver)]);
+    let attributes = std::collections::BTreeMap::from([("driver".to_owned(), driver)]);
     host.containers.events.add("volume", action, name, attributes);
 }
 
@@ -132,7 +131,7 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
         let mut users: Vec<String> = running.map(|(_, id)| id.clone()).collect();
         let names = |c: &&w::Container| c.mounts.iter().any(|m| m.name == record.name);
         users.extend(stopped.iter().filter(names).map(|c| c.id.clone()));
-        users.order();
+        users.sort_unstable();
         users.dedup();
         Ok(w::Volume {
             is_reported: reported.contains_key(&record.name),

@@ -11,14 +11,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use agent_core::fetch::{FetchFailure, FetchPlan, FetchStep, SourceFault};
-use background::StartTask;
 use image::{
     ImageStore, LayerProgress, OnProgress, Platform, Progress, PullRequest, Reference, Registries,
     RegistryError, RegistryLogin, StoreError,
 };
 use model::spec::ImageId;
 use model::{NodeId, Timestamp};
-use ordered::ToMap;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, JoinSet};
@@ -161,7 +159,7 @@ impl Fetcher {
         let (sender, receiver) = watch::channel(FetchStatus::FindingNodes);
         let sender = Arc::new(sender);
         running.insert(reference.to_owned(), sender.clone());
-        background::spawn(self.clone().run_fetch(reference.to_owned(), credentials, sender));
+        tokio::spawn(self.clone().run_fetch(reference.to_owned(), credentials, sender));
         receiver
     }
 
@@ -240,7 +238,7 @@ impl Fetcher {
             status,
             peers,
             plan: FetchPlan::new(found.nodes.iter().map(|(node, _)| *node), Timestamp::default()),
-            addresses: found.nodes.into_iter().to_map(),
+            addresses: found.nodes.into_iter().collect(),
             channels: BTreeMap::new(),
             config: None,
             id: found.id,
@@ -453,7 +451,7 @@ impl FetchRun<'_> {
         self.plan.describing(node);
         let (peers, id) = (self.peers.clone(), self.id.clone());
         let address = self.addresses.get(&node).cloned().unwrap_or_default();
-        self.under_way.start(async move {
+        self.under_way.spawn(async move {
             let described = transfer::describe(&*peers, node, &address, &id).await;
             FinishedJob::Described(node, described)
         });
@@ -472,7 +470,7 @@ impl FetchRun<'_> {
         };
         self.counters.insert(transfer.diff_id.clone(), incoming.counter());
         self.under_way
-            .start(async move { FinishedJob::Transferred(transfer::run(channel, transfer, incoming).await) });
+            .spawn(async move { FinishedJob::Transferred(transfer::run(channel, transfer, incoming).await) });
     }
 
     /// Passes the result of a request to the plan.

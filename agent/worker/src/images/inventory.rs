@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use image::{ImageStore, InventoryImage};
 use model::spec::{IMAGE_NAMES_MAX, IMAGES_HELD_MAX};
-use ordered::OrderBy;
 use proto::dispatch as w;
 use tokio::sync::{Notify, watch};
 
@@ -101,7 +100,7 @@ impl Images {
 
 /// Selects the images for a report: the newest ones, up to the limits for the number of images and of their names.
 fn bounded(mut held: Vec<InventoryImage>) -> Vec<w::HeldImage> {
-    held.order_by_key(|h| (std::cmp::Reverse(h.created_ms), h.id.clone()));
+    held.sort_by_key(|h| (std::cmp::Reverse(h.created_ms), h.id.clone()));
     let (mut names, all) = (0, held.len());
     let fits = |h: &InventoryImage| {
         names += h.references.len();

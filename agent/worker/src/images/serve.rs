@@ -98,7 +98,7 @@ impl Images for ImagesService {
         })?;
         let file = blobs::find(&self.store, &request.digest).await?;
         let (sender, receiver) = mpsc::channel(PIECES_QUEUED);
-        background::spawn(blobs::send(file, request, sender, slot));
+        tokio::spawn(blobs::send(file, request, sender, slot));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
@@ -169,7 +169,7 @@ impl Images for ImagesService {
             }
         }
         let (sender, receiver) = mpsc::channel(PIECES_QUEUED);
-        background::spawn(send(tokio::fs::File::from_std(file), sender, slot));
+        tokio::spawn(send(tokio::fs::File::from_std(file), sender, slot));
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 }

@@ -132,7 +132,7 @@ impl ProxyLauncher {
         let spawned = net::inside(&self.network.dataplane_namespace, spawn);
         let child = spawned.map_err(|error| io::Error::other(chain(error)))??;
         let pid = child.id().ok_or(io::ErrorKind::NotFound)?;
-        let end = background::spawn(describe_end(child));
+        let end = tokio::spawn(describe_end(child));
         // After an error, the process finds its standard input closed and ends.
         self.forget(pid);
         let control = UnixListener::bind(self.control_path(pid))?;

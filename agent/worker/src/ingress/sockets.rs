@@ -6,7 +6,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
 
 use ingress_proxy::Listeners;
 use model::spec::ROUTE_PORTS;
-use ordered::ToMap;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 /// The most clients that wait in the kernel for one socket, also while a crashed proxy starts again.
@@ -62,7 +61,7 @@ impl ProxySockets {
         let all = plain.chain(listeners.https.into_iter().map(|socket| (socket, true)));
         let with_key =
             |(socket, is_tls): (TcpListener, bool)| Some(((socket.local_addr().ok()?, is_tls), socket));
-        Self(all.filter_map(with_key).to_map())
+        Self(all.filter_map(with_key).collect())
     }
 
     pub(super) fn keys(&self) -> Vec<SocketKey> {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use model::template::LogTagFacts;
-use ordered::ToMap;
 use runtime::{ContainerInfo, LogLine, LogStream};
 
 use crate::container_labels::{
@@ -54,7 +53,7 @@ impl LogSource {
         let extra = wanted
             .split(',')
             .filter_map(|key| Some((key.to_owned(), labels.get(key)?.clone())));
-        let extra = extra.to_map();
+        let extra = extra.collect();
         let facts = LogTagFacts {
             id: shown_id(&info.id),
             name: info.labels.get(NAME_LABEL).unwrap_or(&info.id).clone(),

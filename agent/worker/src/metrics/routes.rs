@@ -4,7 +4,6 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use ingress_core::{BOUNDS_MICROS, Counters, Durations};
-use ordered::OrderBy;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -91,7 +90,7 @@ pub(super) fn add(registry: &mut Registry, counters: Option<Counters>) {
             .inc_by(counted.errors);
         durations.push((route, counted.duration));
     }
-    durations.order_by_cached_key(|(_, durations)| Reverse(durations.count()));
+    durations.sort_by_cached_key(|(_, durations)| Reverse(durations.count()));
     durations.truncate(HISTOGRAMS_MAX);
     registry.register(
         "rswarm_route_requests",

@@ -20,7 +20,6 @@ use model::object::Task;
 use model::spec::Protocol;
 use model::{NodeId, TaskId};
 use net::{Applied, Dataplane, EndpointConfig, NetError};
-use ordered::ToMap;
 use parking_lot::Mutex;
 use proto::identity::Keychain;
 use runtime::NetworkNamespace;
@@ -536,7 +535,7 @@ impl TaskNetwork {
         let nodes = nodes_by_address(&inputs.set.peers);
         let with_nodes = |paths: BTreeSet<OverlayPath>| -> BTreeMap<OverlayPath, NodeId> {
             let with_node = |path: OverlayPath| Some((path, *nodes.get(&path.host)?));
-            paths.into_iter().filter_map(with_node).to_map()
+            paths.into_iter().filter_map(with_node).collect()
         };
         *self.paths.lock() = with_nodes(paths_to_probe(wanted));
         send_if_new(&self.balanced_paths, paths_with_alternatives(wanted));

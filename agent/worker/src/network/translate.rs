@@ -11,7 +11,6 @@ use model::{NetworkId, spec};
 use net::{
     Access, Endpoint, EndpointAddress, EndpointConfig, Interface, Overlay, Protocol, Remote, Wanted, Zone,
 };
-use ordered::ToMap;
 
 /// The configuration of a task's network namespace: its addresses and name servers.
 pub(super) fn endpoint(task: &Task, set: &AssignmentSet) -> EndpointConfig {
@@ -91,22 +90,22 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
             .mapped_ports
             .into_iter()
             .filter_map(|((address, p, port), target)| Some(((address, protocol(p)?, port), target)))
-            .to_map(),
+            .collect(),
         ports: net
             .ports
             .into_iter()
             .filter_map(|((p, port), v)| Some(((protocol(p)?, port), v)))
-            .to_map(),
+            .collect(),
         proxied: (net.proxied.into_iter())
             .map(|((_, port), behind)| (port, behind))
-            .to_map(),
+            .collect(),
         guarded: net.node_ports,
         bound: (net.bound.into_iter())
             .filter_map(|((p, port), address)| Some(((protocol(p)?, port), address)))
-            .to_map(),
+            .collect(),
         inner_ports: (net.inner_ports.into_iter())
             .filter_map(|((p, port), outer)| Some(((protocol(p)?, port), outer)))
-            .to_map(),
+            .collect(),
         only_ipv4: (net.only_ipv4.into_iter())
             .filter_map(|(p, port)| Some((protocol(p)?, port)))
             .collect(),
@@ -136,12 +135,12 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
                 .dns_clients
                 .into_iter()
                 .map(|(id, a)| (id.to_string(), a))
-                .to_map(),
+                .collect(),
             names: net.names,
             network_names: net.network_names,
             overrides: (net.names_for_task.into_iter())
                 .map(|((id, name), addresses)| ((id.to_string(), name), addresses))
-                .to_map(),
+                .collect(),
             reverse: net.reverse,
             srv: net.srv_records,
         },

@@ -4,11 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent_core::routes::service_of_pool;
-use background::StartTask;
 use ingress_core::{BOUNDS_MICROS, Counters, Durations, PoolCounters, RouteCounters, SideCounters};
 use model::assignment::AssignmentSet;
 use model::{ServiceId, TaskId};
-use ordered::ToMap;
 use proto::dispatch as w;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -34,7 +32,7 @@ pub(super) type KnownCanaries = BTreeMap<ServiceId, BTreeSet<TaskId>>;
 /// The canaries in the assignments of this node.
 pub(super) fn canaries_in(set: &AssignmentSet) -> KnownCanaries {
     let with_canaries = set.services.iter().filter(|(_, s)| !s.access.canaries.is_empty());
-    (with_canaries.map(|(id, s)| (*id, s.access.canaries.clone()))).to_map()
+    (with_canaries.map(|(id, s)| (*id, s.access.canaries.clone()))).collect()
 }
 
 /// The counters of one proxy process at one moment.
@@ -90,7 +88,7 @@ pub(super) async fn wake_services(ingress: &Ingress, manager: ManagerSession) {
             calls.join_next().await;
         }
         let ManagerSession { mut client, session } = manager.clone();
-        calls.start(async move {
+        calls.spawn(async move {
             let request = w::WakeRequest {
                 session,
                 service: service.to_string(),

@@ -7,7 +7,6 @@ use std::time::Duration;
 use agent_core::usage::{UsageSample, node_use, usage_since};
 use model::object::NodeUse;
 use model::{TaskId, Timestamp};
-use ordered::ToMap;
 use proto::dispatch as w;
 use runtime::{ContainerState, Runtime};
 use tokio::sync::watch;
@@ -156,5 +155,5 @@ fn with_time(
     samples
         .into_iter()
         .map(|(id, sample)| (id, (now, sample)))
-        .to_map()
+        .collect()
 }

@@ -14,7 +14,6 @@ use model::spec::{
     ATTACHED_LABEL, ContainerSpec, Healthcheck, Hook, Mount, MountKind, OnDisconnect, Seccomp,
     SharedNamespace, TaskSpec, is_cdi_device,
 };
-use ordered::ToMap;
 use runtime::{
     ContainerConfig, DeviceConfig, DiskLimits, LogConfig, MountConfig, MountSource, NamespaceOf,
     NetworkNamespace, PrivateWords, Resources, SeccompConfig, TmpfsOptions, Ulimit,
@@ -60,7 +59,7 @@ fn template_values(
     let filled = map
         .iter()
         .map(|(key, value)| Ok((key.clone(), of.expand(value, facts)?)));
-    filled.try_to_map()
+    filled.collect()
 }
 
 /// The program and its arguments. A command in the spec replaces the entrypoint of the image. If the spec contains only

@@ -9,7 +9,6 @@ use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::spec::{FileSpec, FileTarget, HOST_GATEWAY};
 use model::template::{self, TaskValues};
-use ordered::ToMap;
 use runtime::FileMount;
 
 use super::described::Described;
@@ -43,7 +42,7 @@ fn by_name(files: Vec<(&String, &String, &Vec<u8>)>) -> BTreeMap<String, Vec<u8>
     let in_container = files
         .iter()
         .map(|(target, _, data)| ((*target).clone(), (*data).clone()));
-    let mut all: BTreeMap<String, Vec<u8>> = in_container.to_map();
+    let mut all: BTreeMap<String, Vec<u8>> = in_container.collect();
     for (_, name, data) in files {
         all.entry(name.clone()).or_insert_with(|| data.clone());
     }

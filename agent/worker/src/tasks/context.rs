@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use background::{BlockingHandle, spawn_blocking};
 use parking_lot::Mutex;
 use proto::identity::Keychain;
 use runtime::{ExitStatus, Runtime, StartError, Started};
 use tokio::sync::{Semaphore, mpsc};
+use tokio::task::{JoinHandle, spawn_blocking};
 use tokio_util::task::TaskTracker;
 
 use super::assignment_cache::AssignmentCache;
@@ -136,7 +136,7 @@ impl TaskContext {
     ) {
         self.logs.start(&container);
         let runtime = self.runtime.clone();
-        background::spawn(async move {
+        tokio::spawn(async move {
             let status = runtime.wait(&container).await.ok();
             let _ = worker.send(message(status)).await;
         });
@@ -147,7 +147,7 @@ impl TaskContext {
     pub(crate) async fn follow_resolvers(&self) {
         let (mut copied, mut updates_left) = (String::new(), 0);
         // The file of a container may be on a server that does not answer, so this loop never waits for an update.
-        let mut update: Option<BlockingHandle<()>> = None;
+        let mut update: Option<JoinHandle<()>> = None;
         loop {
             tokio::time::sleep(RESOLVERS_EVERY).await;
             let found = Resolvers::of_host();
@@ -157,7 +157,7 @@ impl TaskContext {
             if content != copied {
                 (copied, updates_left) = (content.clone(), RESOLVER_UPDATES);
             }
-            if updates_left > 0 && update.as_ref().is_none_or(BlockingHandle::is_finished) {
+            if updates_left > 0 && update.as_ref().is_none_or(JoinHandle::is_finished) {
                 updates_left -= 1;
                 let runtime = self.runtime.clone();
                 update = Some(spawn_blocking(move || {

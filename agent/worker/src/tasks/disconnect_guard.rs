@@ -44,7 +44,7 @@ pub(super) async fn run(
             );
             let grace = rule.grace(Duration::MAX, gone);
             let runtime = runtime.clone();
-            background::spawn(async move {
+            tokio::spawn(async move {
                 if let Err(error) = runtime.stop(&id, libc::SIGTERM, grace).await {
                     tracing::error!(%error, task = id, "cannot stop a task that must not run without a manager");
                 }

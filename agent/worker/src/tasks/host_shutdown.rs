@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use agent_core::pod::{rest_of_grace, start_order};
-use background::StartTask;
 use model::object::Task;
 use model::spec::{CompanionRole, ContainerSpec};
 use runtime::{ContainerState, HOLDER_SUFFIX};
@@ -40,12 +39,12 @@ pub(crate) async fn stop_containers(context: &Arc<TaskContext>, singles: Vec<(St
             task_of(container.id.trim_end_matches(HOLDER_SUFFIX)).and_then(|id| set.tasks.get(&id).cloned());
         if let Some(pod) = task.as_ref().filter(|task| task.spec.is_pod()) {
             if pods.insert(pod.id) {
-                stops.start(stop_pod(context.clone(), pod.clone()));
+                stops.spawn(stop_pod(context.clone(), pod.clone()));
             }
             continue;
         }
         let spec = task.as_ref().map(|task| task.spec.container.clone());
-        stops.start(stop(
+        stops.spawn(stop(
             context.clone(),
             container.id,
             spec.unwrap_or_default(),
@@ -53,7 +52,7 @@ pub(crate) async fn stop_containers(context: &Arc<TaskContext>, singles: Vec<(St
         ));
     }
     for (id, spec) in singles {
-        stops.start(stop(context.clone(), id, spec, None));
+        stops.spawn(stop(context.clone(), id, spec, None));
     }
     tracing::info!(
         containers = stops.len(),
@@ -81,7 +80,7 @@ async fn stop_pod(context: Arc<TaskContext>, task: Arc<Task>) {
             began.elapsed(),
         ));
         if matches!(context.runtime.state(&id), ContainerState::Running { .. }) {
-            stops.start(stop(context.clone(), id, spec, Some(Arc::new(view))));
+            stops.spawn(stop(context.clone(), id, spec, Some(Arc::new(view))));
         }
     }
     stops.join_all().await;

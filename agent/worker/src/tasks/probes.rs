@@ -121,7 +121,7 @@ impl Check {
         let (sender, verdict) = watch::channel(ProbeVerdict::default());
         let (started, has_started) = watch::channel(startup.is_none());
         let context = context.clone();
-        let probes = background::spawn(async move {
+        let probes = tokio::spawn(async move {
             let probe = |counter, is_startup| run(&context, &target, counter, &sender, is_startup);
             run_in_turn(startup, counter, well, &sender, &started, probe).await;
         });
@@ -149,7 +149,7 @@ impl Check {
         let (sender, verdict) = watch::channel(ProbeVerdict::default());
         let has_started = health.map_or_else(|| watch::channel(true).1, |health| health.has_started.clone());
         let (context, mut gate) = (context.clone(), has_started.clone());
-        let probes = background::spawn(async move {
+        let probes = tokio::spawn(async move {
             let is_open = gate.wait_for(|has_started| *has_started).await.is_ok();
             if is_open {
                 run(&context, &target, counter, &sender, false).await;

@@ -12,7 +12,6 @@ use model::assignment::AssignmentSet;
 use model::object::{Secret, Task};
 use model::spec::{OnChange, SECRET_MAX, SecretDriver};
 use model::{SecretId, Timestamp};
-use ordered::ToMap;
 use tokio::sync::mpsc;
 
 use super::container_files::{SECRETS_FOLDER, secret_variables, secrets_and_configs, target_path};
@@ -299,7 +298,7 @@ impl From<StoredPlans> for Renewals {
             )
         };
         Self {
-            leases: stored.leases.into_iter().map(lease).to_map(),
+            leases: stored.leases.into_iter().map(lease).collect(),
             restart: stored.restart.map(|(id, at, until)| PlannedRestart {
                 secret: SecretId(id),
                 at: Timestamp(at),

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use model::TaskId;
 use model::spec::{MountKind, volume_mount};
-use ordered::MapOf;
 use runtime::ContainerInfo;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -199,7 +198,7 @@ impl TaskContext {
             return;
         };
         for used in container_config::volumes_of(of, &image, &self.facts()).unwrap_or_default() {
-            let mut attributes = BTreeMap::of([
+            let mut attributes = BTreeMap::from([
                 ("container".to_owned(), shown_id(container)),
                 ("driver".to_owned(), used.record.driver_name()),
             ]);
@@ -252,7 +251,7 @@ async fn unmount_in_turn(
     unmount: impl FnOnce() + Send + 'static,
 ) {
     let (volume, (begun, has_begun)) = (name.clone(), oneshot::channel());
-    let mut job = background::spawn(async move {
+    let mut job = tokio::spawn(async move {
         let turn = volumes.turn(&volume).await;
         let folder = [volumes.path(&volume)];
         let done = blocking(move || {

@@ -660,7 +660,7 @@ impl Worker {
         crash::point("agent.before_stop");
         let (context, name) = (self.context.clone(), self.task.runtime_id());
         let (task, events) = (self.task.clone(), self.events.0.clone());
-        background::spawn(async move {
+        tokio::spawn(async move {
             let grace = match hurried {
                 true => grace,
                 false => {

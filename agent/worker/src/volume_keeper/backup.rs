@@ -14,11 +14,7 @@ pub(super) struct RunningBackup(Option<(VolumeStep, Arc<RunningStep>, JoinHandle
 
 impl RunningBackup {
     pub(super) fn begin(&mut self, step: VolumeStep, running: Arc<RunningStep>) {
-        self.0 = Some((
-            step.clone(),
-            running.clone(),
-            background::spawn(running.run(step)),
-        ));
+        self.0 = Some((step.clone(), running.clone(), tokio::spawn(running.run(step))));
     }
 
     pub(super) fn step(&self) -> Option<&VolumeStep> {

@@ -7,7 +7,6 @@ use std::time::Instant;
 use agent_core::volume_upkeep::{GroupMember, LocalVolume, UpkeepMemory, VolumeGroup};
 use model::volume_duty::VolumeDuty;
 use model::{NodeId, Timestamp};
-use ordered::ToMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use volume_copies::{CopyError, CopyProgress, CopySource, FolderScanner, ProofCursor, Replica};
@@ -88,7 +87,7 @@ impl KeptGroup {
             volumes: duties
                 .iter()
                 .map(|duty| (duty.volume.name.clone(), kept(duty)))
-                .to_map(),
+                .collect(),
             state: Mutex::new(GroupState {
                 view,
                 readers: 0,

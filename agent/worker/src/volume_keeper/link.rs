@@ -7,7 +7,6 @@ use agent_core::volume_upkeep::{PullRequest, PullSource};
 use causes::AnyError;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
-use ordered::ToMap;
 use proto::channel::MESSAGE_MAX;
 use proto::copies as w;
 use proto::copies::copies_client::CopiesClient;
@@ -84,7 +83,7 @@ impl HomeCall {
             PullSource::Live(number) => (w::PullSource::Live, 0, number),
             PullSource::Sealed(number) => (w::PullSource::Sealed, 0, number),
         };
-        let volumes = request.volumes.iter().cloned().to_map();
+        let volumes = request.volumes.iter().cloned().collect();
         let wanted = Some(w::WantedContents {
             volumes,
             source: source.into(),

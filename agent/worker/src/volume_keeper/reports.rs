@@ -9,7 +9,6 @@ use model::Bytes;
 use model::object::{Moment, Volume};
 use model::spec::NODE_VOLUMES_MAX;
 use model::volume_duty::{FolderState, NodeVolumeReports, VolumeReport};
-use ordered::{OrderBy, ToMap};
 use parking_lot::Mutex;
 use proto::dispatch as w;
 use runtime::Runtime;
@@ -77,14 +76,14 @@ impl ReportBoard {
         }
         all.extend(self.removals.lock().clone());
         let mut all = Vec::from_iter(all);
-        all.order_by_key(|(_, report)| report.version == 0);
+        all.sort_by_key(|(_, report)| report.version == 0);
         let (used, free) = (self.used.lock(), *self.free.lock());
         let sized = |(name, report): (String, VolumeReport)| {
             let used = used.get(&name).copied().unwrap_or_default();
             let free = own_free.get(&name).copied().unwrap_or(free);
             (name, VolumeReport { used, free, ..report })
         };
-        all.into_iter().take(NODE_VOLUMES_MAX).map(sized).to_map()
+        all.into_iter().take(NODE_VOLUMES_MAX).map(sized).collect()
     }
 }
 
@@ -154,11 +153,11 @@ impl VolumeKeeper {
                     |name: &String| Some((name.clone(), room?.of_roomier_disk(&store.folder_of(name))?.free));
                 let own_free: Vec<(String, Bytes)> = names.iter().filter_map(own_room).collect();
                 let names = names.into_iter().filter(|name| !kept.contains_key(name));
-                let found: NodeVolumeReports = names.filter_map(|name| plain_report(&store, name)).to_map();
+                let found: NodeVolumeReports = names.filter_map(|name| plain_report(&store, name)).collect();
                 let later = found.iter().filter(|(_, report)| report.folder_epoch > 1);
                 let starts: BTreeMap<String, Moment> = later
                     .filter_map(|(name, _)| Some((name.clone(), store.epoch_start(name)?)))
-                    .to_map();
+                    .collect();
                 Some((found, starts, room, own_free))
             };
             if let Ok(Some((found, starts, room, own_free))) = blocking(look).await {

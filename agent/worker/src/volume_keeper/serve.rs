@@ -128,7 +128,7 @@ impl Copies for CopiesService {
             request,
         };
         let (replies, stream) = mpsc::channel(2);
-        background::spawn(async move {
+        tokio::spawn(async move {
             let _slot = slot;
             let ended = tokio::select! {
                 ended = pull.run(requests, &replies) => ended,

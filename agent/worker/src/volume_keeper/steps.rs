@@ -10,7 +10,6 @@ use causes::{AnyError, chain};
 use model::object::{Moment, RestoreSource};
 use model::volume_duty::Contents;
 use model::{Bytes, Timestamp};
-use ordered::MapOf;
 use volume_copies::{CopyError, CopyLabel, Freezer, Replica};
 
 use super::running::{RunningStep, StepResult, copy_failure, lasting, passing, proof_failure};
@@ -235,7 +234,7 @@ impl RunningStep {
     /// Adds a line to the log and an event of the host.
     pub(super) fn note(&self, volume: &str, action: &str, words: &str, (key, value): (&str, String)) {
         tracing::info!(volume, "{words} ({key} {value})");
-        let attributes = BTreeMap::of([
+        let attributes = BTreeMap::from([
             ("driver".into(), model::spec::LOCAL_DRIVER.into()),
             (key.into(), value),
         ]);
@@ -489,7 +488,7 @@ impl RunningStep {
                 }
             };
             let fetched = if is_for_standby {
-                let waited = tokio::time::timeout(STANDBY_FETCH_WAIT, background::spawn(fetched)).await;
+                let waited = tokio::time::timeout(STANDBY_FETCH_WAIT, tokio::spawn(fetched)).await;
                 waited
                     .map_err(|_| passing(format!("image {reference} has not arrived yet")))?
                     .map_err(|e| lasting(e.to_string()))?

@@ -8,8 +8,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ordered::OrderBy;
-
 use super::error::VolumeError;
 use super::plugin::{Plugin, PluginVolume};
 use super::saved::names_in;
@@ -183,7 +181,7 @@ impl Volumes {
         let mut all = self.list()?;
         all.extend(of_plugins);
         // The sort is stable, so the description of this host is the one that stays.
-        all.order_by(|a, b| a.name.cmp(&b.name));
+        all.sort_by(|a, b| a.name.cmp(&b.name));
         all.dedup_by(|a, b| a.name == b.name);
         let warning = |problem| format!("the list may lack volumes: {problem}");
         Ok((all, problems.into_iter().map(warning).collect()))

@@ -11,7 +11,6 @@ use files::unless_missing;
 use model::Timestamp;
 use model::object::{Moment, Origin};
 use model::volume_duty::Contents;
-use ordered::ToMap;
 use volume_copies::{CopyLabel, CopyProgress, Replica, WholeCopy};
 
 use super::disks::MOUNT_NOTE;
@@ -121,7 +120,7 @@ impl Volumes {
                 copy,
                 lent: self.lent_among(name, &names)?,
                 restoring: restores_among(&names),
-                snapshots: snapshots.map(|(id, at)| (id, Moment { epoch, at })).to_map(),
+                snapshots: snapshots.map(|(id, at)| (id, Moment { epoch, at })).collect(),
                 diverged: saved.shelf(Shelf::Diverged)?.into_keys().collect(),
                 is_read: false,
                 hindrance: None,

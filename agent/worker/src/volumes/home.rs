@@ -10,7 +10,6 @@ use causes::chain;
 use model::Timestamp;
 use model::object::{NodeVolumes, ReportedVolume, VolumeClaim, VolumeContent, VolumeOwner, VolumeRole};
 use model::spec::NODE_VOLUMES_MAX;
-use ordered::ToMap;
 use tokio::sync::watch;
 
 use super::error::VolumeError;
@@ -329,14 +328,14 @@ impl Volumes {
             }
             (is_silent || !is_empty(&path[0])).then_some((v.name, reported(VolumeContent::Files)))
         };
-        Ok(named.filter_map(content).take(NODE_VOLUMES_MAX).to_map())
+        Ok(named.filter_map(content).take(NODE_VOLUMES_MAX).collect())
     }
 
     /// Watches the named volumes of this node, as long as the result has a receiver. The value is `None` until the first
     /// look has ended.
     pub(crate) fn watch(self: Arc<Self>) -> watch::Receiver<Option<NodeVolumes>> {
         let (sender, receiver) = watch::channel(None);
-        background::spawn(async move {
+        tokio::spawn(async move {
             let mut changes = self.changes();
             while !sender.is_closed() {
                 let (volumes, began) = (self.clone(), tokio::time::Instant::now());

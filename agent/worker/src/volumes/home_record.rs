@@ -5,7 +5,6 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use agent_core::volume_upkeep::EpochGap;
-use ordered::OrderBy;
 use serde::{Deserialize, Serialize};
 
 use super::Volumes;
@@ -49,7 +48,7 @@ impl HomeRecord {
         if self.last_moment_ms >= Some(at_ms) {
             return;
         }
-        self.gaps.order_by_key(|(from, to)| {
+        self.gaps.sort_by_key(|(from, to)| {
             let (length, age) = (to.saturating_sub(*from), at_ms.saturating_sub(*from));
             Reverse(u128::from(length).pow(2) / u128::from(age.max(1)))
         });
@@ -155,7 +154,7 @@ impl Volumes {
         if gaps.is_empty() {
             return;
         }
-        gaps.order_by_key(|gap| Reverse(*gap));
+        gaps.sort_by_key(|gap| Reverse(*gap));
         gaps.truncate(KEPT_GAPS_MAX);
         let file = self.gaps_file(name);
         if let Err(error) = records::write_json(&file, &GapsRecord { gaps }) {

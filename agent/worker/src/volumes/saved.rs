@@ -14,7 +14,6 @@ use std::{fs, io};
 use causes::chain;
 use model::spec::check_name;
 use model::{Bytes, Timestamp};
-use ordered::ToMap;
 use proto::types::{SavedContents, SavedKind};
 use serde::{Deserialize, Serialize};
 use volume_backup::check_space;
@@ -210,7 +209,7 @@ impl SavedFolders {
     /// The IDs of the whole entries, each with the time of its contents.
     pub(crate) fn shelf(&self, shelf: Shelf) -> Result<BTreeMap<String, Timestamp>, String> {
         let all = self.records(shelf)?.into_iter();
-        Ok(all.map(|(id, record)| (id, Timestamp(record.at_ms))).to_map())
+        Ok(all.map(|(id, record)| (id, Timestamp(record.at_ms))).collect())
     }
 
     /// Whether the node has a snapshot or a diverged copy, or cannot tell.

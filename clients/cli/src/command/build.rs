@@ -9,12 +9,10 @@ mod ssh;
 
 use std::path::{Path, PathBuf};
 
-use background::StartTask;
 use client::build_context::{self, ContextInput};
 use client::build_requests;
 use client::images::registry;
 use model::spec::ImageRef;
-use ordered::ToMap;
 use proto::host::{BuildHostName, BuildOptions, ImageEvent, PruneBuildsRequest, RegistryAuth};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinSet;
@@ -246,7 +244,7 @@ async fn build(client: &Client, args: &BuildArgs, progress: Progress) -> Result<
     let mut options = BuildOptions {
         tags: args.tag.clone(),
         build_args: arguments(&args.build_arg),
-        labels: pairs(&args.label).into_iter().to_map(),
+        labels: pairs(&args.label).into_iter().collect(),
         target: args.target.clone(),
         platform: args.platform.clone(),
         no_cache: args.no_cache,
@@ -377,7 +375,7 @@ fn arguments(list: &[String]) -> std::collections::BTreeMap<String, String> {
         Some((name, value)) => Some((name.to_owned(), value.to_owned())),
         None => std::env::var(text).ok().map(|value| (text.clone(), value)),
     };
-    list.iter().filter_map(read).to_map()
+    list.iter().filter_map(read).collect()
 }
 
 fn hosts(list: &[String]) -> Result<Vec<BuildHostName>, Fail> {
@@ -416,7 +414,7 @@ async fn send(
         };
         while ssh_connections.try_join_next().is_some() {}
         let (host, socket) = (host.clone(), agents.socket(&ssh.agent));
-        ssh_connections.start(async move {
+        ssh_connections.spawn(async move {
             if let Err(error) = ssh::forward(host, socket, ssh.connection).await {
                 render::warn(&format!(
                     "no connection to the SSH agent {}: {}",

@@ -164,7 +164,7 @@ fn print_result(args: &Args, bytes: u64, devices_left_out: u64) {
 
 /// Runs a blocking function on another thread.
 async fn run_blocking<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> Result<T, Fail> {
-    let done = background::spawn_blocking(job).await;
+    let done = tokio::task::spawn_blocking(job).await;
     done.map_err(|e| Fail::new(e.to_string()))
 }
 
@@ -316,7 +316,7 @@ async fn copy_to_container(located: Located, path: &str, source: &Side<'_>, args
     sender.send(first).await.map_err(|e| Fail::new(e.to_string()))?;
     let (failed, mut failure) = tokio::sync::oneshot::channel();
     // The command does not wait for this thread, which may be blocked on standard input after the daemon refused the copy.
-    background::spawn_blocking(move || {
+    tokio::task::spawn_blocking(move || {
         let mut out = Outgoing {
             sender,
             rest: Vec::with_capacity(MESSAGE_BYTES),

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use client::time;
-use ordered::ToMap;
 use proto::control::Filter;
 use proto::host::{Event, EventsRequest};
 use serde_json::{Value, json};
@@ -71,7 +70,7 @@ fn rendered(template: &Template, event: &Event) -> Result<String, Fail> {
 
 /// Returns the event as a line, such as `2024-05-01T12:00:00.000000000Z container start 4386fb97867d (image=nginx, name=web)`.
 fn line(event: &Event) -> String {
-    let attributes: BTreeMap<_, _> = event.attributes.iter().to_map();
+    let attributes: BTreeMap<_, _> = event.attributes.iter().collect();
     let attributes: Vec<String> = attributes.into_iter().map(|(k, v)| format!("{k}={v}")).collect();
     let begin = format!(
         "{} {} {} {}",

@@ -3,7 +3,6 @@
 use client::time;
 use model::object::{Key, Object};
 use model::spec::TaskSpec;
-use ordered::OrderBy;
 use proto::types::Kind;
 use serde_json::json;
 
@@ -27,7 +26,7 @@ pub(crate) async fn history(
             "{kind} {name} not found: `rswarm {kind} ls` shows those that exist"
         )));
     }
-    versions.order_by_key(|version| (!version.is_earlier(), version.meta().version));
+    versions.sort_by_key(|version| (!version.is_earlier(), version.meta().version));
     let services = client.services(&[]).await?;
     let row = |version: &Object| {
         let users = services

@@ -83,7 +83,7 @@ pub(crate) struct RemoveArgs {
 /// Sends the content of a reader as a stream of messages. The first message has the options.
 fn send(mut reader: impl Read + Send + 'static, first: Chunk) -> ReceiverStream<Chunk> {
     let (sender, receiver) = mpsc::channel(QUEUE);
-    background::spawn_blocking(move || {
+    tokio::task::spawn_blocking(move || {
         if sender.blocking_send(first).is_err() {
             return;
         }

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use model::access::Grant;
-use ordered::OrderBy;
 use proto::control::{ListAccessRequest, ListLoginProvidersRequest, PutProviderRequest, RemoveAccessRequest};
 use proto::types::access::Entry;
 use proto::types::{Binding, IdProvider};
@@ -179,7 +178,7 @@ fn print(
         wanted.entry(field).or_default().push(filter.value.into());
     }
     rows.retain(|row| wanted.iter().all(|(field, values)| values.contains(&row[field])));
-    rows.order_by_cached_key(|row| Vec::from_iter(fields.iter().map(|field| row[field].to_string())));
+    rows.sort_by_cached_key(|row| Vec::from_iter(fields.iter().map(|field| row[field].to_string())));
     render::list(&rows, columns, args)
 }
 
@@ -263,7 +262,7 @@ pub(crate) async fn run_grant(client: &Client, command: GrantCommand) -> Result<
                 let (role, stack) = b.grant.split_once(':').unwrap_or((&b.grant, "*"));
                 let mut claims =
                     Vec::from_iter(b.claims.iter().map(|(name, value)| format!("{name}={value}")));
-                claims.order();
+                claims.sort_unstable();
                 let id = render::short(&id, args.no_trunc);
                 Some(
                     json!({"ID": id, "Role": role, "Stack": stack, "Issuer": b.provider, "Claims": claims.join(" ")}),

@@ -8,7 +8,6 @@ mod members;
 use ipnet::IpNet;
 use model::object::Object;
 use model::spec::NetworkSpec;
-use ordered::ToMap;
 use proto::control::{CreateRequest, Spec, UpdateRequest, spec};
 use proto::types::Kind;
 use serde_json::json;
@@ -108,7 +107,7 @@ pub(crate) fn pairs(list: &[String]) -> std::collections::BTreeMap<String, Strin
             l.split_once('=')
                 .map_or((l.clone(), String::new()), |(k, v)| (k.into(), v.into()))
         })
-        .to_map()
+        .collect()
 }
 
 fn subnets(flag: &str, texts: &[String]) -> Result<Vec<IpNet>, Fail> {

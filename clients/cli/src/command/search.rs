@@ -1,6 +1,5 @@
 //! `search`: finds images in a registry.
 
-use ordered::OrderBy;
 use proto::host::{FoundImage, SearchImagesReply, SearchImagesRequest};
 use serde_json::{Value, json};
 
@@ -50,7 +49,7 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
             .map(|wanted| r.images.retain(|image| wanted.matches(image)))
     };
     let mut images = filters::applied(found, rule)?.images;
-    images.order_by_key(|image| std::cmp::Reverse(image.stars));
+    images.sort_by_key(|image| std::cmp::Reverse(image.stars));
     let as_json = args
         .format
         .as_ref()

@@ -10,7 +10,6 @@ use model::object::{Object, SlotKey, Task};
 use model::spec::{ImageRef, PublishMode, Route};
 use model::task_state::TaskState;
 use model::{NodeId, ServiceId};
-use ordered::OrderBy;
 use proto::types::Kind;
 use serde_json::{Value, json};
 
@@ -75,7 +74,7 @@ pub(crate) async fn task_rows(client: &Client, args: &ListArgs) -> Result<(), Fa
         Some(_) => client.networks(&[]).await?,
         None => Vec::new(),
     };
-    list.order_by_key(|t| {
+    list.sort_by_key(|t| {
         (
             t.service_name.clone(),
             t.slot,

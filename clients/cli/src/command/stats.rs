@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use model::NodeId;
-use ordered::OrderBy;
 use proto::control::GetInfoRequest;
 use proto::host::{ContainerStats, StatsReply, StatsRequest};
 use serde_json::{Value, json};
@@ -219,7 +218,7 @@ fn rows(before: &Sample, now: &Sample, no_trunc: bool) -> Vec<Value> {
         let Some(old) = before.get(node) else { continue };
         let wall_ns = reply.read_at_ns.saturating_sub(old.read_at_ns).max(1);
         let mut list: Vec<&ContainerStats> = reply.containers.iter().collect();
-        list.order_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
+        list.sort_by(|a, b| (&a.name, &a.id).cmp(&(&b.name, &b.id)));
         for stats in list {
             if let Some(then) = old.containers.iter().find(|o| o.id == stats.id) {
                 rows.push(row(then, stats, wall_ns, &node.1, no_trunc));

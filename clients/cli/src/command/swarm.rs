@@ -451,7 +451,7 @@ async fn restore(
         data: Vec::new(),
     };
     let (send, messages) = tokio::sync::mpsc::channel(PIECES_QUEUED);
-    background::spawn_blocking(move || {
+    tokio::task::spawn_blocking(move || {
         let mut file = file;
         let mut message = first;
         while send.blocking_send(message).is_ok() {

@@ -8,7 +8,6 @@ use model::object::{CheckStanding, Key, NodeState, Object};
 use model::spec::DependencyCondition;
 use model::units::format_duration;
 use model::{NodeId, ServiceId, TaskId};
-use ordered::OrderBy;
 
 use super::display::{BARS_MAX, Display, ProgressOutput, Summary};
 use super::exit_code::{FAILED, PAUSED, ROLLED_BACK, TIMED_OUT};
@@ -103,7 +102,7 @@ impl<'a> Waiting<'a> {
             self.entries.values_mut().for_each(|e| e.followed.tasks.clear());
         }
         // A task needs its service.
-        changed.order_by_key(|object| !matches!(object, Object::Service(_)));
+        changed.sort_by_key(|object| !matches!(object, Object::Service(_)));
         let mut touched: BTreeSet<ServiceId> = changed.into_iter().filter_map(|o| self.put(o)).collect();
         for key in removed {
             if let Key::Task(task) = key
@@ -122,7 +121,7 @@ impl<'a> Waiting<'a> {
         }
         // The bars appear in the order of the names.
         let mut touched = Vec::from_iter(touched);
-        touched.order_by_key(|id| self.targets.get(id).map(|target| target.label));
+        touched.sort_by_key(|id| self.targets.get(id).map(|target| target.label));
         touched.into_iter().for_each(|id| self.review(id));
         self.show_summary();
         Ok(())
@@ -445,7 +444,7 @@ impl<'a> Waiting<'a> {
     /// Stops waiting. `code` counts for each service without a result, and `text` says why the command leaves it.
     pub(super) fn stop(&self, code: u8, text: impl Fn(&Followed) -> String) -> Waited {
         let mut open: Vec<&Followed> = self.open().collect();
-        open.order_by_key(|f| (f.waits(), f.name()));
+        open.sort_by_key(|f| (f.waits(), f.name()));
         let mut waited = self.leave(code, open.into_iter().map(text).collect());
         if self.entries.len() < self.targets.len() {
             waited.code = code;
@@ -474,7 +473,7 @@ impl<'a> Waiting<'a> {
                 });
             }
         }
-        waited.failed.order_by(|a, b| a.name.cmp(&b.name));
+        waited.failed.sort_by(|a, b| a.name.cmp(&b.name));
         waited
     }
 }

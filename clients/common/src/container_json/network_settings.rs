@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use model::spec::Protocol;
-use ordered::ToMap;
 use proto::host::{Container, ContainerDetails, Endpoint};
 use proto::types::PortSpec;
 use serde::Serialize;
@@ -117,11 +116,11 @@ pub(super) fn networks(container: &Container, version: Version) -> Networks<'_> 
             network_id: predefined_id(mode),
             ..named(container, mode, &[], version)
         };
-        return [(mode, endpoint)].to_map();
+        return [(mode, endpoint)].into();
     }
     let all = container.endpoints.iter();
     all.map(|endpoint| (endpoint.name.as_str(), shown(container, endpoint, version)))
-        .to_map()
+        .collect()
 }
 
 /// An endpoint that has only the names of the container in a network.
@@ -189,7 +188,7 @@ pub(super) fn inspected<'a>(
         let asked = asked.find(|a| a.name == *name || a.name == endpoint.network_id);
         let asked =
             (asked.into_iter()).flat_map(|a| [("IPv4Address", &*a.address), ("IPv6Address", &*a.address6)]);
-        let asked: BTreeMap<_, _> = asked.filter(|(_, address)| !address.is_empty()).to_map();
+        let asked: BTreeMap<_, _> = asked.filter(|(_, address)| !address.is_empty()).collect();
         endpoint.asked = Some(asked).filter(|asked| !asked.is_empty());
         endpoint.aliases.take_if(|aliases| aliases.is_empty());
         // A link applies to all networks of the container. Docker shows those of `bridge` only in `HostConfig`.
@@ -228,7 +227,7 @@ pub(super) fn port(port: &PortSpec) -> PortJson<'_> {
 /// The ports of a container by their names. An exposed port that is not published has null.
 fn bindings(published: &[PortSpec], exposed: Vec<String>) -> BTreeMap<String, Option<Vec<PortBindingJson>>> {
     let published = published.iter().filter(|port| port.published > 0);
-    let mut all: BTreeMap<_, _> = exposed.into_iter().map(|name| (name, None)).to_map();
+    let mut all: BTreeMap<_, _> = exposed.into_iter().map(|name| (name, None)).collect();
     let published = crate::spec::port_bindings(published, ANY_ADDRESS).into_iter();
     all.extend(published.map(|(name, bindings)| (name, Some(bindings))));
     all

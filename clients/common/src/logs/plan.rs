@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::NodeState;
 use model::{NodeId, TaskId};
-use ordered::ToMap;
 use proto::host::{LogEntry, LogsRequest};
 use tonic::Status;
 
@@ -300,7 +299,7 @@ impl LogStreamPlan {
         let open = OpenStream {
             node,
             has_kept: !self.query.kept_of.is_empty(),
-            tasks: positions.to_map(),
+            tasks: positions.collect(),
         };
         let mut request = LogsRequest {
             containers: tasks.iter().map(|id| id.runtime_id(self.companion())).collect(),

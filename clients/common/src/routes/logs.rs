@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use background::StartTask;
 use futures::future::join_all;
-use ordered::OrderBy;
 use proto::control::{RouteLogLine, RouteLogPage, RouteLogsRequest, RouteStatus, ServingNode};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -59,7 +57,7 @@ impl RouteLogBatch {
             all.lines.extend(batch.lines);
             all.warnings.extend(batch.warnings);
         }
-        all.lines.order_by_key(|(_, line)| line.unix_micros);
+        all.lines.sort_by_key(|(_, line)| line.unix_micros);
         let kept = tail
             .and_then(|tail| usize::try_from(tail).ok())
             .unwrap_or(usize::MAX);
@@ -131,7 +129,7 @@ impl RouteLog {
                     is_down: false,
                     ..node
                 };
-                readers.start(follow(client.clone(), node, request, stream, sender.clone()));
+                readers.spawn(follow(client.clone(), node, request, stream, sender.clone()));
             }
             past.push(batch);
         }

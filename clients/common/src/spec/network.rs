@@ -6,7 +6,6 @@ use std::str::FromStr;
 
 use ipnet::IpNet;
 use model::spec::{Labels, NetworkSpec};
-use ordered::ToMap;
 use proto::host::HostNetwork;
 use serde_json::Value;
 
@@ -100,7 +99,12 @@ pub fn host_subnets(network: &HostNetwork) -> Vec<Value> {
             subnet: subnet.clone(),
             range: spec.ranges.iter().find(has_range).cloned().unwrap_or_default(),
             gateway: gateway.clone(),
-            reserved: spec.reserved.clone().into_iter().filter(|(_, a)| has(a)).to_map(),
+            reserved: spec
+                .reserved
+                .clone()
+                .into_iter()
+                .filter(|(_, a)| has(a))
+                .collect(),
         })
     };
     network.subnets.iter().zip(&network.gateways).map(pool).collect()

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use model::spec::{Autoscale, Labels, SCALE_DOWN_AFTER, ServiceMode, ServiceSpec};
-use ordered::ToMap;
 use serde_json::Value;
 
 use super::decode::{Extension, Kept, decode};
@@ -83,7 +82,7 @@ pub(crate) fn shown(spec: &ServiceSpec) -> ServiceSpecJson {
         logins: Some(
             (spec.logins.iter())
                 .map(|(name, login)| (name.clone(), route::shown_login(login)))
-                .to_map(),
+                .collect(),
         ),
         allow_from: spec.allow_from.clone().into(),
         discovery: discovery::shown(&spec.discovery).into(),
@@ -143,7 +142,7 @@ pub fn service(
         logins: match body.logins {
             Some(all) => (all.into_iter())
                 .map(|(name, json)| route::login("Logins", &json).map(|login| (name, login)))
-                .try_to_map()?,
+                .collect::<Result<_, _>>()?,
             None => old.logins.clone(),
         },
         allow_from: body.allow_from.or(old.allow_from.clone(), Ok)?,

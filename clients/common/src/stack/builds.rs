@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use deploy::{Build, BuildContext, Problem, ServiceBuild};
 use model::spec::{ImageRef, ServiceSpec};
-use ordered::ToMap;
 use proto::host::{BuildHostName, BuildOptions, Image};
 
 use crate::build_requests;
@@ -89,7 +88,7 @@ fn options(service: &ServiceSpec, build: &Build) -> BuildOptions {
         network: build.network.clone(),
         hosts: build.extra_hosts.iter().filter_map(host).collect(),
         secrets: build.secrets.clone(),
-        images: build.additional_contexts.iter().filter_map(image).to_map(),
+        images: build.additional_contexts.iter().filter_map(image).collect(),
         ..BuildOptions::default()
     }
 }

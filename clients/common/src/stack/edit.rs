@@ -13,7 +13,6 @@ use deploy::export::{SwarmSpecs, divide, stack_file};
 use deploy::{Converted, ProjectNode};
 use model::object::Object;
 use model::spec::{ImageRef, Reading, Route, ServiceSpec, StackOrigin, StackSource, Starts};
-use ordered::{OrderBy, ToMap};
 use proto::control::{DeployStackRequest, GetStackSourceRequest, StackHistoryRequest};
 use proto::types::Kind;
 
@@ -186,7 +185,7 @@ impl OpenedStack {
             origin: StackOrigin::Console,
             folder: source.folder.clone(),
             home: source.home.clone(),
-            vars: omitted.chain(source.variables.clone()).to_map(),
+            vars: omitted.chain(source.variables.clone()).collect(),
             files: Box::new(files),
         };
         let options = ProjectOptions {
@@ -240,7 +239,7 @@ impl OpenedStack {
         read.env_files.retain(|path| source.files.contains_key(path));
         read.variables.retain(|_, value| !value.contains(STAND_IN));
         read.omitted.extend(source.omitted.iter().cloned());
-        read.omitted.order();
+        read.omitted.sort();
         read.omitted.dedup();
         Ok(ConvertedSource {
             converted,
@@ -306,7 +305,7 @@ impl OpenedStack {
             "its files share the place with other settings, or write it as a block of text".to_owned();
         // The first file that has the effect is the one that sets the value now.
         let mut files = Vec::from_iter(&self.source.files);
-        files.order_by_key(|(path, _)| {
+        files.sort_by_key(|(path, _)| {
             self.source
                 .compose_files
                 .iter()

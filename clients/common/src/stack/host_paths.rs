@@ -7,7 +7,6 @@ use std::sync::Arc;
 use deploy::Converted;
 use model::NodeId;
 use model::spec::ServiceSpec;
-use ordered::ToMap;
 
 use super::frontend::Messages;
 use super::images::removed_services;
@@ -28,7 +27,7 @@ pub(super) async fn place<E: CallError>(
     let nodes = client.nodes(&[]).await?;
     let hosts: BTreeMap<NodeId, String> = (nodes.iter())
         .map(|(node, _)| (node.id, node.description.hostname.clone()))
-        .to_map();
+        .collect();
     for spec in &mut converted.stack.services {
         let Some(&here) = converted.path_nodes.get(&spec.name) else {
             continue;

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use deploy::{Build, BuildWhen, Converted, ProjectNode, PullPolicy};
 use model::spec::ImageRef;
-use ordered::{MapOf, ToMap};
 use proto::host::PullImageRequest;
 
 use super::builds;
@@ -109,7 +108,7 @@ pub async fn pull<F: Frontend>(
             image.build.as_ref()?.when,
         ))
     });
-    let built = BTreeMap::of(built);
+    let built = BTreeMap::from_iter(built);
     let (mut seen, mut denied) = (BTreeSet::new(), BTreeMap::new());
     for (spec, image) in all() {
         let name = &spec.task.container.image;
@@ -171,5 +170,5 @@ pub async fn pull<F: Frontend>(
         let newest = denied.get(&spec.task.container.image)?;
         Some((spec.name.clone(), (present.image, newest.clone())))
     });
-    Ok(newer.to_map())
+    Ok(newer.collect())
 }

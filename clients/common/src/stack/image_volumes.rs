@@ -6,7 +6,6 @@ use std::sync::Arc;
 use deploy::ImageMounts;
 use futures::{StreamExt, TryStreamExt, stream};
 use model::spec::{ImageRef, Mount, ServiceSpec};
-use ordered::ToMap;
 use proto::host::{ResolveImageReply, ResolveImageRequest};
 use tokio::time::timeout;
 
@@ -84,7 +83,7 @@ impl ImageVolumes<'_> {
         services: &mut [ServiceSpec],
     ) -> Result<Vec<String>, F::Error> {
         let stored: BTreeMap<&str, &ServiceSpec> =
-            self.stored.iter().map(|s| (s.name.as_str(), &**s)).to_map();
+            self.stored.iter().map(|s| (s.name.as_str(), &**s)).collect();
         let question = |(number, service): (usize, &ServiceSpec)| {
             let image = service.task.container.image.clone();
             let is_new =
@@ -99,7 +98,7 @@ impl ImageVolumes<'_> {
         let different = BTreeSet::from_iter(&questions);
         let answers = stream::iter(different.iter().copied()).map(|question| ask(client, frontend, question));
         let answers: Vec<_> = answers.buffered(LOOKUPS_AT_ONCE).try_collect().await?;
-        let answers: BTreeMap<_, _> = different.into_iter().zip(answers).to_map();
+        let answers: BTreeMap<_, _> = different.into_iter().zip(answers).collect();
         let mut warnings = Vec::new();
         for (number, (service, question)) in services.iter_mut().zip(&questions).enumerate() {
             let old = stored.get(service.name.as_str()).copied();

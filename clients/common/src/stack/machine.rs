@@ -8,7 +8,6 @@ use std::path::Path;
 
 use deploy::{EntryKind, Files, FolderEntry, ReadError};
 use model::spec::StackOrigin;
-use ordered::{OrderBy, ToMap};
 
 use super::frontend::StackError;
 use super::render::{OwnPrograms, Renderer};
@@ -41,7 +40,7 @@ impl Machine {
             (folder.to_str()).ok_or_else(|| refuse(format!("{} is no UTF-8 text", folder.display())))?;
         let vars: BTreeMap<String, String> = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
-            .to_map();
+            .collect();
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         Ok(Self {
             origin: StackOrigin::Outside { host },
@@ -116,7 +115,7 @@ impl Files for Disk {
         let entries = fs::read_dir(path).map_err(read_error)?;
         let entries = entries.map(|found| entry(&found.map_err(read_error)?.path()));
         let mut entries = entries.collect::<Result<Vec<_>, _>>()?;
-        entries.order_by(|a, b| a.name.cmp(&b.name));
+        entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
 

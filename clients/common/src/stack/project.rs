@@ -5,7 +5,6 @@ use std::path::Path;
 
 use deploy::{Compose, Converted, Files, Problem, ProjectNode, Source, StackEnvironment};
 use model::spec::{Mount, Reading, StackOrigin, StackSource, check_name};
-use ordered::ToMap;
 use proto::control::RemovedProject;
 
 use super::frontend::{Messages, StackError};
@@ -556,11 +555,11 @@ impl LoadedProject<'_> {
         let images = match self.convert(ProjectNode::Unknown, &[]) {
             Ok(converted) => (converted.stack.services.into_iter())
                 .map(|spec| (spec.name, spec.task.container.image))
-                .to_map(),
+                .collect(),
             // A missing secret must not keep a stack alive.
             Err(_) => (self.compose.service_names().into_iter())
                 .map(|key| (format!("{}_{key}", self.name), String::new()))
-                .to_map(),
+                .collect(),
         };
         let node = info.node_id.parse().ok().filter(|_| !client.is_remote());
         let source = self.source(

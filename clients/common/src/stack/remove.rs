@@ -7,7 +7,6 @@ use deploy::ProjectVolumes;
 use model::NodeId;
 use model::object::VolumeOwner;
 use model::spec::{Labels, MountKind, STACK_LABEL, ServiceSpec};
-use ordered::MapOf;
 use proto::control::{ClusterVolume, DescribeVolumesRequest, PendingRemoval, RemoveRequest};
 use proto::host::RemoveVolumesRequest;
 use proto::types::Kind;
@@ -93,7 +92,7 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
         |name: &str, labels: &Labels| names.of_files.as_ref().is_none_or(|own| own.has(name, labels));
     for (number, node) in nodes.iter().enumerate() {
         for volume in node.volumes.iter().flatten() {
-            let labels = Labels::of(volume.labels.clone());
+            let labels = Labels::from_iter(volume.labels.clone());
             let is_own = labels.get(STACK_LABEL).is_some_and(|owner| owner == stack);
             if is_own && is_meant(&volume.name, &labels) {
                 plan.remove.entry(volume.name.clone()).or_default().push(number);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use deploy::Converted;
 use model::spec::{RouteAuth, ServiceMode, ServiceSpec, Starts};
-use ordered::ToMap;
 
 use super::frontend::StackError;
 
@@ -188,7 +187,7 @@ impl ServiceSelection {
         if named.is_empty() {
             return (0..services.len()).collect();
         }
-        let numbers: BTreeMap<&String, usize> = services.iter().map(|s| &s.name).zip(0..).to_map();
+        let numbers: BTreeMap<&String, usize> = services.iter().map(|s| &s.name).zip(0..).collect();
         let (mut chosen, mut open) = (BTreeSet::new(), Vec::from_iter(named.iter().copied()));
         while let Some(at) = open.pop() {
             if chosen.insert(at) && !self.no_deps {

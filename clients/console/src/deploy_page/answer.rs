@@ -54,7 +54,7 @@ pub(super) async fn parsing<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, PageError> {
     let permit = READERS.acquire().await;
-    let work = background::spawn_blocking(move || {
+    let work = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         work()
     });

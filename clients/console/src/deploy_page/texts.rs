@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use deploy::{Problem, Source};
 use model::spec::{StackOrigin, StackSource};
-use ordered::MapOf;
 
 /// Name of the form's variables, in problems and in the command.
 pub(super) const VARIABLES: &str = "stack.env";
@@ -53,7 +52,7 @@ fn variable_line((name, value): (&String, &String)) -> String {
 
 impl FormTexts {
     pub(super) fn of(source: &StackSource) -> Self {
-        let mut others = BTreeMap::of(
+        let mut others = BTreeMap::from_iter(
             source
                 .files
                 .iter()

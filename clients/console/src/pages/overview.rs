@@ -6,7 +6,6 @@ use axum::response::Response;
 use client::time::now;
 use futures::future::{join_all, try_join_all};
 use model::ServiceId;
-use ordered::{OrderBy, ToMap};
 use proto::types::Kind;
 
 use super::reads::{self, optional, task_filters};
@@ -82,7 +81,7 @@ async fn add_usage(daemon: &Daemon, host: &mut HostWithTasks) {
 /// Returns why the worst services have not converged.
 async fn reasons(daemon: &Daemon, services: &[CountedService]) -> BTreeMap<ServiceId, String> {
     let mut troubled = Vec::from_iter(services.iter().filter(|counted| counted.health().0 < Tone::Good));
-    troubled.order_by_key(|counted| counted.health().0);
+    troubled.sort_by_key(|counted| counted.health().0);
     troubled.truncate(EXPLAINED_MAX);
     let mut calls = Vec::new();
     for CountedService { service, .. } in troubled {
@@ -96,7 +95,7 @@ async fn reasons(daemon: &Daemon, services: &[CountedService]) -> BTreeMap<Servi
             ))
         });
     }
-    join_all(calls).await.into_iter().flatten().to_map()
+    join_all(calls).await.into_iter().flatten().collect()
 }
 
 /// Returns the hosts of the picture with their tasks. `running` is the number of ready tasks in the cluster.
@@ -107,7 +106,7 @@ async fn pictured(
 ) -> Result<Vec<HostWithTasks>, PageError> {
     let mut nodes = nodes.to_vec();
     if nodes.len() > HOSTS_MAX {
-        nodes.order_by_key(|listed| node_health(listed).0);
+        nodes.sort_by_key(|listed| node_health(listed).0);
         nodes.truncate(HOSTS_MAX);
     }
     if running <= u64::from(PICTURED_MAX) {

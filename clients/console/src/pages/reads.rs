@@ -6,7 +6,6 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use client::calls::read_filters;
 use model::object::{Object, Task};
-use ordered::OrderBy;
 use proto::control::{ListRequest, UsageHistoryReply, UsageHistoryRequest};
 use proto::types::{self, Kind};
 
@@ -134,7 +133,7 @@ pub(super) async fn tasks(
             rows.push(task);
         }
     }
-    rows.order_by_cached_key(|task| {
+    rows.sort_by_cached_key(|task| {
         (
             task.service_name.clone(),
             task.slot,

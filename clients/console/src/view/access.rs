@@ -7,7 +7,6 @@ use model::access::{Rights, Role};
 use model::object::{Access, AccessEntry};
 use model::policy::{NO_STACK, Policy};
 use model::quota::{OTHER_STACKS, quota_flags};
-use ordered::OrderBy;
 use proto::control::{Identity, NewToken};
 
 use super::actions::{ActionOrder, PageAction, quoted};
@@ -119,8 +118,8 @@ pub(crate) fn records(records: &[Access], own: &str, search: &str, now: Timestam
             _ => {}
         }
     }
-    issuers.order_by_key(|provider| &provider.name);
-    grants.order_by_key(|(binding, _)| (&binding.provider, &binding.grant));
+    issuers.sort_by_key(|provider| &provider.name);
+    grants.sort_by_key(|(binding, _)| (&binding.provider, &binding.grant));
     let port = match port {
         Some(url) => {
             html! { p.muted { "Managers serve this console and the command line at:" } (command(&url)) }

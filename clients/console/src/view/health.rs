@@ -8,7 +8,6 @@ use model::NodeId;
 use model::job::RunState;
 use model::object::{Availability, Node, NodeRole, NodeState, Service, Task, UpdateState};
 use model::task_state::TaskState;
-use ordered::ToMap;
 use proto::types::{JobTally, ManagerStatus, ServiceStatus};
 
 use super::parts::Tone;
@@ -33,7 +32,7 @@ pub(crate) fn host_names(nodes: &[ListedNode]) -> HostNames {
     (nodes
         .iter()
         .map(|(node, _)| (node.id, node.description.hostname.clone())))
-    .to_map()
+    .collect()
 }
 
 impl CountedService {

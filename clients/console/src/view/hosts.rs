@@ -5,7 +5,6 @@ use std::sync::Arc;
 use client::status::manager_status;
 use maud::{Markup, html};
 use model::object::{NodeState, Task};
-use ordered::MapOf;
 use proto::control::UsagePoint;
 
 use super::health::{HostNames, ListedNode, node_health, task_health};
@@ -56,7 +55,7 @@ fn host(
         path("nodes", &node.id.to_string()),
         manager_status(node, manager.as_ref()),
     );
-    let names = HostNames::of([(node.id, node.description.hostname.clone())]);
+    let names = HostNames::from([(node.id, node.description.hostname.clone())]);
     let more = (tasks.total as usize).saturating_sub(tasks.rows.len());
     html! {
         article.host id={ "h-" (node.id) } {

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use client::status;
 use maud::{Markup, html};
 use model::{ServiceId, Timestamp};
-use ordered::OrderBy;
 use proto::control::ClusterVolume;
 
 use super::PageParts;
@@ -68,7 +67,7 @@ fn unsettled(survey: &ClusterSurvey, answer: &ProblemAnswer) -> Vec<Markup> {
             .iter()
             .filter(|counted| counted.health().0 < Tone::Good),
     );
-    services.order_by_key(|counted| counted.health().0);
+    services.sort_by_key(|counted| counted.health().0);
     let mut rows = Vec::new();
     for counted in services {
         let (service, name) = (&counted.service, counted.service.spec.name.as_str());

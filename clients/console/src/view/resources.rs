@@ -6,7 +6,6 @@ use maud::{Markup, html};
 use model::Timestamp;
 use model::object::Object;
 use model::spec::{ImageRef, StackSource};
-use ordered::OrderBy;
 use proto::host::Image;
 
 use super::health::{CountedService, HostNames};
@@ -167,7 +166,7 @@ pub(crate) fn images(services: &[CountedService], hosts: &HostNames, query: &Pag
         lists::nothing_runs("No service uses an image yet"),
     );
     let mut by_name = Vec::from_iter(hosts);
-    by_name.order_by_key(|&(_, name)| name);
+    by_name.sort_by_key(|&(_, name)| name);
     let nodes = html! { .actions { @for (id, name) in by_name { a.button href={ (path("nodes", &id.to_string())) "/images" } { (name) } } } };
     page.push((
         "nodes",
@@ -183,7 +182,7 @@ pub(crate) fn stored_images(
     query: &PageQuery,
     now: Timestamp,
 ) -> PageParts {
-    images.order_by_key(|image| std::cmp::Reverse(image.created_at_ms));
+    images.sort_by_key(|image| std::cmp::Reverse(image.created_at_ms));
     let names = |image: &Image| {
         if image.references.is_empty() {
             image.digests.join(", ")

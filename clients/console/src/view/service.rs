@@ -11,7 +11,6 @@ use model::access::{Rights, Role};
 use model::object::{Object, Revision, Service, Task};
 use model::spec::{ImageRef, ServiceSpec};
 use model::units::rough_duration;
-use ordered::OrderBy;
 use proto::control::{RecentRestarts, ServiceWhyReply};
 
 use super::health::{CountedService, HostNames};
@@ -170,7 +169,7 @@ pub(crate) fn tasks(service: &Service, tasks: &[Arc<Task>], hosts: &HostNames, n
     );
     if shown.is_empty() {
         shown = tasks.to_vec();
-        shown.order_by_key(|task| std::cmp::Reverse(task.over_at()));
+        shown.sort_by_key(|task| std::cmp::Reverse(task.over_at()));
     }
     shown.truncate(TASKS_MAX);
     html! {

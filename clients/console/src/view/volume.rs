@@ -8,7 +8,6 @@ use maud::{Markup, html};
 use model::Timestamp;
 use model::access::{Rights, Role};
 use model::object::VolumeOwner;
-use ordered::MapOf;
 use proto::control::{ClusterVolume, VolumeDetails, VolumeHistoryReply};
 use proto::types::{SavedKind, WorkKind};
 
@@ -161,7 +160,7 @@ pub(crate) fn overview(volume: &ClusterVolume, now: Timestamp) -> Markup {
         ),
         (
             "Settings",
-            parts::labels(std::collections::BTreeMap::of(&details.settings).into_iter()),
+            parts::labels(std::collections::BTreeMap::from_iter(&details.settings).into_iter()),
         ),
     ];
     let outcomes = html! { @for outcome in details.outcomes.iter().rev() { tr {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, HashMap};
 
 use deploy::grammar::parse_ulimit;
 use image_spec::Repository;
-use ordered::ToMap;
 use proto::host::{BuildOptions, ContainerConfig};
 use serde_json::json;
 use tonic::Status;
@@ -106,7 +105,7 @@ pub(super) fn read(frontend: &str, all: &HashMap<String, String>) -> Result<Attr
         let pairs = all.iter();
         let pairs =
             pairs.filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())));
-        pairs.to_map()
+        pairs.collect()
     };
     let hosts = text("add-hosts").split(',').filter(|host| !host.is_empty());
     let hosts = hosts.map(step_host).collect::<Result<_, _>>();
@@ -132,7 +131,7 @@ pub(super) fn read(frontend: &str, all: &HashMap<String, String>) -> Result<Attr
         .filter_map(|(key, value)| Some((key.strip_prefix("context:")?, value)));
     let contexts = contexts.map(|(name, address)| Ok((name.to_owned(), named_context(name, address)?)));
     Ok(Attributes {
-        named: contexts.try_to_map::<_, _, Status>()?,
+        named: contexts.collect::<Result<_, Status>>()?,
         options,
         dockerfile: folder.map(|folder| DockerfileSource {
             folder,

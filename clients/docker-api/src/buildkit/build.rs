@@ -8,7 +8,6 @@ use bollard_buildkit_proto::moby::upload::v1::BytesMessage;
 use futures::stream::FuturesUnordered;
 use image_spec::{BuildNeeds, Repository};
 use model::spec::ImageRef;
-use ordered::ToMap;
 use proto::host::build_step::State;
 use proto::host::{BuildOptions, BuildStep, Chunk, ImageEvent};
 use tokio::sync::mpsc;
@@ -63,7 +62,7 @@ pub(super) async fn carry_out(
         // The files become an image below.
         NamedContext::Folder(_) => (name.clone(), name.clone()),
     });
-    options.images = images.to_map();
+    options.images = images.collect();
     let (mut excluded, mut text) = (Vec::new(), None);
     if let ContextSource::Repository(repository) = &context {
         let fetched = fetch(job, repository, &options.dockerfile).await?;

@@ -47,7 +47,7 @@ impl Connection {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        background::spawn(async move {
+        tokio::spawn(async move {
             // This fails if the client leaves before it gets the answer.
             if let Ok(connection) = self.0.await {
                 carry(connection).await;

@@ -190,7 +190,7 @@ impl control_server::Control for Control {
         let mut messages = request.into_inner();
         let (near, far) = tokio::io::duplex(PIPE);
         let (reader, mut writer) = tokio::io::split(far);
-        background::spawn(async move {
+        tokio::spawn(async move {
             while let Some(Ok(message)) = messages.next().await {
                 if writer.write_all(&message.data).await.is_err() {
                     break;
@@ -199,7 +199,7 @@ impl control_server::Control for Control {
             let _ = writer.shutdown().await;
         });
         let shared = self.shared.clone();
-        background::spawn(async move { shared.sessions.hold(name, TokioIo::new(near)).await });
+        tokio::spawn(async move { shared.sessions.hold(name, TokioIo::new(near)).await });
         let pieces = ReaderStream::new(reader);
         Ok(Response::new(Box::pin(
             pieces.map(|piece| Ok(api::BytesMessage { data: piece?.into() })),

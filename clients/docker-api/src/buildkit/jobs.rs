@@ -76,7 +76,7 @@ impl Drop for RunningJob {
     fn drop(&mut self) {
         self.job.progress.end();
         let (jobs, reference, job) = (self.jobs.clone(), self.reference.clone(), self.job.clone());
-        background::spawn(async move {
+        tokio::spawn(async move {
             tokio::time::sleep(KEPT).await;
             jobs.0.remove(&reference, |found| Arc::ptr_eq(found, &job));
         });

@@ -49,7 +49,7 @@ pub(super) async fn build(
     let attributes = attributes(params.text("remote"), options)?;
     let is_quiet = params.is_set("q");
     let (lines, receiver) = mpsc::channel(QUEUE);
-    background::spawn(async move {
+    tokio::spawn(async move {
         let mut progress = running.job.progress.follow();
         let show = async {
             while let Some(message) = progress.next().await {

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use bollard_buildkit_proto::pb::{Definition, Input, Op, OpMetadata, SourceOp, op};
-use ordered::ToMap;
 use prost::Message;
 use sha2::{Digest, Sha256};
 use tonic::Status;
@@ -33,7 +32,7 @@ pub(super) fn definition(image: &str) -> Definition {
     };
     Definition {
         def: vec![source, result.encode_to_vec()],
-        metadata: [(digest, OpMetadata::default())].to_map(),
+        metadata: [(digest, OpMetadata::default())].into(),
         source: None,
     }
 }

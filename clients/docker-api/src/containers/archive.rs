@@ -188,7 +188,7 @@ pub(crate) async fn put(
     let _ = sender.try_send(first);
     let mut host = daemon.host();
     // A task of its own unpacks the files, because the server drops this function when the client leaves.
-    let copy = background::spawn(async move { host.copy_to(ReceiverStream::new(receiver)).await });
+    let copy = tokio::spawn(async move { host.copy_to(ReceiverStream::new(receiver)).await });
     if let Err(error) = send(body, sender).await {
         copy.abort();
         return Err(error);

@@ -116,7 +116,7 @@ pub(crate) async fn start(
         });
     }
     // A task of its own starts the process, because the server drops this function when the client leaves.
-    let starting = background::spawn(connect(daemon, first));
+    let starting = tokio::spawn(connect(daemon, first));
     let (input, output) = starting.await.map_err(|_| {
         ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,

@@ -5,7 +5,6 @@ use axum::response::Response;
 use futures::StreamExt;
 use model::NodeId;
 use model::object::Task;
-use ordered::{OrderBy, ToMap};
 use proto::host::{Container, DiskUseRequest, ListContainersRequest, ListImagesRequest};
 
 use crate::access::Entrance;
@@ -49,7 +48,7 @@ fn last_known(task: &Task, node: NodeId) -> Option<Container> {
         exit_code: reported.exit_code,
         health: "node does not answer".into(),
         task: task.id.to_string(),
-        labels: spec.labels.clone().into_iter().chain(own).to_map(),
+        labels: spec.labels.clone().into_iter().chain(own).collect(),
         ..Container::default()
     })
 }
@@ -74,7 +73,7 @@ pub(super) async fn sizes(daemon: &Daemon, params: &Params) -> Result<Option<Siz
         images: images
             .into_iter()
             .map(|image| (image.id, image.size_bytes))
-            .to_map(),
+            .collect(),
     }))
 }
 
@@ -135,7 +134,7 @@ pub(super) async fn list(
             }
         }
     }
-    containers.order_by_key(|c| std::cmp::Reverse(c.created_at_ms));
+    containers.sort_by_key(|c| std::cmp::Reverse(c.created_at_ms));
     containers.truncate(limit.unwrap_or(usize::MAX));
     let sizes = sizes(&daemon, &params).await?;
     let now = time::now();

@@ -6,7 +6,6 @@ use std::time::Duration;
 use axum::Extension;
 use axum::http::StatusCode;
 use axum::response::Response;
-use ordered::{MapOf, ToMap};
 use proto::host::{ContainerStats, InterfaceStats, StatsReply, StatsRequest};
 use serde::Serialize;
 
@@ -97,25 +96,25 @@ fn cpu(sample: Option<&Sample>) -> CpuJson {
     let idle = ContainerStats::default();
     let c = sample.map_or(&idle, |sample| &sample.container);
     CpuJson {
-        cpu_usage: Counters::of([
+        cpu_usage: Counters::from([
             ("total_usage", c.cpu_ns),
             ("usage_in_usermode", c.user_cpu_ns),
             ("usage_in_kernelmode", c.cpu_ns.saturating_sub(c.user_cpu_ns)),
         ]),
-        throttling_data: Counters::of([
+        throttling_data: Counters::from([
             ("periods", c.cpu_periods),
             ("throttled_periods", c.throttled_periods),
             ("throttled_time", c.throttled_ns),
         ]),
-        of_host: sample.map(|s| [("system_cpu_usage", s.host_cpu), ("online_cpus", s.cpus.into())].to_map()),
+        of_host: sample.map(|s| [("system_cpu_usage", s.host_cpu), ("online_cpus", s.cpus.into())].into()),
     }
 }
 
 fn memory(container: &ContainerStats) -> MemoryJson {
     let (own, cache) = (container.memory_bytes, container.cache_bytes);
     MemoryJson {
-        sums: [("usage", own + cache), ("limit", container.memory_limit_bytes)].to_map(),
-        stats: [("inactive_file", cache), ("file", cache), ("anon", own)].to_map(),
+        sums: [("usage", own + cache), ("limit", container.memory_limit_bytes)].into(),
+        stats: [("inactive_file", cache), ("file", cache), ("anon", own)].into(),
     }
 }
 
@@ -129,7 +128,7 @@ fn disk(container: Option<&ContainerStats>) -> BTreeMap<&str, Vec<DiskTrafficJso
             value,
         })
     });
-    BTreeMap::of([
+    BTreeMap::from([
         ("io_service_bytes_recursive", traffic.collect()),
         ("io_serviced_recursive", Vec::new()),
         ("io_queue_recursive", Vec::new()),
@@ -152,7 +151,7 @@ fn interface(i: &InterfaceStats) -> (&str, Counters) {
         ("tx_errors", i.sent_errors),
         ("tx_dropped", i.sent_dropped),
     ];
-    (&i.name, numbers.to_map())
+    (&i.name, numbers.into())
 }
 
 /// The line of JSON for a measurement.
@@ -164,7 +163,7 @@ fn line(id: &str, name: &str, before: Option<&Sample>, now: Option<&Sample>) -> 
     let container = now.map(|now| &now.container);
     // Docker's number for "no limit".
     let limit = |pids: u64| if pids > 0 { pids } else { u64::MAX };
-    let pids = container.map(|c| [("current", c.pids), ("limit", limit(c.pids_limit))].to_map());
+    let pids = container.map(|c| [("current", c.pids), ("limit", limit(c.pids_limit))].into());
     let shown = StatsJson {
         id,
         name: format!("/{name}"),
@@ -177,7 +176,7 @@ fn line(id: &str, name: &str, before: Option<&Sample>, now: Option<&Sample>) -> 
         pids_stats: pids.unwrap_or_default(),
         memory_stats: container.map(memory).unwrap_or_default(),
         blkio_stats: disk(container),
-        networks: (container.iter().flat_map(|c| &c.interfaces).map(interface)).to_map(),
+        networks: (container.iter().flat_map(|c| &c.interfaces).map(interface)).collect(),
     };
     to_text(&shown) + "\n"
 }

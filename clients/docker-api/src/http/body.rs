@@ -46,7 +46,7 @@ where
 {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let writing = write(BodyWriter(sender.clone()));
-    background::spawn(async move {
+    tokio::spawn(async move {
         tokio::select! {
             result = writing => if let Err(error) = result {
                 let _ = sender.send(Err(io::Error::other(error.message))).await;

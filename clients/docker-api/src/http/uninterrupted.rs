@@ -12,7 +12,7 @@ use crate::error::ApiError;
 pub(crate) async fn uninterrupted<T: Send + 'static>(
     call: impl Future<Output = Result<T, ApiError>> + Send + 'static,
 ) -> Result<T, ApiError> {
-    let ended = background::spawn(call).await;
+    let ended = tokio::spawn(call).await;
     ended.unwrap_or_else(|e| {
         Err(ApiError::new(
             StatusCode::INTERNAL_SERVER_ERROR,

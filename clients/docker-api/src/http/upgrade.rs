@@ -109,7 +109,7 @@ impl ClientConnection {
             return conversation.hijack(&self.hijack);
         };
         let content_type = content_type(self.version, conversation.streams.raw);
-        background::spawn(async move {
+        tokio::spawn(async move {
             // This fails if the client leaves before it gets the answer.
             if let Ok(connection) = upgrade.await {
                 conversation.run(connection).await;
@@ -170,7 +170,7 @@ impl Conversation {
             }
         };
         let (writer, output) = tokio::io::duplex(PIECE);
-        background::spawn(async move { self.talk(reader, writer, std::future::ready(()), hang_up).await });
+        tokio::spawn(async move { self.talk(reader, writer, std::future::ready(()), hang_up).await });
         let body = Body::from_stream(ReaderStream::new(output).map(move |piece| {
             let _held = &held;
             piece

@@ -7,7 +7,6 @@ use base64::alphabet;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use base64::engine::{DecodePaddingMode, Engine as _};
 use client::images::registry;
-use ordered::ToMap;
 use proto::host::RegistryAuth;
 use serde_json::Value;
 
@@ -31,7 +30,7 @@ pub(super) fn logins(headers: &HeaderMap) -> BTreeMap<String, RegistryAuth> {
     };
     all.iter()
         .filter_map(|(address, login)| Some((registry(address), from_json(login)?)))
-        .to_map()
+        .collect()
 }
 
 fn header(headers: &HeaderMap, name: &str) -> Option<Value> {

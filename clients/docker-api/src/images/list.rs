@@ -1,7 +1,6 @@
 //! `GET /images/json`: the images of this host.
 
 use axum::{Extension, Json};
-use ordered::OrderBy;
 use proto::control::Filter;
 use proto::host::{Image, ListContainersRequest, ListImagesRequest};
 use serde_json::{Value, json};
@@ -44,7 +43,7 @@ pub(super) async fn list(
     let filters = with_fixed_times(filters)?;
     let reply = daemon.host().list_images(ListImagesRequest { filters }).await?;
     let mut images = reply.into_inner().images;
-    images.order_by_key(|image| std::cmp::Reverse(image.created_at_ms));
+    images.sort_by_key(|image| std::cmp::Reverse(image.created_at_ms));
     let shown = images.iter().map(|image| shown(image, version));
     let mut shown: Vec<Value> = shown.collect();
     if version >= COUNTS_CONTAINERS {

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use axum::extract::Query;
 use axum::{Extension, Json};
-use ordered::ToMap;
 use proto::host::{
     Container, DiskShare, DiskUseReply, DiskUseRequest, Image, ListContainersRequest, ListImagesRequest,
     Volume,
@@ -60,7 +59,7 @@ pub(crate) async fn disk_use(
             images: images
                 .iter()
                 .map(|image| (image.id.clone(), image.size_bytes))
-                .to_map(),
+                .collect(),
         };
         let now = time::now();
         let each = containers.iter().map(|c| summary(c, Some(&sizes), now, version));

@@ -10,7 +10,6 @@ use std::process::Stdio;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use manager_server::{GitAddress, SshPlace};
-use ordered::OrderBy;
 use ring::digest::{SHA256, digest};
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -168,7 +167,7 @@ pub(super) async fn shown_keys(port: u16, peers: &[IpAddr]) -> Result<String, Gi
         let output = String::from_utf8_lossy(&output);
         let lines = output.lines().filter(|line| !line.starts_with('#'));
         let mut keys: Vec<&str> = lines.filter_map(|line| Some(line.split_once(' ')?.1)).collect();
-        keys.order();
+        keys.sort_unstable();
         if !keys.is_empty() {
             return Ok(keys.join("\n"));
         }

@@ -6,7 +6,6 @@ use model::access::{Rights, Role};
 use model::object::Object;
 use model::policy::Policy;
 use model::quota::{OTHER_STACKS, Quota, QuotaResource, quota_flags};
-use ordered::MapOf;
 
 use super::visible::stack_of;
 use crate::admit::{Refusal, RefusalKind};
@@ -30,7 +29,7 @@ pub(super) fn check(
         matches!(object, Object::Service(_)) || matches!(object, Object::Volume(_)) && !rights.is_admin()
     });
     let policies = objects.filter_map(|object| policy_for(after, stack_of(after, object)));
-    BTreeMap::of(policies.map(|policy| (&policy.stack, policy)))
+    BTreeMap::from_iter(policies.map(|policy| (&policy.stack, policy)))
         .into_values()
         .try_for_each(|policy| check_policy(before, after, rights, policy))
 }
@@ -58,7 +57,7 @@ fn check_policy(before: &State, after: &State, rights: &Rights, policy: &Policy)
             continue;
         }
         exceeded.push(flag);
-        let old = BTreeMap::of(old.into_iter().map(|part| (part.name, part.amount)));
+        let old = BTreeMap::from_iter(old.into_iter().map(|part| (part.name, part.amount)));
         new.retain(|part| {
             part.amount
                 .outgrows(old.get(&part.name).copied().unwrap_or_default(), 0)

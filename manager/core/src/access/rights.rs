@@ -3,7 +3,6 @@
 use model::access::Rights;
 use model::object::{Token, TokenDigest, TokenKind};
 use model::{AccessId, Timestamp};
-use ordered::OrderBy;
 
 use crate::admit::{Refusal, RefusalKind};
 use crate::state::State;
@@ -56,7 +55,7 @@ pub fn rights(state: &State, token: AccessId, now: Timestamp) -> Result<Rights, 
     let bound = token.bindings.iter().filter_map(|id| state.binding(*id));
     let mut grants = token.grants.clone();
     grants.extend(bound.map(|binding| binding.grant.clone()));
-    grants.order();
+    grants.sort_unstable();
     grants.dedup();
     if grants.is_empty() {
         return Err(refusal(format!(

@@ -7,7 +7,6 @@ use std::time::Duration;
 use model::access::Grant;
 use model::object::{Access, AccessEntry, Key, Meta, Object, Token, TokenDigest, TokenKind};
 use model::{AccessId, Level, Timestamp};
-use ordered::OrderBy;
 
 use super::rights::{find, living, rights};
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
@@ -209,7 +208,7 @@ fn displaced(state: &State, new: &Token, now: Timestamp) -> Result<BTreeSet<Acce
             gone.extend((is_shared || old.kind == TokenKind::Invitation).then_some(id));
         }
     }
-    own.order();
+    own.sort_unstable();
     let excess = (own.len() + 1).saturating_sub(PER_HOLDER_MAX);
     gone.extend(own.iter().take(excess).map(|(_, id)| *id));
     Ok(gone)

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::{ContainerSpec, Mount, MountKind, ServiceSpec, StackSpec};
-use ordered::{MapOf, ToMap};
 
 use crate::stacks::remembered_services;
 use crate::state::State;
@@ -44,15 +43,15 @@ fn of_container(container: &ContainerSpec) -> impl Iterator<Item = (&str, u64)> 
 /// Writes the present or a new number into the names of the anonymous volumes. Returns a warning if old volumes stay.
 pub(super) fn choose(state: &State, stack: &mut StackSpec) -> Option<String> {
     let all = stack.services.iter().flat_map(of_service);
-    let mut numbers: BTreeMap<String, u64> = all.map(|(stem, _)| (stem.to_owned(), 0)).to_map();
+    let mut numbers: BTreeMap<String, u64> = all.map(|(stem, _)| (stem.to_owned(), 0)).collect();
     if numbers.is_empty() {
         return None;
     }
     let last = remembered_services(state, &stack.namespace);
-    let mounted: BTreeMap<&str, u64> = last.iter().flat_map(|spec| of_service(spec)).to_map();
+    let mounted: BTreeMap<&str, u64> = last.iter().flat_map(|spec| of_service(spec)).collect();
     // The volumes outlive the history of their stack. The highest number comes last, and so stays in the map.
     let stored = state.volumes().filter_map(|volume| parts(&volume.name));
-    let stored = BTreeMap::of(BTreeSet::from_iter(
+    let stored = BTreeMap::from_iter(BTreeSet::from_iter(
         stored.map(|(stem, number, _)| (stem, number)),
     ));
     let asked = stack
@@ -60,7 +59,7 @@ pub(super) fn choose(state: &State, stack: &mut StackSpec) -> Option<String> {
         .iter()
         .flat_map(|spec| spec.container_paths().into_iter().zip(spec.task.containers()))
         .filter(|(path, _)| stack.renews_volumes.contains(path));
-    let asked: BTreeMap<&str, u64> = asked.flat_map(|(_, container)| of_container(container)).to_map();
+    let asked: BTreeMap<&str, u64> = asked.flat_map(|(_, container)| of_container(container)).collect();
     let revision = (state.stack(&stack.namespace))
         .and_then(|record| record.history.last())
         .map_or(0, |r| r.number);

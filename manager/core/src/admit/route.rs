@@ -7,7 +7,6 @@ use model::constraint::{self, CONSTRAINTS_MAX};
 use model::object::{Key, Object, Secret, Service};
 use model::spec::{IngressSettings, Route, RouteAuth, ServiceSpec};
 use model::{Level, ServiceId, check};
-use ordered::MapOf;
 
 use super::{Refusal, RefusalKind, level, route_sharing};
 use crate::network::routes::{self, Lack, RouteError, secret_named, serves_routes, service_named};
@@ -74,7 +73,8 @@ fn sudden_kind(before: &State, after: &State, changed: &[ServiceId]) -> Option<S
                 .map(|route| (route.host.clone(), route.clone())),
         );
     }
-    let renewed = std::cell::LazyCell::new(|| BTreeMap::of(moved_routes::handovers(before, after, changed)));
+    let renewed =
+        std::cell::LazyCell::new(|| BTreeMap::from_iter(moved_routes::handovers(before, after, changed)));
     for service in changed.iter().filter_map(|id| after.service(*id)) {
         let handovers = || (*renewed).get(&service.id).unwrap_or(&service.route_handovers);
         for route in service.spec.effective_routes().iter() {
@@ -110,7 +110,7 @@ fn sudden_authority(before: &State, after: &State, old: &Service, new: &Service)
 /// Whether a route of both specs reaches the tasks at another port, or with another protocol or TLS.
 pub(super) fn changes_task_port(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     let (old, new) = (old.effective_routes(), new.effective_routes());
-    let ports = BTreeMap::of(old.iter().map(|route| (route.name(), route.task_port())));
+    let ports = BTreeMap::from_iter(old.iter().map(|route| (route.name(), route.task_port())));
     new.iter().any(|route| {
         ports
             .get(&route.name())

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use model::signal;
 use model::spec::{ContainerSpec, FileTarget, ImageRef, MountKind, TaskSpec, is_local_driver};
-use ordered::{OrderBy, ToMap};
 
 /// Whether two specs give the same task.
 pub(super) fn means_the_same(one: &TaskSpec, other: &TaskSpec) -> bool {
@@ -23,12 +22,12 @@ fn uniform(spec: &TaskSpec) -> TaskSpec {
     spec.placement.image_architecture.clear();
     spec.placement
         .platforms
-        .order_by(|a, b| (&a.os, &a.arch).cmp(&(&b.os, &b.arch)));
-    spec.depends_on.order_by(|a, b| a.service.cmp(&b.service));
+        .sort_by(|a, b| (&a.os, &a.arch).cmp(&(&b.os, &b.arch)));
+    spec.depends_on.sort_by(|a, b| a.service.cmp(&b.service));
     spec.networks.iter_mut().for_each(|n| as_set(&mut n.aliases));
     // The first network has the default route.
     if let Some((_, others)) = spec.networks.split_first_mut() {
-        others.order_by_key(|n| n.network);
+        others.sort_by_key(|n| n.network);
     }
     spec
 }
@@ -39,7 +38,7 @@ fn container(c: &mut ContainerSpec) {
     // The last value of a name wins. But `$(NAME)` sees only the variables before it.
     if !c.options.expand_variables {
         let name = |entry: &str| entry.split('=').next().unwrap_or_default().to_owned();
-        let env: BTreeMap<String, String> = c.env.drain(..).map(|entry| (name(&entry), entry)).to_map();
+        let env: BTreeMap<String, String> = c.env.drain(..).map(|entry| (name(&entry), entry)).collect();
         c.env = env.into_values().collect();
     }
     c.init = Some(c.init == Some(true));
@@ -55,8 +54,8 @@ fn container(c: &mut ContainerSpec) {
     }
     as_set(&mut c.groups);
     // These sorts are stable: the order among entries of one name has an effect.
-    c.hosts.order_by(|a, b| a.0.cmp(&b.0));
-    c.ulimits.order_by(|a, b| a.name.cmp(&b.name));
+    c.hosts.sort_by(|a, b| a.0.cmp(&b.0));
+    c.ulimits.sort_by(|a, b| a.name.cmp(&b.name));
     for mount in &mut c.mounts {
         mount.target = mount.target.trim_end_matches('/').to_owned();
         match &mut mount.kind {
@@ -68,14 +67,14 @@ fn container(c: &mut ContainerSpec) {
             | MountKind::Scratch { .. } => {}
         }
     }
-    c.mounts.order_by(|a, b| a.target.cmp(&b.target));
+    c.mounts.sort_by(|a, b| a.target.cmp(&b.target));
     c.secrets
         .iter_mut()
         .for_each(|s| absolute(&mut s.target, "/run/secrets/"));
     c.secrets
-        .order_by(|a, b| (&a.variable, &a.target.name).cmp(&(&b.variable, &b.target.name)));
+        .sort_by(|a, b| (&a.variable, &a.target.name).cmp(&(&b.variable, &b.target.name)));
     c.configs.iter_mut().for_each(|c| absolute(&mut c.target, "/"));
-    c.configs.order_by(|a, b| a.target.name.cmp(&b.target.name));
+    c.configs.sort_by(|a, b| a.target.name.cmp(&b.target.name));
 }
 
 /// Removes the spaces around the key and the value of a constraint.
@@ -95,7 +94,7 @@ fn absolute(target: &mut FileTarget, folder: &str) {
 }
 
 fn as_set(list: &mut Vec<String>) {
-    list.order();
+    list.sort();
     list.dedup();
 }
 

@@ -9,7 +9,6 @@ use model::spec::{
     DataOrigin, ImageRef, Mount, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrigin, StackSource,
     StackSpec,
 };
-use ordered::{MapOf, ToMap};
 
 use super::{Refusal, RefusalKind};
 use crate::schedule::filter;
@@ -52,9 +51,9 @@ pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refus
     check.renamed_folder("deployed")?;
     let by_name: BTreeMap<&str, &ServiceSpec> = (stack.services.iter())
         .map(|s| (s.one_off_of().unwrap_or(&s.name), s))
-        .to_map();
+        .collect();
     let unsent = stack.starts.iter().flat_map(|starts| &starts.kept);
-    let mut images = BTreeMap::of(unsent.map(|name| (name.clone(), String::new())));
+    let mut images = BTreeMap::from_iter(unsent.map(|name| (name.clone(), String::new())));
     images.extend((by_name.iter()).map(|(name, s)| ((*name).to_owned(), s.task.container.image.clone())));
     let shares_volume = || {
         let kept = check.volumes();

@@ -7,7 +7,6 @@ use model::ids::IdSource;
 use model::object::{Key, Object, ObjectKind, Service, Stack, StackPoint, StackRevision};
 use model::spec::StackSpec;
 use model::{Level, NetworkId, Timestamp};
-use ordered::OrderBy;
 
 use super::secrets_and_configs::has_same_content;
 use super::stack::{StackUpdate, with_files_by_name};
@@ -126,7 +125,7 @@ pub fn rollback_stack(
         }
     }
     let mut services: Vec<Arc<Service>> = objects.values().cloned().filter_map(Service::of).collect();
-    services.order_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     for service in services {
         restore_service(&mut change, &objects, &service, &mut stack);
     }

@@ -8,7 +8,6 @@ use model::assignment::{BalancerAssignment, IngressAssignment, IngressRemoval, S
 use model::object::{Availability, Node, Service, Task};
 use model::spec::{LoginAddress, Route, RouteAuth, TaskPort};
 use model::task_state::DesiredState;
-use ordered::ToMap;
 
 use super::task_ports;
 use crate::access::is_guest;
@@ -65,7 +64,7 @@ impl Routing {
             .collect();
         let secrets = (names.into_iter().chain(state.default_certificate()))
             .filter_map(|name| Some((name.to_owned(), secret_named(state, name)?.clone())))
-            .to_map();
+            .collect();
         let (trusted, certificates_of) = (&cluster.ingress.trusted_proxies, state.certificates_changed());
         let mut balancer = BalancerAssignment {
             settings: cluster.ingress.balancer.clone(),
@@ -335,7 +334,7 @@ pub(super) fn changed<K: Ord + Clone, V: PartialEq + Clone>(
 ) -> (BTreeMap<K, V>, Vec<K>) {
     let update = new.iter().filter(|(k, v)| old.get(k) != Some(v));
     let removed = old.keys().filter(|k| !new.contains_key(k)).cloned().collect();
-    (update.map(|(k, v)| (k.clone(), v.clone())).to_map(), removed)
+    (update.map(|(k, v)| (k.clone(), v.clone())).collect(), removed)
 }
 
 /// The last differences between versions of the keys, so that thousands of certificates are compared once for all nodes.

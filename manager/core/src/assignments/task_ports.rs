@@ -8,7 +8,6 @@ use model::object::{Secret, Service, Task, UpdateState};
 use model::route_ports::{CHECKED_PORTS_MAX, PortStanding, checked_ports};
 use model::spec::{Route, TaskPort};
 use model::{Level, ServiceId, TaskId};
-use ordered::{MapOf, ToMap};
 
 use crate::network::routes::secret_named;
 use crate::state::State;
@@ -157,7 +156,7 @@ pub(super) fn exposed(placed: &[&Arc<Task>]) -> BTreeMap<TaskId, u16> {
     let ports = placed
         .iter()
         .filter_map(|task| Some((task.id, task.status.container.as_ref()?.exposed_port?)));
-    ports.to_map()
+    ports.collect()
 }
 
 fn rolls_forward(service: &Service) -> bool {
@@ -251,7 +250,7 @@ fn ports_by_kind(service: &Service, routes: &[Route], task: &Task) -> [BTreeSet<
     let specs = service.history.iter().map(|r| &r.spec).chain([&service.spec]);
     for spec in specs.filter(|spec| spec.task.runs_like(&task.spec)) {
         let own = spec.effective_routes();
-        let hosts = BTreeMap::of(own.iter().map(|route| (route.host.as_str(), route)));
+        let hosts = BTreeMap::from_iter(own.iter().map(|route| (route.host.as_str(), route)));
         for route in routes.iter().chain(own_kept_routes(service)) {
             if let Some(was) = hosts.get(route.host.as_str()) {
                 let ports = if route.reads_like(was) {
@@ -328,7 +327,7 @@ fn moved_ports(
 
 /// The ports that `routes` had `before`. Routes with one port share a pool, so a port moves only if they agree.
 fn earlier_ports(state: &State, before: &[Route], routes: &[Route]) -> PortMap {
-    let mut removed: BTreeMap<String, &Route> = before.iter().map(|route| (route.name(), route)).to_map();
+    let mut removed: BTreeMap<String, &Route> = before.iter().map(|route| (route.name(), route)).collect();
     let pairs = Vec::from_iter(routes.iter().map(|route| (route, removed.remove(&route.name()))));
     let forwarding = || {
         pairs

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::fields::{Difference, Flatten, differences, short_images};
 use model::object::{AccessEntry, Cluster, Issuers, Node, Object, Service, Token, Volume, WorkKind};
 use model::spec::FileSpec;
-use ordered::{OrderBy, ToMap};
 
 /// The fields of specs whose values a record shows, by the first part of their path. Of all others it shows only the name, so a
 /// new field is hidden until it is listed here. Variables, commands, checks, hooks and labels often contain passwords.
@@ -91,7 +90,7 @@ fn of_new<T: Flatten + Default>(new: &T) -> Vec<String> {
 
 fn lines_of(mut all: Vec<Difference>) -> Vec<String> {
     // A table has room for the first changes only, and readers look for these.
-    all.order_by_key(|change| !matches!(change.path.as_str(), "image" | "replicas"));
+    all.sort_by_key(|change| !matches!(change.path.as_str(), "image" | "replicas"));
     let shown = |Difference { path, old, new }| {
         let own = model::fields::within_container(&path);
         let first = own.split(['.', ' ']).next().unwrap_or_default();
@@ -140,7 +139,7 @@ fn compare(old: &Settings, new: &Settings) -> Vec<String> {
 /// Leaves out the empty values.
 fn named<const N: usize>(values: [(&str, String); N]) -> Settings {
     let set = values.into_iter().filter(|(_, value)| !value.is_empty());
-    set.map(|(name, value)| (name.into(), value)).to_map()
+    set.map(|(name, value)| (name.into(), value)).collect()
 }
 
 fn joined(items: &[impl ToString]) -> String {
@@ -259,7 +258,7 @@ fn of_access(entry: &AccessEntry) -> Settings {
                     .iter()
                     .map(|(resource, bound)| (format!("quota.{}", resource.flag()), resource.show(*bound))),
             )
-            .to_map()
+            .collect()
         }
         AccessEntry::Receiver(receiver) => named([
             ("format", receiver.format.as_str().to_owned()),

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use model::object::{AcmeSettings, Certificate, SignedChain};
 use model::{Level, Timestamp};
-use ordered::OrderBy;
 
 use crate::state::State;
 
@@ -135,7 +134,7 @@ impl<'a> ChainChoice<'a> {
                 signed.secret.is_none() && lender(self.state, &certificate.name, signed).is_none()
             });
         }
-        all.order_by_key(|signed| {
+        all.sort_by_key(|signed| {
             Reverse((
                 self.grade(signed),
                 self.is_of_signer(signed),
@@ -148,7 +147,7 @@ impl<'a> ChainChoice<'a> {
             keeps_spares(self.state) && signed.directory.is_some() && self.grade(signed).is_some()
         });
         // The certificate of the signer must stay, or it would be ordered again.
-        spares.order_by_key(|signed| !self.is_of_signer(signed));
+        spares.sort_by_key(|signed| !self.is_of_signer(signed));
         all.extend(spares.into_iter().take(SPARES_MAX));
         all
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::{AcmeAccount, Certificate, Issuers, Secret, SignedChain};
-use ordered::OrderBy;
 
 use super::choice::ChainChoice;
 use super::outcome::{CertificateOutcome, FailureCause, current, generation};
@@ -206,7 +205,7 @@ impl CertificatePlanner {
     ) {
         self.begun.retain(|at| *at <= now && now < *at + PACE_WINDOW);
         // Names that always fail must not keep the others waiting, and new names must not let a certificate expire.
-        calls.order_by_key(|(certificate, call)| {
+        calls.sort_by_key(|(certificate, call)| {
             let failures = current(state, certificate.failure.as_ref()).map_or(0, |failure| failure.count);
             let is_new = certificate
                 .issued

@@ -7,7 +7,6 @@ use std::time::Duration;
 use model::object::{Secret, SignedChain};
 use model::spec::RouteTls;
 use model::{Level, SecretId, Timestamp};
-use ordered::ToMap;
 
 use super::choice::{ChainChoice, keeps_spares, wildcard_above};
 use super::outcome::current;
@@ -75,7 +74,7 @@ impl CertificateSources {
         let secrets: BTreeMap<&String, &Arc<Secret>> = (services.flat_map(|service| &service.spec.routes))
             .filter(|route| !route.is_for_any_host())
             .filter_map(|route| Some((&route.host, secret_named(state, route.tls_secret()?)?)))
-            .to_map();
+            .collect();
         for (host, secret) in secrets {
             let entry = known
                 .remove(host)

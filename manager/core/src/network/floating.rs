@@ -6,7 +6,6 @@ use std::time::Duration;
 use model::NodeId;
 use model::assignment::{FloatingAssignment, FloatingCandidate};
 use model::object::{Availability, Cluster, Node, NodeState};
-use ordered::OrderBy;
 use sha2::{Digest, Sha256};
 
 use crate::network::routes::serves_routes;
@@ -52,7 +51,7 @@ pub(crate) fn assignment(
     let key = key(cluster)?;
     let mut nodes: Vec<_> = suitable_nodes(state).collect();
     // A node that joins must not push the holder out.
-    nodes.order_by_key(|node| node.meta.created_at);
+    nodes.sort_by_key(|node| node.meta.created_at);
     let candidates = nodes.iter().take(CANDIDATES_MAX).map(|node| FloatingCandidate {
         node: node.id,
         hostname: node.description.hostname.clone(),

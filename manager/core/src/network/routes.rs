@@ -15,7 +15,6 @@ use model::spec::{
     RouteProtocol, RouteTls, ServiceSpec,
 };
 use model::{ServiceId, constraint};
-use ordered::{OrderBy, ToMap};
 
 use crate::network::host_ports;
 use crate::state::{Kind, State, stack_of_service};
@@ -117,7 +116,7 @@ pub(crate) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Res
         )?;
         let old = before.service(service.id).map(|old| old.spec.effective_routes());
         let old = old.unwrap_or_default();
-        let known: BTreeMap<String, &Route> = old.iter().map(|route| (route.name(), route)).to_map();
+        let known: BTreeMap<String, &Route> = old.iter().map(|route| (route.name(), route)).collect();
         let routes = service.spec.effective_routes();
         for route in routes
             .iter()
@@ -193,7 +192,7 @@ fn check_claims(state: &State, changed: &[ServiceId]) -> Result<(), RouteError> 
     let mut all: Vec<_> = routed
         .map(|s| (changed.contains(&s.id), s, Object::Service(s.clone())))
         .collect();
-    all.order_by_key(|(is_changed, ..)| *is_changed);
+    all.sort_by_key(|(is_changed, ..)| *is_changed);
     let mut claims = RouteClaims::default();
     for (is_changed, service, object) in &all {
         let first = claims.claim(object.stack(), &service.spec).into_iter().next();

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::{NodeDescription, NodeVolumes, PortInUse, ReportedVolume, VolumeContent};
 use model::{Level, NodeId};
-use ordered::ToMap;
 
 use crate::state::State;
 use crate::state::volumes::owner;
@@ -83,7 +82,7 @@ impl DescriptionChanges {
                     },
                 )
             };
-            let volumes: NodeVolumes = volumes.map(storable).to_map();
+            let volumes: NodeVolumes = volumes.map(storable).collect();
             let is_other =
                 (ports, is_short) != (&known.ports_in_use, known.disk_is_short) || volumes != known.volumes;
             let description = || NodeDescription {

@@ -4,7 +4,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::NodeId;
-use ordered::ToMap;
 
 use crate::state::State;
 
@@ -91,7 +90,7 @@ pub enum MemberChange {
 pub fn plan(state: &State, found: &Membership) -> MemberChange {
     let wanted: BTreeMap<u64, NodeId> = (state.managers())
         .filter_map(|n| Some((n.identity.raft_id?, n.id)))
-        .to_map();
+        .collect();
     let listener = |id: &u64| !found.voters.contains(id);
     if let Some((raft_id, node)) = wanted.iter().find(|(id, _)| !found.members.contains_key(id)) {
         return MemberChange::Listen {

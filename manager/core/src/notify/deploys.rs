@@ -7,7 +7,6 @@ use model::Timestamp;
 use model::notify::{Notice, NoticeEvent, NoticeOutbox};
 use model::object::{Service, UpdateState};
 use model::task_state::DesiredState;
-use ordered::MapOf;
 
 use super::outbox::{NAMED_MAX, NOTICES_MAX};
 use crate::orchestrate::shortfall::has_failed_for_good;
@@ -34,7 +33,7 @@ fn author(service: &Service) -> Option<&str> {
 /// The services of each stack whose deploys a receiver wants; without a stack, those of the cluster.
 pub(super) fn services_by_scope(state: &State) -> BTreeMap<Option<&str>, Vec<&Service>> {
     let receivers = state.receivers().filter(|r| r.wants_deploys);
-    let mut scopes = BTreeMap::of(receivers.map(|r| (r.stack.as_deref(), Vec::<&Service>::new())));
+    let mut scopes = BTreeMap::from_iter(receivers.map(|r| (r.stack.as_deref(), Vec::<&Service>::new())));
     if scopes.is_empty() {
         return scopes;
     }

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::notify::{Notice, NoticeEvent, NoticeOutbox, Notification};
-use ordered::OrderBy;
 
 /// Maximum number of notices in a message. While so many wait, ends stay a difference, so [`KNOWN_MAX`] bounds the further beginnings.
 pub(super) const NOTICES_MAX: usize = 50;
@@ -62,7 +61,7 @@ pub(super) fn note_problems(
         .known
         .retain(|known| known.event == NoticeEvent::Began || known.ended_at > Some(now - MEMORY));
     open.retain(|problem| problem.is_critical || !is_critical_only);
-    open.order_by_key(|problem| (!problem.is_critical, problem.since));
+    open.sort_by_key(|problem| (!problem.is_critical, problem.since));
     for problem in open {
         begin(outbox, problem);
     }

@@ -7,7 +7,6 @@ use model::object::{Service, Task, UpdateState};
 use model::spec::ServiceMode;
 use model::task_state::TaskState;
 use model::{NodeId, ServiceId};
-use ordered::OrderBy;
 
 use super::simulation::Simulation;
 use super::{HOSTS_MAX, is_in};
@@ -78,7 +77,7 @@ pub(super) fn all(before: &State, deployed: &State, after: &Simulation, namespac
         is_shown.then_some(effects)
     };
     let mut all: Vec<TaskEffects> = after.followed().filter_map(of_service).collect();
-    all.order_by(|a, b| a.service.cmp(&b.service));
+    all.sort_by(|a, b| a.service.cmp(&b.service));
     all
 }
 

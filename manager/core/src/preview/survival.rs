@@ -10,7 +10,6 @@ use model::object::{NodeState, NodeStatus, Service, Task, Upkeep};
 use model::spec::{ImageRef, Reservations};
 use model::task_state::DesiredState;
 use model::{NodeId, ServiceId, Timestamp};
-use ordered::{OrderBy, ToMap};
 
 use super::simulation::{Simulation, WORK_MAX};
 use super::{HOSTS_MAX, effects, services_of};
@@ -210,7 +209,7 @@ impl Survival {
                 }
             }
         }
-        self.risks.order_by(|a, b| a.service.cmp(&b.service));
+        self.risks.sort_by(|a, b| a.service.cmp(&b.service));
         Ok(self)
     }
 }
@@ -280,7 +279,7 @@ fn that_matter<'a>(state: &State, services: &[Arc<Service>], losses: &'a [Loss])
     let own: BTreeMap<ServiceId, bool> = services
         .iter()
         .map(|s| (s.id, s.spec.schedule.is_some()))
-        .to_map();
+        .collect();
     let lowest = services.iter().map(|s| s.spec.task.priority).min().unwrap_or(0);
     let competes = |task: &Task| {
         task.spec.reservations() != Reservations::default()
@@ -308,7 +307,7 @@ fn that_matter<'a>(state: &State, services: &[Arc<Service>], losses: &'a [Loss])
                     .iter()
                     .map(|task| (task.service, task.spec_version))
                     .collect();
-                specs.order();
+                specs.sort_unstable();
                 Profile::Host(Reverse(tasks.len()), state.node_load(*node).class, specs)
             }
             Some(_) | None => Profile::Unique(Reverse(tasks.len()), loss.nodes.clone()),

@@ -7,7 +7,6 @@ use std::time::Duration;
 use model::object::Service;
 use model::problem::{AffectedObject, ClusterProblem, ProblemKind, Severity};
 use model::{NodeId, Timestamp};
-use ordered::OrderBy;
 
 use crate::state::{State, stack_of_service};
 
@@ -149,7 +148,7 @@ impl Findings {
     /// users of other stacks read it.
     pub(super) fn fold(&mut self) -> BTreeMap<ProblemKey, ClusterProblem> {
         let mut all: BTreeMap<ProblemKey, ClusterProblem> = BTreeMap::new();
-        self.found.order_by_key(|raw| raw.problem.kind);
+        self.found.sort_by_key(|raw| raw.problem.kind);
         for RawProblem {
             problem,
             nodes,
@@ -184,7 +183,7 @@ impl Findings {
 /// Names each object once. The stacks take turns, so that a large one does not hide the problem from the others.
 fn bound(problem: &mut ClusterProblem) {
     let mut others = problem.affected.split_off(1);
-    others.order_by_key(|object| Reverse(object.severity));
+    others.sort_by_key(|object| Reverse(object.severity));
     let identity = |object: &AffectedObject| (object.kind.clone(), object.name.clone());
     let mut named = BTreeSet::from_iter(problem.affected.iter().map(identity));
     let mut turns: BTreeMap<Option<String>, usize> = BTreeMap::new();
@@ -194,7 +193,7 @@ fn bound(problem: &mut ClusterProblem) {
         *turn += 1;
         ranked.push((*turn, object));
     }
-    ranked.order_by_key(|(turn, _)| *turn);
+    ranked.sort_by_key(|(turn, _)| *turn);
     problem
         .affected
         .extend(ranked.into_iter().map(|(_, object)| object));

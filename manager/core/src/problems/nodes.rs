@@ -7,7 +7,6 @@ use model::Timestamp;
 use model::object::{Node, NodeRole, NodeState};
 use model::problem::{AffectedObject, ProblemKind as K};
 use model::units::format_duration;
-use ordered::OrderBy;
 
 use super::findings::{Findings, object, service_object};
 use super::observed::Observed;
@@ -62,7 +61,7 @@ fn right_offset(observed: &Observed<'_>) -> i64 {
         .iter()
         .filter(|(id, _)| Some(**id) != observed.leader);
     let mut all = Vec::from_iter(others.map(|(_, offset)| *offset).chain([0]));
-    all.order();
+    all.sort_unstable();
     let median = all[all.len() / 2];
     let agreeing = all
         .iter()

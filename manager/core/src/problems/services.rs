@@ -9,7 +9,6 @@ use model::problem::ProblemKind as K;
 use model::spec::{ATTACHMENT_LABEL, PublishMode};
 use model::units::format_duration;
 use model::{ServiceId, Timestamp};
-use ordered::MapOf;
 
 use super::findings::{Findings, is_near, limited, object, service_object};
 use super::nodes::silent_since;
@@ -48,7 +47,7 @@ pub(super) fn find(
         }
     }
     let routes = observed.routes.iter().flatten();
-    let failing = BTreeMap::of(routes.filter(|(_, f)| are_many(failures(f), f)));
+    let failing = BTreeMap::from_iter(routes.filter(|(_, f)| are_many(failures(f), f)));
     // Only a request that succeeds shows that a route works again.
     let open = state.problems().filter(|p| p.kind == K::RouteFails);
     let unproven = BTreeSet::from_iter(open.map(|p| &p.subject).filter(|name| {

@@ -8,7 +8,6 @@ use std::time::Duration;
 use model::object::{Access, AccessEntry, Key, Object};
 use model::problem::{ClusterProblem, Severity};
 use model::{AccessId, Level, Timestamp};
-use ordered::{MapOf, OrderBy, ToMap};
 
 use super::findings::{AFFECTED_MAX, Findings, ProblemKey, key_of, limited};
 use crate::state::{State, problem_id};
@@ -41,13 +40,13 @@ impl ProblemTimes {
         mut findings: Findings,
         now: Timestamp,
     ) -> (Vec<ClusterProblem>, Txn) {
-        let open = BTreeMap::of(state.problem_records().map(|pair| (key_of(pair.1), pair)));
+        let open = BTreeMap::from_iter(state.problem_records().map(|pair| (key_of(pair.1), pair)));
         let is_new_leader = self.present.is_none();
         let mut earlier = (self.present.take()).unwrap_or_else(|| {
             state
                 .problems()
                 .map(|p| (key_of(p), (p.clone(), p.since)))
-                .to_map()
+                .collect()
         });
         self.interrupted.retain(|_, until| *until > now);
         let mut present = BTreeMap::new();
@@ -92,7 +91,7 @@ impl ProblemTimes {
             };
             due.extend(is_due.then_some(problem));
         }
-        due.order_by_key(|problem| Reverse(problem.severity));
+        due.sort_by_key(|problem| Reverse(problem.severity));
         let mut txn = Txn::default();
         let mut objects = 0;
         for problem in due.into_iter().take(WRITES_MAX) {
@@ -125,7 +124,7 @@ impl ProblemTimes {
             self.quiet.insert(key, began);
         }
         let mut list = Vec::from_iter(present.values().map(|(problem, _)| problem.clone()));
-        list.order_by_key(|problem| Reverse(problem.severity));
+        list.sort_by_key(|problem| Reverse(problem.severity));
         self.present = Some(present);
         (list, txn)
     }
@@ -136,7 +135,7 @@ fn has_other_objects(new: &ClusterProblem, old: &ClusterProblem) -> bool {
     if new.affected == old.affected {
         return false;
     }
-    let known = BTreeMap::of(
+    let known = BTreeMap::from_iter(
         old.affected
             .iter()
             .map(|o| ((&o.name, &o.kind, &o.stack), o.severity)),

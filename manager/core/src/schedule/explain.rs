@@ -6,7 +6,6 @@ use model::object::{Availability, Node, NodeState, SlotKey, Task, Volume};
 use model::spec::TaskSpec;
 use model::task_state::TaskState;
 use model::{Bytes, NanoCpus, ServiceId, TaskId};
-use ordered::OrderBy;
 
 use super::filter::{self, ExclusionReason};
 use super::homes::{HomeRule, VolumeNeeds, waits_for_handover, way_out};
@@ -33,7 +32,7 @@ pub fn no_node(state: &State, refused: &BTreeMap<ExclusionReason, usize>, task: 
         return "no suitable node (the cluster has no nodes)".into();
     }
     let mut counts: Vec<(ExclusionReason, usize)> = refused.iter().map(|(r, n)| (*r, *n)).collect();
-    counts.order_by_key(|(r, n)| (std::cmp::Reverse(*n), *r));
+    counts.sort_by_key(|(r, n)| (std::cmp::Reverse(*n), *r));
     let parts: Vec<String> = counts
         .into_iter()
         .map(|(r, n)| {
@@ -329,7 +328,7 @@ pub fn service_why(state: &State, id: ServiceId) -> (Vec<(Task, Vec<NodeReason>)
                 .unwrap_or_default(),
         });
         let mut nodes: Vec<NodeReason> = nodes.collect();
-        nodes.order_by(|a, b| (&a.hostname, a.node).cmp(&(&b.hostname, b.node)));
+        nodes.sort_by(|a, b| (&a.hostname, a.node).cmp(&(&b.hostname, b.node)));
         (task, nodes)
     });
     (said.collect(), count)

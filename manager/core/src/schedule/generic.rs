@@ -6,7 +6,6 @@ use std::sync::Arc;
 use model::NodeId;
 use model::object::{Node, Task};
 use model::spec::Names;
-use ordered::ToMap;
 
 use super::succession::replaces;
 use crate::state::State;
@@ -69,7 +68,7 @@ pub(super) fn grant(state: &State, node: NodeId, task: &Task) -> Names {
         let chosen = named.into_iter().flatten().chain(free).take(count);
         Some((kind.clone(), chosen.cloned().collect()))
     });
-    granted.to_map()
+    granted.collect()
 }
 
 /// Unfinished tasks on a node that keep their generic resources while the given task runs there.

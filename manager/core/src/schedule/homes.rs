@@ -6,7 +6,6 @@ use std::sync::Arc;
 use model::object::{Handover, Node, NodeState, Service, Task, Volume, WorkKind};
 use model::spec::{MountKind, TaskSpec, VolumeScope};
 use model::{Bytes, Level, NodeId};
-use ordered::OrderBy;
 
 use super::constraint::all_hold;
 use super::survey::{Survey, earlier_tasks, has_one_task, survey};
@@ -186,7 +185,7 @@ fn own_rule(state: &State, surveys: &[Survey]) -> HomeRule {
             &volume.name,
             Vec::from_iter(rivals.iter().map(|n| host_name(state, *n))),
         );
-        hosts.order();
+        hosts.sort();
         if let [host] = &hosts[..] {
             return HomeRule::Nowhere(format!(
                 "volume {name} has files on {host} that belong to no stack: use another name, or ask an administrator for `rswarm volume adopt {name} {host}`"

@@ -12,7 +12,6 @@ use model::object::{Service, SlotKey, Task};
 use model::policy::{NO_STACK, Policy};
 use model::quota::{OTHER_STACKS, QuotaResource};
 use model::{NodeId, ServiceId, TaskId};
-use ordered::OrderBy;
 
 pub use demand::{QuotaAmount, QuotaPart};
 
@@ -35,7 +34,7 @@ pub fn parts<'a>(state: &'a State, policy: &str, resource: QuotaResource) -> Vec
     };
     let mut all = parts_on(state, policy, resource, &nodes);
     all.retain(|part| part.amount != QuotaAmount::default());
-    all.order_by_key(|part| std::cmp::Reverse((part.amount.unbounded, part.amount.most)));
+    all.sort_by_key(|part| std::cmp::Reverse((part.amount.unbounded, part.amount.most)));
     all
 }
 

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use model::Timestamp;
 use model::object::{Key, Object, ObjectKind, Secret, VolumeOwner};
 use model::spec::{GENERATED_LABEL, SECRET_MAX, SecretSpec};
-use ordered::OrderBy;
 
 use super::restore_marks as marks;
 use super::secret_users::SecretUsers;
@@ -92,7 +91,7 @@ pub(crate) fn of_stack(state: &State, stack: &str) -> Vec<Arc<Secret>> {
     });
     let users = std::cell::LazyCell::new(|| SecretUsers::of(state, stack));
     let mut all = Vec::from_iter(last.filter(|s| is_generated(s)).map(|s| users.of_data(s)));
-    all.order_by_key(|s| (s.spec.data.len(), s.id));
+    all.sort_by_key(|s| (s.spec.data.len(), s.id));
     all.dedup_by_key(|s| s.id);
     all
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use model::Timestamp;
 use model::object::Secret;
 use model::spec::SecretSpec;
-use ordered::OrderBy;
 
 use crate::state::State;
 
@@ -73,7 +72,7 @@ pub(crate) fn replaced_since(state: &State, stack: &str, volume: &str, at: Times
         let (until, volumes) = get(secret, REPLACED)?;
         (at.0 <= until && volumes.iter().any(|own| own == volume)).then_some((until, &*secret.spec))
     }));
-    found.order_by(|a, b| (&a.1.name, a.0).cmp(&(&b.1.name, b.0)));
+    found.sort_by(|a, b| (&a.1.name, a.0).cmp(&(&b.1.name, b.0)));
     found.dedup_by(|a, b| a.1.name == b.1.name);
     found.into_iter().map(|(_, spec)| spec.clone()).collect()
 }

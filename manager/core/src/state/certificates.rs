@@ -6,7 +6,6 @@ use std::sync::Arc;
 use model::CertificateId;
 use model::assignment::{Challenge, ChallengeKind, ServedCertificate};
 use model::object::{AcmeSettings, Certificate, ChallengeMethod, Issuers};
-use ordered::ToMap;
 
 use super::{Kind, State, name_key};
 
@@ -45,7 +44,7 @@ impl State {
             }
             Some((certificate.name.clone(), Arc::new(served)))
         };
-        used.filter_map(|c| for_nodes(c)).to_map()
+        used.filter_map(|c| for_nodes(c)).collect()
     }
     /// Whether the nodes must answer a challenge for the host name of the port for users, also if no service has a route.
     pub fn has_api_challenge(&self) -> bool {

@@ -6,7 +6,6 @@ use model::ServiceId;
 use model::object::{Key, LoginMove, Service, UpdateState};
 use model::route_ports::PortStanding;
 use model::spec::{LoginAddress, RouteAuth, ServiceMode, TaskPort};
-use ordered::ToMap;
 
 use super::{Kind, State};
 
@@ -22,7 +21,7 @@ fn written(service: &Service) -> BTreeMap<(bool, String), &RouteAuth> {
         .routes
         .iter()
         .filter_map(|route| route.auth.as_ref().map(|login| ((true, route.name()), login)));
-    named.chain(own).to_map()
+    named.chain(own).collect()
 }
 
 /// The moves of a service of `after`.

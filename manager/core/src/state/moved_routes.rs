@@ -7,7 +7,6 @@ use model::ServiceId;
 use model::object::{Key, RouteHandover, Service};
 use model::route_ports::{PortStanding, resolve_port};
 use model::spec::{Route, RouteAuth};
-use ordered::ToMap;
 
 use super::stack_names::stack_of_service;
 use super::{Kind, State};
@@ -34,7 +33,7 @@ pub(crate) fn handovers(
         };
         let known: BTreeMap<String, &RouteHandover> = (service.route_handovers.iter())
             .map(|handover| (handover.route.name(), handover))
-            .to_map();
+            .collect();
         for kept in service.open_handovers().filter(|handover| handover.is_whole) {
             let way = RouteHandover::new(kept.from, &kept.route);
             earlier.insert(kept.route.name(), (kept.route.clone(), way));

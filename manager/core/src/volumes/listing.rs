@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::object::{Availability, NodeState, Volume, VolumeContent, VolumeRole, WorkKind};
 use model::spec::VolumeScope;
 use model::{Bytes, NodeId};
-use ordered::OrderBy;
 
 use crate::state::State;
 use crate::state::volumes::{host_name, is_unfilled, of_task, shared_by};
@@ -83,7 +82,7 @@ pub fn list<'a>(state: &'a State, held: impl IntoIterator<Item = (&'a String, No
         copies.extend(held.filter(|node| !is_standby(node)));
         let copies = copies.into_iter().filter(|node| Some(*node) != home);
         let mut copies: Vec<String> = copies.map(|node| host_name(state, node)).collect();
-        copies.order();
+        copies.sort();
         let is_removed = volume.is_none() && state.nodes_deleting(name).next().is_some();
         let usual = match (in_use.contains(name), services.is_empty()) {
             (true, _) => "in use",

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use model::Timestamp;
-use ordered::OrderBy;
 
 use super::line::SoundLine;
 
@@ -104,7 +103,7 @@ impl Journal {
             highest: u64::MAX,
             held: Some(held),
         }));
-        all.order_by_key(|file| std::cmp::Reverse((file.newest_ms, file.highest)));
+        all.sort_by_key(|file| std::cmp::Reverse((file.newest_ms, file.highest)));
         Ok(all)
     }
 

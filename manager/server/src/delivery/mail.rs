@@ -53,7 +53,7 @@ pub(super) async fn send(
         );
     }
     // This reads the authorities of the host.
-    let tls = background::spawn_blocking(|| tls.build_rustls()).await;
+    let tls = tokio::task::spawn_blocking(|| tls.build_rustls()).await;
     let tls = tls.map_err(causes::chain)?.map_err(causes::innermost)?;
 
     let own_name = ClientId::Domain(formats::sender_domain(receiver).to_owned());
@@ -87,7 +87,7 @@ pub(super) async fn send(
     let sent = hand_over(&mut server, &envelope, receiver, message).await;
     sent.map_err(|e| failure(&e, "the mail", "check the sender, the recipients and the login"))?;
     // The server has the mail, so a late answer must not count as a failure.
-    background::spawn(async move { tokio::time::timeout(STEP_LIMIT, server.abort()).await });
+    tokio::spawn(async move { tokio::time::timeout(STEP_LIMIT, server.abort()).await });
     Ok(())
 }
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use background::StartTask;
 use manager_core::State;
 use manager_core::assignments::{self, IngressDiffs, Rounds, Views};
 use manager_core::network::challenge_acks::ChallengeAcks;
@@ -98,7 +97,7 @@ impl Assignments {
         let (send, stream) = node_stream::queue(FRAMES_QUEUED);
         let mut streams = self.streams.lock();
         while streams.try_join_next().is_some() {}
-        streams.start(self.clone().send_changes(node, session, lists, wake, send));
+        streams.spawn(self.clone().send_changes(node, session, lists, wake, send));
         Ok(stream)
     }
 

@@ -8,7 +8,6 @@ use manager_core::admit::duplicate::{
 };
 use model::NodeId;
 use model::object::Node;
-use ordered::ToMap;
 use parking_lot::Mutex;
 use proto::channel::{self, Expect};
 use proto::dispatch::IdentifyRequest;
@@ -130,7 +129,7 @@ impl Duplicates {
         let recent = refused.iter().filter(|(_, (at, ..))| at.elapsed() < NAMED_FOR);
         recent
             .map(|(node, (.., address))| (*node, address.clone()))
-            .to_map()
+            .collect()
     }
 
     /// Warnings about the copies that this manager has refused lately.

@@ -29,7 +29,6 @@ mod volumes;
 
 use std::sync::Arc;
 
-use background::StartTask;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -105,26 +104,26 @@ impl Dispatcher {
             sessions,
             log,
         };
-        tasks.start(health::run(
+        tasks.spawn(health::run(
             dispatcher.sessions.clone(),
             dispatcher.images.clone(),
             dispatcher.volumes.clone(),
             agent_is_starting,
         ));
-        tasks.start(host_probes::run(
+        tasks.spawn(host_probes::run(
             dispatcher.sessions.clone(),
             dispatcher.data_plane.clone(),
         ));
-        tasks.start(volumes::send_duties(dispatcher.sessions.clone()));
-        tasks.start(leader_change::run(dispatcher.sessions.clone()));
+        tasks.spawn(volumes::send_duties(dispatcher.sessions.clone()));
+        tasks.spawn(leader_change::run(dispatcher.sessions.clone()));
         // The subscription begins before any node can register, so no node misses a change.
         let subscription = dispatcher.log.subscribe();
-        tasks.start(dispatcher.assignments.clone().run(subscription));
-        tasks.start(dispatcher.data_plane.clone().run());
-        tasks.start(dispatcher.node_use.clone().run());
-        tasks.start(dispatcher.usage.clone().run());
-        tasks.start(dispatcher.descriptions.clone().run());
-        tasks.start(dispatcher.task_usage.clone().run());
+        tasks.spawn(dispatcher.assignments.clone().run(subscription));
+        tasks.spawn(dispatcher.data_plane.clone().run());
+        tasks.spawn(dispatcher.node_use.clone().run());
+        tasks.spawn(dispatcher.usage.clone().run());
+        tasks.spawn(dispatcher.descriptions.clone().run());
+        tasks.spawn(dispatcher.task_usage.clone().run());
         dispatcher
     }
 }

@@ -6,7 +6,6 @@ use manager_core::State;
 use manager_core::problems::Observed;
 use manager_core::traffic::autoscale::TaskUsage;
 use model::{Bytes, NodeId, ServiceId, TaskId, Timestamp};
-use ordered::ToMap;
 use parking_lot::Mutex;
 use proto::dispatch::HeartbeatRequest;
 
@@ -86,10 +85,10 @@ impl HeartbeatFacts {
         Observed {
             clock_offsets: (nodes.iter())
                 .filter_map(|(id, facts)| Some((*id, facts.clock_offset()?)))
-                .to_map(),
+                .collect(),
             proxy_failures: (nodes.iter())
                 .filter_map(|(id, facts)| Some((*id, facts.proxy_failure.clone()?)))
-                .to_map(),
+                .collect(),
             memory: Some(memory),
             ..Observed::default()
         }

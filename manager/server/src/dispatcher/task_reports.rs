@@ -35,7 +35,7 @@ pub(crate) struct TaskReports {
 impl TaskReports {
     pub(super) fn new(log: Arc<Log>, sessions: Arc<Sessions>) -> Self {
         let (queue, calls) = mpsc::channel(CALLS_QUEUED);
-        background::spawn(write(log.clone(), calls));
+        tokio::spawn(write(log.clone(), calls));
         Self { log, sessions, queue }
     }
 

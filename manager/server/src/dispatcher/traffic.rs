@@ -8,7 +8,6 @@ use manager_core::traffic::idle::{Idle, IdleWatch};
 use manager_core::traffic::judge::{Judge, Ruling};
 use manager_core::traffic::{RequestCounts, RouteFigures, ServiceTraffic, Traffic, TrafficReport};
 use model::object::NodeState;
-use ordered::ToMap;
 use parking_lot::Mutex;
 use proto::dispatch as wire;
 use tokio::sync::Notify;
@@ -89,7 +88,7 @@ fn counts(counts: Option<wire::RequestCounts>) -> RequestCounts {
         requests: counts.requests,
         errors: counts.errors,
         unanswered: counts.unanswered,
-        durations: bounds.zip(counts.in_bucket).to_map(),
+        durations: bounds.zip(counts.in_bucket).collect(),
     }
 }
 

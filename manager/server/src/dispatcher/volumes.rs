@@ -10,7 +10,6 @@ use model::NodeId;
 use model::object::{ORDERS_MAX, Volume};
 use model::spec::{NODE_VOLUMES_MAX, check_name};
 use model::volume_duty::{NodeVolumeReports, VolumeReport};
-use ordered::ToMap;
 use parking_lot::{Mutex, MutexGuard};
 use proto::dispatch as wire;
 use tokio::sync::Notify;
@@ -78,7 +77,7 @@ impl ClusterVolumes {
             .epoch_starts
             .into_iter()
             .map(|(name, start)| (name, start.into()));
-        if reports.record_epoch_starts(node, starts.to_map()) || is_news {
+        if reports.record_epoch_starts(node, starts.collect()) || is_news {
             self.reported.notify_one();
         }
         Ok(())
@@ -116,7 +115,7 @@ fn bounded(
     Ok(volumes
         .filter(|(name, _)| check_name("volume", name).is_ok())
         .map(read)
-        .to_map())
+        .collect())
 }
 
 /// Sends each node its duties when they change, whenever this manager is the leader. Returns when the Raft log has stopped.

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::StartTask;
 use manager_core::notify;
 use model::notify::Receiver;
 use tokio::task::{AbortHandle, JoinSet};
@@ -66,7 +65,7 @@ async fn lead(writer: &Arc<WriteQueue>) {
                     let seen = Arc::new(receiver.clone());
                     (
                         seen.clone(),
-                        tasks.start(call(writer.clone(), seen, may_reach_host)),
+                        tasks.spawn(call(writer.clone(), seen, may_reach_host)),
                     )
                 });
             }

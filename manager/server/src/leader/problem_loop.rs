@@ -8,7 +8,6 @@ use manager_core::problems::{Observed, ProblemTracker};
 use manager_core::{State, Txn};
 use model::NodeId;
 use model::problem::ClusterProblem;
-use ordered::ToMap;
 use parking_lot::Mutex;
 
 use crate::clock::wall_clock;
@@ -192,7 +191,7 @@ impl ProblemWatch {
                 false => Some((node, lag)),
             }
         };
-        self.log.silences().into_iter().filter_map(lag).to_map()
+        self.log.silences().into_iter().filter_map(lag).collect()
     }
 }
 

@@ -61,7 +61,7 @@ impl WriteQueue {
     pub(crate) fn new(log: Arc<Log>) -> Self {
         let turn = Arc::new(Mutex::new(()));
         let (queue, requests) = mpsc::channel(QUEUE_MAX);
-        background::spawn(run(log.clone(), turn.clone(), requests));
+        tokio::spawn(run(log.clone(), turn.clone(), requests));
         Self { log, turn, queue }
     }
 

@@ -250,7 +250,7 @@ async fn lock(manager: &Manager, keys: &KeyRing, wanted: &[u8]) -> Result<(), St
         }
         Ok(())
     };
-    background::spawn_blocking(work)
+    tokio::task::spawn_blocking(work)
         .await
         .map_err(|e| e.to_string())?
 }

@@ -22,7 +22,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwapOption;
-use background::StartTask;
 use manager_core::{State, admit};
 use model::object::NodeRole;
 use model::{Level, NodeId};
@@ -553,29 +552,29 @@ impl Manager {
         let dispatcher = Dispatcher::new(log.clone(), self.shared.agent_is_starting.subscribe(), &mut tasks);
         let dispatcher = Arc::new(dispatcher);
         let problems = Arc::new(ProblemWatch::new(log.clone(), dispatcher.clone()));
-        tasks.start(problems.clone().run(writer.clone()));
-        tasks.start(control_loop::run(writer.clone(), dispatcher.sessions.clone()));
-        tasks.start(volume_loop::run(
+        tasks.spawn(problems.clone().run(writer.clone()));
+        tasks.spawn(control_loop::run(writer.clone(), dispatcher.sessions.clone()));
+        tasks.spawn(volume_loop::run(
             writer.clone(),
             dispatcher.sessions.clone(),
             dispatcher.volumes.clone(),
         ));
-        tasks.start(member_changes::run(writer.clone(), dispatcher.sessions.clone()));
-        tasks.start(traffic_loop::run(writer.clone(), dispatcher.traffic.clone()));
-        tasks.start(certificates::run(writer.clone(), dispatcher.assignments.clone()));
-        tasks.start(notify_loop::run(writer.clone()));
-        tasks.start(log.clone().watch_leaders());
-        tasks.start(log.clone().watch_calendar());
-        tasks.start(crate::audit_copy::run(log.clone()));
+        tasks.spawn(member_changes::run(writer.clone(), dispatcher.sessions.clone()));
+        tasks.spawn(traffic_loop::run(writer.clone(), dispatcher.traffic.clone()));
+        tasks.spawn(certificates::run(writer.clone(), dispatcher.assignments.clone()));
+        tasks.spawn(notify_loop::run(writer.clone()));
+        tasks.spawn(log.clone().watch_leaders());
+        tasks.spawn(log.clone().watch_calendar());
+        tasks.spawn(crate::audit_copy::run(log.clone()));
         let audited = log.clone();
         let progress = move || (audited.read().index(), audited.now());
-        tasks.start(log.audit().clone().run(progress));
-        tasks.start(lock::follow_unlock_key(self.clone(), log.clone()));
-        tasks.start(self.clone().stop_if_duplicate());
-        tasks.start(self.clone().step_down_if_superseded(log.clone()));
+        tasks.spawn(log.audit().clone().run(progress));
+        tasks.spawn(lock::follow_unlock_key(self.clone(), log.clone()));
+        tasks.spawn(self.clone().stop_if_duplicate());
+        tasks.spawn(self.clone().step_down_if_superseded(log.clone()));
         let stopped = self.shared.stopped.clone();
         let mut role = log.role();
-        tasks.start(async move {
+        tasks.spawn(async move {
             // An error means that the log was dropped, and then it has stopped as well.
             let _ = role.wait_for(|r| r.stopped).await;
             stopped.send_replace(true);
@@ -613,7 +612,7 @@ impl Manager {
             return;
         }
         // Stopping the manager ends its tasks, and this is one of them.
-        background::spawn(async move {
+        tokio::spawn(async move {
             let _change = self.shared.change.lock().await;
             if let Some(cluster) = self.cluster().filter(|_| self.is_duplicate()) {
                 self.stop_managing(&cluster).await;

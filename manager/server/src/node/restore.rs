@@ -210,6 +210,6 @@ impl Drop for TemporaryFolder {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, ClusterError> {
-    let done = background::spawn_blocking(work).await;
+    let done = tokio::task::spawn_blocking(work).await;
     Ok(done.map_err(|e| BackupError::Io(std::io::Error::other(e)))??)
 }

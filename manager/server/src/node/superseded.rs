@@ -23,7 +23,7 @@ impl Manager {
                     && log.is_superseded_by(epoch)
                 {
                     // Stopping the manager ends its tasks, and this is one of them.
-                    background::spawn(self.step_down(log.raft_id(), (node, address), epoch));
+                    tokio::spawn(self.step_down(log.raft_id(), (node, address), epoch));
                     return;
                 }
             }

@@ -180,7 +180,7 @@ impl ProviderClient {
     async fn refresh(self: &Arc<Self>) -> Result<Arc<ProviderDescription>, Status> {
         let this = self.clone();
         // In a task, so that a caller who hangs up cannot cancel the request and then cause the next one.
-        let task = background::spawn(async move {
+        let task = tokio::spawn(async move {
             let mut last = this.last_fetch.lock().await;
             if last.as_ref().is_none_or(|(at, _)| at.elapsed() >= FETCH_PAUSE) {
                 let fetched = this.fetch().await;

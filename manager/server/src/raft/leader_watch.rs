@@ -15,7 +15,6 @@ use manager_core::nodes::failover::{
 };
 use model::{NodeId, Timestamp};
 use openraft::raft::TransferLeaderRequest;
-use ordered::MapOf;
 use parking_lot::Mutex;
 use proto::raft as w;
 use tokio::sync::Notify;
@@ -156,7 +155,7 @@ impl Log {
         let Some((_, last)) = self.term_and_last_entry().await else {
             return;
         };
-        let mut opinions = BTreeMap::of([(self.id, opinion(true, last))]);
+        let mut opinions = BTreeMap::from([(self.id, opinion(true, last))]);
         let ask = |voter: (u64, NodeId, String), pause: Duration| async move {
             tokio::time::sleep(pause).await;
             // Only the first question is news for the voter.

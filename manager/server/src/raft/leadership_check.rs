@@ -124,7 +124,7 @@ impl Log {
     ) -> Option<T> {
         let raft = self.raft.clone();
         // A separate task waits for the answer, because openraft reports an error when the caller leaves before that.
-        let asked = background::spawn(async move { raft.with_raft_state(read).await });
+        let asked = tokio::spawn(async move { raft.with_raft_state(read).await });
         asked.await.ok()?.ok()
     }
 }

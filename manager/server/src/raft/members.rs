@@ -10,7 +10,6 @@ use openraft::Instant as _;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
-use ordered::ToMap;
 use proto::raft as w;
 use tonic::Status;
 
@@ -108,7 +107,7 @@ impl Log {
         };
         let members: BTreeMap<u64, NodeId> = (membership.nodes())
             .filter_map(|(id, member)| Some((*id, parse_member(member)?.0)))
-            .to_map();
+            .collect();
         Membership {
             voters: membership.voter_ids().collect(),
             caught_up: members.keys().copied().filter(|id| near(id)).collect(),
@@ -126,7 +125,7 @@ impl Log {
             let (node, _) = parse_member(membership.get_node(id)?)?;
             Some((node, matched.map_or(0, |at| at.index)))
         });
-        (metrics.last_log_index.unwrap_or(0), each.to_map())
+        (metrics.last_log_index.unwrap_or(0), each.collect())
     }
 
     /// Returns the other managers with the age of their last answer to this leader, which is [`Duration::MAX`] if there was none.

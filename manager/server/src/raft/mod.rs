@@ -41,7 +41,6 @@ use model::{NodeId, Timestamp};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{Config, Raft, ServerState, SnapshotPolicy, StorageHelper};
-use ordered::MapOf;
 use tokio::sync::watch;
 
 use leader_watch::LeaderWatch;
@@ -244,7 +243,7 @@ impl Log {
         address: &str,
     ) -> Result<Self, LogOpenError> {
         let log = Self::make(dir, raft_id, connections, keys).await?;
-        let members = BTreeMap::of([(raft_id, member(node, address))]);
+        let members = BTreeMap::from([(raft_id, member(node, address))]);
         log.raft.initialize(members).await.map_err(raft_error)?;
         log.lead_alone().await?;
         Ok(log)
@@ -358,15 +357,15 @@ impl Log {
             connections: log.connections.clone(),
             guard: log.guard.clone(),
         };
-        background::spawn(check.run());
-        background::spawn(leader_transfer::transfer_when_full(log.raft.clone(), log.disk()));
-        background::spawn(size_limit::run(
+        tokio::spawn(check.run());
+        tokio::spawn(leader_transfer::transfer_when_full(log.raft.clone(), log.disk()));
+        tokio::spawn(size_limit::run(
             log.raft.clone(),
             log.store.clone(),
             log.dir.clone(),
         ));
         let sync = log.store.sync();
-        background::spawn(leader_transfer::transfer_when_slow(
+        tokio::spawn(leader_transfer::transfer_when_slow(
             log.raft.clone(),
             sync,
             log.disk(),
@@ -516,7 +515,7 @@ impl Log {
         // An error means that the core of openraft has panicked, and then there is nothing to stop.
         let _ = self.raft.shutdown().await;
         let (store, audit) = (self.store.clone(), self.audit().clone());
-        let closed = background::spawn_blocking(move || {
+        let closed = tokio::task::spawn_blocking(move || {
             audit.flush();
             store.close();
         });
@@ -565,7 +564,7 @@ fn watch_role(raft: &Raft<TypeConfig, StateMachine>) -> watch::Receiver<RaftRole
         stopped: m.running_state.is_err(),
     };
     let (send, receive) = watch::channel(read(&metrics.borrow_watched()));
-    background::spawn(async move {
+    tokio::spawn(async move {
         while metrics.changed().await.is_ok() {
             let role = read(&metrics.borrow_watched());
             send.send_if_modified(|old| std::mem::replace(old, role) != role);

@@ -7,7 +7,6 @@ use std::path::Path;
 use manager_core::{Entry, State};
 use model::NodeId;
 use openraft::{EntryPayload, RaftLogReader};
-use ordered::MapOf;
 use tokio::sync::mpsc;
 
 use super::crypto::backup::{BackupDecryptor, BackupEncryptor, BackupError};
@@ -39,7 +38,7 @@ impl Log {
         drop(LogStore::open(dir, &keys, exit_on_fatal())?);
         // The new log continues at the index of the state, and its terms start again at zero.
         let last = LogId::new(0.into(), state.index());
-        let members = BTreeMap::of([(raft_id, member(node, address))]);
+        let members = BTreeMap::from([(raft_id, member(node, address))]);
         let membership = LogMembership::new(vec![BTreeSet::from([raft_id])], members)
             .map_err(|e| LogOpenError::Raft { why: e.to_string() })?;
         let header = SnapshotHeader {
@@ -87,7 +86,7 @@ impl Log {
     pub(crate) fn backup(&self, key: UnlockKey) -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
         let (send, pieces) = mpsc::channel(PIECES_QUEUED);
         let (state, keys, dir) = (self.read(), self.keys().clone(), self.dir.clone());
-        background::spawn_blocking(move || {
+        tokio::task::spawn_blocking(move || {
             let make = || -> std::io::Result<()> {
                 let header = SnapshotHeader {
                     index: state.index(),

@@ -103,7 +103,7 @@ impl RaftService for RaftRpc {
         });
         let input = futures::stream::once(std::future::ready(first)).chain(rest);
         let (send, answers) = mpsc::channel(ANSWERS_QUEUED);
-        background::spawn(async move {
+        tokio::spawn(async move {
             let mut output = Box::pin(raft.stream_append(input));
             while let Some(reply) = output.next().await {
                 let reply = reply.map(wire::stream_reply_out).map_err(fatal);
@@ -163,7 +163,7 @@ impl RaftService for RaftRpc {
             }
         }
         let wanted = meta.last_log_id;
-        let checked = background::spawn_blocking(move || {
+        let checked = tokio::task::spawn_blocking(move || {
             let mut file = writer.finish().map_err(|e| e.to_string())?;
             let (header, _) = codec::read_snapshot(&mut file).map_err(|e| e.to_string())?;
             Ok::<_, String>((file, header.last.map(LogId::from)))
@@ -210,7 +210,7 @@ impl RaftService for RaftRpc {
 }
 
 async fn write(mut writer: SnapshotWriter, data: Vec<u8>) -> Result<SnapshotWriter, Status> {
-    background::spawn_blocking(move || writer.write(&data).map(|()| writer))
+    tokio::task::spawn_blocking(move || writer.write(&data).map(|()| writer))
         .await
         .map_err(|e| Status::internal(e.to_string()))?
         .map_err(|e| {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use background::spawn_blocking;
 use manager_core::audit::{self, AuditQuery};
 use model::access::Rights;
 use model::audit::{Actor, AuditedObject};
@@ -14,6 +13,7 @@ use proto::control::{
     CopyAuditPiece, EntryRange, ListAuditReply, ListAuditRequest, SearchAuditReply, SearchAuditRequest,
 };
 use tokio::sync::mpsc;
+use tokio::task::spawn_blocking;
 use tonic::{Request, Response, Status};
 
 use super::RpcResult;

@@ -9,7 +9,6 @@ use manager_core::access::follow::{self, FollowOrder};
 use model::InvalidValue;
 use model::access::Role;
 use model::object::{Confidential, Follow, FollowedRepository};
-use ordered::OrderBy;
 use proto::control as wire;
 use proto::control::follows_server::Follows;
 use tonic::{Request, Response, Status};
@@ -138,7 +137,7 @@ impl Follows for FollowsRpc {
             name => vec![follow::find(sight, request.is_service, name).map_err(|refusal| refused(&refusal))?],
         };
         records.retain(|record| sight.sees_stack(record.stack.as_deref()));
-        records.order_by(|a, b| a.name.cmp(&b.name));
+        records.sort_by(|a, b| a.name.cmp(&b.name));
         let follows = records.into_iter().map(|record| listed(sight, record)).collect();
         Ok(Response::new(wire::ListFollowsReply { follows }))
     }

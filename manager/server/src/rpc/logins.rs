@@ -6,7 +6,6 @@ use manager_core::access::logins::{self, Claims};
 use manager_core::{Admitted, State, access};
 use model::audit::AuditedObject;
 use model::object::{Binding, IdProvider, Token};
-use ordered::OrderBy;
 use proto::control::logins_server::Logins;
 use proto::control::{self as wire, NewToken};
 use proto::types;
@@ -210,7 +209,7 @@ impl Logins for LoginsRpc {
             .providers()
             .filter(|provider| !provider.client_id.is_empty());
         let mut names: Vec<String> = for_people.map(|provider| provider.name.clone()).collect();
-        names.order();
+        names.sort_unstable();
         let url = access::api_url(&state).unwrap_or_default();
         Ok(Response::new(wire::ListLoginProvidersReply { names, url }))
     }

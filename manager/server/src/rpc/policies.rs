@@ -6,7 +6,6 @@ use manager_core::{Kind, State};
 use model::access::{Rights, Role};
 use model::policy::{NO_STACK, Policy};
 use model::quota::{OTHER_STACKS, QuotaResource};
-use ordered::OrderBy;
 use proto::control as wire;
 use proto::control::policies_server::Policies;
 use tonic::{Request, Response};
@@ -82,7 +81,7 @@ impl Policies for PoliciesRpc {
         } else {
             return Err(refused(&access::lacks_role(&rights, Role::Read, Some(&stack))));
         };
-        policies.order_by(|a, b| a.stack.cmp(&b.stack));
+        policies.sort_by(|a, b| a.stack.cmp(&b.stack));
         reply.policies = policies.iter().map(Into::into).collect();
         Ok(Response::new(reply))
     }

@@ -5,7 +5,6 @@ use std::cmp::Reverse;
 use manager_core::access::Sight;
 use model::access::Role;
 use model::object::Object;
-use ordered::OrderBy;
 use proto::control::problems_server::Problems;
 use proto::control::{ListProblemsReply, ListProblemsRequest, RecentRestarts};
 use tonic::{Request, Response, Status};
@@ -33,7 +32,7 @@ impl Problems for ProblemsRpc {
         let sees = |stack: Option<&str>| sight.sees_stack(stack) && (wanted.is_none() || wanted == stack);
         let mut problems: Vec<_> = all.iter().filter_map(|problem| problem.seen_by(&sees)).collect();
         // A problem may be less severe for the stacks of this caller.
-        problems.order_by_key(|problem| Reverse(problem.severity));
+        problems.sort_by_key(|problem| Reverse(problem.severity));
         if let Some(name) = wanted {
             sight
                 .require(Role::Read, wanted)

@@ -8,7 +8,6 @@ use manager_core::notify::{self, admission};
 use manager_core::{Admitted, Kind, Refusal, State};
 use model::audit::AuditedObject;
 use model::notify::Receiver;
-use ordered::OrderBy;
 use parking_lot::Mutex;
 use proto::control as wire;
 use proto::control::receivers_server::Receivers;
@@ -144,7 +143,7 @@ impl Receivers for ReceiversRpc {
                 .collect(),
             name => vec![admission::find(sight, name).map_err(|refusal| refused(&refusal))?],
         };
-        found.order_by(|a, b| a.name.cmp(&b.name));
+        found.sort_by(|a, b| a.name.cmp(&b.name));
         let receivers = found.into_iter().map(|r| listed(&state, r)).collect();
         Ok(Response::new(wire::ListReceiversReply { receivers }))
     }

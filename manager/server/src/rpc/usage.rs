@@ -10,7 +10,6 @@ use manager_core::{Kind, Refusal, State};
 use model::Timestamp;
 use model::access::{Rights, Role};
 use model::object::{Key, Object, Service};
-use ordered::OrderBy;
 use proto::control::usage_server::Usage;
 use proto::control::{
     CanaryFigures, CopyUsageReply, CopyUsageRequest, DeployMark, SideFigures, UsageFrame, UsageHistoryReply,
@@ -123,7 +122,7 @@ fn deploys(services: &[&Service], since: Timestamp) -> Vec<DeployMark> {
             revision,
         }));
     }
-    marks.order_by_key(|mark| std::cmp::Reverse(mark.at_ms));
+    marks.sort_unstable_by_key(|mark| std::cmp::Reverse(mark.at_ms));
     marks.truncate(DEPLOYS_MAX);
     marks
 }

@@ -16,7 +16,6 @@ use manager_core::{Kind, Refusal, State};
 use model::Timestamp;
 use model::access::{Rights, Role};
 use model::object::WorkKind;
-use ordered::ToMap;
 use parking_lot::Mutex;
 use proto::control as wire;
 use proto::control::volumes_server::Volumes;
@@ -176,7 +175,7 @@ impl VolumesRpc {
                 .await;
             (name, history.into())
         });
-        Ok(join_all(collected).await.into_iter().to_map())
+        Ok(join_all(collected).await.into_iter().collect())
     }
 
     /// Adds the generated secrets of the backup that a restore will choose.

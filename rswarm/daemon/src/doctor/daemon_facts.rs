@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use model::object::{NodeRole, Object};
-use ordered::OrderBy;
 use proto::control::control_client::ControlClient;
 use proto::control::{GetInfoRequest, Info, InspectProxyRequest, ListRequest};
 use proto::host::host_client::HostClient;
@@ -122,7 +121,7 @@ async fn nodes(channel: Channel, info: &Info) -> Result<Vec<NodeFacts>, String> 
         let connecting: JoinSet<NodeFacts> = some.iter().cloned().map(connect).collect();
         found.extend(connecting.join_all().await);
     }
-    found.order_by(|a, b| a.name.cmp(&b.name));
+    found.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(found)
 }
 

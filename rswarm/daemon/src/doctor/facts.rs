@@ -13,7 +13,6 @@ use net::{
     BlockingFirewall, Dataplane, DataplaneConfig, Encryption, EndpointAddress, EndpointConfig, Steering,
     Wanted,
 };
-use ordered::OrderBy;
 use runtime::{ContainerConfig, Runtime, RuntimeConfig};
 
 use super::checks::{DaemonFacts, Facts};
@@ -78,7 +77,7 @@ fn cgroups() -> Option<(bool, Vec<String>, bool)> {
         .filter(|f| f.path().join("tasks").exists())
         .map(|f| f.file_name().to_string_lossy().into_owned())
         .collect();
-    controllers.order();
+    controllers.sort_unstable();
     let swap = root.join("memory/memory.memsw.limit_in_bytes").exists();
     (!controllers.is_empty()).then_some((false, controllers, no_swap || swap))
 }

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use hosts::{Host, Hosts, HostsError};
 use indicatif::{ProgressBar, ProgressStyle};
-use ordered::ToMap;
 use serde_json::{Value, json};
 
 use super::load::{Load, Requests, request, request_within};
@@ -116,13 +115,13 @@ pub(super) async fn run(args: Args) -> Result<u8, DemoError> {
     }
     let stop = Arc::new(AtomicBool::new(false));
     let stop_on_signal = stop.clone();
-    let signal = background::spawn(async move {
+    let signal = tokio::spawn(async move {
         // The terminal sends the signal to running commands as well, so the demo does not wait for them.
         if tokio::signal::ctrl_c().await.is_ok() {
             stop_on_signal.store(true, Ordering::SeqCst);
         }
     });
-    let result = background::spawn_blocking(move || run_on_hosts(&args, &stop)).await;
+    let result = tokio::task::spawn_blocking(move || run_on_hosts(&args, &stop)).await;
     signal.abort();
     result.map_err(|e| DemoError::new(format!("the demo ended unexpectedly: {e}")))?
 }
@@ -642,7 +641,7 @@ impl ClusterDemo<'_> {
             };
             (text(row, "Hostname"), node)
         });
-        Ok(nodes.to_map())
+        Ok(nodes.collect())
     }
 
     fn leader(&self, manager: &Host) -> Result<&Host, DemoError> {
@@ -668,7 +667,7 @@ impl ClusterDemo<'_> {
         let rows = self.rows(host, &["ps", "--format", "json"])?;
         Ok((rows.iter())
             .filter_map(|row| Some((text(row, "Names"), row["Pid"].as_u64()?)))
-            .to_map())
+            .collect())
     }
 
     /// Returns the name and process id of each running container of the cluster.

@@ -11,7 +11,6 @@ use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::combinators::BoxBody;
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use ordered::ToMap;
 
 use super::{Args, web_socket};
 
@@ -44,7 +43,7 @@ fn fails(number: u64, percent: u8) -> bool {
 /// Answers one request.
 pub(super) async fn respond(request: Request<Incoming>, client: IpAddr, args: &Args) -> Answer {
     let query = request.uri().query().unwrap_or_default();
-    let query: BTreeMap<String, String> = form_urlencoded::parse(query.as_bytes()).into_owned().to_map();
+    let query: BTreeMap<String, String> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
     let number = |name: &str| query.get(name).and_then(|value| value.parse::<u16>().ok());
     match (request.uri().path(), query.get("path")) {
         ("/healthz", _) if args.unhealthy => return text(StatusCode::SERVICE_UNAVAILABLE, "unhealthy"),
@@ -98,7 +97,7 @@ async fn describe(request: Request<Incoming>, client: IpAddr, args: &Args) -> St
         .headers
         .keys()
         .map(|name| (name.as_str(), joined(name)))
-        .to_map();
+        .collect();
     serde_json::json!({
         "version": args.version,
         "hostname": rustix::system::uname().nodename().to_string_lossy(),

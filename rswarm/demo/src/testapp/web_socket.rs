@@ -21,7 +21,7 @@ pub(super) fn accept(request: Request<Incoming>) -> Response<()> {
     let key = request.headers().get(header::SEC_WEBSOCKET_KEY);
     let key = [key.map_or(&[][..], HeaderValue::as_bytes), GUID].concat();
     let proof = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, &key);
-    background::spawn(async move {
+    tokio::spawn(async move {
         if let Ok(stream) = hyper::upgrade::on(request).await {
             // An error means that the client has gone.
             let _ = echo(TokioIo::new(stream)).await;

@@ -69,7 +69,7 @@ fn start(mut command: Command) -> io::Result<OwnedFd> {
     command.arg(ARGUMENT).arg(" ".repeat(SHOWN_ID_MAX)).env_clear();
     command.stdin(theirs).stdout(Stdio::null()).stderr(Stdio::null());
     let mut child = command.spawn()?;
-    background::spawn(async move { child.wait().await });
+    tokio::spawn(async move { child.wait().await });
     Ok(ours)
 }
 

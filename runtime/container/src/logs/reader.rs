@@ -88,7 +88,7 @@ pub(crate) fn read(
         failure: Arc::default(),
     };
     let failure = reader.failure.clone();
-    background::spawn(send_lines(reader, changes, sender));
+    tokio::spawn(send_lines(reader, changes, sender));
     LogLines { receiver, failure }
 }
 
@@ -100,7 +100,7 @@ async fn send_lines(
     let pause = changes.as_ref().map_or(LOOK_AGAIN_UNTOLD, |_| LOOK_AGAIN);
     let until = reader.query.until_ns;
     loop {
-        let read = background::spawn_blocking(move || {
+        let read = tokio::task::spawn_blocking(move || {
             let batch = reader.batch();
             (reader, batch)
         });

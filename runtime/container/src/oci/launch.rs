@@ -6,8 +6,6 @@
 use std::fs;
 use std::os::fd::{AsFd, OwnedFd};
 
-use ordered::OrderBy;
-
 use super::cgroups;
 use super::channel::{Channel, Continue, Report};
 use super::host_root::is_host_root;
@@ -182,7 +180,7 @@ fn join(linux: &Linux) -> Result<(), String> {
     }
     if rustix::process::geteuid().is_root() {
         // Root loses its rights on the host with the user namespace. Other users first get theirs there.
-        opened.order_by_key(|(kind, ..)| *kind == NamespaceKind::User);
+        opened.sort_by_key(|(kind, ..)| *kind == NamespaceKind::User);
     }
     for (kind, path, file) in opened {
         sys::setns(file.as_fd(), kind.flag()).map_err(|e| {

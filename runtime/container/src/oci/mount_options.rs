@@ -1,7 +1,5 @@
 //! Reads the options of a mount, which have the words of mount(8) and those that runc adds.
 
-use ordered::OrderBy;
-
 /// Attributes of a mount (mount_setattr(2)).
 pub(super) const READ_ONLY: u64 = 0x1;
 const NO_SUID: u64 = 0x2;
@@ -158,7 +156,7 @@ pub(super) fn words() -> Vec<String> {
         .map(str::to_owned)
         .chain(recursive)
         .collect();
-    all.order();
+    all.sort_unstable();
     all
 }
 

@@ -7,7 +7,6 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use ordered::OrderBy;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -212,7 +211,7 @@ impl Store {
             .flatten()
             .filter_map(|entry| entry.file_name().into_string().ok())
             .collect();
-        ids.order();
+        ids.sort_unstable();
         let found = ids.iter().filter_map(|id| self.find(id).ok());
         Ok(found.map(|container| container.state()).collect())
     }

@@ -10,7 +10,6 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ordered::OrderBy;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::process::Command;
 
@@ -278,7 +277,7 @@ impl Runtime {
             .filter_map(|e| e.file_name().into_string().ok().filter(|id| is_wanted(id)))
             .filter_map(|id| self.inspect(&id))
             .collect();
-        found.order_by(|a, b| a.id.cmp(&b.id));
+        found.sort_by(|a, b| a.id.cmp(&b.id));
         Ok(found)
     }
 

@@ -295,7 +295,7 @@ impl Runtime {
             }
         }
         let path = dir.clone();
-        let removed = background::spawn_blocking(move || despite_late_files(|| remove_folder(&path)));
+        let removed = tokio::task::spawn_blocking(move || despite_late_files(|| remove_folder(&path)));
         let removed = removed.await;
         match removed {
             Ok(Err(source)) if source.kind() != io::ErrorKind::NotFound => Err(RemoveError::Folder {

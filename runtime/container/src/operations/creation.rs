@@ -349,7 +349,7 @@ impl Runtime {
         });
         // The plan reads the sources of mounts, whose file server may not answer.
         let runtime = self.clone();
-        let planned = background::spawn_blocking(move || runtime.plan(&config, true)).await;
+        let planned = tokio::task::spawn_blocking(move || runtime.plan(&config, true)).await;
         let plan = (planned.unwrap_or_else(|e| Err(e.to_string()))).map_err(|text| step(text.into()))?;
         let answer = self.run_shim(plan).await.map_err(|source| StartError::Shim {
             id: id.into(),

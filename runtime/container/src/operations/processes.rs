@@ -2,8 +2,6 @@
 
 use std::fs;
 
-use ordered::OrderBy;
-
 use crate::operations::container::Runtime;
 use crate::resources::limits::CgroupPlan;
 use crate::state::run_record;
@@ -90,7 +88,7 @@ fn list(plan: &CgroupPlan, first: u32, passwd: &str) -> Vec<Process> {
         .filter_map(|l| l.trim().parse().ok())
         .take(PROCESSES_MAX)
         .collect();
-    pids.order();
+    pids.sort_unstable();
     pids.dedup();
     pids.into_iter()
         // Our helper processes are in the same cgroup for a short time, but they do not belong to the container.

@@ -1,7 +1,5 @@
 //! Chooses the Linux capabilities of a container (capabilities(7)).
 
-use ordered::OrderBy;
-
 /// Names of the Linux capabilities. The index of a name is the number of the capability (linux/capability.h).
 const CAPABILITIES: &[&str] = &[
     "CHOWN",
@@ -108,7 +106,7 @@ pub(crate) fn choose(add: &[String], drop: &[String], held: u64) -> Result<Vec<u
     };
     set.extend(added.iter().copied());
     set.retain(|c| !dropped.contains(c));
-    set.order();
+    set.sort_unstable();
     set.dedup();
     Ok(set)
 }

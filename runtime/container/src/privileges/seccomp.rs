@@ -18,7 +18,6 @@ mod profile;
 mod interpreter;
 
 use libc::sock_filter;
-use ordered::OrderBy;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use profile::{Target, translate};
@@ -300,7 +299,7 @@ fn calls(entry: &SyscallEntry, capabilities: &[u8]) -> Vec<sock_filter> {
     }
     listed.push((entry.socket, SyscallAction::Socket));
     listed.push((entry.personality, SyscallAction::Personality));
-    listed.order_by_key(|(call, _)| *call);
+    listed.sort_unstable_by_key(|(call, _)| *call);
     let mut p = vec![load(NUMBER)];
     if let Some((first, last)) = entry.private {
         p.extend([jump_above(last, 2, 0), jump_above(first - 1, 0, 1), answer(ALLOW)]);

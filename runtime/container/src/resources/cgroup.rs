@@ -7,8 +7,6 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use ordered::OrderBy;
-
 use crate::config::ContainerConfig;
 use crate::resources::devices;
 use crate::resources::limits::{CPUSET, CgroupPlan, CpuSets, HostFacts, OLD_DISK_WEIGHT};
@@ -106,7 +104,7 @@ fn throttling() -> Vec<String> {
         .filter(|folder| folder.is_dir())
         .map(|folder| folder.display().to_string())
         .collect();
-    found.order();
+    found.sort_unstable();
     found
 }
 

@@ -1,7 +1,5 @@
 //! Parses the options of `COPY` and `ADD`.
 
-use ordered::OrderBy;
-
 use super::flags;
 use super::{ImageName, InstructionError, Planner, join};
 use crate::dockerfile::{self, Instruction};
@@ -119,7 +117,7 @@ impl Planner<'_> {
         let (rest, add) = (&instruction.rest, instruction.word == "ADD");
         let (mut flags, body) = flags::split(rest, self.escape);
         // The source must become known even if another flag lacks a variable of the base image.
-        flags.order_by_key(|flag| flag.name != "from");
+        flags.sort_by_key(|flag| flag.name != "from");
         let mut spec = CopySpec {
             from: FileOrigin::Context,
             sources: Vec::new(),

@@ -6,7 +6,6 @@
 
 use std::collections::BTreeMap;
 
-use ordered::OrderBy;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -134,11 +133,11 @@ pub(super) fn choose(documents: Documents<'_>, wanted: &Platform) -> Result<Vec<
         }
     }
     for choice in &mut chosen {
-        choice.names.order();
+        choice.names.sort();
         choice.names.dedup();
-        choice.digests.order();
+        choice.digests.sort();
         choice.digests.dedup();
-        choice.pinned.order();
+        choice.pinned.sort();
         choice.pinned.dedup();
         if !choice.names.is_empty() {
             choice.bare_tag = None;

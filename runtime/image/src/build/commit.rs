@@ -5,7 +5,6 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use ordered::OrderBy;
 use rustix::fs::{AtFlags, FileType};
 use rustix::io::Errno;
 
@@ -26,7 +25,7 @@ pub(crate) fn missing_parts(tree: &FileTree, targets: &[PathBuf]) -> io::Result<
             }
         }
     }
-    missing.order();
+    missing.sort();
     missing.dedup();
     Ok(missing)
 }

@@ -6,7 +6,6 @@ use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use ordered::OrderBy;
 use rustix::fs::{FileType, OFlags, Stat};
 
 use image_spec::{IgnoreRules, RuleMatches};
@@ -171,7 +170,7 @@ impl SourceQuery<'_> {
                 }
             }
         }
-        found.order();
+        found.sort();
         Ok(found)
     }
 

@@ -9,7 +9,6 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Component, Path, PathBuf};
 
-use ordered::OrderBy;
 use overlayfs::{Overlay, Upper};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat, XattrFlags};
 use rustix::io::Errno;
@@ -195,7 +194,7 @@ impl FileTree {
                 });
             }
         }
-        found.order_by(|a, b| a.path.cmp(&b.path));
+        found.sort_by(|a, b| a.path.cmp(&b.path));
         Ok(found)
     }
 
@@ -234,7 +233,7 @@ pub(crate) fn attributes(path: &Path) -> io::Result<Vec<(String, Vec<u8>)>> {
         let value = read_all(|buffer| rustix::fs::lgetxattr(path, name, buffer))?;
         found.push((name.to_owned(), value));
     }
-    found.order();
+    found.sort();
     Ok(found)
 }
 

@@ -12,8 +12,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
-use ordered::OrderBy;
-
 use super::file_tree;
 use crate::digest::HashingWriter;
 
@@ -30,7 +28,7 @@ pub(crate) fn write(folder: &Path, out: impl Write) -> io::Result<()> {
         let mut names: Vec<_> = fs::read_dir(folder.join(&path))?
             .map(|entry| entry.map(|e| e.file_name()))
             .collect::<io::Result<_>>()?;
-        names.order();
+        names.sort();
         let mut folders = Vec::new();
         for name in names {
             let inner = path.join(name);

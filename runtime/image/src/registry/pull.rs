@@ -141,7 +141,7 @@ impl Registries {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, RegistryError> {
-    let done = background::spawn_blocking(work).await;
+    let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|e| {
         RegistryError::Store(StoreError::Config(format!(
             "a thread of the image store failed: {e}"
@@ -415,7 +415,7 @@ impl RunningPull<'_> {
         let (sender, mut receiver) = mpsc::channel::<Bytes>(PIECES_QUEUED);
         let (store, taken) = (self.store.clone(), layer.clone());
         let taking =
-            background::spawn_blocking(move || store.take_layer(&taken, kept, || receiver.blocking_recv()));
+            tokio::task::spawn_blocking(move || store.take_layer(&taken, kept, || receiver.blocking_recv()));
         let (host, moved) = match from {
             LayerOrigin::Registry(endpoint) => {
                 let moved = self.receive(endpoint, layer, kept, sender).await;

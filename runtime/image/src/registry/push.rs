@@ -214,7 +214,7 @@ impl RunningPush<'_> {
     async fn layer(&self, diff_id: String) -> Result<(String, PackedLayer), RegistryError> {
         self.tell(&diff_id, LayerProgress::Waiting);
         let (store, wanted) = (self.store.clone(), diff_id.clone());
-        let packed = background::spawn_blocking(move || store.pack_for_registry(&wanted)).await;
+        let packed = tokio::task::spawn_blocking(move || store.pack_for_registry(&wanted)).await;
         let packed =
             packed.map_err(|e| StoreError::Config(format!("a thread of the image store failed: {e}")))??;
         let state = if self.has(&packed.digest).await? {

@@ -5,7 +5,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ordered::OrderBy;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -42,7 +41,7 @@ impl CertificateFiles {
                 }
                 Err(e) => return Err(wrong(&folder, format!("the folder cannot be read: {e}"))),
             };
-            paths.order();
+            paths.sort();
             for path in paths {
                 match path.extension().and_then(|e| e.to_str()) {
                     Some("crt") => {

@@ -12,7 +12,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use ordered::ToMap;
 use parking_lot::Mutex;
 use prost::Message;
 use rustix::fs::{AtFlags, FileType};
@@ -197,7 +196,7 @@ impl ImageStore {
             let digest = known.get(&file.path)?.digest.as_slice().try_into().ok()?;
             (!wanted).then(|| (file.path.clone(), digest))
         });
-        let digests = ContextDigests(Mutex::new(digests.to_map()));
+        let digests = ContextDigests(Mutex::new(digests.collect()));
         // The name of the temporary folder is unique.
         let ticket = scratch.path.file_name().unwrap_or_default();
         let ticket = ticket.to_string_lossy().into_owned();
@@ -261,7 +260,7 @@ fn read_list(folder: &Path) -> BTreeMap<PathBuf, KeptFile> {
         return BTreeMap::new();
     }
     let by_path = |file: KeptFile| (PathBuf::from(OsStr::from_bytes(&file.path)), file);
-    list.files.into_iter().map(by_path).to_map()
+    list.files.into_iter().map(by_path).collect()
 }
 
 /// Returns the ID of the current boot of the host.

@@ -7,8 +7,6 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ordered::ToMap;
-
 use super::index::{ImageNote, NoteKind, StepNote, is_use_due, now_ms};
 use super::prune_plan::{Disk, PruneRequest, StoredImage, plan_prune, plan_room};
 use super::{ImageStore, Removed, StoreError};
@@ -191,7 +189,7 @@ impl ImageStore {
             let packed: u64 = self.packed_files(layer).into_iter().map(|(_, bytes)| bytes).sum();
             (layer.clone(), packed + self.size_of_layers([layer]))
         };
-        layers.into_iter().map(bytes).to_map()
+        layers.into_iter().map(bytes).collect()
     }
 
     /// Removes the images that the function `plan` selects. The layers in `kept` stay.

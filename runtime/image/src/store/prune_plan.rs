@@ -3,8 +3,6 @@
 
 use std::collections::BTreeMap;
 
-use ordered::OrderBy;
-
 /// Disk usage in percent from which the store removes unused images.
 const START: u64 = 85;
 /// Disk usage in percent at which the store stops removing images.
@@ -73,7 +71,7 @@ pub(crate) fn plan_room(disk: Disk, images: &[StoredImage], layers: &BTreeMap<St
         *users.entry(layer).or_default() += 1;
     }
     let mut unused: Vec<&StoredImage> = images.iter().filter(|i| !i.named && !i.in_use).collect();
-    unused.order_by_key(|i| (i.last_used_ms, &i.id));
+    unused.sort_by_key(|i| (i.last_used_ms, &i.id));
     let (mut used, goal) = (disk.used, disk.share(STOP));
     let mut plan = Vec::new();
     for image in unused {

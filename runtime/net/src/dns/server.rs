@@ -10,10 +10,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use background::StartTask;
 use hickory_proto::op::{Header, Message, MessageType, Query, ResponseCode};
 use hickory_proto::serialize::binary::{BinDecodable, BinDecoder};
-use ordered::OrderBy;
 use parking_lot::Mutex;
 use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 use serde::{Deserialize, Serialize};
@@ -184,13 +182,13 @@ impl Server {
                                 shared: all.clone(),
                             };
                             if let Some(old) = serving.insert(id, serve(sockets, &container)) {
-                                background::spawn(old.retire());
+                                tokio::spawn(old.retire());
                             }
                         }
                         Request::Forget(id) => drop(serving.remove(&id)),
                         Request::Retire(id, done) => {
                             if let Some(old) = serving.remove(&id) {
-                                background::spawn(async move {
+                                tokio::spawn(async move {
                                     old.retire().await;
                                     drop(done);
                                 });
@@ -296,7 +294,7 @@ fn serve(sockets: Sockets, container: &Container) -> Serving {
         forwards: forwards.clone(),
     };
     let (container, is_in_use) = (container.clone(), sockets.is_in_use);
-    serving.tasks.start(async move {
+    serving.tasks.spawn(async move {
         if is_in_use {
             container.wait_for_zone().await;
         }
@@ -333,7 +331,7 @@ async fn serve_udp(socket: Arc<UdpSocket>, container: Container, forwards: Arc<S
                     continue;
                 };
                 let (socket, upstream) = (socket.clone(), container.upstream());
-                background::spawn(async move {
+                tokio::spawn(async move {
                     let answer = forward(&bytes, &upstream, false).await;
                     let _ = socket.send_to(&answer, from).await;
                     drop(permit);
@@ -356,7 +354,7 @@ async fn serve_tcp(listener: TcpListener, container: Container, connections: Arc
             continue;
         };
         let container = container.clone();
-        background::spawn(async move {
+        tokio::spawn(async move {
             let _ = serve_connection(stream, &container).await;
             drop(permit);
         });
@@ -493,7 +491,7 @@ impl Upstream {
         let mut silent = self.silent.lock();
         silent.retain(|_, since| since.elapsed() < SILENT);
         let mut servers: Vec<SocketAddr> = self.servers.iter().take(UPSTREAM_MAX).copied().collect();
-        servers.order_by_key(|server| silent.contains_key(server));
+        servers.sort_by_key(|server| silent.contains_key(server));
         servers
     }
 

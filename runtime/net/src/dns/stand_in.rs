@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use ordered::ToMap;
 use serde::{Deserialize, Serialize};
 
 use super::server::{ADDRESS, Served, Server, Sockets, Upstream};
@@ -80,7 +79,7 @@ pub(crate) async fn hand_over(server: &Server, config: &DataplaneConfig) -> io::
         .stderr(Stdio::null())
         .spawn()?;
     let pipes = child.stdin.take().zip(child.stdout.take());
-    let talk = background::spawn_blocking(move || {
+    let talk = tokio::task::spawn_blocking(move || {
         let (mut to, mut from) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
         to.write_all(&input)?;
         drop(to);
@@ -138,12 +137,12 @@ fn stand_in(claims: &Path) -> io::Result<()> {
     let namespaces = PathBuf::from(input.namespaces);
     let server = Server::start(input.upstream)?;
     server.set_zone(Zone {
-        containers: input.containers.into_iter().to_map(),
-        names: input.names.into_iter().to_map(),
-        network_names: input.network_names.into_iter().to_map(),
-        overrides: input.overrides.into_iter().to_map(),
-        reverse: input.reverse.into_iter().to_map(),
-        srv: input.srv.into_iter().to_map(),
+        containers: input.containers.into_iter().collect(),
+        names: input.names.into_iter().collect(),
+        network_names: input.network_names.into_iter().collect(),
+        overrides: input.overrides.into_iter().collect(),
+        reverse: input.reverse.into_iter().collect(),
+        srv: input.srv.into_iter().collect(),
     });
     fs::create_dir_all(claims)?;
     let mut watched = VecDeque::new();

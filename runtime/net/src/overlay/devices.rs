@@ -5,8 +5,6 @@ use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 
-use ordered::ToMap;
-
 use super::plan::{DeviceState, OverlayState, OverlayStep};
 use crate::error::{NetError, failed_to};
 use crate::family::Family;
@@ -128,7 +126,7 @@ fn read_device(
             let mac = link::mac(links, index).map_err(failed_to(format!("read the link {device}")))?;
             state.own = mac.and_then(host_of_mac);
             state.port = local.map(|local| local.port()).filter(|port| *port != VXLAN_PORT);
-            state.hosts = hosts.map(|host| (host, None)).to_map();
+            state.hosts = hosts.map(|host| (host, None)).collect();
         }
         Some(wireguard) => {
             let (own, keys) =
@@ -136,7 +134,7 @@ fn read_device(
             state.own = own;
             state.hosts = hosts
                 .filter_map(|host| Some((host, Some(*keys.get(&host)?))))
-                .to_map();
+                .collect();
         }
     }
     for family in families {

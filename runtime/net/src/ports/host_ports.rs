@@ -13,7 +13,6 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ordered::ToMap;
 use parking_lot::Mutex;
 use rustix::net::sockopt::set_socket_reuseaddr;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
@@ -279,7 +278,7 @@ impl ProgramNames {
         sockets: Vec<(Protocol, ListeningSocket)>,
     ) -> Result<BTreeSet<Listener>, NetError> {
         let known = self.known.clone();
-        let named = background::spawn_blocking(move || {
+        let named = tokio::task::spawn_blocking(move || {
             let mut known = known.lock();
             let inodes: BTreeSet<u32> = sockets.iter().map(|(_, (.., inode))| *inode).collect();
             if inodes.iter().any(|inode| !known.contains_key(inode)) {
@@ -302,7 +301,7 @@ impl ProgramNames {
 
 /// Searches all processes for those that have these sockets open. The name is empty if no process has the socket.
 fn find_programs(inodes: &BTreeSet<u32>) -> BTreeMap<u32, String> {
-    let mut names: BTreeMap<u32, String> = inodes.iter().map(|inode| (*inode, String::new())).to_map();
+    let mut names: BTreeMap<u32, String> = inodes.iter().map(|inode| (*inode, String::new())).collect();
     let Ok(processes) = fs::read_dir("/proc") else {
         return names;
     };

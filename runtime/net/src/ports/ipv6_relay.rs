@@ -85,7 +85,7 @@ async fn run(mut changes: mpsc::UnboundedReceiver<Change>) {
         for port in ports {
             open.entry(port).or_insert_with(|| {
                 let listener = listen((Family::V6, port));
-                background::spawn(relay(port, listener, room.clone()))
+                tokio::spawn(relay(port, listener, room.clone()))
             });
         }
         // The caller may have stopped waiting.
@@ -111,7 +111,7 @@ async fn relay(port: u16, mut opened: io::Result<TcpListener>, room: Arc<Semapho
         let Ok(permit) = room.clone().try_acquire_owned() else {
             continue;
         };
-        background::spawn(async move {
+        tokio::spawn(async move {
             // If this fails, both sides see that their connection ends.
             let _ = forward(client, &[], &[there], 0).await;
             drop(permit);

@@ -121,7 +121,7 @@ async fn run(mut current: watch::Receiver<Arc<ProxiedPorts>>, host: Arc<Mutex<So
         for port in ports.backends.keys() {
             open.entry(*port).or_insert_with(|| {
                 let served = serve(*port, current.clone(), room.clone(), host.clone());
-                background::spawn(served).abort_handle()
+                tokio::spawn(served).abort_handle()
             });
         }
         if current.changed().await.is_err() {
@@ -191,7 +191,7 @@ async fn serve(
             continue;
         };
         let header = header(original_ends(&host, from, to, ports.own));
-        background::spawn(async move {
+        tokio::spawn(async move {
             let backends = ports.backends.get(&port).map_or(&[][..], Vec::as_slice);
             // If this fails, both sides see that their connection ends.
             let _ = forward(client, &header, backends, turn).await;

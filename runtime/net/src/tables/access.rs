@@ -1,7 +1,5 @@
 //! Computes the elements of the sets that close containers to each other, and open them to the proxies of other hosts.
 
-use ordered::ToMap;
-
 use super::sets::{ALLOWED, CLOSED, GROUPS, PROXY_HOSTS, ROUTED, Set};
 use crate::family::{Family, octets};
 use crate::wanted::Access;
@@ -33,7 +31,7 @@ pub(super) fn missing_in(other: &Access, access: &Access) -> Access {
     let groups = (access.groups.iter()).filter(|(address, group)| other.groups.get(address) != Some(group));
     Access {
         closed: &access.closed - &other.closed,
-        groups: groups.map(|(address, group)| (*address, *group)).to_map(),
+        groups: groups.map(|(address, group)| (*address, *group)).collect(),
         allowed: &access.allowed - &other.allowed,
         routed: &access.routed - &other.routed,
         proxy_hosts: &access.proxy_hosts - &other.proxy_hosts,

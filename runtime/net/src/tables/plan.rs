@@ -5,8 +5,6 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use ordered::ToMap;
-
 use super::sets::{
     CHOSEN_PORT, ENDPOINTS, Elements, FACE, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS,
     INTERNAL, MAPPED, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS, Set, SetElements,
@@ -23,7 +21,7 @@ use crate::wanted::{Overlay, Protocol, PublishedPort, Wanted, Zone, backends_of}
 pub(crate) fn wanted_elements(wanted: &Wanted, now: &Elements) -> Elements {
     let both = Family::ALL.iter();
     let sets = both.flat_map(|family| SETS.iter().map(|(name, ..)| (*family, *name)));
-    let mut all: Elements = sets.map(|set| (set, BTreeMap::new())).to_map();
+    let mut all: Elements = sets.map(|set| (set, BTreeMap::new())).collect();
     let mut put = |set: Set, key: Vec<u8>, value: Option<Vec<u8>>| {
         all.entry(set).or_default().insert(key, value);
     };
@@ -147,7 +145,7 @@ pub(crate) fn proxied_backends(wanted: &Wanted) -> BTreeMap<(Family, u16), Vec<S
         let all = wanted.proxied.iter();
         all.filter_map(|(port, to)| of_port(*family, *port, to)).collect()
     };
-    Family::ALL.iter().flat_map(of_family).to_map()
+    Family::ALL.iter().flat_map(of_family).collect()
 }
 
 /// Returns the elements that the host's nftables sets must have for a wanted state.
@@ -161,7 +159,7 @@ pub(crate) fn wanted_host_elements(
 ) -> Elements {
     let both = Family::ALL.iter();
     let sets = both.flat_map(|family| host_sets(*family).iter().map(|(name, _)| (*family, *name)));
-    let mut all: Elements = sets.map(|set| (set, BTreeMap::new())).to_map();
+    let mut all: Elements = sets.map(|set| (set, BTreeMap::new())).collect();
     for ((protocol, inner), outer) in &wanted.inner_ports {
         let key = [octets(outer.ip()), port_key(*protocol, outer.port())].concat();
         let map = all.entry((Family::of(outer.ip()), HOST_INNER)).or_default();
@@ -348,7 +346,7 @@ fn differing_keys<'a, K: Ord + Copy, V: PartialEq>(
 /// The entries of a map with these keys.
 fn select<K: Ord + Copy, V: Clone>(of: &BTreeMap<K, V>, keys: &BTreeSet<K>) -> BTreeMap<K, V> {
     let found = keys.iter().filter_map(|key| Some((*key, of.get(key)?.clone())));
-    found.to_map()
+    found.collect()
 }
 
 /// Updates `elements` after the kernel has made the changes.

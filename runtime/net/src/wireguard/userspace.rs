@@ -19,7 +19,6 @@ use boringtun::noise::handshake::parse_handshake_anon;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
-use ordered::ToMap;
 use parking_lot::Mutex;
 
 use super::frames::{self, FRAME_MAX, SegmentMerger, VIRTIO_HEADER, VXLAN_HEADERS, VxlanHeaders};
@@ -123,7 +122,10 @@ impl Peers {
     }
 
     fn keys(&self) -> BTreeMap<Ipv4Addr, Key> {
-        self.by_host.iter().map(|(host, peer)| (*host, peer.key)).to_map()
+        self.by_host
+            .iter()
+            .map(|(host, peer)| (*host, peer.key))
+            .collect()
     }
 }
 

@@ -8,13 +8,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use agent_core::fetch::{SourceFault, Transfer};
-use background::BlockingHandle;
 use image::{ImageStore, UnpackError};
 use model::NodeId;
-use ordered::ToMap;
 use proto::images as w;
 use proto::images::images_client::ImagesClient;
 use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -42,7 +41,7 @@ pub(super) struct Description {
 /// A layer that is being received and unpacked.
 pub(super) struct IncomingLayer {
     pieces: mpsc::Sender<io::Result<Vec<u8>>>,
-    verdict: BlockingHandle<Result<(), UnpackError>>,
+    verdict: JoinHandle<Result<(), UnpackError>>,
     have: Arc<AtomicU64>,
 }
 
@@ -53,7 +52,7 @@ impl IncomingLayer {
         let (pieces, receiver) = mpsc::channel(PIECES_QUEUED);
         let (store, diff_id) = (store.clone(), diff_id.to_owned());
         let verdict =
-            background::spawn_blocking(move || store.add_fetched_layer(ChunkReader::of(receiver), &diff_id));
+            tokio::task::spawn_blocking(move || store.add_fetched_layer(ChunkReader::of(receiver), &diff_id));
         Self {
             pieces,
             verdict,
@@ -140,7 +139,7 @@ pub(super) async fn describe(
     let layers = description.layers.into_iter().map(|l| (l.diff_id, l.bytes));
     let description = Description {
         config: description.config,
-        layers: layers.to_map(),
+        layers: layers.collect(),
     };
     Ok((channel, description))
 }

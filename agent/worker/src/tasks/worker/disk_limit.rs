@@ -171,7 +171,7 @@ pub(super) fn watch(context: &Arc<TaskContext>, task: &Arc<Task>) -> Option<Disk
     }
     let (mut sender, watch) = oneshot::channel();
     let (context, task) = (context.clone(), task.clone());
-    background::spawn(async move {
+    tokio::spawn(async move {
         let mut rest = LOOK_EVERY;
         loop {
             tokio::select! {

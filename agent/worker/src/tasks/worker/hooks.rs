@@ -149,7 +149,7 @@ impl Worker {
         }
         self.set_activity(Activity::Hook, "post_start");
         let (context, task, events) = (self.context.clone(), self.task.clone(), self.events.0.clone());
-        let hooks = background::spawn(async move {
+        let hooks = tokio::spawn(async move {
             let result = run(&context, &task, &task.spec.container.post_start).await;
             let _ = events.send(ContainerEvent::PostStart(result)).await;
         });

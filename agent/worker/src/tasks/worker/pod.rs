@@ -264,7 +264,7 @@ impl Worker {
             members.push((view, orders));
         }
         let (runtime, holder) = (self.context.runtime.clone(), self.holder_id());
-        let holder_watch = background::spawn(async move {
+        let holder_watch = tokio::spawn(async move {
             let _ = runtime.wait(&holder).await;
             sender.send_modify(|board| board.is_lost = true);
         });
@@ -285,7 +285,7 @@ impl Worker {
         // The members of a task that has ended must know it before their first step.
         self.review_pod();
         for worker in workers {
-            self.context.workers.spawn(background::boxed(worker.run_member()));
+            self.context.workers.spawn(worker.run_member());
         }
     }
 

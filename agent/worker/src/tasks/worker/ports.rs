@@ -8,7 +8,6 @@ use std::time::Duration;
 use agent_core::Seen;
 use agent_core::health::Health;
 use agent_core::port_plan::PortPlan;
-use background::StartTask;
 use ingress_core::BackendTls;
 use model::object::{ContainerStatus, Task};
 use model::route_ports::PortFault;
@@ -122,7 +121,7 @@ async fn try_handshake(
         .as_ref()
         .is_some_and(|tls| tls.authorities.is_none() && !tls.skips_check)
     {
-        background::spawn_blocking(|| rustls_native_certs::load_native_certs().certs).await?
+        tokio::task::spawn_blocking(|| rustls_native_certs::load_native_certs().certs).await?
     } else {
         Vec::new()
     };
@@ -231,7 +230,7 @@ impl Worker {
                     plan.is_passthrough(&port),
                     pause,
                 );
-                ports.running.start(async move {
+                ports.running.spawn(async move {
                     if has_failed {
                         tokio::time::sleep(HANDSHAKE_PAUSE).await;
                     }

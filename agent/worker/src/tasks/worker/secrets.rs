@@ -9,7 +9,6 @@ use agent_core::secret_renewal::{Renewals, retry_pause};
 use agent_core::step::RETRY;
 use model::assignment::AssignmentSet;
 use model::object::Activity;
-use ordered::ToMap;
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -57,7 +56,7 @@ impl Worker {
             self.task.clone(),
             self.order.borrow().set.clone(),
         );
-        let all: BTreeMap<_, _> = with_drivers(&task, &set).map(|both| (both.0.id, both)).to_map();
+        let all: BTreeMap<_, _> = with_drivers(&task, &set).map(|both| (both.0.id, both)).collect();
         for (id, (secret, driver)) in all {
             let is_due = (self.secrets.plans.as_ref()).is_some_and(|plans| plans.is_due(id, boottime()));
             let old = self.secrets.values.get(&id).cloned();
@@ -136,7 +135,7 @@ impl Worker {
             return None;
         }
         let (sender, news) = mpsc::channel(1);
-        let renewer = background::spawn(async move {
+        let renewer = tokio::spawn(async move {
             // After its start, an agent knows the secrets only when a manager has sent them.
             let used = &task.spec.container.secrets;
             let known = order.wait_for(|order| {

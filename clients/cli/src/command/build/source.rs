@@ -50,7 +50,7 @@ async fn repository(
     let temporary = tempfile::tempdir()?;
     let address = repository.to_string();
     let folder_of_files = temporary.path().to_owned();
-    let fetched = background::spawn_blocking(move || repository.fetch(&folder_of_files, None));
+    let fetched = tokio::task::spawn_blocking(move || repository.fetch(&folder_of_files, None));
     let files = fetched.await.map_err(causes::chain)?.map_err(causes::chain)?;
     let mut dockerfile = file.map(Path::to_owned);
     // An absolute path is a file of the user.

@@ -7,7 +7,6 @@ use client::stack::ProjectOptions;
 use model::object::Task;
 use model::spec::{Mount, MountKind, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
-use ordered::OrderBy;
 use proto::host::change_container_request::Change;
 use proto::types::Kind;
 
@@ -158,7 +157,7 @@ pub(super) async fn cp(
             "service \"{key}\" has no such container that runs, and no ended one with {path} in a volume or mounted folder: start it with `rswarm compose up -d {key}`"
         )));
     }
-    tasks.order_by_key(|task| !has_process(task));
+    tasks.sort_by_key(|task| !has_process(task));
     if !is_destination {
         tasks.truncate(1);
     } else if tasks.len() > 1 && args.copy.reads_input() {

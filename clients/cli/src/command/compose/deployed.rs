@@ -7,7 +7,6 @@ use client::stack::{self, FoundProject, Machine, Messages, ProjectOptions, Stack
 use model::access::{Rights, Role};
 use model::object::{Service, SlotKey, Task};
 use model::spec::StackSource;
-use ordered::{MapOf, OrderBy, ToMap};
 use proto::control::{GetStackSourceRequest, RemovedProject};
 use tonic::Code;
 
@@ -89,8 +88,8 @@ impl Member {
     /// Returns one task of each slot, or of the slot `index`: the running one, or else the newest.
     pub(super) async fn tasks(&self, client: &Client, index: Option<u32>) -> Result<Vec<Arc<Task>>, Fail> {
         let mut tasks = client.tasks(&[format!("service={}", self.service.id)]).await?;
-        tasks.order_by_key(|task| (has_process(task), task.meta.created_at, task.id));
-        let slots: BTreeMap<_, _> = tasks.into_iter().map(|task| (task.slot, task)).to_map();
+        tasks.sort_by_key(|task| (has_process(task), task.meta.created_at, task.id));
+        let slots: BTreeMap<_, _> = tasks.into_iter().map(|task| (task.slot, task)).collect();
         let chosen = slots.into_values().zip(1..).filter(|(task, place)| {
             let number = if let SlotKey::Replica(slot) = task.slot {
                 slot
@@ -159,7 +158,7 @@ impl Deployed {
         if here.is_some() && rights.has(Role::Deploy, Some(&name)) {
             stored_source(client, &name, here).await?;
         }
-        let by_name = BTreeMap::of(
+        let by_name = BTreeMap::from_iter(
             keys.iter()
                 .map(|key| (deploy::service_name(&name, key), key.as_str())),
         );
@@ -170,7 +169,7 @@ impl Deployed {
             let key = key.unwrap_or(own).to_owned();
             members.push(Member { key, service });
         }
-        members.order_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
+        members.sort_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
         Ok(Self {
             name,
             keys,
@@ -286,7 +285,7 @@ impl Deployed {
         };
         let mut members = self.choose(keys, true)?;
         members.retain(|m| one_offs || !m.is_one_off() || stands_in(m));
-        members.order_by_key(|m| !stands_in(m));
+        members.sort_by_key(|m| !stands_in(m));
         Ok(members)
     }
 

@@ -6,7 +6,6 @@ use model::spec::{
     ONE_OFF_REMOVE_LABEL, RestartCondition, ServiceMode, ServiceSpec,
 };
 use model::{ServiceId, template};
-use ordered::ToMap;
 use proto::control::ClusterVolume;
 
 use crate::caller::Caller;
@@ -159,7 +158,7 @@ pub(super) fn job(
                 how.remove
                     .then(|| (ONE_OFF_REMOVE_LABEL.to_owned(), "true".to_owned())),
             )
-            .to_map(),
+            .collect(),
         mode: ServiceMode::ReplicatedJob {
             completions: 1,
             max_concurrent: 1,

@@ -7,7 +7,6 @@ use client::time;
 use model::Timestamp;
 use model::spec::ImageRef;
 use model::units::rough_duration;
-use ordered::{OrderBy, ToMap};
 use proto::host::{Container, DiskUseRequest, ListContainersReply, ListContainersRequest, ListImagesRequest};
 use serde_json::{Value, json};
 
@@ -66,7 +65,7 @@ pub(crate) async fn ps(client: &Client, args: PsArgs) -> Result<u8, Fail> {
     let rule =
         |r: &mut ListContainersReply| select::containers::keep(&mut r.containers, all, &filters, &|_| None);
     let mut containers = filters::applied(reply, rule)?.containers;
-    containers.order_by_key(|c| std::cmp::Reverse(c.created_at_ms));
+    containers.sort_by_key(|c| std::cmp::Reverse(c.created_at_ms));
     containers.truncate(limit.unwrap_or(usize::MAX));
     let with_size = args.size || args.list.format.as_ref().is_some_and(|f| f.contains(".Size"));
     let sizes = if with_size {
@@ -111,7 +110,7 @@ async fn sizes(host: &mut RemoteHost, containers: &[Container]) -> Result<BTreeM
         .await?
         .into_inner()
         .images;
-    let images: BTreeMap<&str, u64> = images.iter().map(|i| (i.id.as_str(), i.size_bytes)).to_map();
+    let images: BTreeMap<&str, u64> = images.iter().map(|i| (i.id.as_str(), i.size_bytes)).collect();
     let size = |c: &Container| {
         let own = used.get(&c.id).copied().unwrap_or_default();
         let image = images.get(c.image_id.as_str()).copied().unwrap_or_default();
@@ -121,7 +120,7 @@ async fn sizes(host: &mut RemoteHost, containers: &[Container]) -> Result<BTreeM
             format!("{} (virtual {})", text(own), text(own + image)),
         )
     };
-    Ok(containers.iter().map(size).to_map())
+    Ok(containers.iter().map(size).collect())
 }
 
 /// Returns the fields of a container with Docker's names.

@@ -1,7 +1,6 @@
 //! Published ports as text, and `port`, which lists those of a container.
 
 use model::spec::Protocol;
-use ordered::OrderBy;
 use proto::host::ContainerRequest;
 use proto::types::PortSpec;
 
@@ -58,7 +57,7 @@ fn address(port: &PortSpec) -> String {
 /// Returns the lines of `port`: all published ports, or only the addresses for one port of the container.
 pub(crate) fn lines(ports: &[PortSpec], only: Option<&str>) -> Vec<String> {
     let mut published: Vec<&PortSpec> = ports.iter().filter(|port| port.published > 0).collect();
-    published.order_by_key(|port| (port.target, port.protocol, port.published));
+    published.sort_by_key(|port| (port.target, port.protocol, port.published));
     let line = |port: &PortSpec| {
         let inner = format!("{}/{}", port.target, protocol(port));
         let outer = format!("{}:{}", address(port), port.published);
@@ -74,7 +73,7 @@ pub(crate) fn lines(ports: &[PortSpec], only: Option<&str>) -> Vec<String> {
 /// Returns the ports in the form of `docker ps`, such as `0.0.0.0:8080->80/tcp, 443/tcp`. Consecutive ports are joined.
 pub(super) fn summary(ports: &[PortSpec]) -> String {
     let mut sorted: Vec<&PortSpec> = ports.iter().collect();
-    sorted.order_by_key(|port| {
+    sorted.sort_by_key(|port| {
         (
             port.published == 0,
             port.protocol,

@@ -1,7 +1,6 @@
 //! `images`, `image ls` and `history`.
 
 use client::time;
-use ordered::OrderBy;
 use proto::host as w;
 use serde_json::{Value, json};
 
@@ -61,7 +60,7 @@ pub(crate) async fn images(client: &Client, args: ImagesArgs) -> Result<u8, Fail
     };
     let reply = client.host().list_images(request).await?;
     let mut images = filters::applied(reply, |r| select::images::keep(&mut r.images, &filters))?.images;
-    images.order_by_key(|image| std::cmp::Reverse(image.created_at_ms));
+    images.sort_by_key(|image| std::cmp::Reverse(image.created_at_ms));
     let mut rows = Vec::new();
     for image in &images {
         let id = image.id.trim_start_matches("sha256:");

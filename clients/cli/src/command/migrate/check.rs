@@ -6,7 +6,6 @@ use client::stack::diff::{self, FieldChange, Spec};
 use deploy::export::{comparable, secret_path};
 use deploy::{Files, FolderEntry, Problem, Project, ProjectNode, ReadError, Source, StackEnvironment};
 use model::spec::{FileSpec, NetworkSpec, Reading, STACK_LABEL, StackSpec};
-use ordered::ToMap;
 
 /// Stands for the value of each secret, which the user has yet to get.
 const SECRET_VALUE: &[u8] = b"?";
@@ -116,7 +115,7 @@ fn compare<S: Spec>(
     [wanted, loaded]: [&Vec<S>; 2],
     form: impl Fn(&S) -> (String, S),
 ) -> Vec<String> {
-    let loaded: BTreeMap<String, S> = loaded.iter().map(&form).to_map();
+    let loaded: BTreeMap<String, S> = loaded.iter().map(&form).collect();
     let mut all = Vec::new();
     for (name, spec) in wanted.iter().map(&form) {
         let Some(loaded) = loaded.get(&name) else {

@@ -2,7 +2,6 @@
 
 use deploy::export::{SwarmSpecs, config_path, secret_path};
 use model::spec::{FileSpec, Labels, MountKind, NetworkSpec, STACK_LABEL, ServiceMode, ServiceSpec};
-use ordered::OrderBy;
 use serde_json::Value;
 
 use super::dump::{SwarmDump, text};
@@ -51,7 +50,7 @@ pub(super) fn read_secret(spec: &FileSpec<true>, dump: &SwarmDump) -> String {
 /// Gives the nodes their labels and their availability, and names the settings of their daemons.
 pub(super) fn prepare_nodes(dump: &SwarmDump) -> Vec<String> {
     let mut nodes: Vec<&Value> = dump.nodes.values().collect();
-    nodes.order_by_key(|node| host_name(node));
+    nodes.sort_by_key(|node| host_name(node));
     let mut lines = Vec::new();
     for node in nodes {
         let name = quoted(host_name(node));

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use ordered::OrderBy;
 use serde_json::Value;
 
 use crate::client::Fail;
@@ -114,7 +113,7 @@ impl SwarmDump {
             .filter(|id| self.network_name(id).is_none())
             .map(Into::into)
             .collect();
-        ids.order();
+        ids.sort();
         ids.dedup();
         ids
     }

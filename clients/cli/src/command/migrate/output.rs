@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use deploy::export::{config_path, divide, stack_file};
-use ordered::ToMap;
 
 use super::dump::SwarmDump;
 use super::report::{report, stack_path};
@@ -33,7 +32,7 @@ pub(super) fn output(dump: &SwarmDump) -> Result<MigrationOutput, Fail> {
         .flat_map(|stack| &stack.configs)
         .chain(&division.external.configs);
     let mut files: BTreeMap<String, Vec<u8>> =
-        configs.map(|c| (config_path(&c.name), c.data.clone())).to_map();
+        configs.map(|c| (config_path(&c.name), c.data.clone())).collect();
     let mut stacks = Vec::new();
     for stack in &division.stacks {
         let (path, text) = (stack_path(stack), stack_file(stack));

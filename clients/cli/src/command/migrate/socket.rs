@@ -66,7 +66,7 @@ async fn get(socket: &Path, path: &str) -> Result<Value, String> {
     let exchange = async {
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         // The connection ends with the sender, and the reply has its errors.
-        background::spawn(connection);
+        tokio::spawn(connection);
         let request = hyper::Request::get(format!("/{path}")).header("Host", "docker");
         let reply = sender.send_request(request.body(String::new())?).await?;
         let status = reply.status();

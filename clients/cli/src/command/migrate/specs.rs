@@ -7,7 +7,6 @@ use deploy::export::SwarmSpecs;
 use model::object::{Meta, Network, StoredFile};
 use model::spec::{FileSpec, HOST_NETWORK, MONITOR, NetworkSpec, PublishMode, ServiceSpec, without_effect};
 use model::{ConfigId, NetworkId, SecretId};
-use ordered::OrderBy;
 use serde_json::{Value, json};
 
 use super::dump::{SwarmDump, attachments, items, text};
@@ -67,7 +66,7 @@ pub(super) fn read(dump: &SwarmDump) -> Result<ReadSwarm, Fail> {
 
 fn by_name<'a>(all: impl Iterator<Item = &'a Value>, pointer: &str) -> Vec<&'a Value> {
     let mut all: Vec<&Value> = all.collect();
-    all.order_by_key(|json| json.pointer(pointer).map(text));
+    all.sort_by_key(|json| json.pointer(pointer).map(text));
     all
 }
 

@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use model::spec::NetworkSpec;
-use ordered::ToMap;
 
 use super::subnets;
 use crate::client::Fail;
@@ -39,7 +38,9 @@ impl AddressArgs {
         };
         spec.gateways.clone_from(&self.gateway);
         spec.ranges = subnets("--ip-range", &self.ip_range)?;
-        spec.reserved = (self.aux_address.iter()).map(reserved).try_to_map()?;
+        spec.reserved = (self.aux_address.iter())
+            .map(reserved)
+            .collect::<Result<BTreeMap<_, _>, _>>()?;
         Ok(())
     }
 

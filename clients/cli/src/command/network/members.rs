@@ -8,7 +8,6 @@ use client::docker;
 use model::object::{Network, Node, Object, Service, Task};
 use model::spec::Family;
 use model::{NetworkId, NodeId, ServiceId};
-use ordered::{OrderBy, ToMap};
 use proto::types::Kind;
 use serde_json::{Value, json};
 
@@ -37,7 +36,7 @@ pub(crate) async fn with_members(client: &Client, network: &Network) -> Result<V
                 None
             }
         })
-        .to_map();
+        .collect();
     let services: BTreeMap<_, _> = objects(client.list(Kind::Service, &[]).await?)
         .filter_map(|o| {
             if let Object::Service(s) = o {
@@ -46,7 +45,7 @@ pub(crate) async fn with_members(client: &Client, network: &Network) -> Result<V
                 None
             }
         })
-        .to_map();
+        .collect();
     let tasks = objects(client.list(Kind::Task, &[]).await?)
         .filter_map(|o| if let Object::Task(t) = o { Some(t) } else { None })
         .collect();
@@ -65,7 +64,7 @@ fn describe(
         .map(|t| (addresses_in(&t.addresses, network), t))
         .filter(|(addresses, _)| !addresses.is_empty())
         .collect();
-    members.order_by_key(|(addresses, task)| (task.service_name.clone(), task.slot, addresses.clone()));
+    members.sort_by_key(|(addresses, task)| (task.service_name.clone(), task.slot, addresses.clone()));
     let peers: BTreeSet<_> = members.iter().filter_map(|(_, task)| task.node).collect();
     let host = |node: &Node| {
         let address = &node.description.address;

@@ -6,7 +6,6 @@ use client::stack;
 use model::object::Object;
 use model::spec::Reading;
 use model::{TaskId, Timestamp};
-use ordered::ToMap;
 use proto::control::{Change, DeployStackReply, StackChange};
 use proto::types::{Kind, Starts};
 
@@ -36,7 +35,7 @@ impl Before {
         let services = services.map(|(s, ..)| (s.id.to_string(), (s.spec.name.clone(), last_rollout(&s))));
         Ok(Self {
             name: name.to_owned(),
-            services: services.to_map(),
+            services: services.collect(),
             reading: Reading::Swarm,
             starts: None,
         })

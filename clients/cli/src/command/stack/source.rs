@@ -9,7 +9,6 @@ use std::path::{Component, Path, PathBuf};
 use client::stack::STANDARD_INPUT;
 use model::object::StackPoint;
 use model::spec::{Reading, StackSource};
-use ordered::MapOf;
 use proto::control::GetStackSourceRequest;
 use serde_json::json;
 
@@ -133,7 +132,7 @@ fn relative(source: &StackSource, name: &str) -> PathBuf {
 /// The files of a source, with one more for its variables.
 fn files(source: &StackSource) -> BTreeMap<PathBuf, String> {
     let mut files =
-        BTreeMap::of((source.files.iter()).map(|(name, text)| (relative(source, name), text.clone())));
+        BTreeMap::from_iter((source.files.iter()).map(|(name, text)| (relative(source, name), text.clone())));
     for (name, value) in &source.variables {
         let value = value
             .replace('\\', "\\\\")

@@ -1,7 +1,6 @@
 //! The options of a node that makes or joins a cluster.
 
 use model::object::{Availability, NodeRole};
-use ordered::ToMap;
 use proto::control::JoinClusterRequest;
 
 use crate::choice::choice;
@@ -48,7 +47,7 @@ impl NodeArgs {
             listen_addr: self.listen_addr.clone(),
             advertise_addr: self.advertise_addr.clone(),
             availability: proto::types::Availability::from(self.availability).into(),
-            labels: self.label.iter().map(pair).to_map(),
+            labels: self.label.iter().map(pair).collect(),
             ..JoinClusterRequest::default()
         }
     }

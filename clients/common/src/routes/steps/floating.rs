@@ -2,7 +2,6 @@
 
 use std::net::IpAddr;
 
-use ordered::OrderBy;
 use proto::control::{FloatingStatus, ServingNode};
 
 use super::{CheckFacts, Verdict, problem, some_of};
@@ -26,7 +25,7 @@ pub(super) fn judge(facts: &CheckFacts) -> Vec<Verdict> {
     // The others also hear a holder whose daemon does not answer.
     let mut holders: Vec<_> = statuses(facts).map(|(_, status)| status.holder.clone()).collect();
     holders.retain(|name| !name.is_empty());
-    holders.order();
+    holders.sort();
     holders.dedup();
     let mut verdicts = vec![match holders.as_slice() {
         [] => problem(

@@ -93,8 +93,8 @@ pub(super) fn volume(name: &str, driver: &str, no_copy: bool) -> MountKind {
         no_copy,
         subpath: String::new(),
         driver: driver.to_owned(),
-        options: Default::default(),
-        labels: Default::default(),
+        options: [].into(),
+        labels: [].into(),
     }
 }
 

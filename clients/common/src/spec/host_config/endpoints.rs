@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::str::FromStr;
 
-use ordered::OrderBy;
 use proto::types::NetworkAttachment;
 use serde::Deserialize;
 use serde_json::Value;
@@ -105,7 +104,7 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
         parts.config.networks.push(endpoint.network);
     }
     // The first network is that of the mode.
-    parts.config.networks.order_by_key(|network| network.name != mode);
+    parts.config.networks.sort_by_key(|network| network.name != mode);
     // The mode alone says the same as a membership without other settings.
     let plain = NetworkAttachment {
         name: mode.clone(),

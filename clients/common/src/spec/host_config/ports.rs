@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use model::spec::Protocol;
-use ordered::OrderBy;
 use proto::types::{self, PortSpec};
 use serde_json::Value;
 
@@ -48,7 +47,7 @@ pub(super) fn read(body: &Value, parts: &mut Parts) -> Result<(), SpecError> {
             });
         }
     }
-    all.order();
+    all.sort_unstable();
     all.dedup();
     parts.config.exposed_ports = all;
     parts.config.publish_all = json.publish_all_ports;

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use image_spec::{ImageConfig, ImageHealthcheck};
 use model::spec::Labels;
-use ordered::ToMap;
 use proto::host::container_config::ImageDefaults;
 use proto::host::{Container, ContainerDetails};
 use serde::Serialize;
@@ -172,7 +171,7 @@ pub(super) fn in_effect(parts: &Parts, details: &ContainerDetails, container: &C
         );
     }
     json.labels = if container.labels.is_empty() {
-        image.labels.into_iter().flatten().chain(json.labels).to_map()
+        image.labels.into_iter().flatten().chain(json.labels).collect()
     } else {
         container.labels.clone()
     };

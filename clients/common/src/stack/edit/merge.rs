@@ -7,7 +7,6 @@ use model::spec::{
     Limits, Mount, NetworkAttachment, NetworkSpec, Placement, PortSpec, Reservations, Resources,
     RestartPolicy, Route, SecretRef, ServiceSpec, TaskSpec, UpdateConfig,
 };
-use ordered::{MapOf, ToMap};
 
 /// The rule of all fields: the live value stays, unless the edit has changed the field.
 fn whole<T: Clone + PartialEq>(opened: &T, edited: &T, live: &T) -> T {
@@ -151,7 +150,7 @@ fn map(opened: &Labels, edited: &Labels, live: &Labels) -> Labels {
             whole(&opened.get(key), &edited.get(key), &live.get(key))?.clone(),
         ))
     };
-    edited.keys().chain(live.keys()).filter_map(entry).to_map()
+    edited.keys().chain(live.keys()).filter_map(entry).collect()
 }
 
 /// The keys of a list. Each has a number that tells equal ones apart.
@@ -176,8 +175,8 @@ fn list<T: Clone + PartialEq>(
         return live.to_vec();
     }
     let [opened_keys, edited_keys, live_keys] = [opened, edited, live].map(|items| keys(items, key));
-    let was = BTreeMap::of(opened_keys.iter().zip(opened));
-    let is = BTreeMap::of(live_keys.iter().zip(live));
+    let was = BTreeMap::from_iter(opened_keys.iter().zip(opened));
+    let is = BTreeMap::from_iter(live_keys.iter().zip(live));
     let wanted = BTreeSet::from_iter(&edited_keys);
     // In a list that keeps its length, new keys stand for edited items: a port with another number stays on its address.
     let mut replaced = opened_keys

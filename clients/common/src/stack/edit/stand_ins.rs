@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use deploy::{EntryKind, Files, FolderEntry, ReadError};
 use model::object::Object;
 use model::spec::{MountKind, PROJECT_FILE_LABEL, StackSource};
-use ordered::{MapOf, ToMap};
 
 /// Each stand-in contains this word. No spec with it is deployed.
 pub(super) const STAND_IN: &str = "RSWARM_UNKNOWN_CONTENT";
@@ -38,7 +37,7 @@ impl SourceFiles {
             .chain(source.files.clone())
             .map(|(path, text)| (folder.join(path), text));
         Self {
-            texts: texts.to_map(),
+            texts: texts.collect(),
             entries: travelled(folder, live),
             stand_ins,
             invents,
@@ -54,7 +53,7 @@ fn travelled(folder: &Path, live: &[Object]) -> BTreeMap<PathBuf, FolderEntry> {
             folder.join(o.heading()?.labels.get(PROJECT_FILE_LABEL)?),
         ))
     });
-    let paths = BTreeMap::of(labelled);
+    let paths = BTreeMap::from_iter(labelled);
     let mut entries = BTreeMap::new();
     let mut add = |path: &Path, kind: EntryKind, [mode, uid, gid]: [u32; 3]| {
         let name = path

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use image_spec::Repository;
-use ordered::ToMap;
 use proto::host::{BuildHostName, BuildOptions, ContainerConfig};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -136,7 +135,7 @@ pub(crate) fn read(params: &Params, repeated: &Repeated) -> Result<BuildOptions,
         tags: repeated.all("t"),
         build_args: build_args
             .filter_map(|(name, value)| Some((name, value?)))
-            .to_map(),
+            .collect(),
         labels: object(params, "labels")?,
         target: params.text("target").to_owned(),
         platform: platform::parse(params.text("platform"))?,

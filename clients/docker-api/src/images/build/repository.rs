@@ -34,7 +34,7 @@ pub(crate) async fn fetch(repository: Repository, dockerfile: &str) -> Result<Re
     let _place = DOWNLOADS.acquire().await;
     let caller = Arc::new(());
     let (remaining, dockerfile) = (Arc::downgrade(&caller), dockerfile.to_owned());
-    let fetched = background::spawn_blocking(move || {
+    let fetched = tokio::task::spawn_blocking(move || {
         let to_text = |error: io::Error| format!("cannot store the files of the repository: {error}");
         let folder = tempfile::tempdir().map_err(to_text)?;
         let files = repository.fetch(folder.path(), Some(&|| remaining.strong_count() == 0));

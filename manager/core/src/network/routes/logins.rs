@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::Service;
 use model::spec::{RouteAuth, ServiceSpec};
-use ordered::ToMap;
 
 use crate::state::{State, stack_of_service};
 
@@ -32,7 +31,7 @@ pub(crate) fn needed(state: &State) -> BTreeMap<String, RouteAuth> {
     let all = state.services().flat_map(|service| &service.spec.logins);
     all.filter(|(name, _)| used.contains(name.as_str()))
         .map(|(name, login)| (name.clone(), login.clone()))
-        .to_map()
+        .collect()
 }
 
 /// The logins that `spec` would bring into `stack`, each with a service outside the stack whose routes use the name, now or after a

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::ServiceId;
 use model::spec::{Hsts, Route, RouteRules};
-use ordered::ToMap;
 
 use crate::state::{State, stack_of_service};
 
@@ -47,7 +46,7 @@ pub(crate) fn by_host(
                 exact: route.exact,
                 tls: route.tls.clone(),
                 rules: RouteRules {
-                    response_headers: hsts.into_iter().to_map(),
+                    response_headers: hsts.into_iter().collect(),
                     ..RouteRules::default()
                 },
                 ..Route::default()

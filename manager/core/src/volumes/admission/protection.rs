@@ -7,7 +7,6 @@ use model::object::{Key, Object, Service, Volume};
 use model::spec::{BackupSpec, DiskVolume, OnDisconnect, Protection, VolumeScope};
 use model::units::format_duration;
 use model::{Bytes, ServiceId};
-use ordered::ToMap;
 
 use crate::decision::{Admitted, Refusal, RefusalKind};
 use crate::network::routes::secret_named;
@@ -146,7 +145,7 @@ fn settings_of<'a>(
                 .into_iter()
                 .map(|(name, (_, protection))| (name, protection)),
         )
-        .to_map())
+        .collect())
 }
 
 /// Refuses copies of a volume that has the scope `node`, or is about to get it.

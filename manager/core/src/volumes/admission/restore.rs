@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use model::object::{RestoreSource, Volume, WorkKind};
 use model::spec::{VolumeScope, check_name};
 use model::{Level, NodeId, Timestamp};
-use ordered::MapOf;
 
 use super::history::{BackupChoice, LATEST, SavedVolume, VolumeHistory, named_node};
 use super::protection;
@@ -294,7 +293,7 @@ pub fn restore_volume(
             source.volume.clone()
         }
     };
-    let sources = BTreeMap::of(sources.into_iter().map(|source| (receiver(&source), source)));
+    let sources = BTreeMap::from_iter(sources.into_iter().map(|source| (receiver(&source), source)));
     let node = line
         .node
         .or(named)

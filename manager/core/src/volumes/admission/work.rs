@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use model::object::{Key, WorkKind};
 use model::spec::{Protection, check_name};
 use model::{Level, NodeId, Timestamp};
-use ordered::OrderBy;
 
 use super::history::{LATEST, VolumeHistory, named_node};
 use super::protection;
@@ -99,7 +98,7 @@ pub(super) fn begun(group: Group<'_>, name: &str, mut work: BegunWork) -> (Admit
     if work.volumes.is_empty() {
         work.volumes = group.names();
     }
-    work.volumes.order_by_key(|own| own != name);
+    work.volumes.sort_by_key(|own| own != name);
     let keys = work
         .volumes
         .iter()

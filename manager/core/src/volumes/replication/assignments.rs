@@ -8,7 +8,6 @@ use model::NodeId;
 use model::object::{Key, NodeState, Object, Secret, Service, SlotKey, Task, Volume, WorkKind};
 use model::spec::TaskSpec;
 use model::volume_duty::VolumeDuty;
-use ordered::OrderBy;
 
 use super::saved_secrets;
 use crate::network::routes::secret_named;
@@ -85,7 +84,7 @@ pub fn assignments(state: &State, node: NodeId) -> Vec<VolumeDuty> {
     let kept = (state.volumes_kept_by(node)).filter(|volume| !waiting.contains(volume.group()));
     let removed = (state.removed_volumes()).filter(|volume| volume.upkeep.deleting.contains(&node));
     let mut all: Vec<VolumeDuty> = kept.chain(removed).map(assignment).collect();
-    all.order_by(|a, b| a.volume.name.cmp(&b.volume.name));
+    all.sort_by(|a, b| a.volume.name.cmp(&b.volume.name));
     // A node has one report for each name.
     all.dedup_by(|a, b| a.volume.name == b.volume.name);
     all

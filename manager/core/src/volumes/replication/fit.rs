@@ -8,7 +8,6 @@ use model::object::{Availability, Node, NodeRole, NodeState, SlotKey, Task, Volu
 use model::task_state::{DesiredState, TaskState};
 use model::volume_duty::FolderState;
 use model::{Bytes, NodeId, TaskId};
-use ordered::OrderBy;
 
 use super::group::Group;
 use crate::allocate;
@@ -91,7 +90,7 @@ impl Group<'_> {
         };
         let others = self.state.nodes().filter(|node| Some(node.id) != self.home());
         let mut ranks: Vec<_> = others.map(rank).collect();
-        ranks.order();
+        ranks.sort_unstable();
         ranks.into_iter().map(|(.., node)| node).collect()
     }
 

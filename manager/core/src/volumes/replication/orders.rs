@@ -8,7 +8,6 @@ use model::object::{
 };
 use model::volume_duty::WorkResult;
 use model::{Bytes, Level, NodeId, Timestamp};
-use ordered::{MapOf, ToMap};
 
 use super::group::Group;
 use crate::clocks::calendar::CalendarOffset;
@@ -74,7 +73,7 @@ fn close(
 impl Group<'_> {
     pub(super) fn orders(&self) -> Vec<VolumeOrder> {
         let all = self.volumes.iter().flat_map(|v| &v.upkeep.orders);
-        let by_number: BTreeMap<_, _> = all.map(|order| ((order.number, &order.id), order)).to_map();
+        let by_number: BTreeMap<_, _> = all.map(|order| ((order.number, &order.id), order)).collect();
         by_number.into_values().cloned().collect()
     }
 
@@ -188,7 +187,7 @@ impl Group<'_> {
     /// # Errors
     /// One sentence if there is none.
     pub(crate) fn cancel_backups(&mut self) -> Result<VolumeOrder, String> {
-        let due = BTreeMap::of(self.volumes.iter().map(|v| (v.id, v.upkeep.next_backup)));
+        let due = BTreeMap::from_iter(self.volumes.iter().map(|v| (v.id, v.upkeep.next_backup)));
         let name = self.name().to_owned();
         let oldest = self.fail_orders(&[WorkKind::Backup], "an operator has cancelled it").ok_or_else(|| {
             format!("volume {name} has no backup in progress: `rswarm volume history {name}` lists the finished ones")
@@ -219,7 +218,7 @@ impl Group<'_> {
     pub(crate) fn fail_orders(&mut self, kinds: &[WorkKind], error: &str) -> Option<VolumeOrder> {
         let mut orders = self.orders();
         orders.retain(|order| kinds.contains(&order.kind));
-        let known = BTreeMap::of(
+        let known = BTreeMap::from_iter(
             self.volumes
                 .iter()
                 .map(|v| (v.id, v.upkeep.read_back_error.clone())),

@@ -11,7 +11,6 @@ use model::task_state::TaskState;
 use model::units::format_duration;
 use model::volume_duty::FolderState;
 use model::{NodeId, Timestamp};
-use ordered::{OrderBy, ToMap};
 
 use super::group::{Group, HomeLoss};
 use super::handover::change_home;
@@ -132,7 +131,7 @@ impl Group<'_> {
             nodes.filter(|node| self.is_ready(*node) && Some(*node) != self.home() && !may_be_changed(*node));
         let mut copies: Vec<BestCopy> = nodes.filter_map(|node| self.copy_on(node)).collect();
         let flaws = |node: NodeId| (self.can_serve(node).is_err(), self.lacks_image(node));
-        copies.order_by_cached_key(|copy| (Reverse(copy.at), flaws(copy.node), copy.node));
+        copies.sort_by_cached_key(|copy| (Reverse(copy.at), flaws(copy.node), copy.node));
         copies
     }
 
@@ -441,7 +440,7 @@ impl Group<'_> {
             let epoch = epochs.filter(|epoch| !is_of_other_life(volume, *epoch)).max()?;
             (epoch > volume.epoch && volume.role == VolumeRole::Home).then_some((volume.id, epoch))
         };
-        let found: BTreeMap<_, _> = self.volumes.iter().filter_map(missed).to_map();
+        let found: BTreeMap<_, _> = self.volumes.iter().filter_map(missed).collect();
         if found.is_empty() {
             return;
         }

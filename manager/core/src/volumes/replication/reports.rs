@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use model::object::{Moment, Node};
 use model::volume_duty::{NodeVolumeReports, VolumeReport};
 use model::{Bytes, NodeId, Timestamp};
-use ordered::ToMap;
 
 use crate::state::State;
 
@@ -53,7 +52,7 @@ impl VolumeReports {
         let unchanged_since = volumes
             .iter()
             .map(|(name, new)| (name.clone(), since(name, new).unwrap_or(now)));
-        let unchanged_since = unchanged_since.to_map();
+        let unchanged_since = unchanged_since.collect();
         let facts = |report: &VolumeReport| VolumeReport {
             progress: None,
             received: Bytes(0),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use model::Timestamp;
 use model::object::{Availability, NodeState, Volume, WorkKind};
 use model::spec::{BackupSpec, Failover, Mount, OnDisconnect, Protection, StandbySpec, VolumeScope};
-use ordered::MapOf;
 
 use super::group::Group;
 use super::saved_secrets;
@@ -160,7 +159,7 @@ impl<'a> Group<'a> {
     pub(super) fn follow_services(&mut self) {
         let mut used = self.settings_of_services();
         if self.first().scope == VolumeScope::Node {
-            used = BTreeMap::of([(self.name().to_owned(), None)]);
+            used = BTreeMap::from([(self.name().to_owned(), None)]);
         }
         let has_ended = |v: &Volume| v.upkeep.is_set_by_services && used.get(&v.name) == Some(&None);
         let shared = if used.values().any(Option::is_some) || self.volumes.iter().any(has_ended) {

@@ -6,7 +6,6 @@ use model::object::Volume;
 use model::spec::{StandbySpec, VolumeScope};
 use model::volume_duty::FolderState;
 use model::{NodeId, Timestamp};
-use ordered::OrderBy;
 
 use super::group::{Group, HomeFolder};
 use crate::state::has_work;
@@ -69,7 +68,7 @@ impl Group<'_> {
                 return;
             }
         }
-        good.order_by_key(|node| {
+        good.sort_by_key(|node| {
             (
                 self.is_away(*node),
                 unfit.contains(node),

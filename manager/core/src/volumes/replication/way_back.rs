@@ -7,7 +7,6 @@ use model::object::{Activity, Handover, Task, Volume, VolumeRole, WayBack, WorkK
 use model::spec::RestartCondition;
 use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId, ServiceId, Timestamp};
-use ordered::OrderBy;
 
 use super::group::{Group, HomeLoss};
 use crate::state::volumes::is_failed_move;
@@ -52,7 +51,7 @@ impl Group<'_> {
             .tasks_on(self.home())
             .filter(|t| t.is_live() && t.is_running() || is_repair && t.status.state == TaskState::Failed);
         let mut services: Vec<ServiceId> = running.filter(is_settled).map(|t| t.service).collect();
-        services.order();
+        services.sort_unstable();
         services.dedup();
         let is_needed = !services.is_empty() && self.state.level() >= Level::WAY_BACK;
         let back = self.home().filter(|_| is_needed).map(|node| WayBack {

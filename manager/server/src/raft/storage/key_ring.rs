@@ -11,7 +11,6 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ordered::MapOf;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use zeroize::{Zeroize, Zeroizing};
@@ -207,7 +206,7 @@ impl KeyRing {
             return Err(KeyError::Exists { path: path_in(dir) });
         }
         let mut ring = RingContent {
-            keys: BTreeMap::of([(1, MasterKey::random())]),
+            keys: BTreeMap::from([(1, MasterKey::random())]),
             unlock: unlock.cloned(),
             written: 0,
         };

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use openraft::{BasicNode, EntryPayload};
-use ordered::ToMap;
 use prost::Message;
 
 use crate::raft::types::{LogEntry, LogId, LogMembership, Proposal, StoredMembership, Vote};
@@ -215,7 +214,7 @@ impl From<&LogMembership> for MembershipRecord {
             addresses: membership
                 .nodes()
                 .map(|(id, node)| (*id, node.addr.clone()))
-                .to_map(),
+                .collect(),
         }
     }
 }
@@ -231,7 +230,7 @@ impl MembershipRecord {
             .addresses
             .into_iter()
             .map(|(id, addr)| (id, BasicNode { addr }))
-            .to_map();
+            .collect();
         LogMembership::new(configs, nodes).map_err(|e| format!("the members of the log are not valid: {e}"))
     }
 }

@@ -16,8 +16,6 @@ use std::io::{self, Read};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use ordered::OrderBy;
-
 use super::error::{LogError, io_error};
 use super::key_ring::KeyRing;
 use super::replace::{remove_leftover, sync_dir};
@@ -352,7 +350,7 @@ pub(crate) fn list(dir: &Path) -> Result<Vec<u64>, LogError> {
             })?);
         }
     }
-    numbers.order();
+    numbers.sort_unstable();
     if let Some(gap) = numbers.windows(2).find(|w| w[0] + 1 != w[1]) {
         return Err(LogError::Corrupt {
             path: segment_path(dir, gap[0] + 1),

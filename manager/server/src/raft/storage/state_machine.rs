@@ -207,7 +207,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let announced = meta.last_log_id;
         let mut level = self.level.clone();
         let (audit, next) = (self.published.audit.clone(), self.state.index() + 1);
-        let (state, level) = background::spawn_blocking(move || {
+        let (state, level) = tokio::task::spawn_blocking(move || {
             // The whole snapshot is checked before it replaces the present one.
             let (header, state) = codec::read_snapshot(&mut snapshot).map_err(io::Error::other)?;
             if header.last.map(LogId::from) != announced {
@@ -238,7 +238,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         let (path, keys) = (snapshot::path_in(&self.dir), self.keys.clone());
-        let found = background::spawn_blocking(move || {
+        let found = tokio::task::spawn_blocking(move || {
             let Some(mut file) = SnapshotFile::open(&path, &keys)? else {
                 return Ok(None);
             };
@@ -312,7 +312,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let mut said = false;
         let snapshot = loop {
-            match background::spawn_blocking(self.write())
+            match tokio::task::spawn_blocking(self.write())
                 .await
                 .map_err(io::Error::other)?
             {

@@ -229,7 +229,7 @@ impl RaftNetworkV2<TypeConfig> for RaftPeer {
         let (mut client, _cut) = self.connections.bulk_client(node, &address);
         let (send, pieces) = tokio::sync::mpsc::channel(PIECES_QUEUED);
         let head = wire::head_out(&self.target, &vote, &snapshot.meta);
-        let reading = background::spawn(send_pieces(head, snapshot.snapshot, send));
+        let reading = tokio::spawn(send_pieces(head, snapshot.snapshot, send));
         let call = client.snapshot(tokio_stream::wrappers::ReceiverStream::new(pieces));
         let reply = tokio::select! {
             closed = cancel => {
@@ -344,7 +344,7 @@ async fn send_pieces(
             Ok(Ok(())) => {}
             Ok(Err(_)) | Err(_) => return,
         }
-        let read = background::spawn_blocking(move || {
+        let read = tokio::task::spawn_blocking(move || {
             let piece = file.next_piece();
             (file, piece)
         });

@@ -9,7 +9,6 @@ use manager_core::admit::{self, ClusterChanges, ClusterRequest, TokenRequest};
 use model::audit::AuditedObject;
 use model::object::{Cluster, NodeRole};
 use model::{Level, NodeId};
-use ordered::ToMap;
 use proto::control as wire;
 use proto::types;
 use tokio::sync::mpsc;
@@ -209,7 +208,7 @@ impl ControlRpc {
         let read = self.read_or_old(request.metadata()).await?;
         let mut pieces = self.manager.require_cluster()?.log.backup(key);
         let (send, stream) = mpsc::channel(PIECES_QUEUED);
-        background::spawn(async move {
+        tokio::spawn(async move {
             while let Some(piece) = pieces.recv().await {
                 let piece = piece
                     .map(|data| wire::BackupPiece { data })
@@ -232,7 +231,7 @@ impl ControlRpc {
         let listen = listen_address(&first.listen_addr)?;
         let (send, pieces) = mpsc::channel(PIECES_QUEUED);
         let mut data = first.data;
-        background::spawn(async move {
+        tokio::spawn(async move {
             // If the stream breaks here, the restore notices that the end of the backup is missing.
             while send.send(data).await.is_ok() {
                 match messages.message().await {
@@ -489,7 +488,7 @@ impl ControlRpc {
         let log = &cluster.log;
         let members: BTreeMap<NodeId, (String, bool)> = (log.members().into_iter())
             .map(|(_, node, address, votes)| (node, (address, votes)))
-            .to_map();
+            .collect();
         let leader = match log.leader() {
             Some((node, _)) => Some(node),
             None => log.role().borrow().leader.then(|| self.manager.node_id()),

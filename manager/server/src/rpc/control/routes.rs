@@ -10,7 +10,6 @@ use manager_core::traffic::RouteFigures;
 use model::object::{Node, Service};
 use model::spec::{Maintenance, Route, RouteRules, STACK_LABEL};
 use model::task_state::DesiredState;
-use ordered::OrderBy;
 use proto::control::{Filter, ListRoutesReply, RouteLoad, RouteStatus, ServingNode};
 
 use super::filter::FilterError;
@@ -50,7 +49,7 @@ pub(super) fn list(
     }
     let serving = state.nodes().filter(|node| serves_routes(state, node));
     let mut nodes: Vec<_> = serving.map(|node| serving_node(node)).collect();
-    nodes.order_by(|a, b| a.hostname.cmp(&b.hostname));
+    nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
     let authority = state.issuers().and_then(|issuers| issuers.authority.as_ref());
     Ok(ListRoutesReply {
         routes: routes.into_values().collect(),

@@ -7,7 +7,6 @@ use manager_core::preview::{
 use manager_core::{Admitted, Refusal};
 use model::access::Role;
 use model::object::Object;
-use ordered::ToMap;
 use proto::control as wire;
 use proto::control::plan_stack_request::Subject;
 use proto::types;
@@ -96,7 +95,7 @@ impl ControlRpc {
                 ..plan
             })
         };
-        let computed = background::spawn_blocking(compute).await;
+        let computed = tokio::task::spawn_blocking(compute).await;
         let computed =
             computed.map_err(|e| Status::internal(format!("the plan of the stack failed: {e}")))?;
         computed.map_err(|refusal| WriteError::from(refusal).into())
@@ -160,7 +159,7 @@ fn object(change: &ObjectChange, room: &mut usize) -> wire::PlannedObject {
 fn tasks(effects: TaskEffects) -> wire::PlannedTasks {
     let numbers = |(name, count)| (name, number(count));
     let hosts = |tasks: TasksByHost| wire::TasksByHost {
-        hosts: tasks.hosts.into_iter().map(numbers).to_map(),
+        hosts: tasks.hosts.into_iter().map(numbers).collect(),
         tasks: number(tasks.tasks),
         more_hosts: number(tasks.more_hosts),
     };
@@ -169,7 +168,7 @@ fn tasks(effects: TaskEffects) -> wire::PlannedTasks {
         starts: Some(hosts(effects.starts)),
         stops: Some(hosts(effects.stops)),
         preempted: Some(hosts(effects.preempted)),
-        unplaced: effects.unplaced.into_iter().map(numbers).to_map(),
+        unplaced: effects.unplaced.into_iter().map(numbers).collect(),
         obstacle: effects.obstacle.unwrap_or_default(),
     }
 }

@@ -8,7 +8,6 @@ use manager_core::{Change, Refusal, State, preview, stacks};
 use model::access::{Rights, Role};
 use model::object::{Key, Object, REMOVED_STACK_AGE, SourceRole, Stack, StackPoint, StackRevision};
 use model::spec::StackSpec;
-use ordered::OrderBy;
 use proto::control as wire;
 use proto::secrets::Classified;
 use proto::types;
@@ -201,7 +200,7 @@ pub(super) fn history(
             .filter(|stack| stack.removed_at().is_some() && sight.sees_stack(Some(&stack.name)));
         let last = removed.filter_map(|stack| Some(summary(stack, stack.history.last()?, &[])));
         let mut revisions: Vec<_> = last.collect();
-        revisions.order_by_key(|r| r.kept_until_ms);
+        revisions.sort_by_key(|r| r.kept_until_ms);
         return Ok(wire::StackHistoryReply { revisions, target: 0 });
     }
     let stack = record(sight, &request.namespace)?;

@@ -164,7 +164,7 @@ pub(super) fn start(
     let (send, stream) = mpsc::channel(EVENTS_QUEUED);
     let (state, subscription) = log.read_and_subscribe();
     // A weak reference, because a watching client must not keep a closed log in memory.
-    background::spawn(follow(Arc::downgrade(log), state, subscription, wanted, send));
+    tokio::spawn(follow(Arc::downgrade(log), state, subscription, wanted, send));
     Ok(ReceiverStream::new(stream))
 }
 

@@ -96,7 +96,7 @@ impl TokenWatch {
     fn note_call(self: &Arc<Self>, manager: &Manager) -> parking_lot::MutexGuard<'_, Watched> {
         let mut watched = self.0.lock();
         if watched.used.replace(Instant::now()).is_none() {
-            background::spawn(self.clone().run(manager.clone()));
+            tokio::spawn(self.clone().run(manager.clone()));
         }
         watched
     }

@@ -8,7 +8,6 @@ use manager_core::admit::{HistorySources, SavedVolume, VolumeHistory};
 use manager_core::state::volumes::host_name;
 use model::spec::{STACK_LABEL, SecretSpec};
 use model::{NodeId, Timestamp};
-use ordered::OrderBy;
 use proto::copies::copies_client::CopiesClient;
 use proto::copies::{ListSavedReply, ListSavedRequest, SavedSecret};
 use proto::types;
@@ -198,7 +197,7 @@ impl HistoryReader {
             history.hide_other_backups(start);
         }
         history.problems.extend(sources.node_problems);
-        history.lines.order_by_key(|(_, line)| line.at_ms);
+        history.lines.sort_by_key(|(_, line)| line.at_ms);
         history
     }
 }

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use model::object::{Node, NodeRole, NodeState};
 use model::{Level, NodeId};
-use ordered::OrderBy;
 use proto::types::ManagerStatus;
 
 /// A node with its status as a manager.
@@ -70,7 +69,7 @@ pub(super) fn pauses(members: &[Member], chosen: &BTreeSet<NodeId>) -> bool {
 /// The `open` nodes in the order of their restarts: workers, followers, and the leader last, so that the leader changes only once.
 pub(super) fn in_order<'a>(members: &'a [Member], open: &BTreeSet<NodeId>) -> Vec<&'a Arc<Node>> {
     let mut all = Vec::from_iter(members.iter().filter(|(node, _)| open.contains(&node.id)));
-    all.order_by_key(|member| {
+    all.sort_by_key(|member| {
         (
             is_manager(member),
             leads(member),

@@ -6,7 +6,6 @@ use std::time::Duration;
 use model::ServiceId;
 use model::task_state::TaskState;
 use model::units::format_duration;
-use ordered::ToMap;
 use proto::control::{UnlockKeyRequest, UnlockRequest};
 use proto::host::ListContainersRequest;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -73,7 +72,7 @@ impl<'a> Recovery<'a> {
             containers: containers(client, host).await?,
             running: services
                 .map(|(service, status, _)| (service.id, status.running))
-                .to_map(),
+                .collect(),
             unreached: nodes.first().map_or(0, |(node, _)| node.status.unreached.len()),
             index: client.info().await?.index,
             keys: keys.filter(|key| !key.is_empty()).collect(),
