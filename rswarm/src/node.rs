@@ -7,8 +7,8 @@ use daemon::doctor::{self, Verdict};
 
 pub(crate) use daemon::Args as DaemonArgs;
 pub(crate) use daemon::doctor::Args as DoctorArgs;
-pub(crate) use devtools::demo::Args as DemoArgs;
-pub(crate) use devtools::testapp::{Args as TestappArgs, run as run_testapp};
+pub(crate) use demo::Args as DemoArgs;
+pub(crate) use demo::testapp::{Args as TestappArgs, run as run_testapp};
 
 pub(crate) use crate::oci::{OciArgs, expand_link, run as run_oci};
 
@@ -32,9 +32,7 @@ pub(crate) async fn run_daemon(args: DaemonArgs, socket: PathBuf) -> Result<u8, 
 }
 
 pub(crate) async fn run_demo(args: DemoArgs) -> Result<u8, Fail> {
-    devtools::demo::run(args)
-        .await
-        .map_err(|e| Fail::new(e.to_string()))
+    demo::run(args).await.map_err(|e| Fail::new(e.to_string()))
 }
 
 /// Shows whether this host can run the daemon, and below the table what to do where it cannot.

@@ -2,7 +2,7 @@
 //! container is replaced.
 //!
 //! `cargo bench --bench scale` prints one JSON object at the end; each figure is the median of rounds in which both take turns. The floor
-//! (`runtime/container/benches/floor`) makes as many such containers with a link and an address each, by one launcher for each CPU. Needs root.
+//! (`runtime/benches/floor`) makes as many such containers with a link and an address each, by one launcher for each CPU. Needs root.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -12,7 +12,7 @@
 #[path = "../program/cluster/bed.rs"]
 #[allow(dead_code, reason = "scenarios have more")]
 mod bed;
-#[path = "../../runtime/container/benches/floor/mod.rs"]
+#[path = "../../runtime/benches/floor/mod.rs"]
 mod floor;
 
 use std::io::{BufRead, BufReader, Read};

@@ -1,6 +1,6 @@
 //! Checks that docs/reference/errors.md lists the error codes and messages in the source code.
 //!
-//! `UPDATE=1 cargo test -p tests --test all -- error_reference::` writes the page again.
+//! `UPDATE=1 cargo test -p simulator --test all -- error_reference::` writes the page again.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -113,6 +113,6 @@ fn the_reference_lists_every_error_code() {
     let known = fs::read_to_string(root.join(PAGE)).unwrap_or_default();
     assert!(
         known == page,
-        "{PAGE} is out of date: UPDATE=1 cargo test -p tests --test all -- error_reference::"
+        "{PAGE} is out of date: UPDATE=1 cargo test -p simulator --test all -- error_reference::"
     );
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tests::sim::members::run;
+use simulator::sim::members::run;
 
 /// Number of seeds to run by default.
 const SEEDS: u64 = 50;

@@ -1,6 +1,6 @@
 //! Runs the simulation with planted bugs. The invariants must find each bug, because otherwise they test too little.
 
-use tests::sim::{Plant, run_with};
+use simulator::sim::{Plant, run_with};
 
 /// Each planted bug must be found within this number of seeds.
 const SEEDS: u64 = 2_000;

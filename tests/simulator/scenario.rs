@@ -18,7 +18,7 @@ fn a_rollout_has_the_same_result_whenever_its_leader_dies() {
              deploy web image=b; advance {}ms; kill-leader; settle; service web; counts node-losses\n----\n",
             moment * 300
         );
-        let end = tests::sim::script::replay(&text).unwrap_or_else(|e| panic!("moment {moment}: {e}"));
+        let end = simulator::sim::script::replay(&text).unwrap_or_else(|e| panic!("moment {moment}: {e}"));
         let reply = end.split_once("----\n").map(|(_, reply)| reply.to_owned());
         ends.insert(reply.unwrap_or_default());
     }
@@ -39,7 +39,7 @@ fn every_scenario_gives_its_recorded_replies() {
     for file in files {
         let text = std::fs::read_to_string(&file).expect("a text");
         let name = file.display();
-        match tests::sim::script::replay(&text) {
+        match simulator::sim::script::replay(&text) {
             Err(e) => wrong.push(format!("{name}: {e}")),
             Ok(now) if now == text => {}
             Ok(now) if std::env::var_os("UPDATE").is_some() => std::fs::write(&file, now).expect("written"),

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use tests::sim::{self, Report};
+use simulator::sim::{self, Report};
 
 /// Number of seeds to run by default.
 const SEEDS: u64 = 1_000;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tests::sim::single::{Plant, run};
+use simulator::sim::single::{Plant, run};
 
 /// Number of seeds. Each planted bug must be found within them.
 const SEEDS: u64 = 1_000;

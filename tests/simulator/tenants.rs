@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tests::sim::tenants::{AccessFlaw, run};
+use simulator::sim::tenants::{AccessFlaw, run};
 
 /// Number of seeds. Each planted bug must be found within them.
 const SEEDS: u64 = 60;

@@ -71,7 +71,7 @@ fn sources_in(folder: &str) -> Vec<(String, String)> {
 }
 
 fn is_for_tests(part: &str) -> bool {
-    matches!(part, "tests" | "tests.rs" | "benches" | "test-hosts") || part.ends_with("_tests.rs")
+    matches!(part, "tests" | "tests.rs" | "benches" | "hosts") || part.ends_with("_tests.rs")
 }
 
 /// A source without its lines of comments, its white space and its module of tests.
@@ -86,8 +86,8 @@ fn fail_with(problems: &[String]) {
     assert!(problems.is_empty(), "\n{}\n", problems.join("\n"));
 }
 
-#[test]
-fn every_crate_uses_only_the_layers_above_it() {
+/// The crates of the workspace, as `cargo metadata` describes them.
+fn packages() -> Vec<serde_json::Value> {
     let output = std::process::Command::new(env!("CARGO"))
         .args(["metadata", "--no-deps", "--format-version", "1", "--offline"])
         .current_dir(root())
@@ -95,11 +95,35 @@ fn every_crate_uses_only_the_layers_above_it() {
         .expect("cargo runs");
     let metadata: serde_json::Value =
         serde_json::from_slice(&output.stdout).expect("cargo metadata prints JSON");
+    metadata["packages"].as_array().expect("packages").clone()
+}
+
+#[test]
+fn every_crate_is_named_like_its_folder() {
+    let mut problems = Vec::new();
+    for package in packages() {
+        let name = package["name"].as_str().expect("a name");
+        let manifest = package["manifest_path"].as_str().expect("a path");
+        // The name may include the parent folder: `manager/core` is `manager-core`.
+        let folders = [name.to_owned(), name.replacen('-', "/", 1)];
+        if !folders
+            .iter()
+            .any(|folder| manifest.ends_with(&format!("/{folder}/Cargo.toml")))
+        {
+            problems.push(format!("{manifest}: move {name} to a folder of that name"));
+        }
+    }
+    fail_with(&problems);
+}
+
+#[test]
+fn every_crate_uses_only_the_layers_above_it() {
+    let packages = packages();
     let table = layers();
     let ours: BTreeSet<&str> = table.keys().copied().collect();
     let mut problems = Vec::new();
     let mut seen = BTreeSet::new();
-    for package in metadata["packages"].as_array().expect("packages") {
+    for package in &packages {
         let name = package["name"].as_str().expect("a name");
         seen.insert(name);
         let Some((uses, pure)) = table.get(name) else {
@@ -188,7 +212,7 @@ fn unsafe_code_lives_under_sys_only() {
 fn the_crates_forbid_what_they_must() {
     let mut problems = Vec::new();
     for (path, text) in sources().iter().filter(|(p, _)| p.ends_with("src/lib.rs")) {
-        let kernel = ["runtime/", "clients/docker-api/"]
+        let kernel = ["runtime/", "clients/engine-api/"]
             .iter()
             .any(|c| path.starts_with(c));
         let (forbids, denies) = (
@@ -320,13 +344,13 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("agent/core/src/drain.rs", ""),
     ("agent/core/src/readiness.rs", ""),
     // A deploy passes a view of the service for each container.
-    ("clients/common/src/stack/per_container.rs", ""),
-    ("clients/common/src/stack/image_volumes.rs", ""),
-    ("clients/common/src/stack/builds.rs", "container.image"),
-    ("clients/common/src/stack/edit/change.rs", "container.image"),
-    ("clients/common/src/stack/image_commands.rs", "container.image"),
-    ("clients/common/src/stack/images.rs", "container.image"),
-    ("clients/common/src/stack/prepare.rs", "container.image"),
+    ("clients/client/src/stack/per_container.rs", ""),
+    ("clients/client/src/stack/image_volumes.rs", ""),
+    ("clients/client/src/stack/builds.rs", "container.image"),
+    ("clients/client/src/stack/edit/change.rs", "container.image"),
+    ("clients/client/src/stack/image_commands.rs", "container.image"),
+    ("clients/client/src/stack/images.rs", "container.image"),
+    ("clients/client/src/stack/prepare.rs", "container.image"),
     // Single containers, builds and the services of a Swarm have no companions.
     ("agent/worker/src/containers/", ""),
     ("clients/cli/src/command/container/", ""),
@@ -339,10 +363,10 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("clients/cli/src/command/service", ""),
     ("clients/cli/src/command/compose/containers.rs", ""),
     ("clients/cli/src/command/compose/one_off.rs", ""),
-    ("clients/common/src/spec/", ""),
-    ("clients/common/src/stack/edit/setting.rs", ""),
+    ("clients/client/src/spec/", ""),
+    ("clients/client/src/stack/edit/setting.rs", ""),
     ("clients/console/src/deploy_page/setting.rs", ""),
-    ("clients/docker-api/", ""),
+    ("clients/engine-api/", ""),
     ("manager/core/src/admit/older_client", ""),
     ("manager/core/src/access/follow", "container.image"),
     // They only show it.
@@ -353,14 +377,14 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("manager/core/src/events.rs", "container.image"),
     ("manager/core/src/notify/deploys.rs", "container.image"),
     // The first container tells which program and stack a service belongs to.
-    ("clients/common/src/stack/edit.rs", "container.image"),
-    ("clients/common/src/stack/project.rs", "container.image"),
+    ("clients/client/src/stack/edit.rs", "container.image"),
+    ("clients/client/src/stack/project.rs", "container.image"),
     ("manager/core/src/admit/stack_origin.rs", "container.image"),
     ("manager/core/src/access/visible.rs", "container.labels"),
     ("manager/core/src/admit/renamed_service.rs", ""),
     ("manager/core/src/volumes/admission/mounts.rs", "container;"),
     // Companions get the cautious answer.
-    ("clients/common/src/stack/renamed_folder.rs", "container.mounts"),
+    ("clients/client/src/stack/renamed_folder.rs", "container.mounts"),
     ("manager/core/src/state/volumes.rs", "container.pre_start"),
     // It writes a task for each container.
     ("manager/core/src/volumes/replication/assignments.rs", "container.mounts.clone_from container.options.clone_from"),

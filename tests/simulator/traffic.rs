@@ -9,7 +9,7 @@ const SEEDS: u64 = 24;
 fn verdicts_and_sleep_are_right_under_faults() {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for seed in 0..SEEDS {
-        let report = tests::sim::traffic::run(seed);
+        let report = simulator::sim::traffic::run(seed);
         assert_eq!(report.problem, None, "seed {seed}:\n{}", report.last.join("\n"));
         (report.counts.into_iter()).for_each(|(kind, count)| *counts.entry(kind).or_default() += count);
     }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tests::sim::volumes::{VolumeFlaw, run};
+use simulator::sim::volumes::{VolumeFlaw, run};
 
 /// Number of seeds. Each planted bug must be found within them.
 const SEEDS: u64 = 60;

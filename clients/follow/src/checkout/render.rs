@@ -70,7 +70,7 @@ impl Renderer for Checkout {
         let covers = self
             .decrypted(call, &mut memory)
             .map_err(|why| StackError::Refused(why.to_string()))?;
-        // See `runtime/container/src/operations/jail.rs`.
+        // See `runtime/src/operations/jail.rs`.
         let mut command = Command::new("/proc/self/exe");
         command
             .arg("__jail")

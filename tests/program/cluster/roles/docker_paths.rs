@@ -271,7 +271,7 @@ pub(super) fn check(team: &Team<'_>) -> Outcome {
         .collect();
     let mut routes = BTreeSet::new();
     routes_in(
-        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients/docker-api/src"),
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("../clients/engine-api/src"),
         &mut routes,
     )?;
     let listed: BTreeSet<String> = rows.iter().map(|row| row[2..4].join(" ")).collect();

@@ -2,7 +2,7 @@
 //!
 //! This binary also acts as the shim, so it has its own `main`.
 
-#[path = "../../../tests/program/common/begins.rs"]
+#[path = "../../tests/program/common/begins.rs"]
 mod begins;
 #[path = "kernel/bundle.rs"]
 mod bundle;
@@ -14,7 +14,7 @@ mod damage;
 mod differences;
 #[path = "kernel/leases.rs"]
 mod leases;
-#[path = "../../../tests/program/common/needs.rs"]
+#[path = "../../tests/program/common/needs.rs"]
 mod needs;
 #[path = "kernel/new_limits.rs"]
 mod new_limits;

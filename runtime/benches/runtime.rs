@@ -87,7 +87,7 @@ fn main() -> ExitCode {
         Err(why) => println!("docker: left out, {why}"),
     }
     let lines: Vec<String> = figures.iter().map(|(k, v)| format!("\"{k}\": {v:.3}")).collect();
-    let out = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/bench");
+    let out = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/bench");
     fs::create_dir_all(&out).unwrap();
     fs::write(out.join("runtime.json"), format!("{{{}}}\n", lines.join(", "))).unwrap();
     ExitCode::SUCCESS
