@@ -29,9 +29,7 @@ fn refuse(command: &str) -> u8 {
     1
 }
 
-pub(crate) fn prepare() {
-    cli::declare_only_client();
-}
+pub(crate) fn prepare() {}
 
 pub(crate) async fn run_daemon(_: AnyArgs, _: PathBuf) -> Result<u8, Fail> {
     Ok(refuse("daemon"))

@@ -9,11 +9,10 @@ mod oci;
 #[cfg(all(test, feature = "node"))]
 mod reference;
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 
 use cli::Fail;
 
@@ -30,14 +29,6 @@ const SOCKET: &str = "/run/rswarm/rswarm.sock";
     after_help = "Exit codes: 0 success, 1 failure, 2 rolled back, 3 paused, 4 timed out, 5 a preview found changes, 70 internal error of the daemon, 74 the daemon cannot write its log, 125 wrong usage, 130 interrupted; exec and run exit with the code of their command, and status has the codes of monitors."
 )]
 struct Cli {
-    #[command(flatten)]
-    global: GlobalOptions,
-    #[command(subcommand)]
-    command: Command,
-}
-
-#[derive(Args)]
-struct GlobalOptions {
     /// Socket of the daemon, ssh://[USER@]HOST[:PORT] for the daemon of another host, or https://HOST:PORT with the token in
     /// RSWARM_TOKEN [default: that of the current context, or else /run/rswarm/rswarm.sock]
     #[arg(
@@ -50,6 +41,8 @@ struct GlobalOptions {
         hide_env_values = true
     )]
     socket: Option<String>,
+    #[command(subcommand)]
+    command: Command,
 }
 
 #[derive(Subcommand)]
@@ -73,24 +66,11 @@ enum Command {
     },
 }
 
-/// Parses a frequent command without the options of all others. Building those takes milliseconds, and memory that a daemon would keep.
-/// Help and errors are left to the full parser.
-fn match_frequent(words: &[OsString]) -> Option<ArgMatches> {
-    let program = GlobalOptions::augment_args(clap::Command::new("rswarm"));
-    let program = match words.iter().any(|word| word == "daemon") {
-        true => program.subcommand(node::DaemonArgs::augment_args(clap::Command::new("daemon"))),
-        false => cli::Command::augment_frequent(program),
-    };
-    program.try_get_matches_from(words).ok()
-}
-
 fn main() -> ExitCode {
     node::prepare();
     cli::answer_completion(Cli::command);
     let words: Vec<_> = node::expand_link(std::env::args_os().collect());
-    let frequent =
-        match_frequent(&words).and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches).ok());
-    let cli = match frequent.map_or_else(|| cli::parse::<Cli>(words.clone()), Ok) {
+    let cli = match cli::parse::<Cli>(words.clone()) {
         Ok(cli) => cli,
         Err(e) => {
             // Help and version come this way as well.
@@ -137,7 +117,7 @@ fn main() -> ExitCode {
 
 async fn run(cli: Cli) -> Result<u8, Fail> {
     let is_daemon = matches!(cli.command, Command::Daemon(_) | Command::Doctor(_));
-    let address = match cli.global.socket {
+    let address = match cli.socket {
         Some(address) => address,
         // A daemon and the checks of a host never concern another host.
         None if is_daemon => SOCKET.to_owned(),
@@ -217,31 +197,6 @@ mod tests {
             let words = line.split(' ').take_while(|word| *word != "#");
             if let Err(error) = program.try_get_matches_from_mut(words) {
                 panic!("{line}: {error}");
-            }
-        }
-    }
-
-    #[test]
-    fn frequent_commands_mean_the_same_without_the_full_parser() {
-        for (line, is_frequent) in [
-            ("rswarm -H s service scale a=1", true),
-            ("rswarm service -H s create --name a box sh -c true", true),
-            ("rswarm stack deploy -c a.yml shop -H s", true),
-            ("rswarm -H s daemon --data-dir d", true),
-            ("rswarm service rm daemon", false),
-            ("rswarm", false),
-            ("rswarm service", false),
-            ("rswarm service ls --help", false),
-            ("rswarm service ls --bogus", false),
-            ("rswarm -H service ps", false),
-        ] {
-            let words = Vec::from_iter(line.split(' ').map(std::ffi::OsString::from));
-            let found = crate::match_frequent(&words);
-            assert_eq!(found.is_some(), is_frequent, "{line}");
-            if let Some(found) = found {
-                let full = crate::Cli::command().try_get_matches_from(words).unwrap();
-                assert_eq!(found.subcommand(), full.subcommand(), "{line}");
-                assert_eq!(found.get_one::<String>("socket").unwrap(), "s", "{line}");
             }
         }
     }

@@ -1,16 +1,7 @@
 //! The errors of commands, and how errors of the daemon become such errors.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use client::calls::{self, CallError};
 use proto::channel::ConnectError;
-
-static IS_ONLY_CLIENT: AtomicBool = AtomicBool::new(false);
-
-/// Declares that this program contains no daemon, so that no error advises to start one.
-pub fn declare_only_client() {
-    IS_ONLY_CLIENT.store(true, Ordering::Relaxed);
-}
 
 /// A client of the daemon at a Unix socket.
 pub(crate) type Client = calls::Client<Fail>;
@@ -93,9 +84,10 @@ impl From<&ConnectError> for Fail {
         if !matches!(error, ConnectError::Refused { .. }) {
             return Self::new(error.to_string());
         }
-        let start = match IS_ONLY_CLIENT.load(Ordering::Relaxed) {
-            true => "this rswarm is only a client. If this host runs a daemon,",
-            false => "start it with `rswarm daemon`, or",
+        let start = if cfg!(feature = "node") {
+            "start it with `rswarm daemon`, or"
+        } else {
+            "this rswarm is only a client. If this host runs a daemon,"
         };
         Self::new(format!(
             "{error}: {start} name its socket with --socket. For a cluster on other hosts, use --socket ssh://USER@HOST or `rswarm auth login https://HOST:2378`"

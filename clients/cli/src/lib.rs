@@ -31,7 +31,7 @@ use futures::future::LocalBoxFuture;
 
 use client::Client;
 
-pub use client::{Fail, declare_only_client};
+pub use client::Fail;
 pub use completion::answer as answer_completion;
 pub use contexts::address;
 pub use remote::Remote;
@@ -43,16 +43,6 @@ pub use terminal_text::to_stderr;
 pub struct Command(Box<command::Command>);
 
 impl Command {
-    /// Adds only the commands for services and stacks. The parser builds their options when it meets their name.
-    #[must_use]
-    pub fn augment_frequent(program: clap::Command) -> clap::Command {
-        let group = |name: &'static str| clap::Command::new(name).subcommand_required(true);
-        program
-            .subcommand_required(true)
-            .subcommand(group("service").defer(command::service::Command::augment_subcommands))
-            .subcommand(group("stack").defer(command::stack::Command::augment_subcommands))
-    }
-
     /// Whether the command would copy the running program to hosts, as their daemon.
     pub fn installs_this_program(&self) -> bool {
         matches!(&*self.0, command::Command::Swarm(command) if command.installs_this_program())
