@@ -1,6 +1,5 @@
 //! Decrypts files that SOPS has encrypted with age. The result has the values of `sops decrypt`, without comments.
 
-mod age;
 mod cipher;
 mod lines;
 mod tree;

@@ -1,5 +1,6 @@
 //! The age keys of stacks. Each stack name has its own, so that no team decrypts the files of another by following its repository.
 
+use age::x25519::Identity;
 use bech32::{Bech32, Hrp};
 use manager_core::State;
 use ring::hmac;
@@ -13,10 +14,16 @@ pub(crate) fn identity(state: &State, stack: &str) -> Option<[u8; 32]> {
         .ok()
 }
 
-/// The public key of an identity as age writes it: in Bech32 (BIP 173), with the prefix `age`.
+/// A private key as the crate `age` takes it. That crate reads keys only as text.
+pub fn parse_identity(key: &[u8; 32]) -> Identity {
+    let text = bech32::encode_upper::<Bech32>(Hrp::parse_unchecked("AGE-SECRET-KEY-"), key);
+    let text = text.expect("32 bytes are short enough");
+    text.parse().expect("any 32 bytes are an X25519 key")
+}
+
+/// The public key of an identity, as age writes it.
 pub fn recipient(identity: &[u8; 32]) -> String {
-    let public = x25519_dalek::x25519(*identity, x25519_dalek::X25519_BASEPOINT_BYTES);
-    bech32::encode::<Bech32>(Hrp::parse_unchecked("age"), &public).expect("32 bytes are short enough")
+    parse_identity(identity).to_public().to_string()
 }
 
 #[cfg(test)]

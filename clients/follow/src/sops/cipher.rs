@@ -8,8 +8,8 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::digest::{Context, SHA256, SHA512, digest};
 
+use super::SOPS_MARK;
 use super::SopsError::{self, Damaged};
-use super::{SOPS_MARK, age};
 
 /// Most bytes of the keys that lead to a value. Each value is authenticated with them.
 pub(super) const PATH_MAX: usize = 1024;
@@ -58,8 +58,9 @@ impl ValueCipher {
         let own = manager_server::age_recipient(identity);
         let found = metadata.keys.iter().find(|(recipient, _)| *recipient == own);
         let (_, sealed) = found.ok_or(SopsError::OtherRecipient(own))?;
-        let key =
-            DataKey::new_from_slice(&age::open(sealed, identity).ok_or(Damaged)?).map_err(|_| Damaged)?;
+        let identity = manager_server::age_identity(identity);
+        let key = age::decrypt(&identity, sealed.as_bytes()).map_err(|_| Damaged)?;
+        let key = DataKey::new_from_slice(&key).map_err(|_| Damaged)?;
         let (mac, _) = open(&key, metadata.mac, metadata.modified).ok_or(Damaged)?;
         let mut seen = Context::new(&SHA512);
         if metadata.mac_only_encrypted {
