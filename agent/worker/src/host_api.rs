@@ -142,7 +142,7 @@ fn store_status(error: &StoreError) -> Status {
         StoreError::Ambiguous(_) | StoreError::Reference(_) | StoreError::Config(_) => {
             Status::invalid_argument(text)
         }
-        StoreError::Io { .. } => Status::internal(text),
+        StoreError::Io { .. } | StoreError::UnreadableImage { .. } => Status::internal(text),
     }
 }
 
@@ -502,19 +502,18 @@ impl Host for HostService {
     ) -> Result<Response<w::RemoveImagesReply>, Status> {
         let (images, r) = (self.images.clone(), request.into_inner());
         // This node may have the only copy of an image that a service needs. Without a manager, nobody can tell.
-        let needed = match r.force {
-            true => None,
-            false => images.in_use().await.ok(),
+        let used = match r.force {
+            true => images.of_containers().await?,
+            false => images.known_in_use().await?,
         };
+        let running = images.of_running_containers().await?;
         let removed = blocking(move || {
-            let used = needed.unwrap_or_else(|| images.of_containers());
-            let running = images.of_running_containers();
             let in_use = |id: &str| used.contains(id);
             let mut all = Vec::new();
             for reference in &r.references {
                 // Only a name may go while a container runs: by the ID, the user means the image.
                 let digits = reference.trim_start_matches("sha256:");
-                let by_id = images.store.find(reference).ok();
+                let by_id = images.store.find_if_present(reference)?;
                 let by_id = by_id.filter(|id| id.trim_start_matches("sha256:").starts_with(digits));
                 if by_id.is_some_and(|id| running.contains(&id)) {
                     return Err(StoreError::Running(reference.clone()));

@@ -61,6 +61,15 @@ pub enum StoreError {
         #[source]
         source: io::Error,
     },
+    /// An operation must know the layers of all images, and the config of one is damaged or cannot be read.
+    #[error("cannot read image {id} (pull or load it again, or remove it with `rswarm image rm`)")]
+    UnreadableImage {
+        /// The image ID.
+        id: String,
+        /// Why the config cannot be read.
+        #[source]
+        source: Box<StoreError>,
+    },
     /// The image does not exist on this host.
     #[error(
         "image {0} not found on this node: load or build it here (`rswarm image load`, `rswarm image build`)"
@@ -143,6 +152,11 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io { path, source }
 }
 
+/// Whether a path exists. Unlike [`Path::exists`], this does not take an error for a missing file.
+fn exists(path: &Path) -> Result<bool, StoreError> {
+    path.try_exists().map_err(|error| at(path)(error))
+}
+
 /// Maximum number of image configs that the store keeps in memory. Few are longer than 20 kB.
 const CONFIGS_MAX: usize = 512;
 
@@ -212,7 +226,8 @@ impl ImageStore {
         };
         for entry in entries.flatten() {
             let name = entry.file_name().to_string_lossy().into_owned();
-            if !packed::layer_of(&name).is_some_and(|hex| self.layer_path(hex).exists()) {
+            let may_exist = |hex| exists(&self.layer_path(hex)).unwrap_or(true);
+            if !packed::layer_of(&name).is_some_and(may_exist) {
                 let _ = fs::remove_file(entry.path());
             }
         }
@@ -340,7 +355,7 @@ impl ImageStore {
         // A removal also needs this lock, so no layer disappears from here on.
         let mut known = self.references();
         for layer in &document.rootfs.diff_ids {
-            if !self.layer_path(layer).exists() {
+            if !exists(&self.layer_path(layer))? {
                 return Err(StoreError::Config(format!(
                     "the layer {layer} of the image is missing"
                 )));
@@ -402,11 +417,11 @@ impl ImageStore {
     /// only the image with this image ID or manifest digest, even if the name belongs to another image now.
     pub(crate) fn lookup(&self, text: &str) -> Result<String, StoreError> {
         let missing = || StoreError::NotFound(text.to_owned());
-        if is_digest(text) && self.config_path(text).exists() {
+        if is_digest(text) && exists(&self.config_path(text))? {
             return Ok(text.to_owned());
         }
         if let Some((_, digest)) = text.split_once('@') {
-            if is_digest(digest) && self.config_path(digest).exists() {
+            if is_digest(digest) && exists(&self.config_path(digest))? {
                 return Ok(digest.to_owned());
             }
             // Registries identify an image by the digest of its manifest or of the index above it.
@@ -428,7 +443,7 @@ impl ImageStore {
         if digits.len() < 4 || !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
             return Err(missing());
         }
-        let mut matches = self.ids().into_iter().filter(|id| hex(id).starts_with(digits));
+        let mut matches = self.ids()?.into_iter().filter(|id| hex(id).starts_with(digits));
         match (matches.next(), matches.next()) {
             (Some(id), None) => Ok(id),
             (Some(_), Some(_)) => Err(StoreError::Ambiguous(text.to_owned())),
@@ -436,33 +451,40 @@ impl ImageStore {
         }
     }
 
-    pub(crate) fn ids(&self) -> Vec<String> {
-        let Ok(entries) = fs::read_dir(self.inner.root.join("images")) else {
-            return Vec::new();
-        };
-        let mut ids: Vec<String> = entries
-            .flatten()
-            .map(|e| format!("sha256:{}", e.file_name().to_string_lossy()))
-            .collect();
+    /// Returns the IDs of all images, sorted.
+    fn ids(&self) -> Result<Vec<String>, StoreError> {
+        let folder = self.inner.root.join("images");
+        let mut ids = Vec::new();
+        for entry in fs::read_dir(&folder).map_err(at(&folder))? {
+            let name = entry.map_err(at(&folder))?.file_name();
+            ids.push(format!("sha256:{}", name.to_string_lossy()));
+        }
+        ids.retain(|id| is_digest(id));
         ids.sort();
-        ids
+        Ok(ids)
+    }
+
+    /// Reads the config of an image from [`Self::ids`]. `None` if the image was removed since.
+    fn listed_document(&self, id: &str) -> Result<Option<Arc<ConfigDocument>>, StoreError> {
+        match self.document(id) {
+            Ok(document) => Ok(Some(document)),
+            Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(StoreError::UnreadableImage {
+                id: id.to_owned(),
+                source: Box::new(error),
+            }),
+        }
     }
 
     /// Returns the digests of the layers that any image in the store needs.
     ///
     /// # Errors
-    /// [`StoreError::Io`] if an image config cannot be read. It is then unknown which layers are needed.
+    /// [`StoreError`] if an image config is damaged or cannot be read. Its layers are then unknown, and a container may still use them.
     pub(crate) fn layers_of_images(&self) -> Result<BTreeSet<String>, StoreError> {
-        let folder = self.inner.root.join("images");
         let mut layers = BTreeSet::new();
-        for entry in fs::read_dir(&folder).map_err(at(&folder))? {
-            let name = entry.map_err(at(&folder))?.file_name();
-            match self.document(&format!("sha256:{}", name.to_string_lossy())) {
-                Ok(document) => layers.extend(document.rootfs.diff_ids.iter().cloned()),
-                Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {}
-                Err(error @ StoreError::Io { .. }) => return Err(error),
-                // A damaged config: its image cannot be used anyway.
-                Err(_) => {}
+        for id in self.ids()? {
+            if let Some(document) = self.listed_document(&id)? {
+                layers.extend(document.rootfs.diff_ids.iter().cloned());
             }
         }
         Ok(layers)
@@ -489,7 +511,7 @@ impl ImageStore {
     /// Deletes the config of an image, after which the store does not have the image any more.
     fn remove_document(&self, id: &str) -> Result<(), StoreError> {
         let path = self.config_path(id);
-        fs::remove_file(&path).map_err(at(&path))?;
+        files::unless_missing(fs::remove_file(&path)).map_err(at(&path))?;
         self.inner.configs.lock().remove(id);
         Ok(())
     }
@@ -500,6 +522,17 @@ impl ImageStore {
     /// [`StoreError::NotFound`] when the image is not on this host.
     pub fn find(&self, reference: &str) -> Result<String, StoreError> {
         self.lookup(reference)
+    }
+
+    /// Like [`Self::find`], but returns `None` if `reference` means no image, or several.
+    ///
+    /// # Errors
+    /// [`StoreError::Io`] if the folder of the images cannot be read.
+    pub fn find_if_present(&self, reference: &str) -> Result<Option<String>, StoreError> {
+        match self.lookup(reference) {
+            Err(StoreError::NotFound(_) | StoreError::Ambiguous(_)) => Ok(None),
+            found => found.map(Some),
+        }
     }
 
     /// Returns an image by name or ID, and records that it was used now.
@@ -593,7 +626,11 @@ impl ImageStore {
         let mut gone = None;
         let mut removed: Vec<Removed> = untag.into_iter().map(Removed::Untagged).collect();
         if deleted {
-            let mut layers = self.document(&id)?.rootfs.diff_ids.clone();
+            // A user must be able to remove a damaged image. `remove_leftovers` finds its layers later.
+            let mut layers = self
+                .document(&id)
+                .map(|document| document.rootfs.diff_ids.clone())
+                .unwrap_or_default();
             // The next build reuses the layers of build steps.
             let steps = self.layers_of_steps();
             layers.retain(|layer| !steps.contains(layer));

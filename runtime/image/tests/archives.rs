@@ -756,7 +756,7 @@ fn pruning_removes_images_without_a_name_and_frees_their_layers() {
         (count(&dir, "layers"), count(&dir, "blobs"), count(&dir, "tmp")),
         (0, 0, 0)
     );
-    assert!(store.list().is_empty());
+    assert!(store.list().expect("the images").is_empty());
 }
 
 #[test]

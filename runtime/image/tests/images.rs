@@ -1,9 +1,11 @@
 //! Loading valid and hostile archives into a real store.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
-use image::{ImageStore, Removed};
+use image::{ImageStore, PruneRequest, Removed, StoreError};
 use sha2::{Digest, Sha256};
 
 fn store() -> (tempfile::TempDir, ImageStore) {
@@ -138,7 +140,7 @@ fn hostile_layers_are_refused_and_leave_nothing() {
             0,
             "{name}: outside"
         );
-        assert_eq!(store.list().len(), 0, "{name}: no image");
+        assert_eq!(store.list().expect("the images").len(), 0, "{name}: no image");
         assert_eq!(
             fs::read_dir(dir.path().join("store/layers"))
                 .expect("layers")
@@ -197,4 +199,110 @@ fn an_interrupted_load_leaves_nothing_after_the_next_open() {
     drop(store);
     ImageStore::open(&dir.path().join("store")).expect("it opens");
     assert!(!Path::new(&left).exists());
+}
+
+/// Loads an image with a layer of its own.
+fn load_named(store: &ImageStore, name: &str) -> image::Image {
+    let layer = tar_of(&[("name", FILE, name.as_bytes(), "")]);
+    let archive = saved(&layer, &config_of(&layer), name);
+    store.load(&archive[..], &mut |_| {}).expect("it loads");
+    store.resolve(name).expect("it is there")
+}
+
+/// Replaces a file or folder by a link to itself, which even root cannot read.
+fn make_unreadable(path: &Path) {
+    fs::remove_file(path)
+        .or_else(|_| fs::remove_dir_all(path))
+        .expect("removed");
+    std::os::unix::fs::symlink(path, path).expect("a link");
+}
+
+fn damage(path: &Path) {
+    fs::write(path, "{").expect("written");
+}
+
+#[test]
+fn an_unreadable_folder_of_images_is_not_an_empty_store() {
+    need_root();
+    let (dir, store) = store();
+    let (image, in_use) = (load_named(&store, "a:1"), BTreeSet::new());
+    assert_eq!(store.find_if_present("b:1").expect("an answer"), None);
+    make_unreadable(&dir.path().join("store/images"));
+    for (what, error) in [
+        ("list", store.list().err()),
+        ("inventory", store.inventory().err()),
+        ("ID", store.find(&image.id).err()),
+        ("short ID", store.find(&image.id[7..19]).err()),
+        (
+            "name with ID",
+            store.find_if_present(&format!("a:1@{}", image.id)).err(),
+        ),
+        ("disk use", store.disk_use(&in_use).err()),
+        ("disk use of builds", store.disk_use_of_builds().err()),
+        ("prune", store.prune(&PruneRequest::default(), &in_use).err()),
+    ] {
+        assert!(matches!(error, Some(StoreError::Io { .. })), "{what}: {error:?}");
+    }
+}
+
+#[test]
+fn an_image_with_an_unreadable_config_stays_until_it_is_loaded_again_or_removed() {
+    need_root();
+    for spoil in [damage, make_unreadable] {
+        let (dir, store) = store();
+        let (root, image) = (dir.path().join("store"), load_named(&store, "a:1"));
+        // An open store has the config in memory.
+        let spoiled = |store: ImageStore| {
+            drop(store);
+            spoil(&root.join("images").join(&image.id[7..]));
+            ImageStore::open(&root).expect("it opens")
+        };
+        let prune = |store: &ImageStore| store.prune(&PruneRequest::default(), &BTreeSet::new());
+
+        let store = spoiled(store);
+        assert_eq!(store.list().expect("the images")[0].references, ["a:1"]);
+        assert!(matches!(prune(&store), Err(StoreError::UnreadableImage { id, .. }) if id == image.id));
+        store.remove_leftovers(Duration::ZERO);
+        assert!(image.layers[0].exists());
+        load_named(&store, "a:1");
+        prune(&store).expect("the load has repaired the store");
+
+        let store = spoiled(store);
+        store.remove("a:1", false, &|_| false).expect("removed");
+        assert!(store.list().expect("the images").is_empty());
+        store.remove_leftovers(Duration::ZERO);
+        assert!(!image.layers[0].exists());
+    }
+}
+
+#[test]
+fn an_unreadable_layer_keeps_its_packed_form() {
+    need_root();
+    let (dir, store) = store();
+    let root = dir.path().join("store");
+    make_unreadable(&load_named(&store, "a:1").layers[0]);
+    drop(store);
+    let _store = ImageStore::open(&root).expect("it opens");
+    assert_eq!(fs::read_dir(root.join("blobs")).expect("a folder").count(), 1);
+}
+
+#[test]
+fn manifests_stay_while_an_unreadable_index_may_refer_to_them() {
+    need_root();
+    for spoil in [damage, make_unreadable] {
+        let (dir, store) = store();
+        let [index, part] = ["1", "2"].map(|digit| {
+            let path = dir.path().join("store/manifests").join(digit.repeat(64));
+            fs::write(&path, "").expect("written");
+            path
+        });
+        spoil(&index);
+        let (image, digest) = (load_named(&store, "a:1"), format!("sha256:{}", "1".repeat(64)));
+        store.add_manifest_digest(&image.id, &digest).expect("named");
+        load_named(&store, "b:1");
+        store.remove("b:1", false, &|_| false).expect("removed");
+        assert!(part.exists());
+        store.remove("a:1", false, &|_| false).expect("removed");
+        assert!(!part.exists());
+    }
 }

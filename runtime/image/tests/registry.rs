@@ -162,7 +162,10 @@ async fn an_image_is_pulled_once_and_found_by_name_and_digest() {
         )
     };
     assert_eq!(seen.lock().unwrap().iter().filter(done).count(), 2);
-    assert_eq!(store.inventory()[0].manifest.as_ref(), Some(&image.manifest));
+    assert_eq!(
+        store.inventory().expect("the images")[0].manifest.as_ref(),
+        Some(&image.manifest)
+    );
     let pinned = format!("{name}@{}", image.manifest);
     for name in [&name, &pinned, &image.id] {
         let found = store.resolve(name).unwrap();
@@ -372,7 +375,7 @@ async fn each_failure_has_its_own_message_and_leaves_nothing() {
         }
         let error = pull(&store, &server.name(&name)).await.expect_err(what);
         assert!(words(&error).contains(want), "{what}: {}", words(&error));
-        assert_eq!(store.list().len(), 0, "{what}");
+        assert_eq!(store.list().expect("the images").len(), 0, "{what}");
         // The transfer of the second layer ends a moment later.
         let deadline = Instant::now() + Duration::from_secs(10);
         while fs::read_dir(dir.path().join("store/tmp")).unwrap().count() > 0 {
@@ -411,7 +414,11 @@ async fn only_an_image_for_this_platform_is_pulled_unless_another_is_requested()
         "the digest is that of the index"
     );
     assert_eq!(store.resolve(&format!("{name}@{index}")).unwrap().id, own.id);
-    assert_eq!(store.inventory()[0].manifest, None, "an index has other images");
+    assert_eq!(
+        store.inventory().expect("the images")[0].manifest,
+        None,
+        "an index has other images"
+    );
     let asked = PullRequest {
         platform: Some("linux/riscv64".parse().unwrap()),
         ..request(&name, None)

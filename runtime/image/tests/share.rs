@@ -334,13 +334,13 @@ fn every_change_of_the_store_is_notified_and_counted() {
     store.on_change(move || {
         counter.fetch_add(1, Ordering::SeqCst);
     });
-    assert!(store.inventory().is_empty());
+    assert!(store.inventory().expect("the images").is_empty());
     let layer = tar_of(&[("f", b"f")]);
     let created = r#","created":"2024-02-03T04:05:06.789Z""#;
     let (config, archive) = saved(&[&layer], created, "a:1");
     store.load(&archive[..], &mut |_| {}).expect("it loads");
     store.tag("a:1", "b:2").expect("a name");
-    let held = store.inventory();
+    let held = store.inventory().expect("the images");
     assert_eq!(held.len(), 1);
     assert_eq!(held[0].id, digest(config.as_bytes()));
     assert_eq!(held[0].references, ["a:1", "b:2"]);
@@ -348,7 +348,11 @@ fn every_change_of_the_store_is_notified_and_counted() {
     assert_eq!(held[0].created_ms, 1_706_933_106_789);
     let (_, archive) = saved(&[&layer], "", "c:1");
     store.load(&archive[..], &mut |_| {}).expect("it loads");
-    let silent = store.inventory().into_iter().find(|h| h.references == ["c:1"]);
+    let silent = store
+        .inventory()
+        .expect("the images")
+        .into_iter()
+        .find(|h| h.references == ["c:1"]);
     assert!(
         silent.expect("there").created_ms > 1_706_933_106_789,
         "when it came here"

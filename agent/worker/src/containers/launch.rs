@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use agent_core::host_network::{HostAddress, HostContainer};
-use image::Image;
+use image::{Image, StoreError};
 use model::assignment::AssignmentSet;
 use model::object::Network;
 use model::spec::{ContainerSpec, NetworkAttachment, PortSpec, PublishMode, is_cdi_device};
@@ -86,8 +86,9 @@ pub(super) fn argv(config: &w::ContainerConfig, spec: &ContainerSpec, image: &Im
 
 fn image_of(host: &HostContainers, entry: &Entry) -> Result<Image, ContainerError> {
     let config = entry.config();
-    (host.tasks.images.store.resolve(&config.image_id)).map_err(|_| ContainerError::NoImage {
-        name: config.image_id.clone(),
+    (host.tasks.images.store.resolve(&config.image_id)).map_err(|error| match error {
+        StoreError::NotFound(name) => ContainerError::NoImage { name },
+        other => ContainerError::Internal(chain(other)),
     })
 }
 

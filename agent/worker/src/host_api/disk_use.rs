@@ -7,7 +7,7 @@ use proto::host as w;
 use runtime::{ContainerInfo, ContainerState, Runtime};
 use tonic::Status;
 
-use super::HostService;
+use super::{HostService, store_status};
 use crate::blocking::blocking;
 use crate::container_labels::shown_id;
 use crate::file_servers::{FileServers, SHORT_PATIENCE};
@@ -17,10 +17,7 @@ use crate::volumes::Volumes;
 /// Measures the disk space of images, containers, volumes and builds on this host.
 pub(super) async fn disk_use(host: &HostService) -> Result<w::DiskUseReply, Status> {
     // Without a manager, the numbers are still right for containers.
-    let in_use = match host.images.in_use().await {
-        Ok(in_use) => in_use,
-        Err(_) => host.images.of_containers(),
-    };
+    let in_use = host.images.known_in_use().await?;
     let (runtime, store) = (host.runtime.clone(), host.images.store.clone());
     let all_volumes = host.volumes.clone();
     blocking(move || {
@@ -31,10 +28,10 @@ pub(super) async fn disk_use(host: &HostService) -> Result<w::DiskUseReply, Stat
         Ok(w::DiskUseReply {
             container_bytes: sizes(&containers),
             volume_bytes: sizes(&volumes),
-            images: Some(share(store.disk_use(&in_use))),
+            images: Some(share(store.disk_use(&in_use).map_err(|e| store_status(&e))?)),
             containers: Some(share(sum(&containers))),
             volumes: Some(share(sum(&volumes))),
-            builds: Some(share(store.disk_use_of_builds())),
+            builds: Some(share(store.disk_use_of_builds().map_err(|e| store_status(&e))?)),
         })
     })
     .await?

@@ -110,7 +110,9 @@ pub(super) async fn import(
 
 pub(super) async fn list(host: &HostService) -> Result<w::ListImagesReply, Status> {
     let images = host.images.store.clone();
-    let list = blocking(move || images.list()).await?;
+    let list = blocking(move || images.list())
+        .await?
+        .map_err(|e| store_status(&e))?;
     let image = |i: image::ImageSummary| w::Image {
         id: i.id,
         references: i.references,

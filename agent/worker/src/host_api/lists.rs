@@ -1,5 +1,7 @@
 //! The list of containers, and the mark on each reply whose filters were applied.
 
+use std::cell::Cell;
+
 use proto::host as w;
 use runtime::{ContainerInfo, ContainerState};
 use tonic::metadata::MetadataValue;
@@ -23,8 +25,18 @@ pub(super) fn containers(
 ) -> Result<w::ListContainersReply, Status> {
     // Filters can name any container.
     let mut containers = all_containers(host, r.all || !r.filters.is_empty());
-    let image_id = |name: &str| host.images.store.find(name).ok();
-    select::containers::keep(&mut containers, r.all, &r.filters, &image_id)?;
+    let unreadable = Cell::new(None);
+    let image_id = |name: &str| {
+        host.images.store.find_if_present(name).unwrap_or_else(|error| {
+            unreadable.set(Some(error));
+            None
+        })
+    };
+    let kept = select::containers::keep(&mut containers, r.all, &r.filters, &image_id);
+    if let Some(error) = unreadable.take() {
+        return Err(super::store_status(&error));
+    }
+    kept?;
     Ok(w::ListContainersReply { containers })
 }
 

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use runtime::{ContainerState, Runtime};
+use causes::chain;
+use runtime::{ContainerInfo, ContainerState};
 use tonic::Status;
 
 use super::Images;
@@ -12,12 +13,6 @@ use crate::container_labels::{IMAGE_ID_LABEL, MOUNTED_IMAGES_LABEL};
 
 /// Longest wait for the answer of a manager which images the services need.
 const NEEDED_LIMIT: Duration = Duration::from_secs(5);
-
-/// IDs of the images that the containers of this host use, including stopped containers.
-fn of_containers(runtime: &Runtime) -> BTreeSet<String> {
-    let containers = runtime.list();
-    containers.iter().flat_map(|c| of_container(&c.labels)).collect()
-}
 
 /// IDs of the image of a container with these labels, and of the images that it mounts.
 fn of_container(labels: &BTreeMap<String, String>) -> Vec<String> {
@@ -29,42 +24,67 @@ fn of_container(labels: &BTreeMap<String, String>) -> Vec<String> {
 
 impl Images {
     /// IDs of the images that the running containers of this host use.
-    pub(crate) fn of_running_containers(&self) -> BTreeSet<String> {
-        let running = self.runtime.list().into_iter();
-        let running = running.filter(|c| matches!(c.state, ContainerState::Running { .. }));
-        running.flat_map(|c| of_container(&c.labels)).collect()
+    pub(crate) async fn of_running_containers(&self) -> Result<BTreeSet<String>, Status> {
+        let all = self.containers().await?;
+        let running = all
+            .iter()
+            .filter(|c| matches!(c.state, ContainerState::Running { .. }));
+        Ok(running.flat_map(|c| of_container(&c.labels)).collect())
     }
 
     /// IDs of the images that the containers of this host use, including stopped containers.
-    pub(crate) fn of_containers(&self) -> BTreeSet<String> {
-        of_containers(&self.runtime)
+    pub(crate) async fn of_containers(&self) -> Result<BTreeSet<String>, Status> {
+        let all = self.containers().await?;
+        Ok(all.iter().flat_map(|c| of_container(&c.labels)).collect())
+    }
+
+    async fn containers(&self) -> Result<Vec<ContainerInfo>, Status> {
+        let runtime = self.runtime.clone();
+        let listed = blocking(move || runtime.try_list()).await?;
+        listed
+            .map_err(|error| Status::internal(format!("cannot list the containers that use images: {error}")))
     }
 
     /// IDs of the images that must not be removed: those of containers, and those that services need for their present
     /// version or for a rollback.
     ///
     /// # Errors
-    /// UNAVAILABLE if this node is in a cluster, but no manager answers which images the services need.
+    /// UNAVAILABLE if this node is in a cluster, but no manager answers which images the services need. INTERNAL if the containers or
+    /// the images cannot be read.
     pub(crate) async fn in_use(&self) -> Result<BTreeSet<String>, Status> {
-        let needed = if self.keychain.node().is_some() {
-            let asked = tokio::time::timeout(NEEDED_LIMIT, self.manager.needed_images()).await;
-            let unknown = |why: &str| {
-                Status::unavailable(format!(
-                    "no image was removed, because no manager answered which images the services need: {why}"
-                ))
-            };
-            asked
-                .map_err(|_| unknown("no manager answers"))?
-                .map_err(|status| unknown(status.message()))?
-        } else {
-            Vec::new()
+        self.of_containers_and(self.needed_by_services().await?).await
+    }
+
+    /// Like [`Self::in_use`], but only the containers count if no manager answers.
+    pub(crate) async fn known_in_use(&self) -> Result<BTreeSet<String>, Status> {
+        let needed = self.needed_by_services().await.unwrap_or_default();
+        self.of_containers_and(needed).await
+    }
+
+    async fn needed_by_services(&self) -> Result<Vec<String>, Status> {
+        if self.keychain.node().is_none() {
+            return Ok(Vec::new());
+        }
+        let asked = tokio::time::timeout(NEEDED_LIMIT, self.manager.needed_images()).await;
+        let unknown = |why: &str| {
+            Status::unavailable(format!(
+                "no image was removed, because no manager answered which images the services need: {why}"
+            ))
         };
-        let (runtime, store) = (self.runtime.clone(), self.store.clone());
-        let found = move || {
-            let mut ids = of_containers(&runtime);
-            ids.extend(needed.iter().filter_map(|text| store.find(text).ok()));
-            ids
-        };
-        Ok(blocking(found).await?)
+        asked
+            .map_err(|_| unknown("no manager answers"))?
+            .map_err(|status| unknown(status.message()))
+    }
+
+    async fn of_containers_and(&self, references: Vec<String>) -> Result<BTreeSet<String>, Status> {
+        let (mut ids, store) = (self.of_containers().await?, self.store.clone());
+        blocking(move || {
+            for reference in &references {
+                let found = store.find_if_present(reference);
+                ids.extend(found.map_err(|error| Status::internal(chain(error)))?);
+            }
+            Ok(ids)
+        })
+        .await?
     }
 }

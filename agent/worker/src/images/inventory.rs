@@ -61,7 +61,7 @@ impl Images {
             let store = self.store.clone();
             let read = blocking(move || (store.version(), store.inventory())).await;
             let result = match read {
-                Ok((version, held)) => {
+                Ok((version, Ok(held))) => {
                     let request = w::ReportImagesRequest {
                         session: manager.session.clone(),
                         images: bounded(held),
@@ -69,6 +69,7 @@ impl Images {
                     let sent = manager.client.report_images(request).await;
                     sent.map(|_| version).map_err(|s| s.message().to_owned())
                 }
+                Ok((_, Err(error))) => Err(causes::chain(error)),
                 Err(error) => Err(error.into()),
             };
             match result {

@@ -35,22 +35,23 @@ impl ImageStore {
 
     /// Returns the disk usage of the build cache: layers that no image has, folders of cache mounts, and build
     /// contexts.
-    pub fn disk_use_of_builds(&self) -> DiskShare {
-        let Ok(images) = self.layers_of_images() else {
-            return DiskShare::default();
-        };
+    ///
+    /// # Errors
+    /// [`StoreError`] if the folder of the images or one of their configs cannot be read.
+    pub fn disk_use_of_builds(&self) -> Result<DiskShare, StoreError> {
+        let images = self.layers_of_images()?;
         let is_here = |layer: &String| !images.contains(layer) && self.layer_folder(layer).exists();
         let layers: Vec<String> = self.layers_of_steps().into_iter().filter(is_here).collect();
         let folders = BuildCache::of(self).mounted_folders();
         let (contexts, context_bytes) = self.kept_contexts();
         let folder_bytes: u64 = folders.iter().map(|f| bytes_below(f)).sum();
         let bytes = self.size_of_layers(&layers) + folder_bytes + context_bytes;
-        DiskShare {
+        Ok(DiskShare {
             total: (layers.len() + folders.len()) as u64 + contexts,
             active: 0,
             bytes,
             reclaimable: bytes,
-        }
+        })
     }
 
     /// Removes those of the given layers that no image and no running build uses. Returns their total size in bytes.

@@ -54,22 +54,38 @@ impl ImageStore {
         by_id
     }
 
-    /// Returns all images in the store, sorted by ID.
-    pub fn list(&self) -> Vec<ImageSummary> {
+    /// Returns all images in the store, sorted by ID. An image whose config cannot be read has no size and no labels, and the time of
+    /// its arrival. So a user can still find and remove it.
+    ///
+    /// # Errors
+    /// [`StoreError::Io`] if the folder of the images cannot be read.
+    pub fn list(&self) -> Result<Vec<ImageSummary>, StoreError> {
         let mut names = self.names_by_id();
-        let summary = |id: String| {
-            let document = self.document(&id).ok()?;
+        let mut images = Vec::new();
+        for id in self.ids()? {
+            let (created_ms, size, labels) = match self.listed_document(&id) {
+                Ok(Some(document)) => (
+                    milliseconds(document.created.as_deref()),
+                    self.size_of_layers(&document.rootfs.diff_ids),
+                    document.labels(),
+                ),
+                Ok(None) => continue,
+                Err(error) => {
+                    tracing::warn!("{}", causes::chain(error));
+                    (self.created(&id), 0, BTreeMap::new())
+                }
+            };
             let (references, digests) = names.remove(&id).unwrap_or_default();
-            Some(ImageSummary {
+            images.push(ImageSummary {
+                id,
                 references,
                 digests,
-                created_ms: milliseconds(document.created.as_deref()),
-                size: self.size_of_layers(&document.rootfs.diff_ids),
-                labels: document.labels(),
-                id,
-            })
-        };
-        self.ids().into_iter().filter_map(summary).collect()
+                created_ms,
+                size,
+                labels,
+            });
+        }
+        Ok(images)
     }
 
     /// Returns the details of one image in the format of `docker image inspect`.
@@ -101,7 +117,7 @@ impl ImageStore {
                     .document(other)
                     .is_ok_and(|base| base.history.len() + 1 == document.history.len())
         };
-        let parent = self.ids().into_iter().find(is_parent);
+        let parent = self.ids()?.into_iter().find(is_parent);
         let last = document.history.last().and_then(|h| h.comment.as_deref());
         let mut value = json!({
             "Id": id,

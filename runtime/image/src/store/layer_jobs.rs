@@ -72,7 +72,7 @@ impl ImageStore {
         let kept = match self.layers_of_images() {
             Ok(kept) => kept,
             Err(error) => {
-                tracing::warn!(%error, "unused layers were not removed, because the image store cannot read the config of an image: check the disk and the permissions of the file in the error");
+                tracing::warn!(error = causes::chain(error), "unused layers were not removed");
                 return None;
             }
         };

@@ -112,10 +112,20 @@ impl ImageStore {
             if !wanted.insert(hex(&digest).to_owned()) {
                 continue;
             }
-            let inner = self
-                .manifest(&digest)
-                .and_then(|text| ManifestDocument::read(&text).ok());
-            if let Some(ManifestDocument::Index(parts)) = inner {
+            let text = files::unless_missing(fs::read(self.manifest_path(&digest)));
+            let inner = match text.map(|text| text.map(|text| ManifestDocument::read(&text))) {
+                Ok(None) => continue,
+                Ok(Some(Ok(inner))) => inner,
+                // The file may be an index that refers to any of the others.
+                Ok(Some(Err(_))) | Err(_) => {
+                    tracing::warn!(
+                        digest,
+                        "unused manifests were not removed, because a manifest cannot be read: pull its image again, or remove the image"
+                    );
+                    return;
+                }
+            };
+            if let ManifestDocument::Index(parts) = inner {
                 open.extend(parts.into_iter().map(|part| part.digest));
             }
         }

@@ -321,7 +321,7 @@ impl ImageStore {
         if path.exists() {
             return Ok(path);
         }
-        if !folder.exists() {
+        if !super::exists(&folder)? {
             return Err(StoreError::NoBlob(diff_id.to_owned()));
         }
         let scratch = self.scratch()?;

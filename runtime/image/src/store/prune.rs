@@ -136,9 +136,12 @@ impl ImageStore {
 
     /// Returns the disk usage of all images, with the unpacked and packed forms of their layers. `in_use` has the IDs
     /// of the images that are in use.
-    pub fn disk_use(&self, in_use: &BTreeSet<String>) -> DiskShare {
+    ///
+    /// # Errors
+    /// [`StoreError`] if the folder of the images or one of their configs cannot be read.
+    pub fn disk_use(&self, in_use: &BTreeSet<String>) -> Result<DiskShare, StoreError> {
         let names = self.references().clone();
-        let images = self.stored_images(&names, in_use);
+        let images = self.stored_images(&names, in_use)?;
         let layers = self.layer_bytes(&images);
         // Layers of build steps stay when their images are removed. `builder prune` removes them.
         let steps = self.layers_of_steps();
@@ -149,12 +152,12 @@ impl ImageStore {
             .chain(&steps)
             .collect();
         let free = layers.iter().filter(|(layer, _)| !needed.contains(layer));
-        DiskShare {
+        Ok(DiskShare {
             total: images.len() as u64,
             active: images.iter().filter(|i| i.in_use).count() as u64,
             bytes: layers.values().sum(),
             reclaimable: free.map(|(_, bytes)| bytes).sum(),
-        }
+        })
     }
 
     /// Returns the layers that earlier build steps created. The next builds can use them again.
@@ -163,13 +166,20 @@ impl ImageStore {
         all.into_iter().filter_map(|(_, note)| note.layer).collect()
     }
 
-    fn stored_images(&self, names: &BTreeMap<String, String>, in_use: &BTreeSet<String>) -> Vec<StoredImage> {
+    fn stored_images(
+        &self,
+        names: &BTreeMap<String, String>,
+        in_use: &BTreeSet<String>,
+    ) -> Result<Vec<StoredImage>, StoreError> {
         // An image without a tag can be pulled again by its digest.
         let tags = names.iter().filter(|(name, _)| !name.contains('@'));
         let named: BTreeSet<&String> = tags.map(|(_, id)| id).collect();
-        let image = |id: String| {
-            let document = self.document(&id).ok()?;
-            Some(StoredImage {
+        let mut images = Vec::new();
+        for id in self.ids()? {
+            let Some(document) = self.listed_document(&id)? else {
+                continue;
+            };
+            images.push(StoredImage {
                 named: named.contains(&id),
                 in_use: in_use.contains(&id),
                 last_used_ms: self.last_used_ms(&id),
@@ -177,9 +187,9 @@ impl ImageStore {
                 labels: document.labels(),
                 layers: document.rootfs.diff_ids.clone(),
                 id,
-            })
-        };
-        self.ids().into_iter().filter_map(image).collect()
+            });
+        }
+        Ok(images)
     }
 
     /// Returns the disk usage of each layer of the given images in bytes, with its unpacked and packed forms.
@@ -200,7 +210,7 @@ impl ImageStore {
         plan: impl FnOnce(&[StoredImage], &BTreeMap<String, u64>) -> Vec<String>,
     ) -> Result<Pruned, StoreError> {
         let mut known = self.references();
-        let images = self.stored_images(&known, in_use);
+        let images = self.stored_images(&known, in_use)?;
         let layers = self.layer_bytes(&images);
         let plan: BTreeSet<String> = plan(&images, &layers).into_iter().collect();
         if plan.is_empty() {

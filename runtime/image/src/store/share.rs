@@ -54,7 +54,10 @@ pub struct InventoryImage {
 
 impl ImageStore {
     /// Returns all images in the store with their names, sorted by image ID.
-    pub fn inventory(&self) -> Vec<InventoryImage> {
+    ///
+    /// # Errors
+    /// [`StoreError::Io`] if the folder of the images cannot be read.
+    pub fn inventory(&self) -> Result<Vec<InventoryImage>, StoreError> {
         let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (name, id) in self.references().clone() {
             names.entry(id).or_default().push(name);
@@ -75,7 +78,7 @@ impl ImageStore {
                 id,
             }
         };
-        self.ids().into_iter().map(held).collect()
+        Ok(self.ids()?.into_iter().map(held).collect())
     }
 
     pub(crate) fn created(&self, id: &str) -> u64 {
