@@ -260,7 +260,15 @@ impl Runtime {
 
     /// [`Self::list`] for a caller that cleans up: with the holders of shared namespaces.
     pub fn list_with_holders(&self) -> Vec<ContainerInfo> {
-        self.read_list(|_| true).unwrap_or_default()
+        self.try_list_with_holders().unwrap_or_default()
+    }
+
+    /// [`Self::list_with_holders`] for a caller that must not miss a container.
+    ///
+    /// # Errors
+    /// The folder of the containers cannot be read.
+    pub fn try_list_with_holders(&self) -> io::Result<Vec<ContainerInfo>> {
+        self.read_list(|_| true)
     }
 
     /// [`Self::list`] for a caller that must not miss a container.

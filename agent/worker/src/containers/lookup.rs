@@ -50,10 +50,7 @@ impl HostContainers {
 
     /// Like [`Self::task`], but asks the stored assignments while no manager has sent any.
     pub(crate) fn last_known_task(&self, container: &str) -> Option<Arc<Task>> {
-        let cache = &self.tasks.cache;
-        let set = cache
-            .current()
-            .or_else(|| cache.load().map(|stored| Arc::new(stored.set)))?;
+        let set = self.tasks.cache.last_known()?;
         let (task, companion) = model::TaskId::of_runtime_id(container)?;
         set.tasks.get(&task).map(|task| seen_by(task, companion))
     }

@@ -48,6 +48,12 @@ impl AssignmentCache {
         self.newest.borrow().clone()
     }
 
+    /// The present assignments, or the stored ones while no manager has sent any.
+    pub(crate) fn last_known(&self) -> Option<Arc<AssignmentSet>> {
+        self.current()
+            .or_else(|| self.load().map(|stored| Arc::new(stored.set)))
+    }
+
     /// Writes these assignments to the file soon, in the background.
     pub(super) fn store(&self, set: Arc<AssignmentSet>) {
         self.newest.send_replace(Some(set));
@@ -240,6 +246,19 @@ mod tests {
         other.extend_from_slice(&bytes[12..]);
         std::fs::write(&path, other).unwrap();
         assert_eq!(read(&path).unwrap(), stored(false));
+    }
+
+    #[test]
+    fn assignments_from_a_manager_stay_known_without_a_readable_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("assigned");
+        let cache = AssignmentCache::new(path.clone());
+        write(&path, &set()).unwrap();
+        assert_eq!(cache.last_known().unwrap().configs, set().configs);
+        std::fs::write(&path, "").unwrap();
+        assert_eq!(cache.last_known(), None);
+        cache.store(Arc::new(set()));
+        assert_eq!(cache.last_known(), Some(Arc::new(set())));
     }
 
     #[test]

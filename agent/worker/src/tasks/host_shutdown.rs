@@ -27,21 +27,31 @@ pub(crate) const GRACE_MAX: Duration = Duration::from_secs(600);
 /// replaced them by then. `singles` are the running containers without a service. Their records stay as they are, so that they
 /// start again with the host if their restart policy says so.
 pub(crate) async fn stop_containers(context: &Arc<TaskContext>, singles: Vec<(String, ContainerSpec)>) {
-    let set = context.cache.load().unwrap_or_default().set;
+    let set = context.cache.last_known();
+    let containers = context.runtime.try_list_with_holders().unwrap_or_else(|error| {
+        tracing::error!(%error, "cannot list the containers of tasks: the host ends them without their hooks and grace periods");
+        Vec::new()
+    });
     let mut stops = JoinSet::new();
     let mut pods = BTreeSet::new();
-    for container in context.runtime.list_with_holders() {
+    for container in containers {
         let is_running = matches!(container.state, ContainerState::Running { .. });
         if !is_running || is_host_container(&container.id) {
             continue;
         }
-        let task =
-            task_of(container.id.trim_end_matches(HOLDER_SUFFIX)).and_then(|id| set.tasks.get(&id).cloned());
+        let task = task_of(container.id.trim_end_matches(HOLDER_SUFFIX))
+            .and_then(|id| set.as_ref()?.tasks.get(&id).cloned());
         if let Some(pod) = task.as_ref().filter(|task| task.spec.is_pod()) {
             if pods.insert(pod.id) {
                 stops.spawn(stop_pod(context.clone(), pod.clone()));
             }
             continue;
+        }
+        if task.is_none() {
+            tracing::warn!(
+                container = container.id,
+                "the spec of a container is unknown: it gets the default stop signal and grace period"
+            );
         }
         let spec = task.as_ref().map(|task| task.spec.container.clone());
         stops.spawn(stop(
