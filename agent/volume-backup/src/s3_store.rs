@@ -99,12 +99,7 @@ fn client(host: &str, variables: &ResticVariables, limit: Duration) -> Result<re
         let added = verifier.trust(authority.clone());
         added.map_err(|_| "RESTIC_CACERT in the secret has a damaged certificate: copy it again")?;
     }
-    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(chain)?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_no_client_auth();
+    let tls = image::tls_client_config(Arc::new(verifier), None);
     let builder = resolver::http_client()
         .tls_backend_preconfigured(tls)
         .redirect(reqwest::redirect::Policy::none())

@@ -24,7 +24,7 @@ pub use pull::{LayerPeers, LayerStream, PullRequest, PulledImage};
 pub use push::{PushRequest, PushedImage};
 pub use search::{FoundRepository, split_search};
 pub use settings::RegistrySettings;
-pub use tls::{KeyPairError, ServerVerifier, own_certificate};
+pub use tls::{KeyPairError, ServerVerifier, own_certificate, tls_client_config};
 
 use crate::digest::{digest_of, is_digest};
 use crate::manifest::{self, ManifestDocument};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use image::{ServerVerifier, own_certificate};
+use image::{ServerVerifier, own_certificate, tls_client_config};
 use model::spec::LogTls;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::pem::PemObject;
@@ -100,18 +100,13 @@ pub(crate) fn client_config(tls: &LogTls) -> Result<ClientConfig, String> {
         }
         Arc::new(verifier)
     };
-    let builder = ClientConfig::builder_with_provider(proto::identity::provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|e| e.to_string())?
-        .dangerous()
-        .with_custom_certificate_verifier(verifier);
     let Some((chain, key)) = &tls.own else {
-        return Ok(builder.with_no_client_auth());
+        return Ok(tls_client_config(verifier, None));
     };
     let secret: PrivateKeyDer<'_> = read_pem(key, "key without a password")?.remove(0);
     let own = own_certificate(read_pem(chain, "certificate")?, secret)
         .map_err(|e| unusable(chain, format!("it does not work with the key {key} ({e})")))?;
-    Ok(builder.with_client_cert_resolver(Arc::new(own)))
+    Ok(tls_client_config(verifier, Some(own)))
 }
 
 fn unusable(path: &str, why: impl std::fmt::Display) -> String {

@@ -45,12 +45,7 @@ pub(super) fn client(host: &str, addresses: &[IpAddr], ca: &str) -> Result<WebSe
     if trusted == 0 && !ca.is_empty() {
         return Err(GitError::lasting("the CA is no certificate in PEM format"));
     }
-    let tls = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .expect("the provider supports the default versions")
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_no_client_auth();
+    let tls = image::tls_client_config(Arc::new(verifier), None);
     let within_server = Policy::custom(|attempt| {
         let stays = attempt
             .previous()

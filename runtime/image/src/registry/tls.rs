@@ -67,25 +67,33 @@ impl CertificateFiles {
 
     /// Creates a TLS config that trusts these certificates and those of the system.
     pub(super) fn config(&self) -> Result<rustls::ClientConfig, RegistryError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut verifier = ServerVerifier::of_system();
         for (path, certificate) in &self.trusted {
             verifier
                 .trust(certificate.clone())
                 .map_err(|e| wrong(path, e.to_string()))?;
         }
-        let builder = rustls::ClientConfig::builder_with_provider(provider)
-            .with_safe_default_protocol_versions()
-            .expect("the provider supports the default versions")
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        match &self.own {
-            None => Ok(builder.with_no_client_auth()),
-            Some((path, chain, key)) => match own_certificate(chain.clone(), key.clone_key()) {
-                Ok(own) => Ok(builder.with_client_cert_resolver(Arc::new(own))),
-                Err(problem) => Err(wrong(path, problem.to_string())),
-            },
-        }
+        let own = self.own.as_ref().map(|(path, chain, key)| {
+            own_certificate(chain.clone(), key.clone_key()).map_err(|e| wrong(path, e.to_string()))
+        });
+        Ok(tls_client_config(Arc::new(verifier), own.transpose()?))
+    }
+}
+
+/// Creates the TLS config for a server outside the cluster. The client shows the certificate `own` if the server asks for one.
+pub fn tls_client_config(
+    verifier: Arc<dyn ServerCertVerifier>,
+    own: Option<SingleCertAndKey>,
+) -> rustls::ClientConfig {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = rustls::ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports the default versions")
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    match own {
+        Some(own) => builder.with_client_cert_resolver(Arc::new(own)),
+        None => builder.with_no_client_auth(),
     }
 }
 
