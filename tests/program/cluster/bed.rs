@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use hosts::{CommandOutput, Host, Hosts};
 use libtest_mimic::Failed;
+use proto::control::control_client::ControlClient;
 use serde_json::Value;
+use tonic::transport::Channel;
 
 /// How long anything may take that has no bound of its own: the machine of a test may be busy with others.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -404,4 +406,19 @@ impl Bed {
             .map(|h| format!("-- {} logged last:\n{}\n", h.name, h.log()));
         logs.collect()
     }
+}
+
+/// Runs `calls` with a client of the control API of a host.
+pub(crate) fn with_control<T>(
+    host: &Host,
+    calls: impl AsyncFnOnce(ControlClient<Channel>) -> T,
+) -> Result<T, String> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|e| e.to_string())?;
+    runtime.block_on(async {
+        let channel = proto::channel::connect(&host.socket()).await;
+        Ok(calls(ControlClient::new(channel.map_err(|e| e.to_string())?)).await)
+    })
 }

@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use hosts::Host;
-use proto::control::control_client::ControlClient;
 use proto::control::{CreateRequest, Spec, spec};
 use proto::types::ConfigSpec;
 
-use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, until, within};
+use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, until, with_control, within};
 use crate::failover::SLEEPERS;
 use crate::strain::lasts;
 
@@ -47,13 +46,7 @@ fn config(name: String) -> CreateRequest {
 
 /// Writes at a rate through one host until it is over; answers what failed.
 fn write(host: &Host, writer: u32, done: &AtomicUsize, over: &AtomicBool) -> Result<Vec<String>, String> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|e| e.to_string())?;
-    runtime.block_on(async {
-        let channel = proto::channel::connect(&host.socket()).await;
-        let mut control = ControlClient::new(channel.map_err(|e| e.to_string())?);
+    with_control(host, async |mut control| {
         let mut failed = Vec::new();
         let mut tick = tokio::time::interval(Duration::from_secs(1) * WRITERS / RATE);
         let mut number = 0;
@@ -65,7 +58,7 @@ fn write(host: &Host, writer: u32, done: &AtomicUsize, over: &AtomicBool) -> Res
                 Err(status) => failed.push(status.message().to_owned()),
             }
         }
-        Ok(failed)
+        failed
     })
 }
 

@@ -3,10 +3,9 @@
 use libtest_mimic::Failed;
 use model::spec::IMAGE_VOLUME_LABEL;
 use proto::control::GetRequest;
-use proto::control::control_client::ControlClient;
 use proto::types::{Kind, object};
 
-use crate::bed::{Bed, Outcome, PATIENCE, equal, is, until};
+use crate::bed::{Bed, Outcome, PATIENCE, equal, is, until, with_control};
 
 const CREATE: &str =
     "service create -q --name db --update-monitor 0s --restart-delay 0s --mount src=data,dst=/data";
@@ -28,17 +27,11 @@ fn says(bed: &Bed, line: &str, part: &str) -> Outcome {
 
 /// The volumes that a host has reported as unwritten, each as `NAME@EPOCH`. No command shows them.
 fn unwritten_on(bed: &Bed, host: u8) -> Result<String, Failed> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
     let request = GetRequest {
         kind: Kind::Node.into(),
         reference: format!("h{host}"),
     };
-    let found = runtime.block_on(async {
-        let channel = proto::channel::connect(&bed.host(1).socket()).await?;
-        Ok::<_, Failed>(ControlClient::new(channel).get(request).await?.into_inner())
-    })?;
+    let found = with_control(bed.host(1), async |mut control| control.get(request).await)??.into_inner();
     let Some(object::Object::Node(node)) = found.object else {
         return Err(format!("h{host} is no node").into());
     };

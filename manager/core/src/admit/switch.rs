@@ -76,7 +76,6 @@ pub fn switch_services(
                 if is_failed_restart {
                     scratch.edit_service(id, |s| s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now)));
                 }
-                let has_failed = |task: &Task, name: &str| task.broken_companion() == Some(name);
                 warnings.extend(start_companion(&mut scratch, found, &has_failed, now)?);
                 start(&mut scratch, id, now)?;
             }
@@ -137,6 +136,10 @@ pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Resu
     Ok(())
 }
 
+fn has_failed(task: &Task, companion: &str) -> bool {
+    task.broken_companion() == Some(companion)
+}
+
 /// Restarts all containers of a service with their files, if `is_wanted` holds for an ended companion. Returns a warning if one has ended.
 pub(super) fn start_companion(
     scratch: &mut Scratch,
@@ -156,8 +159,7 @@ pub(super) fn start_companion(
         .filter(|t| service.is_current(t))
     {
         for name in task.ended_companions() {
-            let has_failed = task.broken_companion() == Some(name.as_str());
-            all.push((is_wanted(task, name), has_failed, name.clone()));
+            all.push((is_wanted(task, name), has_failed(task, name), name.clone()));
         }
     }
     let Some((restarts, _, ended)) = all.into_iter().max() else {
