@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::spec::{ContainerSpec, IMAGE_VOLUME_LABEL, Labels, Mount, MountKind, STACK_LABEL, ServiceSpec};
+use model::spec::{
+    ContainerSpec, IMAGE_VOLUME_LABEL, Labels, Mount, MountKind, STACK_LABEL, ServiceSpec, template_prefix,
+};
 
 use super::literal::quote;
 use super::mount::{OWN_SLOT, slot_volume};
@@ -108,10 +110,8 @@ impl ProjectVolumes {
 
 /// Whether the name of a volume begins and ends as a name with templates does.
 fn fits(own: &str, name: &str) -> bool {
-    match (own.split_once("{{"), own.rsplit_once("}}")) {
-        (Some((start, _)), Some((_, end))) => {
-            name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end))
-        }
+    match (template_prefix(own), own.rsplit_once("}}")) {
+        (Some(start), Some((_, end))) => name.strip_prefix(start).is_some_and(|rest| rest.ends_with(end)),
         _ => own == name,
     }
 }

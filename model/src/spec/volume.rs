@@ -207,6 +207,11 @@ pub fn volume_mount(options: &BTreeMap<String, String>) -> Result<Option<VolumeM
     Ok(Some(mount))
 }
 
+/// The text before the first template of a name; `None` if the name has no template. Every filled-in name begins with this text.
+pub fn template_prefix(name: &str) -> Option<&str> {
+    name.split_once("{{").map(|(before, _)| before)
+}
+
 /// Checks the name of a volume. The name may contain templates such as `{{.Task.Slot}}`, for which each task uses its
 /// own value.
 ///
@@ -214,8 +219,8 @@ pub fn volume_mount(options: &BTreeMap<String, String>) -> Result<Option<VolumeM
 /// As for [`check_name`].
 pub fn check_volume_name(name: &str) -> Result<(), NameError> {
     let (mut filled, mut rest) = (String::new(), name);
-    while let Some((before, template)) = rest.split_once("{{")
-        && let Some((_, after)) = template.split_once("}}")
+    while let Some(before) = template_prefix(rest)
+        && let Some((_, after)) = rest[before.len()..].split_once("}}")
     {
         filled.push_str(before);
         filled.push('0');
@@ -227,6 +232,18 @@ pub fn check_volume_name(name: &str) -> Result<(), NameError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_prefix_of_a_name_ends_at_its_first_template() {
+        for (name, expected) in [
+            ("data", None),
+            ("data{1}", None),
+            ("{{.Task.Slot}}", Some("")),
+            ("data-{{.Task.Slot}}-{{.Node.ID}}", Some("data-")),
+        ] {
+            assert_eq!(template_prefix(name), expected, "{name}");
+        }
+    }
 
     #[test]
     fn a_name_may_have_templates() {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 
 use model::NetworkId;
 use model::object::{Key, NodeRole, Object, Service};
-use model::spec::{ATTACHMENT_LABEL, ImageId, ImageRef, LOGIN_PREFIX, Route, ServiceSpec};
+use model::spec::{ATTACHMENT_LABEL, ImageId, ImageRef, LOGIN_PREFIX, Route, ServiceSpec, template_prefix};
 
 use crate::network::routes::logins;
 use crate::state::volumes::{owner, with_service_name};
@@ -141,7 +141,7 @@ impl<'a> Neighbourhood<'a> {
     /// The name that an exception must cover. A `*` stands for the template.
     pub(super) fn has_template(&self, service: &str, template: &str) -> Result<(), String> {
         let text = with_service_name(template, service);
-        let Some((start, _)) = text.split_once("{{") else {
+        let Some(start) = template_prefix(&text) else {
             return if self.has_name(&text) { Ok(()) } else { Err(text) };
         };
         let is_rival = |name: &str| Some(name) != self.stack && name.starts_with(start);
@@ -159,7 +159,7 @@ impl<'a> Neighbourhood<'a> {
         let is_own =
             |name: &str| owner::find(self.before, name, None).map(|owner| owner.stack() == self.stack);
         let text = with_service_name(template, service);
-        if let Some((start, _)) = text.split_once("{{") {
+        if let Some(start) = template_prefix(&text) {
             let folders = self
                 .before
                 .nodes()

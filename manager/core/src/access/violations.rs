@@ -12,7 +12,7 @@ use model::spec::{
     LOGIN_PREFIX, Labels, Limits, LogAddress, LogDriver, LogReceiver, LogTls, Mount, MountKind,
     NetworkAttachment, NetworkSpec, Placement, PortSpec, Reservations, Resources, Route, RouteAuth,
     RouteRules, RouteTls, STACK_LABEL, Seccomp, SecretDriver, ServiceSpec, SharedNamespace, TaskSpec,
-    TaskTls, Ulimit, is_local_driver, volume_mount,
+    TaskTls, Ulimit, is_local_driver, template_prefix, volume_mount,
 };
 
 use super::neighbours::{Neighbourhood, is_image_id, is_of_host, repository};
@@ -235,10 +235,8 @@ impl<'a> Inspection<'a> {
     /// A lower `keep` removes backups of each volume that the template of a mount can mean.
     fn keep(&mut self, template: &str, backup: &BackupSpec) {
         let (state, text) = (self.around.state, with_service_name(template, self.name));
-        let is_lower = match text.split_once("{{") {
-            Some((start, _)) => {
-                (state.volumes()).any(|v| v.name.starts_with(start) && loses_backups(v, backup))
-            }
+        let is_lower = match template_prefix(&text) {
+            Some(start) => (state.volumes()).any(|v| v.name.starts_with(start) && loses_backups(v, backup)),
             None => state.volume(&text).is_some_and(|v| loses_backups(v, backup)),
         };
         self.need_if(is_lower, S::LowerKeep, "");

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use model::Level;
 use model::spec::{
     DataOrigin, ImageRef, Mount, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrigin, StackSource,
-    StackSpec,
+    StackSpec, template_prefix,
 };
 
 use super::{Refusal, RefusalKind};
@@ -299,7 +299,7 @@ impl<'a> OriginCheck<'a> {
                 let is_unknown = spec.mode.is_global() || mount.disk_volume().is_none();
                 let mut all = self.state.volumes().filter(|volume| !volume.is_removed());
                 let is_meant = |other: &str| {
-                    (name.split_once("{{")).map_or(name == other, |(start, _)| other.starts_with(start))
+                    template_prefix(name).map_or(name == other, |start| other.starts_with(start))
                 };
                 if is_running || is_unknown || all.any(|volume| is_meant(&volume.name)) {
                     names.insert(name);

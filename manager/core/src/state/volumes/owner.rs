@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use model::object::{Key, Object, Service, Task, Volume, VolumeOwner};
 use model::policy::VOLUME_OWNER_LABEL;
-use model::spec::{DiskVolume, Labels, Mount, MountKind, TaskSpec};
+use model::spec::{DiskVolume, Labels, Mount, MountKind, TaskSpec, template_prefix};
 use model::{Level, NodeId};
 
 use super::{of_task, on_disk, with_service_name};
@@ -52,8 +52,7 @@ pub(crate) fn may_be_reassigned(state: &State, service: &str, template: &str) ->
 
 fn can_mean(service: &str, template: &str, name: &str) -> bool {
     let text = with_service_name(template, service);
-    text.split_once("{{")
-        .map_or(text == name, |(start, _)| name.starts_with(start))
+    template_prefix(&text).map_or(text == name, |start| name.starts_with(start))
 }
 
 fn by_name<'a>(state: &State, name: &'a str) -> VolumeOwner<&'a str> {
