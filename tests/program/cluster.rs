@@ -467,6 +467,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         releases::from_level_5,
     ),
     (
+        releases::LEVEL_6.scenario,
+        Start::Hosts(4),
+        releases::from_level_6,
+    ),
+    (
         "two hosts are upgraded over ssh",
         Start::Hosts(2),
         upgrading::two_hosts_are_upgraded,
@@ -807,7 +812,7 @@ const ON_DATABASES: &[(&str, Start, Scenario)] = &[
 const BEFORE_A_RELEASE: &[&str] = &[
     // A table covers its decisions.
     "copies of hosts are refused",
-    // Each takes about a minute. The upgrade from the last release runs with every change.
+    // Each takes about a minute. The upgrades from the last two releases run with every change.
     releases::LEVEL_4.scenario,
     "two hosts are upgraded over ssh",
     // It copies the program seven times, and waits for a daemon that does not come.

@@ -27,6 +27,10 @@ pub(crate) const LEVEL_5: Release = Release {
     level: 5,
     scenario: "a cluster of the real release of level 5 is upgraded",
 };
+pub(crate) const LEVEL_6: Release = Release {
+    level: 6,
+    scenario: "a cluster of the real release of level 6 is upgraded",
+};
 
 impl Release {
     /// Its program, if the folder in `RSWARM_RELEASES` has it.
@@ -40,7 +44,8 @@ impl Release {
 
 /// Whether a scenario needs a program that is not at hand.
 pub(crate) fn lacks_program(scenario: &str) -> bool {
-    ([LEVEL_4, LEVEL_5].iter()).any(|release| release.scenario == scenario && release.program().is_none())
+    ([LEVEL_4, LEVEL_5, LEVEL_6].iter())
+        .any(|release| release.scenario == scenario && release.program().is_none())
 }
 
 const SHOP: &str = r#"
@@ -170,8 +175,12 @@ impl Upgrade<'_> {
         let bed = self.bed;
         self.type_with(Path::new(NEW));
         for number in 1..=2 {
-            bed.refused(number, "swarm update --level newest", "does not know")?;
-            bed.refused(number, "notify create chat http://192.0.2.100", "E_LEVEL")?;
+            if self.level < model::Level::OURS.number() {
+                bed.refused(number, "swarm update --level newest", "does not know")?;
+            }
+            if self.level < 6 {
+                bed.refused(number, "notify create chat http://192.0.2.100", "E_LEVEL")?;
+            }
             if self.level < 5 {
                 bed.refused(number, "volume ls --cluster", "E_LEVEL")?;
                 bed.refused(number, "route ls", "E_LEVEL")?;
@@ -316,4 +325,8 @@ pub(crate) fn from_level_4(bed: &Bed) -> Outcome {
 
 pub(crate) fn from_level_5(bed: &Bed) -> Outcome {
     upgrade_from(bed, &LEVEL_5)
+}
+
+pub(crate) fn from_level_6(bed: &Bed) -> Outcome {
+    upgrade_from(bed, &LEVEL_6)
 }
