@@ -14,56 +14,8 @@ pub struct Level(u32);
 impl Level {
     /// The lowest level.
     pub const FIRST: Self = Self(1);
-    /// The level of the oldest release.
+    /// The level of the oldest release in `tests/releases.txt`. The features up to this level have no constants.
     pub const FIRST_RELEASE: Self = Self(4);
-    /// Lowest level with encrypted networks. An older agent would send the packets unencrypted.
-    pub const ENCRYPTED: Self = Self(2);
-    /// Lowest level with IPv6 in networks. An older agent would give its tasks no IPv6 address.
-    pub const IPV6: Self = Self(2);
-    /// Lowest level with the PROXY protocol for ports. An older agent would not tell tasks the address of the client.
-    pub const PROXY: Self = Self(2);
-    /// Lowest level with revisions, pauses, canaries and deadlines of rollouts. An older manager would lose these
-    /// settings.
-    pub const ROLLOUTS: Self = Self(3);
-    /// Lowest level with readiness checks, network probes and hooks of containers. An older agent would ignore them.
-    pub const HEALTH: Self = Self(3);
-    /// Lowest level with jobs and schedules. An older manager could not read them.
-    pub const JOBS: Self = Self(3);
-    /// Lowest level with affinities, named resources, priorities and placement strategies. An older manager would lose
-    /// them.
-    pub const PLACEMENT: Self = Self(3);
-    /// Lowest level at which a task leaves its node only after its replacement runs. An older manager would keep both
-    /// tasks.
-    pub const MOVES: Self = Self(3);
-    /// Lowest level with autoscaling of services. An older manager would lose the autoscale rule.
-    pub const AUTOSCALE: Self = Self(3);
-    /// Lowest level with dependencies between services. An older manager would lose them.
-    pub const ORDER: Self = Self(3);
-    /// Lowest level at which nodes report the ports that programs of the host use. An older manager would lose the
-    /// report.
-    pub const PORTS: Self = Self(3);
-    /// Lowest level at which a service can forbid new privileges. An older manager would lose the setting.
-    pub const PRIVILEGES: Self = Self(4);
-    /// Lowest level with driver options of volumes. An older agent would create an empty folder instead.
-    pub const VOLUMES: Self = Self(4);
-    /// Lowest level at which services can use the network of their nodes. An older agent would give them a separate
-    /// network.
-    pub const HOST_NETWORK: Self = Self(4);
-    /// Lowest level at which nodes with a nearly full disk get no new tasks. An older manager would ignore the report.
-    pub const DISK: Self = Self(4);
-    /// Lowest level with a disk limit for the containers of a service. An older manager would lose the limit.
-    pub const DISK_LIMIT: Self = Self(4);
-    /// Lowest level with a swap limit for services. An older manager would lose the limit.
-    pub const SWAP: Self = Self(4);
-    /// Lowest level with an owner and executable programs for file systems in memory. An older manager would lose these
-    /// settings.
-    pub const TMPFS: Self = Self(4);
-    /// Lowest level with functions and service labels in templates. An older agent would fail to start such tasks.
-    pub const TEMPLATES: Self = Self(4);
-    /// Lowest level at which a service remembers that an update changed nothing. An older manager would lose this.
-    pub const REPEATED: Self = Self(4);
-    /// Lowest level at which the cluster stores earlier unlock keys. An older manager would lose them.
-    pub const FORMER_KEYS: Self = Self(4);
     /// Lowest level at which the managers know the volumes and their nodes. An older manager would lose them, and an
     /// older agent would create an empty folder for a volume that is lost.
     pub const HOMES: Self = Self(5);
@@ -155,7 +107,7 @@ impl Level {
     /// Lowest level with companions, scratch folders, and the settings of containers and probes that pods have. An older agent would
     /// ignore them.
     pub const COMPANIONS: Self = Self(6);
-    /// The highest level that this build knows.
+    /// The highest level that this build knows. Level 6 is released, and therefore closed: the next new format opens level 7.
     pub const OURS: Self = Self(6);
 
     /// Creates a level from its number. The number 0 means that a message contained no level, and gives the lowest

@@ -6,9 +6,8 @@
 use std::collections::BTreeSet;
 
 use crate::spec::{
-    ContainerOptions, ContainerSpec, FileSpec, LogAddress, LogReceiver, Mount, MountKind, NetProbe,
-    PROGRESS_DEADLINE, PlacementStrategy, Reading, Rebalance, RestartPolicy, ServiceSpec, StackSpec,
-    TaskSpec, UpdateConfig, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope, protection_key,
+    ContainerOptions, ContainerSpec, FileSpec, LogAddress, LogReceiver, Mount, MountKind, NetProbe, Reading,
+    ServiceSpec, StackSpec, TaskSpec, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope, protection_key,
 };
 use crate::{Level, check, template};
 
@@ -42,7 +41,7 @@ impl LevelNeeds {
     }
 }
 
-/// The first of the highest needs, if some release does not know its setting. Every manager refuses the others by itself.
+/// The first of the highest needs, if some release does not know its setting.
 pub fn beyond_first_release(needs: Vec<LevelNeed>) -> Option<LevelNeed> {
     let highest = needs.into_iter().rev().max_by_key(|need| need.level);
     highest.filter(|need| need.level > Level::FIRST_RELEASE)
@@ -114,12 +113,6 @@ pub fn of_reading(reading: Reading) -> Vec<LevelNeed> {
 pub fn of_file<const IS_SECRET: bool>(spec: &FileSpec<IS_SECRET>) -> Vec<LevelNeed> {
     let mut needs = LevelNeeds::default();
     needs.add_if(
-        spec.is_template,
-        Level::TEMPLATES,
-        "its template",
-        "give tasks the text of the template",
-    );
-    needs.add_if(
         spec.driver.is_some(),
         Level::PROJECTS,
         "its driver",
@@ -140,7 +133,7 @@ pub fn of_file<const IS_SECRET: bool>(spec: &FileSpec<IS_SECRET>) -> Vec<LevelNe
     needs.0
 }
 
-/// The needs of a service. The manager checks drivers of volumes and the network of the node itself, when it resolves them.
+/// The needs of a service.
 pub fn of_service(spec: &ServiceSpec) -> Vec<LevelNeed> {
     let mut needs = LevelNeeds::default();
     needs.add_if(
@@ -159,7 +152,6 @@ pub fn of_service(spec: &ServiceSpec) -> Vec<LevelNeed> {
     task(spec, &mut needs);
     traffic(spec, &mut needs);
     names_and_slots(spec, &mut needs);
-    orchestration(spec, &mut needs);
     for one in spec.task.mounts() {
         mount(one, &mut needs);
     }
@@ -224,22 +216,6 @@ fn names_and_slots(spec: &ServiceSpec, needs: &mut LevelNeeds) {
 
 fn placement(spec: &ServiceSpec, needs: &mut LevelNeeds) {
     let (task, placement) = (&spec.task, &spec.task.placement);
-    let settings = [
-        (
-            placement.strategy != PlacementStrategy::default(),
-            "a placement strategy",
-        ),
-        (!placement.affinity.is_empty(), "an affinity"),
-        (
-            !task.resources.reservations.generic.is_empty(),
-            "a generic resource",
-        ),
-        (task.priority > 0, "a priority"),
-        (spec.rebalance != Rebalance::Never, "a rebalance"),
-    ];
-    for (is_used, setting) in settings {
-        needs.add_if(is_used, Level::PLACEMENT, setting, "leave it out");
-    }
     if let Some(text) = placement.spread.iter().find(|p| !check::is_label(p)) {
         needs.add(Level::SPREAD, &format!("the spread over {text}"), "ignore it");
     }
@@ -249,44 +225,12 @@ fn placement(spec: &ServiceSpec, needs: &mut LevelNeeds) {
         "a generic resource with a name",
         "reserve any resource of its kind",
     );
-    needs.add_if(
-        !task.depends_on.is_empty(),
-        Level::ORDER,
-        "depends_on",
-        "start it at once",
-    );
 }
 
 fn container(c: &ContainerSpec, needs: &mut LevelNeeds) {
-    let has_hooks = [&c.pre_start, &c.post_start, &c.pre_stop]
-        .iter()
-        .any(|hooks| !hooks.is_empty());
-    let probes = c.healthcheck.as_ref().is_some_and(|h| h.net.is_some());
-    needs.add_if(
-        c.readiness.is_some(),
-        Level::HEALTH,
-        "readiness",
-        "send connections to tasks that are not ready",
-    );
-    needs.add_if(has_hooks, Level::HEALTH, "hooks", "not run them");
-    needs.add_if(
-        probes,
-        Level::HEALTH,
-        "healthcheck by http or tcp",
-        "check nothing",
-    );
-    needs.add_if(
-        c.no_new_privileges,
-        Level::PRIVILEGES,
-        "no-new-privileges",
-        "ignore it",
-    );
     if let Some(text) = template::with_task_fields(c) {
         let setting = format!("the template {text:.80}");
         needs.add(Level::TASK_FIELDS, &setting, "fail to start its tasks");
-    } else if let Some(text) = template::newer(c) {
-        let setting = format!("the template {text:.80}");
-        needs.add(Level::TEMPLATES, &setting, "fail to start its tasks");
     }
     if c.options != ContainerOptions::default() {
         let given = c.options.given();
@@ -304,19 +248,7 @@ fn container(c: &ContainerSpec, needs: &mut LevelNeeds) {
 }
 
 fn task(spec: &ServiceSpec, needs: &mut LevelNeeds) {
-    let (task, limits) = (&spec.task, &spec.task.resources.limits);
-    needs.add_if(
-        limits.disk.0 > 0,
-        Level::DISK_LIMIT,
-        "the disk limit of its containers (--limit-disk or storage_opt)",
-        "ignore it",
-    );
-    needs.add_if(
-        limits.swap.is_some(),
-        Level::SWAP,
-        "the swap limit of its containers",
-        "ignore it",
-    );
+    let task = &spec.task;
     if let Ok(Some(
         LogReceiver::Syslog {
             address: LogAddress::Tls(..),
@@ -348,10 +280,6 @@ fn task(spec: &ServiceSpec, needs: &mut LevelNeeds) {
 }
 
 fn traffic(spec: &ServiceSpec, needs: &mut LevelNeeds) {
-    if let Some(port) = spec.endpoint.ports.iter().find(|p| p.proxy) {
-        let setting = format!("proxy_protocol of port {}", port.target);
-        needs.add(Level::PROXY, &setting, "not pass on the address of the client");
-    }
     let mut numbers = BTreeSet::new();
     let mut fixed = spec.endpoint.ports.iter().filter(|p| p.published != 0);
     if let Some(port) = fixed.find(|p| !numbers.insert((p.protocol, p.published))) {
@@ -363,38 +291,7 @@ fn traffic(spec: &ServiceSpec, needs: &mut LevelNeeds) {
     }
 }
 
-fn orchestration(spec: &ServiceSpec, needs: &mut LevelNeeds) {
-    let late = |u: &UpdateConfig| u.progress_deadline != PROGRESS_DEADLINE;
-    let restart = &spec.task.restart;
-    needs.add_if(
-        spec.autoscale.is_some(),
-        Level::AUTOSCALE,
-        "autoscale",
-        "ignore it",
-    );
-    needs.add_if(
-        spec.update.canary > 0 || late(&spec.update) || late(&spec.rollback),
-        Level::ROLLOUTS,
-        "canaries and progress deadlines",
-        "update the other slots without a promotion, and wait forever",
-    );
-    needs.add_if(
-        restart.backs_off() || restart.reset_after != RestartPolicy::RESET_AFTER,
-        Level::JOBS,
-        "restart max delay",
-        "restart its tasks without waiting longer each time",
-    );
-    if spec.mode.is_job() {
-        let setting = format!("mode {}", spec.mode.as_str());
-        needs.add(Level::JOBS, &setting, "not know when its tasks are done");
-    }
-}
-
 fn mount(mount: &Mount, needs: &mut LevelNeeds) {
-    if matches!(&mount.kind, MountKind::Tmpfs(tmpfs) if tmpfs.has_owner_or_exec()) {
-        let setting = format!("uid, gid or exec of the tmpfs mount {}", mount.target);
-        needs.add(Level::TMPFS, &setting, "ignore it");
-    }
     let MountKind::Volume { name, labels, .. } = &mount.kind else {
         return;
     };

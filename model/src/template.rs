@@ -263,7 +263,7 @@ fn texts_of_all_versions(container: &ContainerSpec) -> impl Iterator<Item = &str
     all.map(String::as_str)
 }
 
-/// Texts in which builds below [`Level::TEMPLATES`](crate::Level::TEMPLATES) fill in nothing.
+/// Texts in which builds below level 4 fill in nothing.
 fn texts_of_new_versions(container: &ContainerSpec) -> impl Iterator<Item = &str> {
     let targets = container.mounts.iter().map(|mount| &mount.target);
     let of_volumes = container.mounts.iter().flat_map(|mount| match &mount.kind {
@@ -289,7 +289,7 @@ pub fn problems<'a>(
     templates.filter_map(move |text| Some((text, expand(text, &task(), EXAMPLE).err()?.0)))
 }
 
-/// The first template in a container spec that builds below [`Level::TEMPLATES`](crate::Level::TEMPLATES) cannot fill in.
+/// The first template in a container spec that builds below level 4 cannot fill in.
 pub fn newer(container: &ContainerSpec) -> Option<&str> {
     let mut old = texts_of_all_versions(container);
     let mut new = texts_of_new_versions(container);

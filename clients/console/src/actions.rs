@@ -10,7 +10,6 @@ use axum::response::{IntoResponse, Redirect, Response};
 use axum::routing::get;
 use client::stack::ShownPlan;
 use maud::{Markup, html};
-use model::Level;
 use model::object::{Availability, Drain};
 use model::spec::{ServiceSpec, UpdateOrder};
 use proto::control::plan_stack_request::Subject;
@@ -287,8 +286,7 @@ async fn set_availability(
     order: &mut ActionOrder,
     wanted: Availability,
 ) -> Result<Vec<String>, PageError> {
-    let can_move = wanted == Availability::Drain && daemon.cluster().await?.level >= Level::MOVES;
-    let drain = can_move.then_some(Drain {
+    let drain = (wanted == Availability::Drain).then_some(Drain {
         order: UpdateOrder::StartFirst,
         ..Drain::default()
     });

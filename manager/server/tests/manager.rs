@@ -33,10 +33,15 @@ struct Daemon {
 
 impl Daemon {
     async fn start(dir: &Path) -> Self {
+        Self::start_at(dir, model::Level::OURS).await
+    }
+
+    /// Starts a daemon that says that `level` is its highest one.
+    async fn start_at(dir: &Path, level: model::Level) -> Self {
         let config = ManagerConfig {
             data_dir: dir.to_path_buf(),
             hostname: "host".into(),
-            level: model::Level::OURS,
+            level,
         };
         let manager = Manager::open(config).await.unwrap();
         let socket = dir.join("sock");
@@ -249,6 +254,31 @@ async fn running(control: &mut ControlClient<Channel>, n: usize) -> (Vec<String>
             return (up, began.elapsed());
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_of_level_3_opens_and_takes_new_specs_when_its_node_is_upgraded() {
+    let level = async |daemon: &Daemon| {
+        let info = daemon.control().get_info(control::GetInfoRequest {}).await;
+        info.unwrap().into_inner().level
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let old = Daemon::start_at(dir.path(), model::Level::new(3)).await;
+    old.init().await;
+    for request in [service("web", 2), config("page")] {
+        let refused = old.control().create(request).await.unwrap_err();
+        assert!(refused.message().contains("E_LEVEL"), "{refused}");
+    }
+    old.stop().await;
+
+    let daemon = Daemon::start(dir.path()).await;
+    let agent = Agent::start(daemon.channel.clone()).await;
+    assert_eq!(level(&daemon).await, 3);
+    daemon.control().create(service("web", 2)).await.unwrap();
+    running(&mut daemon.control(), 2).await;
+    assert_eq!(level(&daemon).await, 4);
+    agent.task.abort();
+    daemon.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

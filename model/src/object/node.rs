@@ -47,8 +47,7 @@ pub struct NodeSpec {
     pub availability: Availability,
     /// Whether the node is a manager or a worker.
     pub role: NodeRole,
-    /// How tasks leave the node while it is drained; absent: all tasks stop at once, as in builds below
-    /// [`Level::MOVES`].
+    /// How tasks leave the node while it is drained; absent: all tasks stop at once.
     pub drain: Option<Drain>,
 }
 

@@ -32,8 +32,7 @@ pub struct Service {
     /// Number of the spec that the last update repeated without a change; 0: none. Docker's clients see from it that an update had
     /// nothing to do.
     pub repeated_version: u64,
-    /// Who made the current spec, when, and with which command; absent if the spec was written below
-    /// [`Level::ROLLOUTS`](crate::Level::ROLLOUTS).
+    /// Who made the current spec, when, and with which command; absent if the spec was written below level 3.
     pub origin: Option<RevisionOrigin>,
     /// Earlier specs of the service, oldest first; see [`Service::push_revision`]. The managers add them when they
     /// apply a log entry, so transactions leave this field empty.

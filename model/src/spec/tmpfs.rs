@@ -59,7 +59,7 @@ impl TmpfsMount {
         Ok((mount, read_only))
     }
 
-    /// Whether the mount has settings that builds of a level below [`Level::TMPFS`](crate::Level::TMPFS) do not know.
+    /// Whether the mount has another owner than root, or allows programs to run.
     pub fn has_owner_or_exec(&self) -> bool {
         self.exec || self.uid != 0 || self.gid != 0
     }

@@ -9,8 +9,8 @@ use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, is, until};
 
 const SLEEPERS: &str = "service create -q --name web --replicas 3 web:v1 sleep 1000000";
 /// Levels of the newer and of the older build. The same binary says it is either; `releases.rs` runs the real earlier programs.
-const NEWER: [(&str, &str); 1] = [("RSWARM_LEVEL", "2")];
-const OLDER: [(&str, &str); 1] = [("RSWARM_LEVEL", "1")];
+const NEWER: [(&str, &str); 1] = [("RSWARM_LEVEL", "5")];
+const OLDER: [(&str, &str); 1] = [("RSWARM_LEVEL", "4")];
 
 /// Puts a host's daemon in the place of another build, as an operator upgrades a package and restarts its service.
 fn install(host: &Host, newer: bool) -> Outcome {
@@ -54,11 +54,11 @@ pub(crate) fn old_and_new_builds(bed: &Bed) -> Outcome {
         install(host, true)?;
         works(bed, &format!("upgraded{number}"), &containers)?;
         if number < 3 {
-            bed.refused(1, "swarm update --level 2", "not know feature level 2")?;
-            bed.refused(1, "swarm update --level newest", "not know feature level 2")?;
+            bed.refused(1, "swarm update --level 5", "not know feature level 5")?;
+            bed.refused(1, "swarm update --level newest", "not know feature level 5")?;
         }
     }
-    equal("levels", levels()?.trim(), "1 2")?;
+    equal("levels", levels()?.trim(), "4 5")?;
     until("operators are told", PATIENCE, || {
         Ok(is(
             bed.types(1, "info")?
@@ -78,22 +78,18 @@ pub(crate) fn old_and_new_builds(bed: &Bed) -> Outcome {
     until("every node says what it knows", PATIENCE, || {
         Ok(is(bed.types(1, "info")?.all().contains("--level newest"), true))
     })?;
-    let encrypted = "network create --opt encrypted secret";
-    bed.refused(1, encrypted, "swarm update --level newest")?;
-    let dual = "network create --ipv6 dual";
-    bed.refused(1, dual, "swarm update --level newest")?;
-    contains(&bed.ok(1, "swarm update --level newest")?, "level 2 now")?;
-    bed.ok(1, encrypted)?;
-    // Keys that were not written before are now.
-    bed.ok(
-        1,
-        "service create -q --name dark --network secret --replicas 3 web:v1 sleep 1000000",
-    )?;
-    bed.runs(1, "dark", 3)?;
-    bed.ok(1, "service rm dark")?;
-    bed.ok(1, dual)?;
-    equal("levels", levels()?.trim(), "2 2")?;
-    bed.refused(1, "swarm update --level 1", "cannot go back")?;
+    let spread =
+        "service create -q --name wide --placement-pref spread=node.role --replicas 3 web:v1 sleep 1000000";
+    bed.refused(1, spread, "swarm update --level newest")?;
+    let volumes = "volume ls --cluster";
+    bed.refused(1, volumes, "swarm update --level newest")?;
+    contains(&bed.ok(1, "swarm update --level newest")?, "level 5 now")?;
+    bed.ok(1, spread)?;
+    bed.runs(1, "wide", 3)?;
+    bed.ok(1, "service rm wide")?;
+    bed.ok(1, volumes)?;
+    equal("levels", levels()?.trim(), "5 5")?;
+    bed.refused(1, "swarm update --level 4", "cannot go back")?;
     too_old(bed, &containers)
 }
 
@@ -118,7 +114,7 @@ fn too_old(bed: &Bed, containers: &std::collections::BTreeMap<String, u64>) -> O
     let told = |host: &Host| {
         Ok(is(
             host.whole_log()
-                .contains("E_LEVEL: the cluster uses feature level 2"),
+                .contains("E_LEVEL: the cluster uses feature level 5"),
             true,
         ))
     };

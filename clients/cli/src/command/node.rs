@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use client::docker;
 use client::status::manager_status;
+use model::NodeId;
 use model::object::{Availability, Cluster, Drain, Node, NodeRole, NodeSpec, Object};
 use model::spec::UpdateOrder;
 use model::units::{format_duration, parse_duration};
-use model::{Level, NodeId};
 use proto::control::GetInfoRequest;
 use proto::identity::digest;
 use proto::types::Kind;
@@ -185,11 +185,11 @@ async fn set_role(client: &Client, nodes: &[String], role: NodeRole) -> Result<(
 async fn drain(
     client: &Client,
     name: &str,
-    how: Option<Drain>,
+    how: Drain,
     (wait, timeout): (bool, Option<Duration>),
 ) -> Result<u8, Fail> {
     let node = update_spec(client, &resolve_self(client, name).await?, |spec| {
-        (spec.availability, spec.drain) = (Availability::Drain, how);
+        (spec.availability, spec.drain) = (Availability::Drain, Some(how));
         Ok(())
     })
     .await?;
@@ -312,27 +312,6 @@ pub(crate) async fn inspect_node(client: &Client, node: &Node) -> Result<Inspect
     Ok(Inspected::new(value, pretty))
 }
 
-/// Returns the settings of a drain; absent if the feature level of the cluster is too low for them. Tasks are then always
-/// stopped before their replacements start.
-async fn drain_settings(
-    client: &Client,
-    order: UpdateOrder,
-    deadline: Option<Duration>,
-) -> Result<Option<Drain>, Fail> {
-    let is_default = order == UpdateOrder::StartFirst && deadline.is_none();
-    if is_default && client.cluster().await?.level < Level::MOVES {
-        render::warn(
-            "the cluster's feature level is too low for start-first: the tasks are stopped first (rswarm swarm update --level newest)",
-        );
-        return Ok(None);
-    }
-    Ok(Some(Drain {
-        order,
-        deadline,
-        deadline_at: None,
-    }))
-}
-
 pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     match command {
         Command::Ls(args) => {
@@ -416,7 +395,11 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             timeout,
             node,
         } => {
-            let how = drain_settings(client, order(&how)?, deadline).await?;
+            let how = Drain {
+                order: order(&how)?,
+                deadline,
+                deadline_at: None,
+            };
             return drain(client, &node, how, (wait, timeout)).await;
         }
         Command::Ps { mut list, node } => {

@@ -557,7 +557,7 @@ fn a_wrong_exception_changes_nothing() {
         refused(&sim, "shop", vec![S::Managers.with("")], Vec::new()),
         "2000 policies",
     );
-    sim.write_at(Level::JOBS);
+    sim.write_at(Level::FIRST_RELEASE);
     says(refused(&sim, "s1", Vec::new(), Vec::new()), "E_LEVEL");
 }
 

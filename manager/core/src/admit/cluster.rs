@@ -157,7 +157,7 @@ pub fn update_cluster(
         }
         if let Some(key) = &changes.unlock_key {
             let former = std::mem::replace(&mut cluster.security.unlock_key, key.clone());
-            if !former.is_empty() && state.level() >= Level::FORMER_KEYS {
+            if !former.is_empty() {
                 let kept = &mut cluster.security.former_unlock_keys;
                 kept.insert(0, former);
                 kept.truncate(Security::FORMER_KEYS_MAX);

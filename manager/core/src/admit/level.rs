@@ -6,13 +6,14 @@ use std::sync::Arc;
 use model::check::GROWTH_BYTES_MAX;
 use model::fields::EncodedSize;
 use model::level_needs::{self, LevelNeed};
-use model::object::{Node, TunnelKey};
+use model::object::{Key, Node, Object, TunnelKey};
 use model::spec::{ServiceMode, ServiceSpec};
 use model::{Level, NodeId};
 
-use super::{Refusal, RefusalKind};
+use super::{Admitted, Refusal, RefusalKind};
 pub(crate) use crate::decision::require_level as require;
 use crate::state::State;
+use crate::txn::Action;
 
 /// Maximum number of node names in the text of a refusal.
 const NAMED_MAX: usize = 5;
@@ -125,13 +126,44 @@ pub(super) fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), Ref
     )
 }
 
-/// Whether the state may store the tunnel key of a node. Builds below [`Level::ENCRYPTED`] would lose the key, and two
-/// nodes must never have the same key.
+/// Raises a cluster to [`Level::FIRST_RELEASE`] with the first request that writes a secret, a config or a new spec for tasks. No
+/// check knows the settings of that level, and an older build would drop them in silence.
+///
+/// # Errors
+/// [`Refusal`] with the names of the nodes that do not know that level.
+pub fn raise_for_specs(state: &State, mut admitted: Admitted) -> Result<Admitted, Refusal> {
+    let writes_spec = |action: &Action| {
+        if let Action::Put(Object::Service(new)) = action {
+            return state
+                .service(new.id)
+                .is_none_or(|old| old.spec.task != new.spec.task);
+        }
+        matches!(action, Action::Put(Object::Secret(_) | Object::Config(_)))
+    };
+    let txn = &mut admitted.txn;
+    if let Some(cluster) = state.cluster()
+        && cluster.level < Level::FIRST_RELEASE
+        && txn.actions.iter().any(writes_spec)
+    {
+        may_become(state, cluster.level, Level::FIRST_RELEASE)?;
+        let mut raised = cluster.clone();
+        Arc::make_mut(&mut raised).level = Level::FIRST_RELEASE;
+        txn.expect.push((Key::Cluster, cluster.meta.version));
+        txn.actions.push(Action::Put(Object::Cluster(raised)));
+        admitted.warnings.push(format!(
+            "this change has raised the feature level of the cluster to {}: hosts cannot go back to a version of rswarm with a lower level",
+            Level::FIRST_RELEASE
+        ));
+    }
+    Ok(admitted)
+}
+
+/// Whether the state may store the tunnel key of a node. Two nodes must never have the same key.
 pub fn may_say_key(state: &State, node: NodeId, key: &TunnelKey) -> bool {
     let others = || state.nodes().filter(|n| n.id != node);
     let has_key = |n: &Arc<Node>| n.description.tunnel_key.as_ref() == Some(key);
     // After an election each node names its key again, and a search for each would grow with the square of their number.
-    state.level() >= Level::ENCRYPTED && (state.node(node).is_some_and(has_key) || !others().any(has_key))
+    state.node(node).is_some_and(has_key) || !others().any(has_key)
 }
 
 /// The level that a request for the newest one asks for.
@@ -219,7 +251,6 @@ mod tests {
     use crate::orchestrate::tests::{Sim, node};
     use crate::txn::{Entry, Txn};
     use model::Timestamp;
-    use model::object::Object;
 
     /// A cluster at the level `written`, with nodes that know the given levels.
     fn cluster(written: u32, known: &[u32]) -> State {
@@ -282,6 +313,30 @@ mod tests {
                 _ => panic!("{written} {known:?} {wanted:?}: {got:?}"),
             }
         }
+    }
+
+    #[test]
+    fn a_node_of_level_3_holds_up_a_new_spec_for_tasks_but_no_scaling() {
+        let mut sim = Sim::new(1);
+        sim.write_at(Level::new(3));
+        sim.describes(1, |about| about.level = Level::new(3));
+        sim.create(crate::orchestrate::tests::spec("a", 1));
+        let update = |sim: &Sim, no_new_privileges| {
+            let mut spec = crate::orchestrate::tests::spec("a", 2);
+            spec.task.container.no_new_privileges = no_new_privileges;
+            let admitted = crate::admit::update_service(&sim.state, "web", None, spec, sim.now)?;
+            raise_for_specs(&sim.state, admitted)
+        };
+        sim.admit(update(&sim, false));
+        assert_eq!(sim.state.level(), Level::new(3));
+        let refused = update(&sim, true).expect_err("an older node").to_string();
+        assert!(
+            refused.contains("n1 (3) does not know feature level 4"),
+            "{refused}"
+        );
+        sim.describes(1, |about| about.level = Level::OURS);
+        sim.admit(update(&sim, true));
+        assert_eq!(sim.state.level(), Level::FIRST_RELEASE);
     }
 
     #[test]

@@ -6,9 +6,9 @@ use ipnet::IpNet;
 use model::ids::IdSource;
 use model::object::{Key, Meta, Network, Object};
 use model::spec::{Family, NetworkSpec, without_effect};
-use model::{Level, NetworkId, Timestamp, check};
+use model::{NetworkId, Timestamp, check};
 
-use super::{Admitted, Refusal, RefusalKind, check_version, level, owner, user_of_object, validate};
+use super::{Admitted, Refusal, RefusalKind, check_version, owner, user_of_object, validate};
 use crate::allocate;
 use crate::state::{Kind, Scratch, State};
 
@@ -62,13 +62,6 @@ pub(super) fn add(
     }
     if spec.driver.is_empty() {
         spec.driver = "overlay".into();
-    }
-    let what = format!("network {name}");
-    if spec.encrypted() == Ok(true) {
-        level::require(scratch, Level::ENCRYPTED, &what, "send its packets unencrypted")?;
-    }
-    if spec.ipv6 {
-        level::require(scratch, Level::IPV6, &what, "give its tasks no IPv6")?;
     }
     if spec.ingress && scratch.ingress().is_some() {
         return Err(Refusal::new(

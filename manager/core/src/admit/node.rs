@@ -7,16 +7,16 @@ use std::time::Duration;
 use model::object::{Availability, Drain, Key, Node, NodeRole, NodeSpec, Object, Task};
 use model::spec::{OnDisconnect, UpdateOrder};
 use model::units::format_duration;
-use model::{Level, NodeId, Timestamp};
+use model::{NodeId, Timestamp};
 
-use super::{Admitted, Refusal, RefusalKind, check_version, level, validate};
+use super::{Admitted, Refusal, RefusalKind, check_version, validate};
 use crate::nodes::members;
 use crate::state::{Kind, Scratch, State};
 use crate::volumes::admission::home;
 
 /// Changes labels, availability and role of a node. `reached` contains the managers that answer at the moment.
 ///
-/// By default, the tasks of a drained node start on other nodes before they stop, if the cluster's level allows it.
+/// By default, the tasks of a drained node start on other nodes before they stop.
 ///
 /// # Errors
 /// [`Refusal`] if the node is missing or changed meanwhile, or if the deadline of its drain is out of bounds. Also if
@@ -43,7 +43,7 @@ pub fn update_node(
         node.meta.version,
     )?;
     validate::labels("node", reference, &spec.labels)?;
-    spec.drain = drain(state, &node, &spec, now)?;
+    spec.drain = drain(&node, &spec, now)?;
     let mut warnings = Vec::new();
     if spec.availability == Availability::Drain && node.spec.availability != Availability::Drain {
         warnings.extend(home::drain_warnings(
@@ -76,17 +76,16 @@ pub fn update_node(
 }
 
 /// The drain settings of a node, with the time when the deadline ends.
-fn drain(state: &State, node: &Node, spec: &NodeSpec, now: Timestamp) -> Result<Option<Drain>, Refusal> {
+fn drain(node: &Node, spec: &NodeSpec, now: Timestamp) -> Result<Option<Drain>, Refusal> {
     if spec.availability != Availability::Drain {
         return Ok(None);
     }
-    let knows = state.level() >= Level::MOVES;
     let Some(asked) = spec.drain else {
         let start_first = Drain {
             order: UpdateOrder::StartFirst,
             ..Drain::default()
         };
-        return Ok(knows.then_some(start_first));
+        return Ok(Some(start_first));
     };
     let host = &node.description.hostname;
     if asked.order == UpdateOrder::StopFirst {
@@ -95,14 +94,8 @@ fn drain(state: &State, node: &Node, spec: &NodeSpec, now: Timestamp) -> Result<
                 "node {host} is not drained: a deadline has no effect with stop-first, because all tasks stop at once"
             )));
         }
-        return Ok(knows.then(Drain::default));
+        return Ok(Some(Drain::default()));
     }
-    level::require(
-        state,
-        Level::MOVES,
-        &format!("node {host}: drain start-first"),
-        "stop its tasks at once",
-    )?;
     let bounds = Drain::DEADLINE_MIN..=Drain::DEADLINE_MAX;
     if let Some(wrong) = asked.deadline.filter(|d| !bounds.contains(d)) {
         return Err(Refusal::invalid(format!(

@@ -1,11 +1,10 @@
 //! Spreads the tasks of a service again over the nodes that are available now.
 
-use model::Level;
 use model::object::Key;
 use model::spec::{PlacementStrategy, ServiceMode};
 use model::task_state::DesiredState;
 
-use super::{Admitted, Refusal, level};
+use super::{Admitted, Refusal};
 use crate::schedule::rebalance;
 use crate::state::{Kind, Scratch, State};
 
@@ -28,12 +27,6 @@ pub fn rebalance_service(
         return Err(Refusal::invalid(format!("service {reference} was removed")));
     };
     let name = &service.spec.name;
-    level::require(
-        state,
-        Level::PLACEMENT,
-        &format!("service {name}: rebalance"),
-        "leave tasks where they are",
-    )?;
     if !matches!(service.spec.mode, ServiceMode::Replicated { .. }) {
         return Err(Refusal::invalid(format!(
             "service {name} cannot be rebalanced: only the tasks of replicated services can move to other nodes"

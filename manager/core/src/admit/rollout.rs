@@ -6,7 +6,7 @@ use model::object::{EarlierAuthority, Key, Object, Service, UpdateState, UpdateS
 use model::{Level, Timestamp};
 
 use super::service::{named, resolve};
-use super::{Admitted, Refusal, dependencies, level};
+use super::{Admitted, Refusal, dependencies};
 use crate::network::routes::secret_named;
 use crate::orchestrate::{drop_prepared, revision};
 use crate::state::{Scratch, State, earlier_authorities};
@@ -164,8 +164,6 @@ pub fn steer_rollout(
 ) -> Result<Admitted, Refusal> {
     let service = named(state, reference, expected)?;
     let name = &service.spec.name;
-    let what = format!("service {name}: {} of a rollout", steer.as_str());
-    level::require(state, Level::ROLLOUTS, &what, "ignore it")?;
     let no = |why: &str| {
         let verb = steer.as_str();
         Err(Refusal::invalid(format!(

@@ -6,8 +6,8 @@ use std::time::Duration;
 use model::ids::IdSource;
 use model::object::{Endpoint, Key, Meta, NodeState, Object, Service};
 use model::spec::{
-    HOST_NETWORK, Mount, MountKind, OnDisconnect, PortSpec, PublishMode, REPLICAS_MAX, Route, ServiceMode,
-    ServiceSpec, UpdateOrder, is_local_driver, volume_mount,
+    Mount, MountKind, OnDisconnect, PortSpec, PublishMode, REPLICAS_MAX, Route, ServiceMode, ServiceSpec,
+    UpdateOrder, is_local_driver, volume_mount,
 };
 use model::task_state::TaskState;
 use model::units::format_duration;
@@ -99,7 +99,7 @@ pub(super) fn insert(
         updated_at: now,
     };
     scratch.put(Object::Service(Arc::new(Service {
-        origin: revision::first(scratch, now),
+        origin: Some(revision::made("create", now)),
         owner: owner::of_new(scratch, &spec.labels),
         endpoint,
         job,
@@ -141,8 +141,7 @@ fn volume_options(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
         else {
             continue;
         };
-        let is_local = is_local_driver(driver);
-        if is_local && options.is_empty() {
+        if !is_local_driver(driver) || options.is_empty() {
             continue;
         }
         let is_same = |m: &Mount| matches!(&m.kind, MountKind::Volume { name: n, options: o, .. } if (n, o) == (name, options));
@@ -152,15 +151,7 @@ fn volume_options(state: &State, spec: &ServiceSpec) -> Result<(), Refusal> {
         }
         let volume = if name.is_empty() { &mount.target } else { name };
         let what = format!("service {}: volume {volume}", spec.name);
-        if is_local {
-            volume_mount(options).map_err(|why| Refusal::invalid(format!("{what}: {why}")))?;
-        }
-        level::require(
-            state,
-            Level::VOLUMES,
-            &format!("{what}: its driver and options"),
-            "create an empty folder instead",
-        )?;
+        volume_mount(options).map_err(|why| Refusal::invalid(format!("{what}: {why}")))?;
     }
     Ok(())
 }
@@ -236,7 +227,7 @@ pub fn update_service(
     dependencies::restart_dependents(state, &mut scratch, [id], now, &mut warnings)?;
     let is_same = scratch.service(id).is_some_and(|s| s.spec == service.spec);
     let version = service.spec_version;
-    if is_same && service.repeated_version != version && state.level() >= Level::REPEATED {
+    if is_same && service.repeated_version != version {
         scratch.edit_service(id, |s| s.repeated_version = version);
     }
     super::placement::check(state, &scratch, &[id])?;
@@ -529,22 +520,16 @@ fn ignore_host_ports(spec: &mut ServiceSpec, warnings: &mut Vec<String>) {
 
 /// Handles the network name `host`, which means the network of the node, as in Docker. There is no network object with
 /// this name.
-fn host_network(state: &State, spec: &mut ServiceSpec) -> Result<(), Refusal> {
+fn host_network(spec: &mut ServiceSpec) {
     let before = spec.task.networks.len();
     spec.task.networks.retain(|n| !check::is_of_node(n));
     spec.task.host_network |= spec.task.networks.len() < before;
-    if !spec.task.host_network {
-        return Ok(());
-    }
-    let service = &spec.name;
-    let what = format!("service {service}: the network {HOST_NETWORK}");
-    level::require(state, Level::HOST_NETWORK, &what, "give it a network of its own")
 }
 
 /// Fills in the ids of the objects that the spec refers to by name, and the names of the objects that it refers to by
 /// id.
 pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Refusal> {
-    host_network(state, spec)?;
+    host_network(spec);
     for attachment in &mut spec.task.networks {
         let reference = reference(
             attachment.network == NetworkId::NIL,

@@ -22,7 +22,7 @@ struct Cluster {
 
 impl Cluster {
     fn new() -> Self {
-        Self::at(model::Level::FIRST)
+        Self::at(model::Level::FIRST_RELEASE)
     }
 
     /// A cluster whose nodes know this level (format version).
@@ -131,7 +131,7 @@ fn a_name_may_equal_the_beginning_of_another_id() {
 }
 
 #[test]
-fn the_proxy_protocol_is_for_tcp_and_for_clusters_that_know_it() {
+fn the_proxy_protocol_is_for_tcp() {
     let mut cluster = Cluster::new();
     let web = |protocol| {
         let mut web = service("web");
@@ -145,13 +145,6 @@ fn the_proxy_protocol_is_for_tcp_and_for_clusters_that_know_it() {
     let refused = |result: Result<_, Refusal>| result.map(drop).expect_err("refused").to_string();
     let said = refused(cluster.create(web(model::spec::Protocol::Udp)));
     assert!(said.contains("PROXY protocol works only with tcp"), "{said}");
-    let said = refused(cluster.create(web(model::spec::Protocol::Tcp)));
-    assert!(said.contains("swarm update --level newest"), "{said}");
-    let mut settings = cluster.state.cluster().expect("a cluster").as_ref().clone();
-    settings.level = model::Level::PROXY;
-    let mut raised = cluster.config("any").expect("admitted");
-    raised.txn.actions = vec![Action::Put(Object::Cluster(settings.into()))];
-    cluster.commit(Ok(raised));
     let made = cluster.create(web(model::spec::Protocol::Tcp));
     cluster.commit(made);
     assert!(cluster.endpoint("web").ports[0].proxy);
@@ -310,7 +303,7 @@ fn an_update_without_a_change_is_remembered_until_the_next_change() {
 /// As in Docker, the network name `host` means the network of each node, and not a network of the cluster.
 #[test]
 fn a_service_in_the_host_network_is_in_no_other_network() {
-    let mut cluster = Cluster::at(model::Level::HOST_NETWORK);
+    let mut cluster = Cluster::new();
     let mut probe = service("probe");
     probe.task.networks = vec![crate::orchestrate::tests::joined("host")];
     let made = cluster.create(probe.clone());
@@ -638,7 +631,7 @@ fn host_settings_of_a_container_are_checked_before_placement() {
         (signal("SIGTREM"), Some("no stop signal SIGTREM")),
         (at("/proc/meminfo"), None),
         (at("/proc/sys"), Some("outside /proc")),
-        (privileges, Some("E_LEVEL")),
+        (privileges, None),
         (options(|o| o.privileged = true), Some("E_LEVEL")),
         (options(|o| o.cpu_shares = 1), Some("the CPU weight 1 ")),
         (
@@ -651,8 +644,8 @@ fn host_settings_of_a_container_are_checked_before_placement() {
         ),
         (env("A={{.Task.Slot}}"), None),
         (env("A={{.Task.Colour}}"), Some("the template A={{.Task.Colour}}")),
-        (env("A={{if .Task.Slot}}1{{end}}"), Some("E_LEVEL")),
-        (executable, Some("E_LEVEL")),
+        (env("A={{if .Task.Slot}}1{{end}}"), None),
+        (executable, None),
     ] {
         let said = Cluster::new().create(spec).err().map(|r| r.to_string());
         assert_eq!(said.is_some(), problem.is_some(), "{said:?}");
@@ -696,25 +689,19 @@ fn below_its_level_apparmor_unconfined_is_ignored_and_a_profile_is_refused() {
 }
 
 #[test]
-fn a_swap_limit_needs_a_memory_limit_and_a_level() {
+fn a_swap_limit_needs_a_memory_limit() {
     let with = |memory: u64| {
         let mut spec = service("web");
         spec.task.resources.limits.memory = model::Bytes(memory);
         spec.task.resources.limits.swap = Some(model::Bytes(0));
         spec
     };
-    let said = |level, memory| {
-        let made = Cluster::at(level).create(with(memory));
+    let said = |memory| {
+        let made = Cluster::at(model::Level::OURS).create(with(memory));
         made.map_err(|refusal| refusal.to_string())
     };
-    assert!(said(model::Level::OURS, 64 << 20).is_ok());
-    assert!(
-        said(model::Level::OURS, 0)
-            .unwrap_err()
-            .contains("set a memory limit as well")
-    );
-    let old = said(model::Level::FIRST, 64 << 20).unwrap_err();
-    assert!(old.contains("swarm update --level newest"), "{old}");
+    assert!(said(64 << 20).is_ok());
+    assert!(said(0).unwrap_err().contains("set a memory limit as well"));
 }
 
 #[test]
@@ -821,7 +808,7 @@ impl Cluster {
 
 #[test]
 fn no_stack_takes_over_an_object_of_another_stack() {
-    for level in [model::Level::FIRST, model::Level::OWNERS] {
+    for level in [model::Level::FIRST_RELEASE, model::Level::OWNERS] {
         for kind in ["service", "network", "secret", "config", "volume"] {
             let mut cluster = Cluster::at(level);
             let made = cluster.deploy(stack_with("shop", kind));
@@ -845,7 +832,7 @@ fn no_stack_takes_over_an_object_of_another_stack() {
 #[test]
 fn no_label_moves_a_service_out_of_its_stack() {
     // The second service was created before the level was raised.
-    for level in [model::Level::OWNERS, model::Level::FIRST] {
+    for level in [model::Level::OWNERS, model::Level::FIRST_RELEASE] {
         let mut cluster = Cluster::at(level);
         let made = cluster.deploy(stack_with("shop", "service"));
         let key = cluster.commit(made).keys[0];

@@ -28,15 +28,10 @@ fn dual(name: &str, subnets: &[&str]) -> NetworkSpec {
     }
 }
 
-/// A cluster with nodes, at the lowest level that allows IPv6 in networks.
+/// A cluster with nodes, at the level of the first release.
 fn dual_sim(nodes: u128) -> Sim {
     let mut sim = Sim::new(nodes);
-    let mut cluster = sim.state.cluster().expect("a cluster").clone();
-    Arc::make_mut(&mut cluster).level = Level::IPV6;
-    sim.commit(Txn {
-        expect: Vec::new(),
-        actions: vec![Action::Put(Object::Cluster(cluster))],
-    });
+    sim.write_at(Level::FIRST_RELEASE);
     sim
 }
 
@@ -73,20 +68,6 @@ fn in_network(name: &str, network: &str, replicas: u32) -> ServiceSpec {
         },
         ..spec("a", replicas)
     }
-}
-
-#[test]
-fn no_network_has_ipv6_while_a_host_may_not_know_of_it() {
-    let mut sim = Sim::new(1);
-    sim.write_at(Level::FIRST);
-    let refused = make(&mut sim, dual("early", &[])).unwrap_err().to_string();
-    assert!(
-        refused.contains("E_LEVEL") && refused.contains("--level newest"),
-        "{refused}"
-    );
-    let mut plain = dual("plain", &[]);
-    plain.ipv6 = false;
-    assert!(make(&mut sim, plain).is_ok());
 }
 
 #[test]

@@ -55,9 +55,12 @@ impl DescriptionChanges {
             .collect();
         let change = |id: NodeId| {
             let known = &state.node(id)?.description;
-            let ports = self.ports.get(&id).filter(|_| level >= Level::PORTS);
-            let ports = ports.unwrap_or(&known.ports_in_use);
-            let is_short = self.short_disks.get(&id).filter(|_| level >= Level::DISK);
+            let ports = self.ports.get(&id).unwrap_or(&known.ports_in_use);
+            // A manager of level 3 would see no change, and so give the node another version than the other managers.
+            let is_short = self
+                .short_disks
+                .get(&id)
+                .filter(|_| level >= Level::FIRST_RELEASE);
             let is_short = *is_short.unwrap_or(&known.disk_is_short);
             // A home does not change its node's description, so a node with many volumes writes little to the log.
             let is_unknown = |(name, volume): &(&String, &ReportedVolume)| {
@@ -114,7 +117,7 @@ mod tests {
         };
         let mut sim = Sim::new(1);
         let state = sim.state.clone();
-        sim.write_at(Level::PORTS);
+        sim.write_at(Level::new(3));
         let older = sim.state;
         let mut told = DescriptionChanges::default();
         assert!(told.review(&state).is_empty());

@@ -213,19 +213,12 @@ fn dependencies_that_can_never_be_satisfied_are_refused() {
             needs(&[on("db", Started)], named_as("late", spec("a", 1))),
         );
         let web = needs(&dependencies, spec("a", 1));
-        let got = admit::create_service(&sim.state, web.clone(), sim.now, &mut sim.ids);
+        let got = admit::create_service(&sim.state, web, sim.now, &mut sim.ids);
         let got = got.map(|_| ()).map_err(|r| r.to_string());
         match problem {
             None => assert_eq!(got, Ok(()), "{name}"),
             Some(part) => assert!(got.as_ref().is_err_and(|e| e.contains(part)), "{name}: {got:?}"),
         }
-        let level = Level::new(2);
-        sim.write_at(level);
-        let old = admit::create_service(&sim.state, web, sim.now, &mut sim.ids);
-        assert!(
-            old.is_err(),
-            "{name}: not while older builds would start it at once"
-        );
     }
 }
 

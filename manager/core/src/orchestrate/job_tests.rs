@@ -473,14 +473,6 @@ fn wrong_settings_of_a_job_are_refused_with_the_reason() {
     other.mode = ServiceMode::GlobalJob;
     let other = admit::update_service(&sim.state, "web", None, other, sim.now).expect_err("another mode");
     assert!(other.to_string().contains("cannot change"), "{other}");
-    let mut old = Sim::new(1);
-    old.write_at(Level::FIRST);
-    let refused =
-        admit::create_service(&old.state, job("exit", 1, 0), old.now, &mut old.ids).expect_err("level 1");
-    assert!(
-        refused.to_string().contains("swarm update --level newest"),
-        "{refused}"
-    );
     assert_eq!(UpdateConfig::default(), job("exit", 1, 0).update);
 }
 

@@ -8,7 +8,7 @@ use model::ids::IdSource;
 use model::object::{Availability, Drain, Key, Node, NodeState, Service, SlotKey, Task};
 use model::spec::{ServiceMode, UpdateOrder};
 use model::task_state::DesiredState;
-use model::{Level, NodeId, TaskId, Timestamp};
+use model::{NodeId, TaskId, Timestamp};
 
 use super::node::waits_for_daemon;
 use super::{Wake, lost, make_task};
@@ -141,7 +141,11 @@ fn leaving(state: &State, service: &Service) -> Vec<(Arc<Task>, &'static str, Dr
                 .or_insert_with(|| constraint::all_hold(node, asked));
         if !holds {
             let why = "its node no longer meets the placement constraints";
-            found.push((task.clone(), why, relabelled(state)));
+            let how = Drain {
+                order: UpdateOrder::StartFirst,
+                ..Drain::default()
+            };
+            found.push((task.clone(), why, how));
         }
     }
     found
@@ -160,19 +164,6 @@ pub(super) fn must_leave(state: &State, task: &Task) -> bool {
             && constraint::all_hold(n, &task.spec.placement.constraints)
     };
     !task.node.and_then(|id| state.node(id)).is_some_and(stays) || volumes::is_shut_out(state, task)
-}
-
-/// The settings for tasks that must leave because the labels of their node changed.
-fn relabelled(state: &State) -> Drain {
-    let order = if state.level() >= Level::MOVES {
-        UpdateOrder::StartFirst
-    } else {
-        UpdateOrder::StopFirst
-    };
-    Drain {
-        order,
-        ..Drain::default()
-    }
 }
 
 /// Whether a task serves clients, and its slot may have a second task at the same time.

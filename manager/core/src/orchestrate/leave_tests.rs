@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use model::Level;
 use model::object::{Availability, Drain, Key, NodeState, Object};
 use model::spec::{OnDisconnect, RestartCondition, ServiceMode, UpdateOrder};
 use model::task_state::TaskState;
@@ -60,18 +59,12 @@ fn a_drained_node_hands_over_its_tasks_with_the_parallelism_of_the_service() {
 }
 
 #[test]
-fn a_drain_is_stop_first_on_request_or_below_its_level() {
-    for (name, how, level) in [
-        ("asked for", Some(Drain::default()), Level::OURS),
-        ("an older level", None, Level::new(2)),
-    ] {
-        let mut sim = six(1);
-        sim.write_at(level);
-        drain(&mut sim, 1, how);
-        sim.run(30);
-        assert_eq!(sim.nodes(), [2, 2, 2, 3, 3, 3], "{name}");
-        assert_eq!(sim.fewest, 4, "{name}");
-    }
+fn a_drain_is_stop_first_on_request() {
+    let mut sim = six(1);
+    drain(&mut sim, 1, Some(Drain::default()));
+    sim.run(30);
+    assert_eq!(sim.nodes(), [2, 2, 2, 3, 3, 3]);
+    assert_eq!(sim.fewest, 4);
 }
 
 #[test]
@@ -169,21 +162,18 @@ fn a_drained_node_can_be_lost_like_any_other() {
 
 #[test]
 fn a_removed_label_moves_tasks_without_an_interruption() {
-    for (level, fewest) in [(Level::OURS, 4), (Level::new(2), 2)] {
-        let mut sim = Sim::new(2);
-        for id in [1, 2] {
-            sim.node_spec(id, |n| drop(n.labels.insert("disk".into(), "ssd".into())));
-        }
-        let mut web = spec("a", 4);
-        web.task.placement.constraints = vec!["node.labels.disk==ssd".into()];
-        sim.create(web);
-        sim.write_at(level);
-        sim.watch();
-        sim.node_spec(1, |n| n.labels.clear());
-        sim.run(30);
-        assert_eq!(sim.nodes(), [2; 4], "{level}");
-        assert_eq!(sim.fewest, fewest, "{level}");
+    let mut sim = Sim::new(2);
+    for id in [1, 2] {
+        sim.node_spec(id, |n| drop(n.labels.insert("disk".into(), "ssd".into())));
     }
+    let mut web = spec("a", 4);
+    web.task.placement.constraints = vec!["node.labels.disk==ssd".into()];
+    sim.create(web);
+    sim.watch();
+    sim.node_spec(1, |n| n.labels.clear());
+    sim.run(30);
+    assert_eq!(sim.nodes(), [2; 4]);
+    assert_eq!(sim.fewest, 4);
 }
 
 #[test]
@@ -253,8 +243,7 @@ fn a_plan_that_was_made_before_a_node_was_activated_is_stale() {
 #[test]
 fn a_drain_deadline_has_bounds_and_changes_only_on_request() {
     let mut sim = six(1);
-    let mut asked = |how: Drain, level: Level| {
-        sim.write_at(level);
+    let mut asked = |how: Drain| {
         let mut spec = sim.state.node(model::NodeId(1)).expect("there").spec.clone();
         (spec.availability, spec.drain) = (Availability::Drain, Some(how));
         let made = admit::update_node(&sim.state, "n1", None, spec, &Default::default(), sim.now);
@@ -269,32 +258,25 @@ fn a_drain_deadline_has_bounds_and_changes_only_on_request() {
         order: UpdateOrder::StopFirst,
         ..of(Drain::DEADLINE_MIN)
     };
-    for (how, level, problem) in [
-        (of(Drain::DEADLINE_MIN), Level::OURS, None),
-        (of(Drain::DEADLINE_MAX), Level::OURS, None),
-        (
-            of(Duration::from_millis(999)),
-            Level::OURS,
-            Some("is not between"),
-        ),
+    for (how, problem) in [
+        (of(Drain::DEADLINE_MIN), None),
+        (of(Drain::DEADLINE_MAX), None),
+        (of(Duration::from_millis(999)), Some("is not between")),
         (
             of(Drain::DEADLINE_MAX + Duration::from_millis(1)),
-            Level::OURS,
             Some("is not between"),
         ),
-        (stops, Level::OURS, Some("a deadline has no effect")),
-        (of(Drain::DEADLINE_MIN), Level::new(2), Some("E_LEVEL")),
+        (stops, Some("a deadline has no effect")),
     ] {
-        match (asked(how, level), problem) {
+        match (asked(how), problem) {
             (Ok(()), None) => {}
             (Err((kind, text)), Some(part)) => {
                 assert!(text.contains(part), "{text}");
                 assert_eq!(kind, RefusalKind::Invalid);
             }
-            (got, _) => panic!("{how:?} at {level}: {got:?}"),
+            (got, _) => panic!("{how:?}: {got:?}"),
         }
     }
-    sim.write_at(Level::OURS);
     let at = |sim: &Sim| {
         let drain = sim.state.node(model::NodeId(1)).expect("there").spec.drain;
         drain.and_then(|d| d.deadline_at).expect("it has one")

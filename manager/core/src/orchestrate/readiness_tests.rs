@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use model::Level;
-use model::object::{Object, Task, UpdateState};
-use model::spec::{Healthcheck, NetProbe, UpdateOrder};
+use model::object::{Task, UpdateState};
+use model::spec::UpdateOrder;
 use model::task_state::{DesiredState, TaskState};
 
-use crate::admit;
 use crate::orchestrate::tests::{Sim, image, spec};
 use crate::txn::{Action, Txn};
 
@@ -161,31 +159,4 @@ fn a_task_that_is_not_ready_is_neither_replaced_nor_counted() {
     let ids = |tasks: Vec<&Task>| tasks.iter().map(|t| t.id).collect::<Vec<_>>();
     assert_eq!(ids(sim.tasks("web")), ids(before.iter().collect()));
     assert_eq!(sim.web().count(sim.tasks("web")), (1, 2));
-}
-
-#[test]
-fn checks_that_older_hosts_would_ignore_need_a_level() {
-    let mut sim = Sim::new(1);
-    let tcp = Healthcheck {
-        net: Some(NetProbe::Tcp { port: 80 }),
-        ..Healthcheck::default()
-    };
-    let mut ready = spec("a", 1);
-    ready.task.container.readiness = Some(tcp.clone());
-    let mut healthy = spec("a", 1);
-    healthy.task.container.healthcheck = Some(tcp);
-    for level in [Level::FIRST, Level::HEALTH] {
-        let mut cluster = model::object::Cluster::clone(sim.state.cluster().expect("a cluster"));
-        cluster.level = level;
-        sim.commit(Txn {
-            expect: Vec::new(),
-            actions: vec![Action::Put(Object::Cluster(cluster.into()))],
-        });
-        for (spec, part) in [(&ready, "are not ready"), (&healthy, "check nothing")] {
-            let made = admit::create_service(&sim.state, spec.clone(), sim.now, &mut sim.ids);
-            let said = made.err().map(|r| r.to_string()).unwrap_or_default();
-            assert_eq!(said.is_empty(), level == Level::HEALTH, "{said}");
-            assert!(level == Level::HEALTH || said.contains(part), "{said}");
-        }
-    }
 }

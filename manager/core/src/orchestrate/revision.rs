@@ -4,23 +4,11 @@ use std::sync::Arc;
 
 use model::object::{RevisionOrigin, Service, UpdateState, UpdateStatus};
 use model::spec::{STACK_LABEL, ServiceSpec};
-use model::{Level, ServiceId, Timestamp};
+use model::{ServiceId, Timestamp};
 
 use crate::allocate;
 use crate::network::routes;
 use crate::state::{Scratch, State};
-
-/// Whether the cluster stores who made each spec of a service. Builds below [`Level::ROLLOUTS`] would lose this
-/// information.
-pub(crate) fn keeps_history(state: &State) -> bool {
-    state.cluster().is_some_and(|c| c.level >= Level::ROLLOUTS)
-}
-
-/// The origin of the spec with which a service is created: the time and the command. `None` if the cluster does not
-/// store it.
-pub(crate) fn first(state: &State, now: Timestamp) -> Option<RevisionOrigin> {
-    keeps_history(state).then(|| made("create", now))
-}
 
 pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
     RevisionOrigin {
@@ -33,14 +21,13 @@ pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
 /// Starts the rollout of a new spec. A rollback returns to the last spec that was rolled out completely. So a second
 /// change during a bad rollout does not make the bad spec the target of a rollback.
 pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
-    let keeps = keeps_history(scratch);
     scratch.edit_service(id, |s| {
         let forward = matches!(
             s.update.as_ref().map(|u| u.state),
             Some(UpdateState::Updating | UpdateState::Paused | UpdateState::Canary)
         );
-        let stays = keeps && forward && s.previous_spec.is_some();
-        supersede(s, spec, keeps.then(|| made("update", now)), !stays);
+        let stays = forward && s.previous_spec.is_some();
+        supersede(s, spec, made("update", now), !stays);
         s.update = Some(UpdateStatus::begun(
             UpdateState::Updating,
             now,
@@ -62,23 +49,20 @@ pub(crate) fn resumed(paused: &UpdateStatus, now: Timestamp) -> UpdateStatus {
 pub(crate) fn replace(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
     scratch.edit_service(id, |s| {
         let is_asleep = s.is_asleep && s.spec.mode == spec.mode && s.spec.autoscale == spec.autoscale;
-        supersede(s, spec, Some(made("update", now)), true);
+        supersede(s, spec, made("update", now), true);
         (s.update, s.is_asleep) = (None, is_asleep);
     });
 }
 
 /// Replaces the spec of a service. If `goes_back` is true, a later rollback returns to the old spec.
-fn supersede(s: &mut Service, spec: ServiceSpec, made: Option<RevisionOrigin>, goes_back: bool) {
-    let number = s.spec_version;
+fn supersede(s: &mut Service, spec: ServiceSpec, made: RevisionOrigin, goes_back: bool) {
     if goes_back {
         s.previous_spec = Some(s.spec.clone());
-        s.previous_version = if made.is_some() { number } else { 0 };
+        s.previous_version = s.spec_version;
     } else if s.previous_version == 0 {
         s.previous_version = s.previous_number();
     }
-    if made.is_some() {
-        s.origin = made;
-    }
+    s.origin = Some(made);
     s.spec = Arc::new(spec);
     s.spec_version += 1;
     // A task must show that the new spec works, before a client waits for it.
@@ -129,7 +113,6 @@ pub(crate) fn roll_back(
     message: &str,
     cause: &str,
 ) {
-    let keeps = keeps_history(scratch);
     let Some(service) = scratch.service(id).cloned() else {
         return;
     };
@@ -161,12 +144,7 @@ pub(crate) fn roll_back(
         message = format!("{message}; {why}");
     }
     scratch.edit_service(id, |s| {
-        supersede(
-            s,
-            spec,
-            keeps.then(|| made(&format!("{cause} to {number}"), now)),
-            true,
-        );
+        supersede(s, spec, made(&format!("{cause} to {number}"), now), true);
         s.update = Some(UpdateStatus::begun(UpdateState::RollbackStarted, now, message));
     });
     // Ports and virtual addresses follow the new spec. If another service took them meanwhile, the endpoint stays as it

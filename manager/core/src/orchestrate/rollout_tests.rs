@@ -542,38 +542,6 @@ fn the_author_of_a_spec_is_stored() {
 }
 
 #[test]
-fn settings_that_older_builds_would_lose_need_a_level() {
-    let mut sim = Sim::new(1);
-    sim.write_at(Level::FIRST);
-    let refused = |spec: ServiceSpec| {
-        let mut ids = Counter::default();
-        admit::create_service(&sim.state, spec, sim.now, &mut ids).map_err(|r| r.to_string())
-    };
-    let mut canary = spec("a", 1);
-    canary.update.canary = 1;
-    let mut deadline = spec("a", 1);
-    deadline.rollback.progress_deadline = Duration::from_secs(5);
-    for asks in [canary, deadline] {
-        let refused = refused(asks).expect_err("older builds ignore it");
-        assert!(
-            refused.contains("E_LEVEL") && refused.contains("--level newest"),
-            "{refused}"
-        );
-    }
-    sim.create(spec("a", 2));
-    sim.update(image("missing"));
-    sim.run(20);
-    assert!(sim.web().history.is_empty() && sim.web().origin.is_none());
-    let refused = sim
-        .steer(Steer::Resume)
-        .expect_err("older managers would not know");
-    assert!(refused.contains("E_LEVEL"), "{refused}");
-    sim.back_to(None).expect("as ever");
-    sim.run(20);
-    assert_eq!(sim.images().concat(), "aa");
-}
-
-#[test]
 fn wrong_settings_that_docker_accepts_are_refused() {
     let mut sim = Sim::new(1);
     let mut back = spec("a", 1);

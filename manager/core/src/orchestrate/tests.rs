@@ -950,9 +950,8 @@ fn an_unreachable_node_is_the_last_choice() {
 }
 
 #[test]
-fn an_encrypted_network_needs_a_level_and_nodes_with_keys() {
+fn an_encrypted_network_needs_nodes_with_keys() {
     let mut sim = Sim::new(2);
-    sim.write_at(Level::FIRST);
     let asking = |sim: &mut Sim, value: &str| {
         let spec = NetworkSpec {
             name: "dark".into(),
@@ -965,12 +964,7 @@ fn an_encrypted_network_needs_a_level_and_nodes_with_keys() {
         .map_err(|e| e.to_string())
         .expect_err("refused");
     assert!(refused.contains("encrypted=true"), "{refused}");
-    let refused = asking(&mut sim, "")
-        .map_err(|e| e.to_string())
-        .expect_err("level 1");
-    assert!(refused.contains("swarm update --level newest"), "{refused}");
     assert!(asking(&mut sim, "false").is_ok());
-    sim.write_at(Level::ENCRYPTED);
     let put = |object| Txn {
         expect: Vec::new(),
         actions: vec![Action::Put(object)],

@@ -5,7 +5,6 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use model::ids::IdSource;
 use model::object::{
@@ -21,7 +20,7 @@ use super::kept_files::only_restarts;
 use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
-use super::revision::{self, roll_back};
+use super::revision::roll_back;
 use super::rollout_failures::{
     canaries, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window, is_patient, last_error,
     monitor_now, watched_since,
@@ -227,10 +226,6 @@ fn config_of(state: &State, service: &Service, status: &UpdateStatus, slots: usi
             service.spec.update.clone()
         }
     };
-    if !revision::keeps_history(state) {
-        // Older managers wait forever. One of them may lead next.
-        config.progress_deadline = Duration::ZERO;
-    }
     let may_end_routes = status.state == UpdateState::Updating
         || (status.state == UpdateState::RollbackStarted && has_failed_all_routes(state, service));
     if may_end_routes && keeps_only_task(state, service) {

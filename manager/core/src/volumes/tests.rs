@@ -107,7 +107,7 @@ impl Sim {
 
 #[test]
 fn updates_leave_a_task_with_its_volume_at_every_level() {
-    for level in [Level::VOLUMES, Level::HOMES] {
+    for level in [Level::FIRST_RELEASE, Level::HOMES] {
         let mut sim = Sim::new(3);
         sim.write_at(level);
         sim.create(service("web", 1, &["data"]));
@@ -283,7 +283,7 @@ fn raising_the_level_gives_each_volume_the_node_of_its_user() {
             actions: vec![Action::Put(model::object::Object::Node(node.into()))],
         });
     }
-    sim.write_at(Level::VOLUMES);
+    sim.write_at(Level::FIRST_RELEASE);
     sim.create(on(service("web", 1, &["data"]), "n2"));
     let mut backup = service("backup", 1, &["data"]);
     backup.task.container.mounts[0].read_only = true;

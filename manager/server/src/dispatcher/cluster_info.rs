@@ -82,7 +82,7 @@ impl ClusterInfo {
 }
 
 /// Whether a node must register again: the node was removed, its build does not support the format level of the
-/// cluster, or the node reported data that can be stored only since the format level was raised.
+/// cluster, or the node reported data that the state could not store until now.
 pub(super) fn must_register_again(
     state: &State,
     node: NodeId,

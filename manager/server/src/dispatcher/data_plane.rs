@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use manager_core::network::data_plane::{REVIEW_INTERVAL, ReachabilityMonitor, SAID_MAX};
 use manager_core::nodes::node_health::all_hear;
+use model::NodeId;
 use model::object::Cluster;
-use model::{Level, NodeId};
 use parking_lot::Mutex;
 
 use super::node_status::write_changes;
@@ -56,8 +56,7 @@ impl DataPlaneReports {
                 ids.filter(|id| nodes.watch.is_heard(*id, now)).collect()
             };
             let changes = self.watch.lock().review(&state, &heard);
-            // Older builds would drop this field, and then their state would differ from the state of newer builds.
-            if changes.is_empty() || state.level() < Level::ENCRYPTED {
+            if changes.is_empty() {
                 continue;
             }
             for (node, status) in &changes {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use manager_core::nodes::node_use::{NodeUseMonitor, REVIEW_INTERVAL};
+use model::NodeId;
 use model::object::NodeUse;
-use model::{Level, NodeId};
 use parking_lot::Mutex;
 
 use super::node_status::write_changes;
@@ -37,11 +37,8 @@ impl NodeUseReports {
             tokio::time::sleep(REVIEW_INTERVAL).await;
             let state = self.log.read();
             let changes = self.watch.lock().review(&state);
-            // Older builds would drop this field, and then place tasks on other nodes than newer builds.
-            if state.level() >= Level::PLACEMENT {
-                let changes = changes.into_iter().map(|(node, status)| (node, None, status));
-                write_changes(&self.log, &state, changes.collect(), "the load of nodes").await;
-            }
+            let changes = changes.into_iter().map(|(node, status)| (node, None, status));
+            write_changes(&self.log, &state, changes.collect(), "the load of nodes").await;
         }
     }
 

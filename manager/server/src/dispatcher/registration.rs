@@ -51,16 +51,9 @@ impl Dispatcher {
         if written < Level::HOMES && std::mem::take(&mut description.volume_disk).0 > 0 {
             withheld_until = Some(Level::HOMES);
         }
-        if written < Level::PLACEMENT
-            && std::mem::take(&mut description.generic) != GenericResources::default()
-        {
-            withheld_until = Some(Level::PLACEMENT);
-        }
-        let ports = (written < Level::PORTS).then(|| std::mem::take(&mut description.ports_in_use));
-        description.disk_is_short &= written >= Level::DISK;
+        description.disk_is_short &= written >= Level::FIRST_RELEASE;
         // Heartbeats report the volumes.
         description.volumes.clone_from(&known.description.volumes);
-        description.answers &= written >= Level::ENCRYPTED;
         let tunnel_key = description.tunnel_key;
         description.tunnel_key = tunnel_key.filter(|key| admit::level::may_say_key(&state, node, key));
         // A registration says nothing about the data plane of the node or the load of its tasks.
@@ -75,9 +68,6 @@ impl Dispatcher {
         drop(state);
         self.descriptions.forget(node);
         self.volumes.reports().forget(node);
-        if let Some(ports) = ports {
-            self.descriptions.report_ports(node, ports);
-        }
         self.sessions.announce_registration();
         if known.status != ready || known.description != description {
             let action = Action::NodeSeen {

@@ -72,8 +72,7 @@ pub(super) struct NodeSession {
     pub(super) sent: NodeInfo,
     /// The duties for volumes that were sent to the agent.
     duties: Vec<VolumeDuty>,
-    /// Tunnel key that the agent reported. It is written to the cluster state as soon as the format level of the
-    /// cluster allows that.
+    /// Tunnel key that the agent reported. It is written to the cluster state as soon as no other node has it.
     pub(super) tunnel_key: Option<TunnelKey>,
     /// The lowest level that can store a part of the node's description which the state lacks.
     pub(super) withheld_until: Option<model::Level>,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use manager_core::access::{self, ImageQuestion, Sight};
-use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, RequestId, State, audit};
+use manager_core::{Action, Admitted, Kind, Refusal, RefusalKind, RequestId, State, admit, audit};
 use model::access::{Rights, Role};
 use model::audit::{Actor, AuditedObject};
 use model::object::{Key, Object};
@@ -243,6 +243,7 @@ impl Manager {
                         return Err(Refusal::forbidden("no registry has confirmed the images"));
                     }
                 }
+                let admitted = admit::level::raise_for_specs(state, admitted)?;
                 let mut admitted = admitted.signed(&user.actor.name, now);
                 if !admitted.txn.is_empty() {
                     let record = audit::record(state, &admitted.txn, &user.actor, user.path, wall_clock());

@@ -200,6 +200,15 @@ fn a_rollout_writes_the_new_spec_for_its_first_task_only() {
 }
 
 #[test]
+fn the_entries_and_the_snapshot_of_level_3_are_read_whole() {
+    let mut follower = Follower::at(Level::new(3));
+    follower.admit(|state, now| admit::create_service(state, web(2), now, &mut RandomIds));
+    follower.settle();
+    let (read, _) = follower.restored();
+    assert_eq!((read.level(), read.tasks().count()), (Level::new(3), 2));
+}
+
+#[test]
 fn below_the_level_of_shared_specs_each_stored_task_has_its_spec() {
     let mut follower = Follower::at(Level::COPIES);
     follower.admit(|state, now| admit::create_service(state, web(120), now, &mut RandomIds));

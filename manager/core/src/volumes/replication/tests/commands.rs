@@ -190,7 +190,7 @@ fn each_refusal_names_the_volume_and_the_way_out() {
         ("move data n2", "rswarm volume promote data"),
         ("snapshot data", "down"),
     ]);
-    hosts.write_at(Level::VOLUMES);
+    hosts.write_at(Level::FIRST_RELEASE);
     let all = ["move data", "promote data", "snapshot data", "backup data", "rm data s", "update data max_pause=1s", "restore data s", "restore data s to=new"];
     check(&hosts, &all.map(|line| (line, "E_LEVEL: volume data")));
 }
