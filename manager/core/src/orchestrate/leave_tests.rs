@@ -243,7 +243,7 @@ fn a_plan_that_was_made_before_a_node_was_activated_is_stale() {
 #[test]
 fn a_drain_deadline_has_bounds_and_changes_only_on_request() {
     let mut sim = six(1);
-    let mut asked = |how: Drain| {
+    let asked = |how: Drain| {
         let mut spec = sim.state.node(model::NodeId(1)).expect("there").spec.clone();
         (spec.availability, spec.drain) = (Availability::Drain, Some(how));
         let made = admit::update_node(&sim.state, "n1", None, spec, &Default::default(), sim.now);

@@ -1,5 +1,7 @@
 //! Property test: rollouts with random settings and random failures of slots, checked against a small model.
 
+use std::time::Duration;
+
 use std::fmt::Write as _;
 
 use model::object::Meta;
