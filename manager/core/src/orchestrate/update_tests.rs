@@ -1,8 +1,7 @@
 //! Property test: rollouts with random settings and random failures of slots, checked against a small model.
 
-use std::time::Duration;
-
 use std::fmt::Write as _;
+use std::time::Duration;
 
 use model::object::Meta;
 use model::spec::MONITOR;

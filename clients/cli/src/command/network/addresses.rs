@@ -1,5 +1,6 @@
 //! Options of `network create` that choose addresses inside the subnets.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use model::spec::NetworkSpec;
