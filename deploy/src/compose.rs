@@ -32,6 +32,7 @@ pub(crate) use service::{
 };
 
 use crate::node::{Position, YamlNode};
+use crate::schema::FILE;
 
 /// The merged files.
 #[derive(Debug)]
@@ -59,15 +60,15 @@ impl ComposeFile {
 
     /// Reads the long form of the merged files. It must have passed the schema.
     pub(crate) fn read(tree: &YamlNode) -> Self {
-        let mut services = Keyed::read(tree, "services", ComposeService::read);
+        let mut services = Keyed::read(tree, FILE.services, ComposeService::read);
         services.add_keys(|service| service.former_services().map(|own| own.key.clone()).collect());
         Self {
-            kubernetes: tree.get("rules").map(|rules| rules.at),
+            kubernetes: tree.get(FILE.rules).map(|rules| rules.at),
             services,
-            networks: Keyed::read(tree, "networks", ComposeNetwork::read),
-            volumes: Keyed::read(tree, "volumes", ComposeVolume::read),
-            secrets: Keyed::read(tree, "secrets", ComposeData::read),
-            configs: Keyed::read(tree, "configs", ComposeData::read),
+            networks: Keyed::read(tree, FILE.networks, ComposeNetwork::read),
+            volumes: Keyed::read(tree, FILE.volumes, ComposeVolume::read),
+            secrets: Keyed::read(tree, FILE.secrets, ComposeData::read),
+            configs: Keyed::read(tree, FILE.configs, ComposeData::read),
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::node::{Position, YamlNode, YamlValue};
 use crate::normalise::normalise;
 use crate::paths::{absolute, change_in_file, project_name};
 use crate::problem::{Problem, Report};
-use crate::schema::FILE;
+use crate::schema::{DATA, FILE, NETWORK};
 use crate::yaml::{NODES_MAX, TEXT_MAX, YamlDocument, parse};
 pub use from_traefik::TraefikInputs;
 
@@ -132,7 +132,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
     };
     let mut tree = loader.merged(documents, scope, project.reading);
     let declared_secrets = Vec::from_iter(
-        tree.entries_of("secrets")
+        tree.entries_of(FILE.secrets)
             .iter()
             .map(|secret| secret.node.clone()),
     );
@@ -161,7 +161,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
 fn written_name(documents: &[YamlDocument], project: &Project<'_>) -> Option<String> {
     let filled = |document: &YamlDocument| {
         interpolate(
-            document.tree.text_of("name")?,
+            document.tree.text_of(FILE.name)?,
             project.vars,
             project.reading,
             &mut |_| {},
@@ -249,12 +249,12 @@ impl<'a> ProjectLoader<'a> {
         documents.retain(|document| self.count(document.tree.size()));
         let mut secrets = documents
             .iter()
-            .flat_map(|document| document.tree.entries_of("secrets"));
+            .flat_map(|document| document.tree.entries_of(FILE.secrets));
         self.has_inline_secrets |= secrets.any(|secret| {
             secret
                 .node
-                .get("content")
-                .or(secret.node.get("content_base64"))
+                .get(DATA.content)
+                .or(secret.node.get(DATA.content_base64))
                 .is_some()
         });
         documents
@@ -268,7 +268,7 @@ impl<'a> ProjectLoader<'a> {
         if self.project.interpolate {
             self.fill(&mut tree, vars, None);
         }
-        normalise(&tree, &FILE, "", &mut self.report)
+        normalise(&tree, &FILE.shape, "", &mut self.report)
     }
 
     /// The documents as one tree, merged by the rules of a reading.
@@ -282,7 +282,7 @@ impl<'a> ProjectLoader<'a> {
             let Some(mut tree) = self.long_form(document.tree, scope.vars) else {
                 continue;
             };
-            if let Some(entries) = tree.take("include") {
+            if let Some(entries) = tree.take(FILE.include) {
                 let mut included = self.included(&entries, scope);
                 clear(&mut included, cleared());
                 merge(&mut included, tree, &[], Reading::Compose);
@@ -298,7 +298,7 @@ impl<'a> ProjectLoader<'a> {
 
 /// For Compose, `command: null` brings the command of the image back.
 fn clear_empty_commands(document: &mut YamlDocument) {
-    for service in document.tree.entries_of("services") {
+    for service in document.tree.entries_of(FILE.services) {
         for key in ["command", "entrypoint"] {
             if service
                 .node
@@ -315,8 +315,8 @@ fn clear_empty_commands(document: &mut YamlDocument) {
 
 /// Warns about options of Docker's network driver. Files with such options work, but the options have no effect.
 fn without_effect(tree: &YamlNode, report: &mut Report) {
-    for network in tree.entries_of("networks") {
-        for option in network.node.entries_of("driver_opts") {
+    for network in tree.entries_of(FILE.networks) {
+        for option in network.node.entries_of(NETWORK.driver_opts) {
             if let Some(why) = model::spec::without_effect(&option.key) {
                 let path = format!("networks.{}.driver_opts.{}", network.key, option.key);
                 report.warn(option.at, &path, format!("has no effect: {why}"));
@@ -344,7 +344,7 @@ impl Compose {
     /// The keys of the services of the active profiles, without those that become sidecars.
     pub fn service_names(&self) -> Vec<String> {
         self.tree
-            .entries_of("services")
+            .entries_of(FILE.services)
             .iter()
             .filter(|service| sidecars::joined(&service.node, "network_mode").is_none())
             .map(|service| service.key.clone())

@@ -95,7 +95,8 @@ impl YamlNode {
     }
 
     /// The value of a key, if the node is a mapping that contains it.
-    pub(crate) fn get(&self, key: &str) -> Option<&YamlNode> {
+    pub(crate) fn get(&self, key: impl AsRef<str>) -> Option<&YamlNode> {
+        let key = key.as_ref();
         #[cfg(test)]
         LOOKUPS.with_borrow_mut(|lookups| {
             if let Some(lookups) = lookups {
@@ -144,26 +145,26 @@ impl YamlNode {
     }
 
     /// The text of a key whose value is a scalar.
-    pub(crate) fn text_of(&self, key: &str) -> Option<&str> {
+    pub(crate) fn text_of(&self, key: impl AsRef<str>) -> Option<&str> {
         self.get(key)?.scalar()
     }
 
     /// The entries of a key whose value is a mapping.
-    pub(crate) fn entries_of(&self, key: &str) -> &[YamlEntry] {
+    pub(crate) fn entries_of(&self, key: impl AsRef<str>) -> &[YamlEntry] {
         self.get(key).map_or(&[], Self::entries)
     }
 
     /// The items of a key whose value is a sequence.
-    pub(crate) fn items_of(&self, key: &str) -> &[YamlNode] {
+    pub(crate) fn items_of(&self, key: impl AsRef<str>) -> &[YamlNode] {
         self.get(key).map_or(&[], Self::items)
     }
 
     /// Removes a key from a mapping, and returns its value.
-    pub(crate) fn take(&mut self, key: &str) -> Option<YamlNode> {
+    pub(crate) fn take(&mut self, key: impl AsRef<str>) -> Option<YamlNode> {
         let YamlValue::Map(all) = &mut self.value else {
             return None;
         };
-        let index = all.iter().position(|e| e.key == key)?;
+        let index = all.iter().position(|e| e.key == key.as_ref())?;
         Some(all.remove(index).node)
     }
 

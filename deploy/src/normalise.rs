@@ -16,8 +16,8 @@ use crate::healthcheck;
 use crate::node::{Position, YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
 use crate::schema::{
-    EXTERNAL, FILE_REF, HTTP, KeyRule, NEEDS_UP, ON_DISCONNECT, ROUTE_TLS, SCHEDULE, SchemaKey, Shape,
-    SwarmRule, ULIMIT,
+    CONFIG_REF, EXTERNAL, FILE_REF, HTTP, KeyRef, KeyRule, NEEDS_UP, ON_DISCONNECT, ROUTE_TLS, SCHEDULE,
+    Shape, SwarmRule, ULIMIT,
 };
 pub(crate) use scalars::truth;
 use trail::KeyTrail;
@@ -72,7 +72,7 @@ fn long_form(node: &YamlNode, shape: &Shape, path: &KeyTrail<'_>, report: &mut R
         Shape::TextOrTexts => long_form(node, &Shape::OneOrList(&Shape::Text), path, report),
         Shape::Files => long_form(
             node,
-            &Shape::List(&Shape::Short("source", &FILE_REF)),
+            &Shape::List(&Shape::Short(FILE_REF.source, &CONFIG_REF)),
             path,
             report,
         ),
@@ -87,13 +87,13 @@ fn long_form(node: &YamlNode, shape: &Shape, path: &KeyTrail<'_>, report: &mut R
         Shape::Companions => list(node, path, report, companions::companion),
         Shape::Devices => list(node, path, report, mounts::device),
         Shape::Ulimits => named(node, path, report, ulimit),
-        Shape::External if is_map => long_form(node, &EXTERNAL, path, report),
+        Shape::External if is_map => long_form(node, &EXTERNAL.shape, path, report),
         Shape::External => checked(scalars::boolean(node)),
-        Shape::OnDisconnect if is_map => long_form(node, &ON_DISCONNECT, path, report),
+        Shape::OnDisconnect if is_map => long_form(node, &ON_DISCONNECT.shape, path, report),
         Shape::OnDisconnect => checked(scalars::word(node, &["keep"])),
         Shape::Routes => list(node, path, report, routes::route),
         Shape::Login => routes::login(node, path, report),
-        Shape::RouteTls if is_map => long_form(node, &ROUTE_TLS, path, report),
+        Shape::RouteTls if is_map => long_form(node, &ROUTE_TLS.shape, path, report),
         Shape::RouteTls => checked(scalars::word(node, &["auto", "off", "passthrough"])),
         Shape::Switch(inner) if is_map => long_form(node, inner, path, report),
         Shape::Switch(_) => checked(scalars::boolean(node)),
@@ -107,9 +107,11 @@ fn long_form(node: &YamlNode, shape: &Shape, path: &KeyTrail<'_>, report: &mut R
 }
 
 fn ulimit(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
-    let long = short(node, |t| vec![("soft", t.to_owned()), ("hard", t.to_owned())]);
-    let long = long_form(&long, &ULIMIT, path, report)?;
-    if long.get("soft").is_none() || long.get("hard").is_none() {
+    let long = short(node, |t| {
+        vec![(ULIMIT.soft, t.to_owned()), (ULIMIT.hard, t.to_owned())]
+    });
+    let long = long_form(&long, &ULIMIT.shape, path, report)?;
+    if long.get(ULIMIT.soft).is_none() || long.get(ULIMIT.hard).is_none() {
         report.problem(node.at, &path.to_string(), "needs both soft and hard");
     }
     Some(long)
@@ -118,10 +120,10 @@ fn ulimit(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<Y
 fn http(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     let long = short(node, |t| {
         let (port, of_port) = healthcheck::split(t);
-        vec![("port", port.to_owned()), ("path", of_port.to_owned())]
+        vec![(HTTP.port, port.to_owned()), (HTTP.path, of_port.to_owned())]
     });
-    let long = long_form(&long, &HTTP, path, report)?;
-    if long.get("port").is_none() {
+    let long = long_form(&long, &HTTP.shape, path, report)?;
+    if long.get(HTTP.port).is_none() {
         report.problem(node.at, &path.to_string(), "needs a port");
     }
     Some(long)
@@ -131,8 +133,8 @@ fn http(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<Yam
 fn schedule(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     let at = node.at;
     if let YamlValue::Map(_) = &node.value {
-        let map = long_form(node, &SCHEDULE, path, report)?;
-        if map.get("cron").is_none() {
+        let map = long_form(node, &SCHEDULE.shape, path, report)?;
+        if map.get(SCHEDULE.cron).is_none() {
             report.problem(at, &path.to_string(), "needs cron, such as \"*/5 * * * *\"");
         }
         return Some(map);
@@ -145,10 +147,10 @@ fn schedule(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option
         report.problem(at, &path.to_string(), message);
         return None;
     };
-    Some(map(node, vec![("cron", text.to_owned())]))
+    Some(map(node, vec![(SCHEDULE.cron, text.to_owned())]))
 }
 
-fn object(node: &YamlNode, keys: &[SchemaKey], path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
+fn object(node: &YamlNode, keys: &[KeyRef], path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     let YamlValue::Map(entries) = &node.value else {
         report.problem(
             node.at,
@@ -178,7 +180,7 @@ fn object(node: &YamlNode, keys: &[SchemaKey], path: &KeyTrail<'_>, report: &mut
 fn by_rule(
     mapping: &YamlNode,
     entry: &YamlEntry,
-    key: &SchemaKey,
+    key: KeyRef,
     path: &KeyTrail<'_>,
     report: &mut Report,
 ) -> Option<YamlNode> {
@@ -269,16 +271,16 @@ fn list<T: IntoIterator<Item = YamlNode>>(
 }
 
 /// Converts a scalar to the mapping that it stands for. Other values stay as they are.
-fn short(node: &YamlNode, long: impl FnOnce(&str) -> Vec<(&'static str, String)>) -> YamlNode {
+fn short(node: &YamlNode, long: impl FnOnce(&str) -> Vec<(KeyRef, String)>) -> YamlNode {
     match node.scalar() {
         Some(text) => map(node, long(text)),
         None => node.clone(),
     }
 }
 
-fn map(node: &YamlNode, entries: Vec<(&'static str, String)>) -> YamlNode {
+fn map(node: &YamlNode, entries: Vec<(KeyRef, String)>) -> YamlNode {
     let entries =
-        (entries.into_iter()).map(|(key, value)| entry(key, node.at, YamlNode::text(node.at, value)));
+        (entries.into_iter()).map(|(key, value)| entry(key.name, node.at, YamlNode::text(node.at, value)));
     YamlNode::new(node.at, YamlValue::Map(entries.collect()))
 }
 

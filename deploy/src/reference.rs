@@ -7,7 +7,7 @@ mod readers;
 
 use std::path::Path;
 
-use crate::schema::{self, KeyRule, SchemaKey, Shape, SwarmRule};
+use crate::schema::{self, KeyRef, KeyRule, Shape, SwarmRule};
 
 const PAGE: &str = "../docs/reference/stack-files.md";
 
@@ -24,12 +24,8 @@ A key that is *ignored* gives a warning. A key that is *refused* stops the deplo
 ";
 
 /// The type of a value in words, and the keys of the mapping that it may be.
-fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
+fn value(shape: &Shape) -> (String, &'static [KeyRef]) {
     let text = |text: &str| (text.to_owned(), &[][..]);
-    let keys = |shape: &Shape| match shape {
-        Shape::Object(keys) => *keys,
-        _ => &[],
-    };
     match shape {
         Shape::Text => text("text"),
         Shape::Word(words) => {
@@ -53,7 +49,7 @@ fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
             format!("one entry or a list; each: {}", value(shape).0),
             value(shape).1,
         ),
-        Shape::Short(key, shape) => (format!("its `{key}` alone, or a mapping"), keys(shape)),
+        Shape::Short(key, shape) => (format!("its `{}` alone, or a mapping", key.name), shape.keys()),
         Shape::Or(words, shape) => (
             format!("{}, or {}", value(&Shape::Word(words)).0, value(shape).0),
             value(shape).1,
@@ -64,11 +60,11 @@ fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
                 "list of mappings with the keys below, and with these keys of a service: `{}.resources`",
                 schema::CONTAINER_KEYS.replace(' ', "`, `")
             ),
-            keys(&schema::COMPANION),
+            schema::COMPANION.shape.keys(),
         ),
         Shape::Devices => (
             "list of `PATH[:PATH][:rwm]` or mappings".into(),
-            keys(&schema::DEVICE),
+            schema::DEVICE.shape.keys(),
         ),
         Shape::Texts => text("list of texts"),
         Shape::TextOrTexts => text("text, or list of texts"),
@@ -78,51 +74,57 @@ fn value(shape: &Shape) -> (String, &'static [SchemaKey]) {
         Shape::Hosts => text("mapping, or list of `HOST:IP`"),
         Shape::Ports => (
             "list of `[IP:][PUBLISHED:]TARGET[/PROTOCOL]` or mappings".into(),
-            keys(&schema::PORT),
+            schema::PORT.shape.keys(),
         ),
         Shape::Mounts => (
             "list of `SOURCE:TARGET[:ro]` or mappings".into(),
-            keys(&schema::MOUNT),
+            schema::MOUNT.shape.keys(),
         ),
-        Shape::Files => ("list of names or mappings".into(), keys(&schema::FILE_REF)),
+        Shape::Files => ("list of names or mappings".into(), schema::CONFIG_REF.keys()),
         Shape::Networks => (
             "list of names, or names with a mapping".into(),
-            keys(&schema::ATTACHMENT),
+            schema::ATTACHMENT.shape.keys(),
         ),
         Shape::Ulimits => (
             "names, each with a number or a mapping".into(),
-            keys(&schema::ULIMIT),
+            schema::ULIMIT.shape.keys(),
         ),
-        Shape::External => ("`true`, or a mapping".into(), keys(&schema::EXTERNAL)),
-        Shape::OnDisconnect => ("`keep`, or a mapping".into(), keys(&schema::ON_DISCONNECT)),
-        Shape::Http => ("`PORT[/PATH]`, or a mapping".into(), keys(&schema::HTTP)),
-        Shape::Routes => ("list of `HOST[/PATH]` or mappings".into(), keys(&schema::ROUTE)),
+        Shape::External => ("`true`, or a mapping".into(), schema::EXTERNAL.shape.keys()),
+        Shape::OnDisconnect => ("`keep`, or a mapping".into(), schema::ON_DISCONNECT.shape.keys()),
+        Shape::Http => ("`PORT[/PATH]`, or a mapping".into(), schema::HTTP.shape.keys()),
+        Shape::Routes => (
+            "list of `HOST[/PATH]` or mappings".into(),
+            schema::ROUTE.shape.keys(),
+        ),
         Shape::Login => value(&schema::LOGIN),
         Shape::RouteTls => (
             "`auto`, `off`, `passthrough`, or a mapping".into(),
-            keys(&schema::ROUTE_TLS),
+            schema::ROUTE_TLS.shape.keys(),
         ),
-        Shape::Switch(shape) => ("`true`, `false`, or a mapping".into(), keys(shape)),
+        Shape::Switch(shape) => ("`true`, `false`, or a mapping".into(), shape.keys()),
         Shape::Cors => (
             "one origin, a list of them, or a mapping".into(),
-            keys(&schema::CORS),
+            schema::CORS.shape.keys(),
         ),
         Shape::RateLimit => (
             "a rate such as `100/s`, or a mapping".into(),
-            keys(&schema::RATE_LIMIT),
+            schema::RATE_LIMIT.shape.keys(),
         ),
         Shape::StatusList => text("HTTP statuses and ranges, such as `404,500-599`"),
         Shape::Subnet => text("IP address, or subnet such as `10.0.0.0/8`"),
         Shape::Statuses => text("HTTP status, or a range such as `200-299`"),
-        Shape::Schedule => ("text as in cron(8), or a mapping".into(), keys(&schema::SCHEDULE)),
+        Shape::Schedule => (
+            "text as in cron(8), or a mapping".into(),
+            schema::SCHEDULE.shape.keys(),
+        ),
         Shape::DependsOn => (
             "list of services, or services with a mapping".into(),
-            keys(&schema::DEPENDENCY),
+            schema::DEPENDENCY.shape.keys(),
         ),
     }
 }
 
-fn shape_of(key: &SchemaKey) -> Option<&Shape> {
+fn shape_of(key: KeyRef) -> Option<&'static Shape> {
     match &key.rule {
         KeyRule::Used(shape) | KeyRule::Unneeded(shape, _) | KeyRule::Ignored(shape, _) => Some(shape),
         KeyRule::Refused(_) => None,
@@ -130,7 +132,7 @@ fn shape_of(key: &SchemaKey) -> Option<&Shape> {
 }
 
 /// Adds a table for a mapping, and after it those of the mappings in it.
-fn describe(path: &str, keys: &[SchemaKey], page: &mut String) {
+fn describe(path: &str, keys: &[KeyRef], page: &mut String) {
     let title = if path.is_empty() { "Top level" } else { path };
     page.push_str(&format!(
         "\n## {title}\n\n| key | value | in Swarm's dialect |\n|---|---|---|\n"
@@ -172,7 +174,7 @@ fn describe(path: &str, keys: &[SchemaKey], page: &mut String) {
 #[test]
 fn the_reference_lists_every_key() {
     let mut page = BEGIN.to_owned();
-    describe("", value(&schema::FILE).1, &mut page);
+    describe("", value(&schema::FILE.shape).1, &mut page);
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
     if std::env::var_os("UPDATE").is_some() {
         std::fs::create_dir_all(file.parent().expect("a folder")).expect("make the folder of the page");

@@ -12,16 +12,43 @@ mod objects;
 mod route_rules;
 mod service;
 
+pub(crate) use build::{BUILD, BUILD_SECRET};
 #[cfg(test)]
 pub(crate) use companion::CONTAINER_KEYS;
-pub(crate) use companion::{COMPANION, COMPANION_KEYS, is_task_key};
-pub(crate) use deploy::{ON_DISCONNECT, SCHEDULE};
-pub(crate) use entries::{
-    ATTACHMENT, DEPENDENCY, DEVICE, FILE_REF, LOGIN, MOUNT, PORT, PROPAGATION, ROUTE, ROUTE_TLS, ULIMIT,
+pub(crate) use companion::{COMPANION, is_task_key};
+pub(crate) use deploy::{
+    AMOUNT, AUTOSCALE, DEPLOY, DEVICE_REQUEST, GENERIC_RESOURCE, LIMITS, ON_DISCONNECT, PLACEMENT,
+    PREFERENCE, RESERVATIONS, RESOURCES, RESTART, SCHEDULE, UPDATE,
 };
-pub(crate) use objects::{EXTERNAL, FILE};
-pub(crate) use route_rules::{CORS, RATE_LIMIT};
-pub(crate) use service::{HTTP, SERVICE};
+pub(crate) use entries::{
+    ATTACHMENT, AUTH, BIND, CONFIG_REF, DEPENDENCY, DEVICE, FILE_REF, LOGIN, MOUNT, NAME, NAME_PORT, PORT,
+    PROPAGATION, ROUTE, ROUTE_TLS, SCRATCH, TMPFS, ULIMIT, VOLUME_OPTIONS,
+};
+pub(crate) use objects::{BACKUP, DATA, EXTERNAL, FILE, INCLUDE, IPAM, NETWORK, POOL, VOLUME};
+pub(crate) use route_rules::{CORS, ERROR_PAGE, HEADERS, HSTS, MAINTENANCE, RATE_LIMIT, TASK_TLS};
+pub(crate) use service::{
+    CHECK, DISK_BYTES, DISK_OPERATIONS, DISK_WEIGHT, DISKS, ENV_FILE, EXTENDS, GRPC, HOOK, HTTP, HTTP_HEADER,
+    LOGGING, SERVICE, STORAGE,
+};
+
+/// Declares a mapping as a constant with one field for each key. Its field `shape` describes the whole mapping.
+///
+/// A reader writes `SERVICE.image`. So a misspelt key does not compile, and the compiler warns of a key that is never read.
+/// A key that needs no reader begins with `_`, which is no part of its name.
+macro_rules! keys {
+    ($mapping:ident = $type:ident { $($key:ident: $rule:expr),* $(,)? }) => {
+        pub(crate) struct $type {
+            pub shape: Shape,
+            $(pub $key: $crate::schema::KeyRef,)*
+        }
+
+        pub(crate) const $mapping: $type = $type {
+            shape: Shape::Object(&[$(&$rule.named(stringify!($key))),*]),
+            $($key: &$rule.named(stringify!($key)),)*
+        };
+    };
+}
+use keys;
 
 /// Among the words of [`Shape::Only`], this one stands for every text that begins with `service:`.
 pub(crate) const ANY_SERVICE: &str = "service:NAME";
@@ -54,7 +81,7 @@ pub(crate) enum Shape {
     /// `no`, `always`, `unless-stopped`, `on-failure[:n]`.
     Restart,
     /// A mapping with known keys.
-    Object(&'static [SchemaKey]),
+    Object(&'static [KeyRef]),
     /// A mapping from names to one shape.
     Named(&'static Shape),
     /// A list of one shape.
@@ -62,7 +89,7 @@ pub(crate) enum Shape {
     /// One value of a shape, or a list of them.
     OneOrList(&'static Shape),
     /// A mapping, or a text that stands for the mapping with only this key.
-    Short(&'static str, &'static Shape),
+    Short(KeyRef, &'static Shape),
     /// One of these words, or a value of the shape.
     Or(&'static [&'static str], &'static Shape),
     /// A value of which only these words are supported, and the way out for all others. An empty text means no value.
@@ -123,12 +150,28 @@ pub(crate) enum Shape {
     Subnet,
 }
 
+impl Shape {
+    /// The keys of a [`Shape::Object`]; empty for other shapes.
+    pub(crate) fn keys(&self) -> &'static [KeyRef] {
+        if let Self::Object(keys) = self { keys } else { &[] }
+    }
+}
+
+/// A key as tables and readers refer to it, such as `SERVICE.image`.
+pub(crate) type KeyRef = &'static SchemaKey;
+
 /// One key of a mapping.
 #[derive(Debug)]
 pub(crate) struct SchemaKey {
     pub(crate) name: &'static str,
     pub(crate) rule: KeyRule,
     pub(crate) swarm: SwarmRule,
+}
+
+impl AsRef<str> for SchemaKey {
+    fn as_ref(&self) -> &str {
+        self.name
+    }
 }
 
 /// The treatment of a key.
@@ -157,36 +200,55 @@ pub(crate) enum SwarmRule {
     Lenient,
 }
 
-const fn key(name: &'static str, rule: KeyRule) -> SchemaKey {
-    SchemaKey {
-        name,
+/// A key before [`keys!`] has given it its name.
+struct UnnamedKey {
+    rule: KeyRule,
+    swarm: SwarmRule,
+}
+
+const fn key(rule: KeyRule) -> UnnamedKey {
+    UnnamedKey {
         rule,
         swarm: SwarmRule::Same,
     }
 }
 
-const fn used(name: &'static str, shape: Shape) -> SchemaKey {
-    key(name, KeyRule::Used(shape))
+const fn used(shape: Shape) -> UnnamedKey {
+    key(KeyRule::Used(shape))
 }
 
-const fn unneeded(name: &'static str, shape: Shape, why: &'static str) -> SchemaKey {
-    key(name, KeyRule::Unneeded(shape, why))
+const fn unneeded(shape: Shape, why: &'static str) -> UnnamedKey {
+    key(KeyRule::Unneeded(shape, why))
 }
 
-const fn ignored(name: &'static str, shape: Shape, why: &'static str) -> SchemaKey {
-    key(name, KeyRule::Ignored(shape, why)).in_swarm(SwarmRule::Dropped(why))
+const fn ignored(shape: Shape, why: &'static str) -> UnnamedKey {
+    key(KeyRule::Ignored(shape, why)).in_swarm(SwarmRule::Dropped(why))
 }
 
-const fn refused(name: &'static str, why: &'static str) -> SchemaKey {
-    key(name, KeyRule::Refused(why))
+const fn refused(why: &'static str) -> UnnamedKey {
+    key(KeyRule::Refused(why))
 }
 
 /// A key that has its effect only in Compose's reading.
-const fn of_compose(name: &'static str, shape: Shape) -> SchemaKey {
-    used(name, shape).in_swarm(SwarmRule::Dropped(NEEDS_UP))
+const fn of_compose(shape: Shape) -> UnnamedKey {
+    used(shape).in_swarm(SwarmRule::Dropped(NEEDS_UP))
 }
 
-impl SchemaKey {
+impl UnnamedKey {
+    /// Names the key after its field, without a leading `_` or `r#`.
+    const fn named(self, field: &'static str) -> SchemaKey {
+        let prefix = match field.as_bytes() {
+            [b'_', ..] => 1,
+            [b'r', b'#', ..] => 2,
+            _ => 0,
+        };
+        SchemaKey {
+            name: field.split_at(prefix).1,
+            rule: self.rule,
+            swarm: self.swarm,
+        }
+    }
+
     const fn in_swarm(self, swarm: SwarmRule) -> Self {
         Self { swarm, ..self }
     }

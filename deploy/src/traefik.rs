@@ -156,7 +156,7 @@ fn add_route(new: &mut YamlNode, found: &RouterRoute<'_>, is_filled: bool, repor
         note.warn(report);
     }
     if is_filled {
-        node = normalise(&node, &ROUTE, &found.rule.path, report).unwrap_or(node);
+        node = normalise(&node, &ROUTE.shape, &found.rule.path, report).unwrap_or(node);
     }
     new.edit(&["services", &found.route.service], &mut |service| {
         let routes = [service.items_of("routes"), std::slice::from_ref(&node)].concat();

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::lookup::{entries, flag, items, pairs, positioned, positioned_texts, text, texts};
 use crate::node::{Position, Positioned, YamlEntry, YamlNode};
+use crate::schema::{BUILD, BUILD_SECRET, SERVICE};
 
 /// The source of the image of a service.
 #[derive(Debug)]
@@ -16,8 +17,8 @@ impl ComposeImage {
     /// Reads the mapping of a service.
     pub(super) fn read(service: &YamlNode) -> Self {
         Self {
-            pull_policy: positioned(service, "pull_policy"),
-            build: service.get("build").map(ComposeBuild::read),
+            pull_policy: positioned(service, SERVICE.pull_policy),
+            build: service.get(SERVICE.build).map(ComposeBuild::read),
         }
     }
 }
@@ -55,27 +56,27 @@ impl ComposeBuild {
         let keys = node.entries().iter();
         Self {
             at: node.at,
-            context: positioned(node, "context"),
-            dockerfile: positioned(node, "dockerfile"),
-            dockerfile_inline: positioned(node, "dockerfile_inline").map(|text| text.value),
-            args: entries(node, "args", optional),
-            target: text(node, "target"),
-            secrets: items(node, "secrets", |item| Positioned {
+            context: positioned(node, BUILD.context),
+            dockerfile: positioned(node, BUILD.dockerfile),
+            dockerfile_inline: positioned(node, BUILD.dockerfile_inline).map(|text| text.value),
+            args: entries(node, BUILD.args, optional),
+            target: text(node, BUILD.target),
+            secrets: items(node, BUILD.secrets, |item| Positioned {
                 at: item.at,
-                value: (text(item, "source"), text(item, "target")),
+                value: (text(item, BUILD_SECRET.source), text(item, BUILD_SECRET.target)),
             }),
-            ssh: entries(node, "ssh", optional),
-            additional_contexts: entries(node, "additional_contexts", |entry| Positioned {
+            ssh: entries(node, BUILD.ssh, optional),
+            additional_contexts: entries(node, BUILD.additional_contexts, |entry| Positioned {
                 at: entry.at,
                 value: (entry.key.clone(), optional(entry).1.unwrap_or_default()),
             }),
-            labels: pairs(node, "labels"),
-            tags: texts(node, "tags"),
-            network: text(node, "network"),
-            extra_hosts: texts(node, "extra_hosts"),
-            platforms: positioned_texts(node, "platforms"),
-            no_cache: flag(node, "no_cache"),
-            pull: flag(node, "pull"),
+            labels: pairs(node, BUILD.labels),
+            tags: texts(node, BUILD.tags),
+            network: text(node, BUILD.network),
+            extra_hosts: texts(node, BUILD.extra_hosts),
+            platforms: positioned_texts(node, BUILD.platforms),
+            no_cache: flag(node, BUILD.no_cache),
+            pull: flag(node, BUILD.pull),
             keys: (keys.filter(|entry| entry.node.scalar() != Some("false")))
                 .map(|entry| Positioned {
                     at: entry.at,

@@ -7,6 +7,7 @@ use model::spec::NetProbe;
 use super::lookup::{duration, flag, items, parsed, text, texts};
 use crate::healthcheck::parse_status;
 use crate::node::{Positioned, YamlNode};
+use crate::schema::{CHECK, GRPC, HTTP, HTTP_HEADER};
 
 /// A health, readiness or startup check.
 #[derive(Debug)]
@@ -39,28 +40,31 @@ impl ComposeCheck {
             let at = node.get(key)?.at;
             value.map(|value| Positioned { at, value })
         };
-        let tcp = parsed(node, "tcp").map(|port| NetProbe::Tcp { port });
-        let grpc = node.get("grpc").map(|grpc| NetProbe::Grpc {
-            port: parsed(grpc, "port").unwrap_or(0),
-            service: text(grpc, "service"),
+        let tcp = parsed(node, CHECK.tcp).map(|port| NetProbe::Tcp { port });
+        let grpc = node.get(CHECK.grpc).map(|grpc| NetProbe::Grpc {
+            port: parsed(grpc, GRPC.port).unwrap_or(0),
+            service: text(grpc, GRPC.service),
         });
         let probes = [
-            probe("test", Some(ComposeProbe::Test(texts(node, "test")))),
-            probe("http", node.get("http").and_then(http).map(ComposeProbe::Net)),
-            probe("tcp", tcp.map(ComposeProbe::Net)),
-            probe("grpc", grpc.map(ComposeProbe::Net)),
+            probe(CHECK.test, Some(ComposeProbe::Test(texts(node, CHECK.test)))),
+            probe(
+                CHECK.http,
+                node.get(CHECK.http).and_then(http).map(ComposeProbe::Net),
+            ),
+            probe(CHECK.tcp, tcp.map(ComposeProbe::Net)),
+            probe(CHECK.grpc, grpc.map(ComposeProbe::Net)),
         ];
         Self {
-            disable: flag(node, "disable"),
+            disable: flag(node, CHECK.disable),
             probes: probes.into_iter().flatten().collect(),
-            interval: duration(node, "interval"),
-            timeout: duration(node, "timeout"),
-            retries: parsed(node, "retries"),
-            start_period: duration(node, "start_period"),
-            start_interval: duration(node, "start_interval"),
-            delay: duration(node, "delay"),
-            successes: parsed(node, "successes"),
-            assume_healthy: flag(node, "assume_healthy"),
+            interval: duration(node, CHECK.interval),
+            timeout: duration(node, CHECK.timeout),
+            retries: parsed(node, CHECK.retries),
+            start_period: duration(node, CHECK.start_period),
+            start_interval: duration(node, CHECK.start_interval),
+            delay: duration(node, CHECK.delay),
+            successes: parsed(node, CHECK.successes),
+            assume_healthy: flag(node, CHECK.assume_healthy),
         }
     }
 }
@@ -68,14 +72,14 @@ impl ComposeCheck {
 fn http(node: &YamlNode) -> Option<NetProbe> {
     let value = |key| node.get(key).and_then(YamlNode::scalar);
     Some(NetProbe::Http {
-        port: parsed(node, "port")?,
-        path: value("path").unwrap_or("/").to_owned(),
-        status: value("status")
+        port: parsed(node, HTTP.port)?,
+        path: value(HTTP.path).unwrap_or("/").to_owned(),
+        status: value(HTTP.status)
             .and_then(|text| parse_status(text).ok())
             .unwrap_or(NetProbe::STATUS),
-        headers: items(node, "headers", |header| {
-            (text(header, "name"), text(header, "value"))
+        headers: items(node, HTTP.headers, |header| {
+            (text(header, HTTP_HEADER.name), text(header, HTTP_HEADER.value))
         }),
-        https: value("scheme") == Some("https"),
+        https: value(HTTP.scheme) == Some("https"),
     })
 }

@@ -10,6 +10,7 @@ use model::spec::{
 use super::lookup::{duration, flag, items, pairs, parsed, positioned, text, texts, word};
 use super::resources::ComposeResources;
 use crate::node::{Position, Positioned, YamlNode};
+use crate::schema::{AUTOSCALE, DEPLOY, ON_DISCONNECT, PLACEMENT, PREFERENCE, RESTART, SCHEDULE, UPDATE};
 
 /// The key `deploy`.
 #[derive(Debug, Default)]
@@ -48,37 +49,37 @@ impl ComposeDeploy {
         let endpoint_modes = [("vip", EndpointMode::Vip), ("dnsrr", EndpointMode::DnsRr)];
         let orders = [("updates", SlotOrder::Updates), ("all", SlotOrder::All)];
         let stop_after = node
-            .get("on_disconnect")
-            .and_then(|rule| duration(rule, "stop_after"));
+            .get(DEPLOY.on_disconnect)
+            .and_then(|rule| duration(rule, ON_DISCONNECT.stop_after));
         Self {
-            mode: word(node, "mode", &modes).unwrap_or_default(),
-            replicas: positioned(node, "replicas"),
-            max_concurrent: positioned(node, "max_concurrent"),
-            schedule: node.get("schedule").map(ComposeSchedule::read),
-            endpoint_mode: word(node, "endpoint_mode", &endpoint_modes).unwrap_or_default(),
-            labels: pairs(node, "labels"),
-            install_only: flag(node, "install_only"),
-            upgrade_only: flag(node, "upgrade_only"),
-            update_config: node.get("update_config").map(ComposeUpdate::read),
-            rollback_config: node.get("rollback_config").map(ComposeUpdate::read),
-            resources: (node.get("resources"))
+            mode: word(node, DEPLOY.mode, &modes).unwrap_or_default(),
+            replicas: positioned(node, DEPLOY.replicas),
+            max_concurrent: positioned(node, DEPLOY.max_concurrent),
+            schedule: node.get(DEPLOY.schedule).map(ComposeSchedule::read),
+            endpoint_mode: word(node, DEPLOY.endpoint_mode, &endpoint_modes).unwrap_or_default(),
+            labels: pairs(node, DEPLOY.labels),
+            install_only: flag(node, DEPLOY.install_only),
+            upgrade_only: flag(node, DEPLOY.upgrade_only),
+            update_config: node.get(DEPLOY.update_config).map(ComposeUpdate::read),
+            rollback_config: node.get(DEPLOY.rollback_config).map(ComposeUpdate::read),
+            resources: (node.get(DEPLOY.resources))
                 .map(ComposeResources::read)
                 .unwrap_or_default(),
-            restart_policy: node.get("restart_policy").map(ComposeRestart::read),
-            placement: (node.get("placement"))
+            restart_policy: node.get(DEPLOY.restart_policy).map(ComposeRestart::read),
+            placement: (node.get(DEPLOY.placement))
                 .map(ComposePlacement::read)
                 .unwrap_or_default(),
             on_disconnect: stop_after.map_or(OnDisconnect::Keep, OnDisconnect::StopAfter),
-            keeps_at: (node.get("on_disconnect").filter(|_| stop_after.is_none())).map(|rule| rule.at),
-            autoscale: node.get("autoscale").map(ComposeAutoscale::read),
-            priority: parsed(node, "priority"),
-            follow_image: duration(node, "follow_image"),
+            keeps_at: (node.get(DEPLOY.on_disconnect).filter(|_| stop_after.is_none())).map(|rule| rule.at),
+            autoscale: node.get(DEPLOY.autoscale).map(ComposeAutoscale::read),
+            priority: parsed(node, DEPLOY.priority),
+            follow_image: duration(node, DEPLOY.follow_image),
             slots: SlotRules {
-                ordered: word(node, "ordered", &orders).unwrap_or_default(),
-                patient: flag(node, "patient"),
-                max_surge: text(node, "max_surge"),
-                max_unavailable: text(node, "max_unavailable"),
-                run_timeout: duration(node, "run_timeout").unwrap_or_default(),
+                ordered: word(node, DEPLOY.ordered, &orders).unwrap_or_default(),
+                patient: flag(node, DEPLOY.patient),
+                max_surge: text(node, DEPLOY.max_surge),
+                max_unavailable: text(node, DEPLOY.max_unavailable),
+                run_timeout: duration(node, DEPLOY.run_timeout).unwrap_or_default(),
             },
         }
     }
@@ -109,11 +110,11 @@ impl ComposeSchedule {
     fn read(node: &YamlNode) -> Self {
         Self {
             at: node.at,
-            cron: text(node, "cron"),
-            timezone: text(node, "timezone"),
-            concurrency: Concurrency::named(&text(node, "concurrency")),
-            history: parsed(node, "history"),
-            starting_deadline: duration(node, "starting_deadline"),
+            cron: text(node, SCHEDULE.cron),
+            timezone: text(node, SCHEDULE.timezone),
+            concurrency: Concurrency::named(&text(node, SCHEDULE.concurrency)),
+            history: parsed(node, SCHEDULE.history),
+            starting_deadline: duration(node, SCHEDULE.starting_deadline),
         }
     }
 }
@@ -148,16 +149,16 @@ impl ComposeUpdate {
         ];
         Self {
             at: node.at,
-            parallelism: parsed(node, "parallelism"),
-            delay: duration(node, "delay"),
-            monitor: duration(node, "monitor"),
-            failure_action: word(node, "failure_action", &actions),
-            max_failure_ratio: parsed(node, "max_failure_ratio"),
-            order: word(node, "order", &orders),
-            canary: parsed(node, "canary"),
-            canary_weight: parsed(node, "canary_weight"),
-            judges_canaries: text(node, "canary_judge") == "auto",
-            progress_deadline: duration(node, "progress_deadline"),
+            parallelism: parsed(node, UPDATE.parallelism),
+            delay: duration(node, UPDATE.delay),
+            monitor: duration(node, UPDATE.monitor),
+            failure_action: word(node, UPDATE.failure_action, &actions),
+            max_failure_ratio: parsed(node, UPDATE.max_failure_ratio),
+            order: word(node, UPDATE.order, &orders),
+            canary: parsed(node, UPDATE.canary),
+            canary_weight: parsed(node, UPDATE.canary_weight),
+            judges_canaries: text(node, UPDATE.canary_judge) == "auto",
+            progress_deadline: duration(node, UPDATE.progress_deadline),
         }
     }
 }
@@ -185,12 +186,12 @@ impl ComposeRestart {
             ("unless-stopped", RestartCondition::Any),
         ];
         Self {
-            condition: word(node, "condition", &conditions),
-            delay: duration(node, "delay"),
-            max_attempts: parsed(node, "max_attempts"),
-            window: duration(node, "window"),
-            max_delay: duration(node, "max_delay"),
-            reset_after: duration(node, "reset_after"),
+            condition: word(node, RESTART.condition, &conditions),
+            delay: duration(node, RESTART.delay),
+            max_attempts: parsed(node, RESTART.max_attempts),
+            window: duration(node, RESTART.window),
+            max_delay: duration(node, RESTART.max_delay),
+            reset_after: duration(node, RESTART.reset_after),
         }
     }
 }
@@ -210,12 +211,14 @@ pub(crate) struct ComposePlacement {
 impl ComposePlacement {
     fn read(node: &YamlNode) -> Self {
         Self {
-            constraints: texts(node, "constraints"),
-            preferences: items(node, "preferences", |preference| text(preference, "spread")),
-            max_replicas_per_node: parsed(node, "max_replicas_per_node"),
-            strategy: parsed(node, "strategy"),
-            rebalance: parsed(node, "rebalance"),
-            affinity: texts(node, "affinity"),
+            constraints: texts(node, PLACEMENT.constraints),
+            preferences: items(node, PLACEMENT.preferences, |preference| {
+                text(preference, PREFERENCE.spread)
+            }),
+            max_replicas_per_node: parsed(node, PLACEMENT.max_replicas_per_node),
+            strategy: parsed(node, PLACEMENT.strategy),
+            rebalance: parsed(node, PLACEMENT.rebalance),
+            affinity: texts(node, PLACEMENT.affinity),
         }
     }
 }
@@ -239,13 +242,13 @@ impl ComposeAutoscale {
     fn read(node: &YamlNode) -> Self {
         Self {
             at: node.at,
-            min: parsed(node, "min"),
-            max: parsed(node, "max"),
-            cpu: parsed(node, "cpu"),
-            memory: parsed(node, "memory"),
-            requests: parsed(node, "requests"),
-            scale_down_after: duration(node, "scale_down_after"),
-            idle_after: duration(node, "idle_after"),
+            min: parsed(node, AUTOSCALE.min),
+            max: parsed(node, AUTOSCALE.max),
+            cpu: parsed(node, AUTOSCALE.cpu),
+            memory: parsed(node, AUTOSCALE.memory),
+            requests: parsed(node, AUTOSCALE.requests),
+            scale_down_after: duration(node, AUTOSCALE.scale_down_after),
+            idle_after: duration(node, AUTOSCALE.idle_after),
         }
     }
 }

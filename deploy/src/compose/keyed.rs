@@ -5,6 +5,7 @@ use std::ops::Deref;
 
 use super::lookup::entries;
 use crate::node::{YamlEntry, YamlNode};
+use crate::schema::KeyRef;
 
 /// The entries of a top-level mapping, such as `services`.
 #[derive(Debug)]
@@ -14,7 +15,7 @@ pub(crate) struct Keyed<T> {
 }
 
 impl<T> Keyed<T> {
-    pub(super) fn read(tree: &YamlNode, key: &str, read: impl FnMut(&YamlEntry) -> T) -> Self {
+    pub(super) fn read(tree: &YamlNode, key: KeyRef, read: impl FnMut(&YamlEntry) -> T) -> Self {
         let keys = entries(tree, key, |entry| entry.key.clone());
         Self {
             items: entries(tree, key, read),

@@ -9,42 +9,43 @@ use std::time::Duration;
 use model::units::parse_duration;
 
 use crate::node::{Positioned, YamlEntry, YamlNode};
+use crate::schema::KeyRef;
 
-fn scalar<'a>(node: &'a YamlNode, key: &str) -> Option<&'a str> {
+fn scalar(node: &YamlNode, key: KeyRef) -> Option<&str> {
     node.get(key)?.scalar()
 }
 
-pub(super) fn parsed<T: FromStr>(node: &YamlNode, key: &str) -> Option<T> {
+pub(super) fn parsed<T: FromStr>(node: &YamlNode, key: KeyRef) -> Option<T> {
     scalar(node, key)?.parse().ok()
 }
 
 /// A parsed value with its position.
-pub(super) fn positioned<T: FromStr>(node: &YamlNode, key: &str) -> Option<Positioned<T>> {
+pub(super) fn positioned<T: FromStr>(node: &YamlNode, key: KeyRef) -> Option<Positioned<T>> {
     let at = node.get(key)?.at;
     parsed(node, key).map(|value| Positioned { at, value })
 }
 
 /// A text; empty if it is absent.
-pub(super) fn text(node: &YamlNode, key: &str) -> String {
+pub(super) fn text(node: &YamlNode, key: KeyRef) -> String {
     scalar(node, key).unwrap_or_default().to_owned()
 }
 
 /// A boolean; false if it is absent.
-pub(super) fn flag(node: &YamlNode, key: &str) -> bool {
+pub(super) fn flag(node: &YamlNode, key: KeyRef) -> bool {
     parsed(node, key).unwrap_or(false)
 }
 
-pub(super) fn duration(node: &YamlNode, key: &str) -> Option<Duration> {
+pub(super) fn duration(node: &YamlNode, key: KeyRef) -> Option<Duration> {
     parse_duration(scalar(node, key)?).ok()
 }
 
 /// Permission bits.
-pub(super) fn octal(node: &YamlNode, key: &str) -> Option<u32> {
+pub(super) fn octal(node: &YamlNode, key: KeyRef) -> Option<u32> {
     u32::from_str_radix(scalar(node, key)?, 8).ok()
 }
 
 /// The meaning of one of the fixed words of a key.
-pub(super) fn word<T: Copy>(node: &YamlNode, key: &str, words: &[(&str, T)]) -> Option<T> {
+pub(super) fn word<T: Copy>(node: &YamlNode, key: KeyRef, words: &[(&str, T)]) -> Option<T> {
     let text = scalar(node, key)?;
     words
         .iter()
@@ -52,19 +53,19 @@ pub(super) fn word<T: Copy>(node: &YamlNode, key: &str, words: &[(&str, T)]) -> 
         .map(|(_, meaning)| *meaning)
 }
 
-pub(super) fn texts(node: &YamlNode, key: &str) -> Vec<String> {
+pub(super) fn texts(node: &YamlNode, key: KeyRef) -> Vec<String> {
     items(node, key, |item| item.scalar().unwrap_or_default().to_owned())
 }
 
 /// Texts with their positions.
-pub(super) fn positioned_texts(node: &YamlNode, key: &str) -> Vec<Positioned<String>> {
+pub(super) fn positioned_texts(node: &YamlNode, key: KeyRef) -> Vec<Positioned<String>> {
     items(node, key, |item| Positioned {
         at: item.at,
         value: item.scalar().unwrap_or_default().to_owned(),
     })
 }
 
-pub(super) fn pairs(node: &YamlNode, key: &str) -> BTreeMap<String, String> {
+pub(super) fn pairs(node: &YamlNode, key: KeyRef) -> BTreeMap<String, String> {
     let pair = |entry: &YamlEntry| {
         let value = entry.node.scalar().unwrap_or_default();
         (entry.key.clone(), value.to_owned())
@@ -73,13 +74,13 @@ pub(super) fn pairs(node: &YamlNode, key: &str) -> BTreeMap<String, String> {
 }
 
 /// Reads each item of a list.
-pub(super) fn items<T>(node: &YamlNode, key: &str, read: impl FnMut(&YamlNode) -> T) -> Vec<T> {
+pub(super) fn items<T>(node: &YamlNode, key: KeyRef, read: impl FnMut(&YamlNode) -> T) -> Vec<T> {
     let items = node.get(key).map_or(&[][..], YamlNode::items);
     items.iter().map(read).collect()
 }
 
 /// Reads each entry of a mapping, in the order of the file.
-pub(super) fn entries<T>(node: &YamlNode, key: &str, read: impl FnMut(&YamlEntry) -> T) -> Vec<T> {
+pub(super) fn entries<T>(node: &YamlNode, key: KeyRef, read: impl FnMut(&YamlEntry) -> T) -> Vec<T> {
     let entries = node.get(key).map_or(&[][..], YamlNode::entries);
     entries.iter().map(read).collect()
 }

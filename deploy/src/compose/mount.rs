@@ -5,6 +5,7 @@ use model::spec::Labels;
 
 use super::lookup::{flag, octal, pairs, parsed, text};
 use crate::node::{Position, YamlNode, YamlValue};
+use crate::schema::{BIND, KeyRef, MOUNT, SCRATCH, TMPFS, VOLUME_OPTIONS};
 
 /// An entry of `volumes`.
 #[derive(Debug)]
@@ -52,9 +53,9 @@ impl ComposeMount {
     pub(super) fn read(node: &YamlNode) -> Self {
         Self {
             at: node.at,
-            source: text(node, "source"),
-            target: text(node, "target"),
-            read_only: flag(node, "read_only"),
+            source: text(node, MOUNT.source),
+            target: text(node, MOUNT.target),
+            read_only: flag(node, MOUNT.read_only),
             kind: ComposeMountKind::read(node),
         }
     }
@@ -62,29 +63,28 @@ impl ComposeMount {
 
 impl ComposeMountKind {
     fn read(node: &YamlNode) -> Self {
-        let kind = text(node, "type");
+        let kind = text(node, MOUNT.r#type);
         let none = YamlNode::new(node.at, YamlValue::Null);
-        // The options of each type have the name of the type as key.
-        let options = node.get(&kind).unwrap_or(&none);
+        let options = |key: KeyRef| node.get(key).unwrap_or(&none);
         match kind.as_str() {
             "bind" => Self::Bind {
-                propagation: text(options, "propagation"),
-                create_host_path: parsed(options, "create_host_path"),
-                non_recursive: text(options, "recursive") == "disabled",
+                propagation: text(options(MOUNT.bind), BIND.propagation),
+                create_host_path: parsed(options(MOUNT.bind), BIND.create_host_path),
+                non_recursive: text(options(MOUNT.bind), BIND.recursive) == "disabled",
             },
             "tmpfs" => Self::Tmpfs {
-                size: parsed(options, "size"),
-                mode: octal(options, "mode"),
+                size: parsed(options(MOUNT.tmpfs), TMPFS.size),
+                mode: octal(options(MOUNT.tmpfs), TMPFS.mode),
             },
             "scratch" => Self::Scratch {
-                memory: flag(options, "memory"),
-                size: parsed(options, "size").unwrap_or_default(),
-                subpath: text(options, "subpath"),
+                memory: flag(options(MOUNT.scratch), SCRATCH.memory),
+                size: parsed(options(MOUNT.scratch), SCRATCH.size).unwrap_or_default(),
+                subpath: text(options(MOUNT.scratch), SCRATCH.subpath),
             },
             _ => Self::Volume(ComposeVolumeOptions {
-                nocopy: flag(options, "nocopy"),
-                subpath: text(options, "subpath"),
-                labels: pairs(options, "labels"),
+                nocopy: flag(options(MOUNT.volume), VOLUME_OPTIONS.nocopy),
+                subpath: text(options(MOUNT.volume), VOLUME_OPTIONS.subpath),
+                labels: pairs(options(MOUNT.volume), VOLUME_OPTIONS.labels),
             }),
         }
     }

@@ -6,6 +6,7 @@ use model::spec::{GENERATED_LABEL, Generated, Labels};
 
 use super::lookup::{entries, flag, items, pairs, parsed, positioned, text};
 use crate::node::{Position, Positioned, YamlEntry, YamlNode, YamlValue};
+use crate::schema::{DATA, EXTERNAL, IPAM, KeyRef, NETWORK, POOL, VOLUME};
 
 /// The identity of a network, volume, secret or config.
 #[derive(Debug)]
@@ -20,11 +21,11 @@ pub(crate) struct ComposeObject {
 }
 
 impl ComposeObject {
-    fn read(entry: &YamlEntry) -> Self {
-        let external = entry.node.get("external");
+    fn read(entry: &YamlEntry, name: KeyRef, external: KeyRef) -> Self {
+        let external = entry.node.get(external);
         // The old form of `external` is a mapping with the name.
-        let old_name = external.and_then(|external| external.get("name")?.scalar());
-        let name = entry.node.get("name").and_then(YamlNode::scalar);
+        let old_name = external.and_then(|external| external.get(EXTERNAL.name)?.scalar());
+        let name = entry.node.get(name).and_then(YamlNode::scalar);
         Self {
             key: entry.key.clone(),
             at: entry.at,
@@ -55,19 +56,19 @@ pub(crate) struct ComposeNetwork {
 impl ComposeNetwork {
     pub(super) fn read(entry: &YamlEntry) -> Self {
         let node = &entry.node;
-        let subnet = |pool: &YamlNode| positioned(pool, "subnet");
+        let subnet = |pool: &YamlNode| positioned(pool, POOL.subnet);
         Self {
-            object: ComposeObject::read(entry),
-            driver: positioned(node, "driver"),
-            driver_opts: pairs(node, "driver_opts"),
-            option_positions: entries(node, "driver_opts", |e| (e.key.clone(), e.at))
+            object: ComposeObject::read(entry, NETWORK.name, NETWORK.external),
+            driver: positioned(node, NETWORK.driver),
+            driver_opts: pairs(node, NETWORK.driver_opts),
+            option_positions: entries(node, NETWORK.driver_opts, |e| (e.key.clone(), e.at))
                 .into_iter()
                 .collect(),
-            internal: flag(node, "internal"),
-            attachable: flag(node, "attachable"),
-            enable_ipv6: flag(node, "enable_ipv6"),
-            labels: pairs(node, "labels"),
-            subnets: (node.get("ipam")).map_or_else(Vec::new, |ipam| items(ipam, "config", subnet)),
+            internal: flag(node, NETWORK.internal),
+            attachable: flag(node, NETWORK.attachable),
+            enable_ipv6: flag(node, NETWORK.enable_ipv6),
+            labels: pairs(node, NETWORK.labels),
+            subnets: (node.get(NETWORK.ipam)).map_or_else(Vec::new, |ipam| items(ipam, IPAM.config, subnet)),
         }
     }
 }
@@ -97,9 +98,9 @@ impl ProtectionSection {
     fn read(entry: &YamlEntry) -> Option<Self> {
         // An empty mapping must not count as no setting.
         let mut settings = BTreeMap::from_iter(match entry.key.as_str() {
-            "max_pause" => None,
-            "standby" => Some(("standby.copies".to_owned(), "1".to_owned())),
-            "backup" => Some(("backup.keep.last".to_owned(), "0".to_owned())),
+            key if key == VOLUME.max_pause.name => None,
+            key if key == VOLUME.standby.name => Some(("standby.copies".to_owned(), "1".to_owned())),
+            key if key == VOLUME.backup.name => Some(("backup.keep.last".to_owned(), "0".to_owned())),
             _ => return None,
         });
         let mut open = vec![(entry.key.clone(), &entry.node)];
@@ -120,18 +121,18 @@ impl ComposeVolume {
     pub(super) fn read(entry: &YamlEntry) -> Self {
         let node = &entry.node;
         Self {
-            object: ComposeObject::read(entry),
-            driver: text(node, "driver"),
-            size: parsed(node, "size"),
-            scope: node.get("scope").map(|scope| Positioned {
+            object: ComposeObject::read(entry, VOLUME.name, VOLUME.external),
+            driver: text(node, VOLUME.driver),
+            size: parsed(node, VOLUME.size),
+            scope: node.get(VOLUME.scope).map(|scope| Positioned {
                 at: scope.at,
-                value: text(node, "scope"),
+                value: text(node, VOLUME.scope),
             }),
-            driver_opts: node.get("driver_opts").map(|options| Positioned {
+            driver_opts: node.get(VOLUME.driver_opts).map(|options| Positioned {
                 at: options.at,
-                value: pairs(node, "driver_opts"),
+                value: pairs(node, VOLUME.driver_opts),
             }),
-            labels: pairs(node, "labels"),
+            labels: pairs(node, VOLUME.labels),
             protection: node
                 .entries()
                 .iter()
@@ -181,22 +182,22 @@ impl ComposeData {
             is_there.then(|| kind(text(&entry.node, key)))
         };
         let sources = [
-            source("file", DataSource::File),
-            source("environment", DataSource::Environment),
-            source("content", |text| DataSource::Content(text.into_bytes())),
-            source("content_base64", DataSource::Base64),
+            source(DATA.file, DataSource::File),
+            source(DATA.environment, DataSource::Environment),
+            source(DATA.content, |text| DataSource::Content(text.into_bytes())),
+            source(DATA.content_base64, DataSource::Base64),
         ];
-        let mut labels = pairs(&entry.node, "labels");
-        if flag(&entry.node, "generated") {
+        let mut labels = pairs(&entry.node, DATA.labels);
+        if flag(&entry.node, DATA.generated) {
             labels.insert(GENERATED_LABEL.into(), Generated::Keep.as_str().into());
         }
         Self {
-            object: ComposeObject::read(entry),
+            object: ComposeObject::read(entry, DATA.name, DATA.external),
             labels,
             sources: sources.into_iter().flatten().collect(),
-            is_template: entry.node.get("template_driver").is_some(),
-            driver: text(&entry.node, "driver"),
-            driver_opts: pairs(&entry.node, "driver_opts"),
+            is_template: entry.node.get(DATA.template_driver).is_some(),
+            driver: text(&entry.node, DATA.driver),
+            driver_opts: pairs(&entry.node, DATA.driver_opts),
         }
     }
 }

@@ -5,6 +5,7 @@ use model::{Bytes, NanoCpus};
 
 use super::lookup::{items, parsed, positioned, text, texts};
 use crate::node::{Position, Positioned, YamlNode};
+use crate::schema::{AMOUNT, DEVICE_REQUEST, GENERIC_RESOURCE, LIMITS, RESERVATIONS, RESOURCES, SERVICE};
 
 /// The key `deploy.resources`.
 #[derive(Debug, Default)]
@@ -34,34 +35,40 @@ pub(crate) struct ComposeReservations {
 impl ComposeResources {
     pub(super) fn read(node: &YamlNode) -> Self {
         let limits = |node: &YamlNode| ComposeLimits {
-            cpus: parsed(node, "cpus"),
-            memory: parsed(node, "memory"),
-            pids: parsed(node, "pids"),
+            cpus: parsed(node, LIMITS.cpus),
+            memory: parsed(node, LIMITS.memory),
+            pids: parsed(node, LIMITS.pids),
         };
         let reservations = |node: &YamlNode| ComposeReservations {
-            cpus: parsed(node, "cpus"),
-            memory: parsed(node, "memory"),
+            cpus: parsed(node, RESERVATIONS.cpus),
+            memory: parsed(node, RESERVATIONS.memory),
             generic_resources: {
                 let mut all = Amounts::new();
-                for (kind, number) in items(node, "generic_resources", amount).into_iter().flatten() {
+                for (kind, number) in items(node, RESERVATIONS.generic_resources, amount)
+                    .into_iter()
+                    .flatten()
+                {
                     let sum = all.entry(kind).or_default();
                     *sum = u64::saturating_add(*sum, number);
                 }
                 all
             },
-            devices: items(node, "devices", ComposeDeviceRequest::read),
+            devices: items(node, RESERVATIONS.devices, ComposeDeviceRequest::read),
         };
         Self {
-            limits: node.get("limits").map(limits).unwrap_or_default(),
-            reservations: node.get("reservations").map(reservations).unwrap_or_default(),
+            limits: node.get(RESOURCES.limits).map(limits).unwrap_or_default(),
+            reservations: node
+                .get(RESOURCES.reservations)
+                .map(reservations)
+                .unwrap_or_default(),
         }
     }
 }
 
 /// Reads `discrete_resource_spec: {kind, value}`.
 fn amount(item: &YamlNode) -> Option<(String, u64)> {
-    let spec = item.get("discrete_resource_spec")?;
-    Some((text(spec, "kind"), parsed(spec, "value")?))
+    let spec = item.get(GENERIC_RESOURCE.discrete_resource_spec)?;
+    Some((text(spec, AMOUNT.kind), parsed(spec, AMOUNT.value)?))
 }
 
 /// An entry of `gpus` or of `reservations.devices`.
@@ -83,13 +90,13 @@ pub(crate) enum DeviceCount {
 
 impl ComposeDeviceRequest {
     fn read(node: &YamlNode) -> Self {
-        let count = |_| parsed(node, "count").map_or(DeviceCount::All, DeviceCount::Number);
+        let count = |_| parsed(node, DEVICE_REQUEST.count).map_or(DeviceCount::All, DeviceCount::Number);
         Self {
             at: node.at,
-            driver: text(node, "driver"),
-            count: node.get("count").map(count),
-            device_ids: texts(node, "device_ids"),
-            capabilities: texts(node, "capabilities"),
+            driver: text(node, DEVICE_REQUEST.driver),
+            count: node.get(DEVICE_REQUEST.count).map(count),
+            device_ids: texts(node, DEVICE_REQUEST.device_ids),
+            capabilities: texts(node, DEVICE_REQUEST.capabilities),
         }
     }
 }
@@ -116,23 +123,23 @@ impl ComposeOwnResources {
             at: limit.at,
             value: match limit.scalar() {
                 Some("-1") => Limits::SWAP_MAX,
-                Some(_) | None => parsed(node, "memswap_limit").unwrap_or_default(),
+                Some(_) | None => parsed(node, SERVICE.memswap_limit).unwrap_or_default(),
             },
         };
         Self {
-            cpus: positioned(node, "cpus"),
-            cpu_quota: positioned(node, "cpu_quota"),
-            cpu_period: parsed(node, "cpu_period"),
-            mem_limit: positioned(node, "mem_limit"),
-            mem_reservation: positioned(node, "mem_reservation"),
-            memswap_limit: node.get("memswap_limit").map(swap),
-            pids_limit: positioned(node, "pids_limit"),
-            gpus: match node.get("gpus").filter(|gpus| gpus.scalar().is_some()) {
+            cpus: positioned(node, SERVICE.cpus),
+            cpu_quota: positioned(node, SERVICE.cpu_quota),
+            cpu_period: parsed(node, SERVICE.cpu_period),
+            mem_limit: positioned(node, SERVICE.mem_limit),
+            mem_reservation: positioned(node, SERVICE.mem_reservation),
+            memswap_limit: node.get(SERVICE.memswap_limit).map(swap),
+            pids_limit: positioned(node, SERVICE.pids_limit),
+            gpus: match node.get(SERVICE.gpus).filter(|gpus| gpus.scalar().is_some()) {
                 Some(all) => vec![ComposeDeviceRequest {
                     count: Some(DeviceCount::All),
                     ..ComposeDeviceRequest::read(all)
                 }],
-                None => items(node, "gpus", ComposeDeviceRequest::read),
+                None => items(node, SERVICE.gpus, ComposeDeviceRequest::read),
             },
         }
     }

@@ -22,14 +22,21 @@ use super::route::{read_login, read_route};
 use super::route_rules::{PageFiles, read_page_files};
 use crate::grammar::parse_restart;
 use crate::node::{Position, Positioned, YamlEntry, YamlNode};
+use crate::schema::{
+    ATTACHMENT, COMPANION, DEPENDENCY, ENV_FILE, FILE_REF, HOOK, LOGGING, PORT, SERVICE, STORAGE, ULIMIT,
+};
 
 /// Marks a companion that the file describes as a service. The long form of a file has no such key.
 pub(crate) const WAS_SERVICE: &str = "x-was-service";
 
+fn was_service(companion: &YamlNode) -> bool {
+    companion.text_of(WAS_SERVICE) == Some("true")
+}
+
 /// The [`ComposeService::key`] of a companion.
 pub(crate) fn companion_key(service: &str, companion: &YamlNode) -> String {
-    let name = text(companion, "name");
-    if flag(companion, WAS_SERVICE) {
+    let name = text(companion, COMPANION.name);
+    if was_service(companion) {
         return name;
     }
     format!("{service}.companions.{name}")
@@ -151,15 +158,15 @@ impl ComposeService {
 
     fn read_node(node: &YamlNode, key: String, at: Position, task: &str) -> Self {
         let companion = |node: &YamlNode| ComposeCompanion {
-            name: text(node, "name"),
+            name: text(node, COMPANION.name),
             role: word(
                 node,
-                "role",
+                COMPANION.role,
                 &CompanionRole::ALL.map(|role| (role.as_str(), role)),
             )
             .unwrap_or_default(),
-            own_restart: parse_restart(&text(node, "own_restart")).map(|policy| policy.condition),
-            was_service: flag(node, WAS_SERVICE),
+            own_restart: parse_restart(&text(node, COMPANION.own_restart)).map(|policy| policy.condition),
+            was_service: was_service(node),
             settings: Self::read_node(node, companion_key(task, node), node.at, task),
         };
         // The long form of a host is `NAME:ADDRESS`.
@@ -167,8 +174,11 @@ impl ComposeService {
             text.split_once(':')
                 .map(|(name, address)| (name.to_owned(), address.to_owned()))
         };
-        let scale = positioned(node, "scale");
-        let mut deploy = node.get("deploy").map(ComposeDeploy::read).unwrap_or_default();
+        let scale = positioned(node, SERVICE.scale);
+        let mut deploy = node
+            .get(SERVICE.deploy)
+            .map(ComposeDeploy::read)
+            .unwrap_or_default();
         deploy.replicas = deploy.replicas.or(scale);
         let is_empty = |words: &&YamlNode| words.items().iter().all(|word| word.scalar() == Some(""));
         let filled = |key| positioned::<String>(node, key).filter(|text| !text.value.is_empty());
@@ -182,69 +192,72 @@ impl ComposeService {
             key,
             at,
             task: task.to_owned(),
-            companions: items(node, "companions", companion),
-            main_container: text(node, "main_container"),
-            share_processes: flag(node, "share_processes"),
-            image: text(node, "image"),
+            companions: items(node, SERVICE.companions, companion),
+            main_container: text(node, SERVICE.main_container),
+            share_processes: flag(node, SERVICE.share_processes),
+            image: text(node, SERVICE.image),
             source: ComposeImage::read(node),
-            platform: filled("platform"),
-            command: texts(node, "command"),
-            entrypoint: texts(node, "entrypoint"),
-            no_entrypoint: node.get("entrypoint").filter(is_empty).map(|words| words.at),
-            environment: entries(node, "environment", ComposeVariable::read),
-            env_file: items(node, "env_file", ComposeEnvFile::read),
-            hostname: text(node, "hostname"),
-            extra_hosts: texts(node, "extra_hosts").iter().filter_map(host).collect(),
-            dns: filled_texts("dns"),
-            dns_search: filled_texts("dns_search"),
-            dns_opt: filled_texts("dns_opt"),
-            healthcheck: node.get("healthcheck").map(ComposeCheck::read),
-            readiness: node.get("readiness").map(ComposeCheck::read),
-            startup: node.get("startup").map(ComposeCheck::read),
-            labels: pairs(node, "labels"),
-            label_file: positioned_texts(node, "label_file"),
-            logging: node.get("logging").map(logging),
-            networks: entries(node, "networks", ComposeAttachment::read),
-            network_mode: positioned(node, "network_mode"),
-            container_name: filled("container_name"),
-            links: positioned_texts(node, "links"),
-            ports: items(node, "ports", port),
-            page_files: items(node, "routes", read_page_files),
-            routes: items(node, "routes", read_route),
-            logins: entries(node, "logins", read_login),
-            allow_from: (node.get("allow_from")).map(|_| positioned_texts(node, "allow_from")),
+            platform: filled(SERVICE.platform),
+            command: texts(node, SERVICE.command),
+            entrypoint: texts(node, SERVICE.entrypoint),
+            no_entrypoint: node
+                .get(SERVICE.entrypoint)
+                .filter(is_empty)
+                .map(|words| words.at),
+            environment: entries(node, SERVICE.environment, ComposeVariable::read),
+            env_file: items(node, SERVICE.env_file, ComposeEnvFile::read),
+            hostname: text(node, SERVICE.hostname),
+            extra_hosts: texts(node, SERVICE.extra_hosts).iter().filter_map(host).collect(),
+            dns: filled_texts(SERVICE.dns),
+            dns_search: filled_texts(SERVICE.dns_search),
+            dns_opt: filled_texts(SERVICE.dns_opt),
+            healthcheck: node.get(SERVICE.healthcheck).map(ComposeCheck::read),
+            readiness: node.get(SERVICE.readiness).map(ComposeCheck::read),
+            startup: node.get(SERVICE.startup).map(ComposeCheck::read),
+            labels: pairs(node, SERVICE.labels),
+            label_file: positioned_texts(node, SERVICE.label_file),
+            logging: node.get(SERVICE.logging).map(logging),
+            networks: entries(node, SERVICE.networks, ComposeAttachment::read),
+            network_mode: positioned(node, SERVICE.network_mode),
+            container_name: filled(SERVICE.container_name),
+            links: positioned_texts(node, SERVICE.links),
+            ports: items(node, SERVICE.ports, port),
+            page_files: items(node, SERVICE.routes, read_page_files),
+            routes: items(node, SERVICE.routes, read_route),
+            logins: entries(node, SERVICE.logins, read_login),
+            allow_from: (node.get(SERVICE.allow_from)).map(|_| positioned_texts(node, SERVICE.allow_from)),
             discovery: super::discovery::read(node),
-            volumes: items(node, "volumes", ComposeMount::read),
-            volumes_from: positioned_texts(node, "volumes_from"),
-            tmpfs: positioned_texts(node, "tmpfs"),
-            secrets: items(node, "secrets", ComposeFileRef::read),
-            configs: items(node, "configs", ComposeFileRef::read),
-            user: text(node, "user"),
-            group_add: texts(node, "group_add"),
-            working_dir: text(node, "working_dir"),
-            stop_signal: text(node, "stop_signal"),
-            stop_grace_period: duration(node, "stop_grace_period"),
-            tty: flag(node, "tty"),
-            stdin_open: flag(node, "stdin_open"),
-            read_only: flag(node, "read_only"),
-            init: parsed(node, "init"),
-            sysctls: pairs(node, "sysctls"),
-            cap_add: texts(node, "cap_add"),
-            cap_drop: texts(node, "cap_drop"),
-            security_opt: positioned_texts(node, "security_opt"),
-            ulimits: entries(node, "ulimits", ulimit),
-            oom_score_adj: parsed(node, "oom_score_adj"),
-            restart: parse_restart(&text(node, "restart")),
+            volumes: items(node, SERVICE.volumes, ComposeMount::read),
+            volumes_from: positioned_texts(node, SERVICE.volumes_from),
+            tmpfs: positioned_texts(node, SERVICE.tmpfs),
+            secrets: items(node, SERVICE.secrets, ComposeFileRef::read),
+            configs: items(node, SERVICE.configs, ComposeFileRef::read),
+            user: text(node, SERVICE.user),
+            group_add: texts(node, SERVICE.group_add),
+            working_dir: text(node, SERVICE.working_dir),
+            stop_signal: text(node, SERVICE.stop_signal),
+            stop_grace_period: duration(node, SERVICE.stop_grace_period),
+            tty: flag(node, SERVICE.tty),
+            stdin_open: flag(node, SERVICE.stdin_open),
+            read_only: flag(node, SERVICE.read_only),
+            init: parsed(node, SERVICE.init),
+            sysctls: pairs(node, SERVICE.sysctls),
+            cap_add: texts(node, SERVICE.cap_add),
+            cap_drop: texts(node, SERVICE.cap_drop),
+            security_opt: positioned_texts(node, SERVICE.security_opt),
+            ulimits: entries(node, SERVICE.ulimits, ulimit),
+            oom_score_adj: parsed(node, SERVICE.oom_score_adj),
+            restart: parse_restart(&text(node, SERVICE.restart)),
             options: options::read(node),
             resources: ComposeOwnResources::read(node),
             scale,
-            has_deploy: node.get("deploy").is_some(),
+            has_deploy: node.get(SERVICE.deploy).is_some(),
             deploy,
-            depends_on: entries(node, "depends_on", ComposeDependency::read),
-            storage_size: (node.get("storage_opt")).and_then(|options| parsed(options, "size")),
-            pre_start: items(node, "pre_start", ComposeHook::read),
-            post_start: items(node, "post_start", ComposeHook::read),
-            pre_stop: items(node, "pre_stop", ComposeHook::read),
+            depends_on: entries(node, SERVICE.depends_on, ComposeDependency::read),
+            storage_size: (node.get(SERVICE.storage_opt)).and_then(|options| parsed(options, STORAGE.size)),
+            pre_start: items(node, SERVICE.pre_start, ComposeHook::read),
+            post_start: items(node, SERVICE.post_start, ComposeHook::read),
+            pre_stop: items(node, SERVICE.pre_stop, ComposeHook::read),
         }
     }
 }
@@ -253,8 +266,8 @@ fn logging(node: &YamlNode) -> Positioned<LogDriver> {
     Positioned {
         at: node.at,
         value: LogDriver {
-            name: text(node, "driver"),
-            options: pairs(node, "options"),
+            name: text(node, LOGGING.driver),
+            options: pairs(node, LOGGING.options),
         },
     }
 }
@@ -267,14 +280,14 @@ fn port(node: &YamlNode) -> Positioned<PortSpec> {
     ];
     let modes = [("ingress", PublishMode::Ingress), ("host", PublishMode::Host)];
     let value = PortSpec {
-        name: text(node, "name"),
-        protocol: word(node, "protocol", &protocols).unwrap_or_default(),
-        target: parsed(node, "target").unwrap_or(0),
-        published: parsed(node, "published").unwrap_or(0),
-        mode: word(node, "mode", &modes).unwrap_or_default(),
-        host_ip: text(node, "host_ip"),
+        name: text(node, PORT.name),
+        protocol: word(node, PORT.protocol, &protocols).unwrap_or_default(),
+        target: parsed(node, PORT.target).unwrap_or(0),
+        published: parsed(node, PORT.published).unwrap_or(0),
+        mode: word(node, PORT.mode, &modes).unwrap_or_default(),
+        host_ip: text(node, PORT.host_ip),
         // The schema knows only one version of the protocol.
-        proxy: node.get("proxy_protocol").is_some(),
+        proxy: node.get(PORT.proxy_protocol).is_some(),
     };
     Positioned { at: node.at, value }
 }
@@ -282,8 +295,8 @@ fn port(node: &YamlNode) -> Positioned<PortSpec> {
 fn ulimit(entry: &YamlEntry) -> Ulimit {
     Ulimit {
         name: entry.key.clone(),
-        soft: parsed(&entry.node, "soft").unwrap_or(0),
-        hard: parsed(&entry.node, "hard").unwrap_or(0),
+        soft: parsed(&entry.node, ULIMIT.soft).unwrap_or(0),
+        hard: parsed(&entry.node, ULIMIT.hard).unwrap_or(0),
     }
 }
 
@@ -326,9 +339,9 @@ impl ComposeEnvFile {
     fn read(node: &YamlNode) -> Self {
         Self {
             at: node.at,
-            path: text(node, "path"),
-            required: parsed(node, "required").unwrap_or(true),
-            is_raw: text(node, "format") == "raw",
+            path: text(node, ENV_FILE.path),
+            required: parsed(node, ENV_FILE.required).unwrap_or(true),
+            is_raw: text(node, ENV_FILE.format) == "raw",
         }
     }
 }
@@ -373,10 +386,10 @@ impl ComposeAttachment {
             network: entry.key.clone(),
             at: entry.at,
             addresses_at: entry.node.at,
-            aliases: texts(&entry.node, "aliases"),
-            ipv4_address: text(&entry.node, "ipv4_address"),
-            ipv6_address: text(&entry.node, "ipv6_address"),
-            rank: ["gw_priority", "priority"]
+            aliases: texts(&entry.node, ATTACHMENT.aliases),
+            ipv4_address: text(&entry.node, ATTACHMENT.ipv4_address),
+            ipv6_address: text(&entry.node, ATTACHMENT.ipv6_address),
+            rank: [ATTACHMENT.gw_priority, ATTACHMENT.priority]
                 .map(|key| parsed(&entry.node, key).unwrap_or(0))
                 .into(),
         }
@@ -402,12 +415,12 @@ impl ComposeFileRef {
     fn read(node: &YamlNode) -> Self {
         Self {
             at: node.at,
-            source: text(node, "source"),
-            target: text(node, "target"),
-            variable: text(node, "variable"),
-            uid: parsed(node, "uid"),
-            gid: parsed(node, "gid"),
-            mode: octal(node, "mode"),
+            source: text(node, FILE_REF.source),
+            target: text(node, FILE_REF.target),
+            variable: text(node, FILE_REF.variable),
+            uid: parsed(node, FILE_REF.uid),
+            gid: parsed(node, FILE_REF.gid),
+            mode: octal(node, FILE_REF.mode),
         }
     }
 }
@@ -426,13 +439,13 @@ pub(crate) struct ComposeDependency {
 
 impl ComposeDependency {
     fn read(entry: &YamlEntry) -> Self {
-        let condition = text(&entry.node, "condition");
+        let condition = text(&entry.node, DEPENDENCY.condition);
         Self {
             service: entry.key.clone(),
             at: entry.at,
             condition: DependencyCondition::parse(&condition).unwrap_or_default(),
-            required: parsed(&entry.node, "required").unwrap_or(true),
-            restart: flag(&entry.node, "restart"),
+            required: parsed(&entry.node, DEPENDENCY.required).unwrap_or(true),
+            restart: flag(&entry.node, DEPENDENCY.restart),
         }
     }
 }
@@ -452,11 +465,11 @@ impl ComposeHook {
     fn read(node: &YamlNode) -> Self {
         Self {
             at: node.at,
-            image: positioned(node, "image"),
-            command: texts(node, "command"),
-            user: text(node, "user"),
-            working_dir: text(node, "working_dir"),
-            environment: entries(node, "environment", ComposeVariable::read),
+            image: positioned(node, HOOK.image),
+            command: texts(node, HOOK.command),
+            user: text(node, HOOK.user),
+            working_dir: text(node, HOOK.working_dir),
+            environment: entries(node, HOOK.environment, ComposeVariable::read),
         }
     }
 }

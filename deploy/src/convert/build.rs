@@ -9,18 +9,19 @@ use super::data;
 use crate::compose::{ComposeBuild, ComposeService};
 use crate::node::Position;
 use crate::problem::{Problem, Report};
+use crate::schema::{BUILD, KeyRef};
 use crate::{ReadError, text};
 
 /// Maximum size of a Dockerfile in bytes.
 pub const DOCKERFILE_MAX: usize = 1 << 20;
 
 /// Keys of `build` that no build can carry out, with the way out.
-const UNSUPPORTED: &[(&str, &str)] = &[
-    ("privileged", "build steps have no privileges: remove it"),
-    ("entitlements", "build steps have no privileges: remove it"),
-    ("no_cache_filter", "write no_cache: true for all stages"),
-    ("shm_size", "build the image with `rswarm build --shm-size`"),
-    ("ulimits", "build the image with `rswarm build --ulimit`"),
+const UNSUPPORTED: &[(KeyRef, &str)] = &[
+    (BUILD.privileged, "build steps have no privileges: remove it"),
+    (BUILD.entitlements, "build steps have no privileges: remove it"),
+    (BUILD.no_cache_filter, "write no_cache: true for all stages"),
+    (BUILD.shm_size, "build the image with `rswarm build --shm-size`"),
+    (BUILD.ulimits, "build the image with `rswarm build --ulimit`"),
 ];
 
 /// How a deploy gets the image of a service.
@@ -220,7 +221,7 @@ impl BuildReader<'_, '_> {
     fn inputs(&mut self) -> Build {
         let build = self.build;
         for key in &build.keys {
-            if let Some((_, way_out)) = UNSUPPORTED.iter().find(|(name, _)| *name == key.value) {
+            if let Some((_, way_out)) = UNSUPPORTED.iter().find(|(known, _)| known.name == key.value) {
                 self.problem(key.at, &key.value, format!("is not supported: {way_out}"));
             }
         }

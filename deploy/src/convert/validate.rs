@@ -6,6 +6,7 @@ use model::spec::{Reading, SECRET_MAX, StackSpec};
 use crate::compose::{companion_key, read_route};
 use crate::node::{Position, YamlNode};
 use crate::problem::{PROBLEMS_MAX, Problem, Report};
+use crate::schema::{COMPANION, ROUTE, SERVICE};
 
 /// The keys of an entry of a list by which a problem can name it, the most exact one first.
 const ENTRY_KEYS: [&str; 5] = ["published", "target", "subnet", "source", "name"];
@@ -20,10 +21,10 @@ pub(crate) fn validate(tree: &YamlNode, stack: &StackSpec, report: &mut Report) 
             break;
         }
         let mut owner = object_key(tree, stack, object);
-        let mut companions = owner.node.items_of("companions").iter();
-        if let Some(node) = companions
-            .rfind(|node| !problem.companion.is_empty() && node.text_of("name") == Some(&problem.companion))
-        {
+        let mut companions = owner.node.items_of(SERVICE.companions).iter();
+        if let Some(node) = companions.rfind(|node| {
+            !problem.companion.is_empty() && node.text_of(COMPANION.name) == Some(&problem.companion)
+        }) {
             let service = owner.path.strip_prefix("services.").unwrap_or_default();
             let path = format!("services.{}", companion_key(service, node));
             owner = FoundKey {
@@ -110,7 +111,8 @@ impl FoundKey<'_> {
     /// The entry of a map or a list that a problem names. Of two equal entries, the later one is the mistake.
     fn entry(&self, name: &str) -> Option<Self> {
         let items = self.node.items();
-        let is_route = |node: &YamlNode| node.get("host").is_some() && read_route(node).value.name() == name;
+        let is_route =
+            |node: &YamlNode| node.get(ROUTE.host).is_some() && read_route(node).value.name() == name;
         let is_named = |node: &YamlNode| node.scalar() == Some(name) || is_route(node);
         let with_key = |key| items.iter().rposition(|item| item.get(key).is_some_and(is_named));
         let Some(i) =

@@ -9,6 +9,7 @@ use super::{ProjectLoader, ProjectScope, clear_empty_commands};
 use crate::merge::{clear, merge};
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::paths::{absolute, change_in_service, parent, rebased};
+use crate::schema::{EXTENDS, FILE, SERVICE};
 use crate::yaml::{KeyPath, YamlDocument};
 
 /// Most services that one service extends, directly and through others.
@@ -49,7 +50,7 @@ fn shown((file, name): &ServiceKey) -> String {
 impl ProjectLoader<'_> {
     /// Replaces each service of a document that has `extends` by the whole service.
     pub(super) fn extend(&mut self, tree: &mut YamlNode, cleared: &[KeyPath], scope: ProjectScope<'_>) {
-        let services = tree.entries_of("services");
+        let services = tree.entries_of(FILE.services);
         let mut known = KnownServices {
             scope,
             document: services
@@ -61,7 +62,7 @@ impl ProjectLoader<'_> {
             services: BTreeMap::new(),
         };
         let whole = |entry: &YamlEntry| {
-            entry.node.get("extends")?;
+            entry.node.get(SERVICE.extends)?;
             self.whole_service(&entry.key, &mut known)
         };
         let mut whole = services.iter().map(whole).collect::<Vec<_>>().into_iter();
@@ -69,7 +70,7 @@ impl ProjectLoader<'_> {
             if let Some(whole) = whole.next().flatten() {
                 service.value = whole.value;
             }
-            service.take("extends");
+            service.take(SERVICE.extends);
         });
     }
 
@@ -95,11 +96,11 @@ impl ProjectLoader<'_> {
         let mut chain = vec![self.own_keys(&keys[0], known).ok()?];
         loop {
             let (file, name) = &keys[keys.len() - 1];
-            let Some(extends) = chain[chain.len() - 1].node.get("extends") else {
+            let Some(extends) = chain[chain.len() - 1].node.get(SERVICE.extends) else {
                 return Some(chain);
             };
             let (at, path) = (extends.at, format!("services.{name}.extends"));
-            let Some(service) = extends.text_of("service") else {
+            let Some(service) = extends.text_of(EXTENDS.service) else {
                 self.report
                     .problem(at, &path, "service is missing: name the service to extend");
                 return None;
@@ -108,7 +109,7 @@ impl ProjectLoader<'_> {
                 .as_deref()
                 .map_or_else(|| known.scope.folder.to_owned(), parent);
             let other = extends
-                .text_of("file")
+                .text_of(EXTENDS.file)
                 .map(|file| absolute(file, &folder, self.project.home));
             let key = (other.or_else(|| file.clone()), service.to_owned());
             self.bases.insert(service.to_owned());
@@ -183,7 +184,7 @@ impl ProjectLoader<'_> {
         for document in documents {
             let Some(entry) = document
                 .tree
-                .entries_of("services")
+                .entries_of(FILE.services)
                 .iter()
                 .find(|entry| entry.key == name)
             else {
@@ -194,7 +195,7 @@ impl ProjectLoader<'_> {
             "services".clone_into(&mut services.key);
             let tree = self.long_form(only(services), known.scope.vars);
             let mut node = tree
-                .and_then(|mut tree| tree.take("services")?.take(name))
+                .and_then(|mut tree| tree.take(FILE.services)?.take(name))
                 .ok_or(None)?;
             change_in_service(&mut node, &|own| rebased(own, &parent(path), known.scope.folder));
             let cleared = cleared_in(name, &document.cleared);

@@ -11,6 +11,7 @@ use crate::interpolate::Vars;
 use crate::node::{Position, YamlNode};
 use crate::paths::parent;
 use crate::problem::{Problem, Report};
+use crate::schema::FILE;
 use crate::traefik::{StackTree, TraefikSources, configuration_files, rewrite};
 use crate::yaml::parse;
 
@@ -96,8 +97,8 @@ fn is_stack(source: &Source) -> bool {
     documents.iter().any(|document| {
         document
             .tree
-            .get("services")
-            .or(document.tree.get("include"))
+            .get(FILE.services)
+            .or(document.tree.get(FILE.include))
             .is_some()
     })
 }

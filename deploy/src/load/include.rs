@@ -11,6 +11,7 @@ use crate::interpolate::Vars;
 use crate::merge::{maps, merge};
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::paths::{absolute, change_in_file, parent, rebased};
+use crate::schema::{DATA, FILE_REF, INCLUDE, SERVICE};
 
 /// Deepest nesting of included files.
 const DEPTH_MAX: usize = 16;
@@ -59,7 +60,7 @@ impl ProjectLoader<'_> {
         outer: ProjectScope<'_>,
     ) -> Option<YamlNode> {
         let full = |name: &str| absolute(name, outer.folder, self.project.home);
-        let names = entry.items_of("path");
+        let names = entry.items_of(INCLUDE.path);
         let files: Vec<_> = names
             .iter()
             .filter_map(|name| Some((name, full(name.scalar()?))))
@@ -70,7 +71,7 @@ impl ProjectLoader<'_> {
             return None;
         };
         let folder = entry
-            .text_of("project_directory")
+            .text_of(INCLUDE.project_directory)
             .map_or_else(|| parent(first), full);
         let mut documents = Vec::new();
         for (name, file) in &files {
@@ -133,7 +134,7 @@ impl ProjectLoader<'_> {
     ) -> BTreeMap<String, String> {
         let full =
             |name: &YamlNode| Some((name.at, absolute(name.scalar()?, outer.folder, self.project.home)));
-        let mut files: Vec<_> = entry.items_of("env_file").iter().filter_map(full).collect();
+        let mut files: Vec<_> = entry.items_of(INCLUDE.env_file).iter().filter_map(full).collect();
         let is_default = files.is_empty();
         if is_default {
             files.push((entry.at, absolute(".env", folder, "")));
@@ -153,11 +154,11 @@ impl ProjectLoader<'_> {
     /// Looks up the variables that the conversion would look up. It knows only those of the outermost project.
     fn keep_variables(&mut self, tree: &mut YamlNode, own: Vars<'_>) {
         let mut fill = |container: &mut YamlNode| {
-            let secrets = container.items_of("secrets").to_vec();
+            let secrets = container.items_of(SERVICE.secrets).to_vec();
             let is_of_secret = |name: &str| {
                 secrets
                     .iter()
-                    .any(|secret| secret.text_of("variable") == Some(name))
+                    .any(|secret| secret.text_of(FILE_REF.variable) == Some(name))
             };
             container.edit(&["environment"], &mut |environment| {
                 let YamlValue::Map(entries) = &mut environment.value else {
@@ -184,7 +185,7 @@ impl ProjectLoader<'_> {
         {
             let Some((name, value)) = object
                 .node
-                .text_of("environment")
+                .text_of(DATA.environment)
                 .and_then(|name| Some((name, own(name)?)))
             else {
                 continue;

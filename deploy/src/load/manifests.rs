@@ -23,7 +23,7 @@ pub fn load_manifests(sources: &[Source], options: &ManifestOptions<'_>) -> Resu
     let mut report = Report::new(Vec::new(), Reading::Compose);
     report.problems.extend_from_slice(options.unread);
     let rewritten = rewrite(sources, options, &mut report);
-    let tree = normalise(&rewritten.tree, &FILE, "", &mut report).unwrap_or(rewritten.tree);
+    let tree = normalise(&rewritten.tree, &FILE.shape, "", &mut report).unwrap_or(rewritten.tree);
     let mut compose = Compose {
         files: report.files.clone(),
         manifest_files: rewritten.files,

@@ -6,12 +6,16 @@ use model::spec::Reading;
 
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
+use crate::schema::{AUTH, BACKUP, DEPENDENCY, FILE, MOUNT, ROUTE, ROUTE_TLS, SERVICE, TASK_TLS, VOLUME};
 
 /// In a list of active profiles, this text and the key of a service stand for the profiles of that service.
 pub const PROFILES_OF: &str = "service:";
 
 fn profiles(service: &YamlNode) -> impl Iterator<Item = &str> {
-    service.items_of("profiles").iter().filter_map(YamlNode::scalar)
+    service
+        .items_of(SERVICE.profiles)
+        .iter()
+        .filter_map(YamlNode::scalar)
 }
 
 /// The profiles of each service that has some, by its key.
@@ -21,7 +25,7 @@ pub(super) struct ServiceProfiles(BTreeMap<String, Vec<String>>);
 impl ServiceProfiles {
     pub(super) fn of(tree: &YamlNode) -> Self {
         let services =
-            (tree.entries_of("services").iter()).filter(|s| !s.node.items_of("profiles").is_empty());
+            (tree.entries_of(FILE.services).iter()).filter(|s| !s.node.items_of(SERVICE.profiles).is_empty());
         let all = services.map(|s| (s.key.clone(), profiles(&s.node).map(str::to_owned).collect()));
         Self(all.collect())
     }
@@ -56,7 +60,7 @@ pub(super) fn select(
         forget_messages(&disabled, enabled, bases, report);
         let disabled: BTreeMap<_, _> = disabled.iter().map(|s| (s.key.as_str(), &s.node)).collect();
         for service in enabled.iter_mut() {
-            service.node.take("profiles");
+            service.node.take(SERVICE.profiles);
             check_dependencies(service, &disabled, report);
             service.node.edit(&["allow_from"], &mut |allowed| {
                 if let YamlValue::List(names) = &mut allowed.value {
@@ -81,7 +85,7 @@ pub(super) fn select(
             continue;
         }
         let (needed, left) = (
-            used(tree, tree.entries_of("services"), kind),
+            used(tree, tree.entries_of(FILE.services), kind),
             used(tree, &disabled, kind),
         );
         let is_kept = |key: &str| needed.contains(key) || !(only_used || left.contains(key));
@@ -127,10 +131,10 @@ fn forget_messages(
 
 /// Reports required dependencies on disabled services.
 fn check_dependencies(service: &YamlEntry, disabled: &BTreeMap<&str, &YamlNode>, report: &mut Report) {
-    for dependency in service.node.entries_of("depends_on") {
+    for dependency in service.node.entries_of(SERVICE.depends_on) {
         let name = dependency.key.as_str();
         if let Some(other) = disabled.get(name)
-            && dependency.node.text_of("required") != Some("false")
+            && dependency.node.text_of(DEPENDENCY.required) != Some("false")
         {
             let profile = profiles(other).next().unwrap_or_default();
             let message = format!(
@@ -152,23 +156,41 @@ fn used<'a>(tree: &'a YamlNode, services: &'a [YamlEntry], kind: &str) -> BTreeS
         if kind == "networks" && service.entries_of(kind).is_empty() {
             all.insert("default");
         }
-        for route in service.items_of("routes").iter().filter(|_| kind == "secrets") {
-            let secrets = [("auth", "basic"), ("tls", "secret"), ("task_tls", "ca")].into_iter();
-            all.extend(secrets.filter_map(|(outer, key)| route.get(outer)?.text_of(key)));
-        }
-        for login in service.entries_of("logins").iter().filter(|_| kind == "secrets") {
-            all.extend(login.node.text_of("basic"));
-        }
-        let containers = || [service].into_iter().chain(service.items_of("companions"));
-        for mount in containers()
-            .flat_map(|own| own.items_of("volumes"))
+        for route in service
+            .items_of(SERVICE.routes)
+            .iter()
             .filter(|_| kind == "secrets")
         {
-            let secret = |key| tree.get("volumes")?.get(key)?.get("backup")?.text_of("secret");
-            all.extend(mount.text_of("source").and_then(secret));
+            let secrets = [
+                (ROUTE.auth, AUTH.basic),
+                (ROUTE.tls, ROUTE_TLS.secret),
+                (ROUTE.task_tls, TASK_TLS.ca),
+            ]
+            .into_iter();
+            all.extend(secrets.filter_map(|(outer, key)| route.get(outer)?.text_of(key)));
+        }
+        for login in service
+            .entries_of(SERVICE.logins)
+            .iter()
+            .filter(|_| kind == "secrets")
+        {
+            all.extend(login.node.text_of(AUTH.basic));
+        }
+        let containers = || [service].into_iter().chain(service.items_of(SERVICE.companions));
+        for mount in containers()
+            .flat_map(|own| own.items_of(SERVICE.volumes))
+            .filter(|_| kind == "secrets")
+        {
+            let secret = |key| {
+                tree.get(FILE.volumes)?
+                    .get(key)?
+                    .get(VOLUME.backup)?
+                    .text_of(BACKUP.secret)
+            };
+            all.extend(mount.text_of(MOUNT.source).and_then(secret));
         }
         for user in containers()
-            .flat_map(|own| [Some(own), own.get("build")])
+            .flat_map(|own| [Some(own), own.get(SERVICE.build)])
             .flatten()
         {
             all.extend(user.entries_of(kind).iter().map(|entry| entry.key.as_str()));

@@ -11,7 +11,7 @@ use crate::compose::WAS_SERVICE;
 use crate::grammar::parse_restart;
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
-use crate::schema::is_task_key;
+use crate::schema::{DEPENDENCY, DEPLOY, FILE, RESTART, SERVICE, is_task_key};
 
 /// The conditions of `depends_on`, from the one that holds first.
 const CONDITIONS: [&str; 3] = [STARTED, HEALTHY, COMPLETED];
@@ -29,7 +29,7 @@ pub(super) fn joined<'a>(service: &'a YamlNode, key: &str) -> Option<&'a str> {
 
 /// The tree with one service for each kind of task.
 pub(super) fn fold<'a>(tree: &'a YamlNode, report: &mut Report) -> Cow<'a, YamlNode> {
-    let services = tree.entries_of("services");
+    let services = tree.entries_of(FILE.services);
     let mut hosts = JoinedServices::new();
     for service in services {
         hosts.extend(joined(&service.node, "network_mode").map(|host| (service.key.as_str(), host)));
@@ -53,7 +53,10 @@ pub(super) fn fold<'a>(tree: &'a YamlNode, report: &mut Report) -> Cow<'a, YamlN
         } else {
             format!("undefined service \"{host}\": add it, or enable its profile")
         };
-        let at = guest.node.get("network_mode").map_or(guest.at, |mode| mode.at);
+        let at = guest
+            .node
+            .get(SERVICE.network_mode)
+            .map_or(guest.at, |mode| mode.at);
         report.problem(at, &format!("services.{}.network_mode", guest.key), message);
     }
     let tasks = own
@@ -83,7 +86,7 @@ fn check_namespaces(service: &YamlNode, path: &str, report: &mut Report) {
             report.problem(value.at, &format!("{path}.{key}"), message);
         }
     }
-    for (i, companion) in service.items_of("companions").iter().enumerate() {
+    for (i, companion) in service.items_of(SERVICE.companions).iter().enumerate() {
         check_namespaces(companion, &format!("{path}.companions[{i}]"), report);
     }
 }
@@ -104,12 +107,12 @@ fn task(
     if guests.is_empty() {
         return host.with(node);
     }
-    let mut companions = node.items_of("companions").to_vec();
+    let mut companions = node.items_of(SERVICE.companions).to_vec();
     let shares = |guest: &&&YamlEntry| joined(&guest.node, "pid").is_some();
     if let Some(first) = guests
         .iter()
         .find(shares)
-        .filter(|_| node.text_of("share_processes") != Some("true"))
+        .filter(|_| node.text_of(SERVICE.share_processes) != Some("true"))
     {
         if !companions.is_empty() || guests.iter().any(|guest| !shares(&guest)) {
             let message = format!(
@@ -141,12 +144,12 @@ fn late_guests<'a>(host: &str, guests: &[&'a YamlEntry]) -> Vec<&'a str> {
     for _ in guests {
         let waits = |on: &YamlEntry| {
             late.contains(&on.key.as_str())
-                || (on.key == host && on.node.text_of("condition") == Some(HEALTHY))
+                || (on.key == host && on.node.text_of(DEPENDENCY.condition) == Some(HEALTHY))
         };
         let waiting = guests
             .iter()
             .copied()
-            .filter(|guest| guest.node.entries_of("depends_on").iter().any(waits));
+            .filter(|guest| guest.node.entries_of(SERVICE.depends_on).iter().any(waits));
         late = waiting.map(|guest| guest.key.as_str()).collect();
     }
     late
@@ -160,10 +163,10 @@ fn add_dependencies(
     all: &mut Vec<YamlEntry>,
     report: &mut Report,
 ) {
-    for entry in member.node.entries_of("depends_on") {
+    for entry in member.node.entries_of(SERVICE.depends_on) {
         let name = entry.key.as_str();
         let task = hosts.get(name).copied().unwrap_or(name);
-        let condition = entry.node.text_of("condition").unwrap_or(STARTED);
+        let condition = entry.node.text_of(DEPENDENCY.condition).unwrap_or(STARTED);
         let path = format!("services.{}.depends_on.{name}", member.key);
         if task == own && name != member.key {
             if condition != STARTED && (name, condition) != (own, HEALTHY) {
@@ -194,14 +197,14 @@ fn tighten(known: &mut YamlNode, other: &YamlNode) {
     let rank = |node: &YamlNode| {
         CONDITIONS
             .iter()
-            .position(|word| node.text_of("condition") == Some(word))
+            .position(|word| node.text_of(DEPENDENCY.condition) == Some(word))
     };
     let latest = rank(known).max(rank(other)).unwrap_or(0);
     set(known, "condition", YamlValue::Text(CONDITIONS[latest].to_owned()));
-    if other.text_of("required") != Some("false") {
-        known.take("required");
+    if other.text_of(DEPENDENCY.required) != Some("false") {
+        known.take(DEPENDENCY.required);
     }
-    if other.text_of("restart") == Some("true") {
+    if other.text_of(DEPENDENCY.restart) == Some("true") {
         set(known, "restart", YamlValue::Bool(true));
     }
 }
@@ -210,11 +213,14 @@ fn tighten(known: &mut YamlNode, other: &YamlNode) {
 fn own_restart(guest: &YamlEntry, report: &mut Report) -> &'static str {
     let policy = guest
         .node
-        .get("deploy")
-        .and_then(|deploy| deploy.get("restart_policy"));
-    let word = policy.and_then(|policy| policy.text_of("condition"));
-    let Some(policy) = word.or(guest.node.text_of("restart")).and_then(parse_restart) else {
-        return guest.node.get("deploy").map_or("on-failure", |_| "any");
+        .get(SERVICE.deploy)
+        .and_then(|deploy| deploy.get(DEPLOY.restart_policy));
+    let word = policy.and_then(|policy| policy.text_of(RESTART.condition));
+    let Some(policy) = word
+        .or(guest.node.text_of(SERVICE.restart))
+        .and_then(parse_restart)
+    else {
+        return guest.node.get(SERVICE.deploy).map_or("on-failure", |_| "any");
     };
     if policy.max_attempts > 0 {
         let message = format!(
@@ -254,7 +260,7 @@ fn sidecar(guest: &YamlEntry, host: &YamlEntry, report: &mut Report) -> YamlNode
     };
     let mut node = guest.node.clone();
     node.at = guest.at;
-    node.take("restart");
+    node.take(SERVICE.restart);
     node.take_all(&|key| {
         key == "depends_on"
             || (matches!(key, "network_mode" | "pid" | "ipc") && joined(&guest.node, key).is_some())
@@ -266,7 +272,7 @@ fn sidecar(guest: &YamlEntry, host: &YamlEntry, report: &mut Report) -> YamlNode
         for entry in deploy.take_all(&|key| key != "resources") {
             if entry.key != "restart_policy" || entry.node.entries().iter().any(|own| own.key != "condition")
             {
-                compare(&entry, "deploy.", host.node.get("deploy"));
+                compare(&entry, "deploy.", host.node.get(SERVICE.deploy));
             }
         }
     });

@@ -9,7 +9,7 @@ use super::{entry, list, long_form, map, named};
 use crate::grammar;
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
-use crate::schema::{ATTACHMENT, DEPENDENCY, Shape};
+use crate::schema::{ATTACHMENT, DEPENDENCY, KeyRef, Shape};
 
 pub(super) fn pairs(
     node: &YamlNode,
@@ -114,7 +114,7 @@ pub(super) fn networks(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report
             if n.value == YamlValue::Null {
                 return Some(empty(n.at));
             }
-            long_form(n, &ATTACHMENT, path, report)
+            long_form(n, &ATTACHMENT.shape, path, report)
         });
     }
     names(node, &[], path, report)
@@ -124,8 +124,8 @@ pub(super) fn networks(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report
 pub(super) fn depends_on(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     if let YamlValue::Map(_) = &node.value {
         return named(node, path, report, |n, path, report| {
-            let long = long_form(n, &DEPENDENCY, path, report)?;
-            if n.get("condition").is_none() {
+            let long = long_form(n, &DEPENDENCY.shape, path, report)?;
+            if n.get(DEPENDENCY.condition).is_none() {
                 let message =
                     "needs a condition: service_started, service_healthy or service_completed_successfully";
                 report.problem(n.at, &path.to_string(), message);
@@ -133,14 +133,17 @@ pub(super) fn depends_on(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Repo
             Some(long)
         });
     }
-    let started = ("condition", DependencyCondition::Started.as_str().to_owned());
+    let started = (
+        DEPENDENCY.condition,
+        DependencyCondition::Started.as_str().to_owned(),
+    );
     names(node, &[started], path, report)
 }
 
 /// Turns a list of names into a mapping. Each name occurs once there, and has the same settings.
 fn names(
     node: &YamlNode,
-    settings: &[(&'static str, String)],
+    settings: &[(KeyRef, String)],
     path: &KeyTrail<'_>,
     report: &mut Report,
 ) -> Option<YamlNode> {

@@ -4,14 +4,14 @@ use super::long_form;
 use super::trail::KeyTrail;
 use crate::node::{YamlNode, YamlValue};
 use crate::problem::Report;
-use crate::schema::{COMPANION, COMPANION_KEYS, SERVICE, is_task_key};
+use crate::schema::{COMPANION, DEPLOY, SERVICE, is_task_key};
 
 pub(super) fn companion(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     let mut container = node.clone();
-    let own = container.take_all(&|key| COMPANION_KEYS.iter().any(|own| own.name == key));
+    let own = container.take_all(&|key| COMPANION.shape.keys().iter().any(|own| own.name == key));
     let mut foreign = container.take_all(&is_task_key);
-    container.edit(&["deploy"], &mut |deploy| {
-        for mut entry in deploy.take_all(&|key| key != "resources" && !key.starts_with("x-")) {
+    container.edit(&[SERVICE.deploy.name], &mut |deploy| {
+        for mut entry in deploy.take_all(&|key| key != DEPLOY.resources.name && !key.starts_with("x-")) {
             entry.key.insert_str(0, "deploy.");
             foreign.push(entry);
         }
@@ -20,13 +20,16 @@ pub(super) fn companion(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Repor
         let message = "holds for all containers of a task: write it in the service";
         report.problem(entry.at, &KeyTrail::Key(path, &entry.key).to_string(), message);
     }
-    let mut long = long_form(&container, &SERVICE, path, report)?;
-    if node.get("name").is_none_or(|name| name.value == YamlValue::Null) {
+    let mut long = long_form(&container, &SERVICE.shape, path, report)?;
+    if node
+        .get(COMPANION.name)
+        .is_none_or(|name| name.value == YamlValue::Null)
+    {
         report.problem(node.at, &path.to_string(), "needs a name");
     }
     let own = long_form(
         &YamlNode::new(node.at, YamlValue::Map(own)),
-        &COMPANION,
+        &COMPANION.shape,
         path,
         report,
     )?;

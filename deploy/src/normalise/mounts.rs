@@ -1,14 +1,12 @@
 //! Brings the mounts and the devices of a service into their long form.
 
-use std::collections::BTreeMap;
-
 use model::spec::{Device, Reading};
 
 use super::trail::KeyTrail;
 use super::{entry, long_form, map, short};
 use crate::node::{YamlNode, YamlValue};
 use crate::problem::Report;
-use crate::schema::{DEVICE, MOUNT, PROPAGATION};
+use crate::schema::{BIND, DEVICE, MOUNT, PROPAGATION, VOLUME_OPTIONS};
 
 pub(super) fn mount(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     let long = match node.scalar() {
@@ -21,30 +19,30 @@ pub(super) fn mount(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -
         },
         None => node.clone(),
     };
-    let mut long = long_form(&long, &MOUNT, path, report)?;
+    let mut long = long_form(&long, &MOUNT.shape, path, report)?;
     let kind = long
-        .get("type")
+        .get(MOUNT.r#type)
         .and_then(YamlNode::scalar)
         .unwrap_or("volume")
         .to_owned();
-    if long.get("type").is_none() {
+    if long.get(MOUNT.r#type).is_none() {
         report.problem(
             node.at,
             &path.to_string(),
             "type is missing: volume, bind or tmpfs",
         );
     }
-    if long.get("target").is_none() {
+    if long.get(MOUNT.target).is_none() {
         report.problem(node.at, &path.to_string(), "target is missing");
     }
-    if kind == "bind" && long.get("source").is_none() {
+    if kind == "bind" && long.get(MOUNT.source).is_none() {
         report.problem(
             node.at,
             &path.to_string(),
             "source is missing: a bind needs a path of the node",
         );
     }
-    if kind == "scratch" && long.get("source").is_none() {
+    if kind == "scratch" && long.get(MOUNT.source).is_none() {
         report.problem(
             node.at,
             &path.to_string(),
@@ -92,18 +90,18 @@ fn short_mount(
     }
     let bind = source.starts_with(['.', '/', '~']);
     let kind = if bind { "bind" } else { "volume" };
-    let mut all = vec![("type", kind.to_owned()), ("target", target.to_owned())];
+    let mut all = vec![(MOUNT.r#type, kind.to_owned()), (MOUNT.target, target.to_owned())];
     if !source.is_empty() {
-        all.push(("source", source.to_owned()));
+        all.push((MOUNT.source, source.to_owned()));
     }
-    // The options of the type.
-    let mut inner = BTreeMap::new();
+    // Each type has one option here, whose last value counts.
+    let mut inner = None;
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option {
-            "ro" => all.push(("read_only", "true".to_owned())),
+            "ro" => all.push((MOUNT.read_only, "true".to_owned())),
             "rw" | "z" | "Z" | "cached" | "delegated" | "consistent" => {}
-            "nocopy" if !bind => drop(inner.insert("nocopy", "true".to_owned())),
-            p if bind && PROPAGATION.contains(&p) => drop(inner.insert("propagation", p.to_owned())),
+            "nocopy" if !bind => inner = Some((VOLUME_OPTIONS.nocopy, "true".to_owned())),
+            p if bind && PROPAGATION.contains(&p) => inner = Some((BIND.propagation, p.to_owned())),
             other if report.reading == Reading::Compose => {
                 let message = format!("{text}: the unknown option {other} is ignored, as in Compose");
                 report.warn(node.at, &path.to_string(), message);
@@ -113,9 +111,9 @@ fn short_mount(
     }
     let mut long = map(node, all);
     if let YamlValue::Map(entries) = &mut long.value
-        && !inner.is_empty()
+        && let Some(option) = inner
     {
-        entries.push(entry(kind, node.at, map(node, inner.into_iter().collect())));
+        entries.push(entry(kind, node.at, map(node, vec![option])));
     }
     Ok(long)
 }
@@ -125,15 +123,15 @@ pub(super) fn device(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) 
     let long = short(node, |text| {
         let device = Device::from(text);
         let mut all = vec![
-            ("source", device.host),
-            ("target", device.container),
-            ("permissions", device.access),
+            (DEVICE.source, device.host),
+            (DEVICE.target, device.container),
+            (DEVICE.permissions, device.access),
         ];
         all.retain(|(_, value)| !value.is_empty());
         all
     });
-    let long = long_form(&long, &DEVICE, path, report)?;
-    if long.get("source").is_none() {
+    let long = long_form(&long, &DEVICE.shape, path, report)?;
+    if long.get(DEVICE.source).is_none() {
         report.problem(
             node.at,
             &path.to_string(),

@@ -9,13 +9,13 @@ use crate::schema::PORT;
 
 /// The long form of a port range: one node for each port of `published: "8000-8010"`, as the short form allows.
 fn each_published(node: &YamlNode) -> Option<Vec<YamlNode>> {
-    let published = node.get("published")?.scalar().filter(|p| p.contains('-'))?;
-    let target = node.get("target")?.scalar()?;
+    let published = node.get(PORT.published)?.scalar().filter(|p| p.contains('-'))?;
+    let target = node.get(PORT.target)?.scalar()?;
     let ports = grammar::parse_ports(&format!("{published}:{target}")).ok()?;
     let one = |published: u16| {
         let mut one = node.clone();
         if let YamlValue::Map(entries) = &mut one.value {
-            let those = entries.iter_mut().filter(|e| e.key == "published");
+            let those = entries.iter_mut().filter(|e| e.key == PORT.published.name);
             those.for_each(|e| e.node = YamlNode::text(e.node.at, published.to_string()));
         }
         one
@@ -31,12 +31,12 @@ pub(super) fn port(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) ->
         let mut node = node.clone();
         if let YamlValue::Map(entries) = &mut node.value {
             // A variable that is not set leaves the choice to the cluster.
-            entries.retain(|e| e.key != "published" || e.node.scalar() != Some(""));
+            entries.retain(|e| e.key != PORT.published.name || e.node.scalar() != Some(""));
         }
-        let Some(long) = long_form(&node, &PORT, path, report) else {
+        let Some(long) = long_form(&node, &PORT.shape, path, report) else {
             return Vec::new();
         };
-        if long.get("target").is_none() {
+        if long.get(PORT.target).is_none() {
             report.problem(node.at, &path.to_string(), "target is missing");
         }
         return vec![long];
@@ -58,17 +58,18 @@ pub(super) fn port(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) ->
     };
     let long = parsed.into_iter().map(|p| {
         let mut all = vec![
-            ("mode", "ingress".to_owned()),
-            ("target", p.target.to_string()),
-            ("protocol", p.protocol.as_str().to_owned()),
+            (PORT.mode, "ingress".to_owned()),
+            (PORT.target, p.target.to_string()),
+            (PORT.protocol, p.protocol.as_str().to_owned()),
         ];
         if p.published != 0 {
-            all.push(("published", p.published.to_string()));
+            all.push((PORT.published, p.published.to_string()));
         }
         if !p.host_ip.is_empty() {
-            all.push(("host_ip", p.host_ip));
+            all.push((PORT.host_ip, p.host_ip));
         }
         map(node, all)
     });
-    long.filter_map(|n| long_form(&n, &PORT, path, report)).collect()
+    long.filter_map(|n| long_form(&n, &PORT.shape, path, report))
+        .collect()
 }

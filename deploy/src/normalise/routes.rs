@@ -5,24 +5,24 @@ use super::{long_form, route_rules, short};
 use crate::grammar::split_route;
 use crate::node::YamlNode;
 use crate::problem::Report;
-use crate::schema::{LOGIN, ROUTE};
+use crate::schema::{AUTH, KeyRef, LOGIN, ROUTE, ROUTE_TLS};
 
 pub(super) fn route(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -> Option<YamlNode> {
     let written = short(node, |text| {
         let (host, below) = split_route(text);
-        let parts = [("host", host), ("path", below)].into_iter();
+        let parts = [(ROUTE.host, host), (ROUTE.path, below)].into_iter();
         let parts = parts.filter(|(_, text)| !text.is_empty());
         parts.map(|(key, text)| (key, text.to_owned())).collect()
     });
     let known = report.problems.len();
-    let long = long_form(&written, &ROUTE, path, report)?;
+    let long = long_form(&written, &ROUTE.shape, path, report)?;
     if report.problems.len() > known {
         return Some(long);
     }
     // An empty `auth` or `allow` must not open the route to everybody.
-    if let Some(value) = written.get("auth")
+    if let Some(value) = written.get(ROUTE.auth)
         && let Some(why) = login_problem(
-            long.get("auth"),
+            long.get(ROUTE.auth),
             "needs one of basic: SECRET, forward: URL and use: NAME",
         )
     {
@@ -30,22 +30,22 @@ pub(super) fn route(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -
     }
     for (key, is_wrong, why) in [
         (
-            "allow",
-            long.items_of("allow").is_empty(),
+            ROUTE.allow,
+            long.items_of(ROUTE.allow).is_empty(),
             "is empty: name subnets, or remove the key to allow all clients",
         ),
         (
-            "tls",
-            long.text_of("tls").is_none() && !has(long.get("tls"), "secret"),
+            ROUTE.tls,
+            long.text_of(ROUTE.tls).is_none() && !has(long.get(ROUTE.tls), ROUTE_TLS.secret),
             "needs auto, off, passthrough or secret: NAME",
         ),
     ] {
         if let Some(value) = written.get(key).filter(|_| is_wrong) {
-            report.problem(value.at, &format!("{path}.{key}"), why);
+            report.problem(value.at, &format!("{path}.{}", key.name), why);
         }
     }
     route_rules::check(&written, &long, path, report);
-    if long.text_of("host").is_none_or(str::is_empty) {
+    if long.text_of(ROUTE.host).is_none_or(str::is_empty) {
         report.problem(
             node.at,
             &path.to_string(),
@@ -67,13 +67,14 @@ pub(super) fn login(node: &YamlNode, path: &KeyTrail<'_>, report: &mut Report) -
 }
 
 fn login_problem(login: Option<&YamlNode>, needs_one: &'static str) -> Option<&'static str> {
-    let kinds = ["basic", "forward", "use"].into_iter();
+    let kinds = [AUTH.basic, AUTH.forward, AUTH.r#use].into_iter();
     if kinds.filter(|kind| has(login, kind)).count() != 1 {
         return Some(needs_one);
     }
-    (has(login, "headers") && !has(login, "forward")).then_some("has headers, which are only for forward")
+    (has(login, AUTH.headers) && !has(login, AUTH.forward))
+        .then_some("has headers, which are only for forward")
 }
 
-fn has(node: Option<&YamlNode>, key: &str) -> bool {
+fn has(node: Option<&YamlNode>, key: KeyRef) -> bool {
     (node.and_then(|node| node.get(key))).is_some_and(|value| value.scalar() != Some(""))
 }

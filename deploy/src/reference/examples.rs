@@ -72,13 +72,13 @@ fn every_key_has_a_right_and_a_wrong_example() {
     for (kind, tree) in examples() {
         let mut report = Report::new(Vec::new(), Reading::Compose);
         let mut keys = Vec::new();
-        written_keys(&tree, &FILE, ("", ""), &mut keys);
+        written_keys(&tree, &FILE.shape, ("", ""), &mut keys);
         if kind == "right" {
             shown.extend(keys.into_iter().map(|(key, _)| (kind, key)));
             continue;
         }
         // A problem counts for the innermost key that contains it.
-        normalise(&tree, &FILE, "", &mut report);
+        normalise(&tree, &FILE.shape, "", &mut report);
         for problem in &report.problems {
             let path = format!(".{}.", problem.path);
             let contains = |outer: &str| {
@@ -93,7 +93,7 @@ fn every_key_has_a_right_and_a_wrong_example() {
         }
     }
     let mut all = Vec::new();
-    schema_keys(&FILE, "", &mut all);
+    schema_keys(&FILE.shape, "", &mut all);
     let wanted = (all.into_iter()).flat_map(|(key, is_refused)| {
         [
             (if is_refused { "refused" } else { "right" }, key.clone()),

@@ -1,6 +1,7 @@
 //! Checks, path by path, that `compose` reads exactly the keys that the schema passes on.
 //!
-//! It records the lookups in the right examples, which contain every key.
+//! The compiler finds a key that no code names. It misses a key that only `normalise`, `load` or a second table names, and a key
+//! that is looked up in the wrong mapping. So this test records the lookups in the right examples, which contain every key.
 
 use std::collections::BTreeSet;
 
@@ -106,10 +107,10 @@ fn every_used_key_is_read_and_every_read_key_is_used() {
     let mut paths = KeyPaths::default();
     for (_, tree) in examples().filter(|(kind, _)| *kind == "right") {
         let mut report = Report::new(Vec::new(), Reading::Compose);
-        let tree = normalise(&tree, &FILE, "", &mut report).unwrap();
+        let tree = normalise(&tree, &FILE.shape, "", &mut report).unwrap();
         LOOKUPS.set(Some(Vec::new()));
         ComposeFile::read(&tree);
-        paths.add(&tree, &FILE, "", &LOOKUPS.take().unwrap());
+        paths.add(&tree, &FILE.shape, "", &LOOKUPS.take().unwrap());
     }
     // The code of services reads the other keys of a companion.
     paths

@@ -1,17 +1,20 @@
 //! The keys of a further container of a task.
 
-use super::service::SERVICE_KEYS;
-use super::{KeyRule, SchemaKey, Shape, used};
+use super::service::SERVICE;
+use super::{KeyRule, Shape, keys, used};
 
-/// The keys that only a companion has.
-pub(crate) const COMPANION: Shape = Shape::Object(COMPANION_KEYS);
-pub(crate) const COMPANION_KEYS: &[SchemaKey] = &[
-    used("name", Shape::Text),
-    used("role", Shape::Word(&["init", "early", "sidecar", "late"])),
-    used("own_restart", Shape::Word(&["none", "on-failure", "any"])),
-];
+// The keys that only a companion has.
+keys!(
+    COMPANION = CompanionKeys {
+        name: used(Shape::Text),
+        role: used(Shape::Word(&["init", "early", "sidecar", "late"])),
+        own_restart: used(Shape::Word(&["none", "on-failure", "any"])),
+    }
+);
 
 /// The keys of a service that describe one container, with spaces between them. Of `deploy`, only `resources` does.
+///
+/// They are texts, because the compiler would take a field of [`SERVICE`] in this list for a key that has a reader.
 pub(crate) const CONTAINER_KEYS: &str = "image build pull_policy command entrypoint environment env_file expand_variables \
     healthcheck readiness startup labels label_file volumes volumes_from tmpfs create_subpaths secrets configs user group_add \
     fs_group non_root primary_group open_new_volumes \
@@ -22,7 +25,19 @@ pub(crate) const CONTAINER_KEYS: &str = "image build pull_policy command entrypo
 
 /// Whether a key of a service has an effect on its whole task, so that a companion cannot have it.
 pub(crate) fn is_task_key(name: &str) -> bool {
-    let mut keys = SERVICE_KEYS.iter();
+    let mut keys = SERVICE.shape.keys().iter();
     keys.any(|key| key.name == name && matches!(key.rule, KeyRule::Used(_)))
         && !CONTAINER_KEYS.split(' ').any(|key| key == name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_key_of_a_container_is_a_key_of_a_service() {
+        for name in CONTAINER_KEYS.split(' ') {
+            assert!(SERVICE.shape.keys().iter().any(|key| key.name == name), "{name}");
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! The keys below `deploy` of a service.
 
-use super::{Shape, U32, ignored, used};
+use super::{Shape, U32, ignored, keys, used};
 
 const PRIORITY: i64 = model::spec::PRIORITY_MAX as i64;
 const UNITS: i64 = model::spec::UNITS_MAX as i64;
@@ -8,139 +8,175 @@ const UNITS: i64 = model::spec::UNITS_MAX as i64;
 pub(super) const REPLICAS: Shape = Shape::Int(0, model::spec::REPLICAS_MAX as i64);
 pub(super) const PIDS: Shape = Shape::Int(-1, 4_194_304);
 
-pub(super) const DEVICE_REQUESTS: Shape = Shape::List(&Shape::Object(&[
-    used("driver", Shape::Text),
-    used("count", Shape::Or(&["all", "-1"], &Shape::Int(1, UNITS))),
-    used("device_ids", Shape::Texts),
-    used("capabilities", Shape::Texts),
-    ignored(
-        "options",
-        Shape::Pairs(false),
-        "ignored: the nodes know the options of their devices",
-    ),
-]));
+pub(super) const DEVICE_REQUESTS: Shape = Shape::List(&DEVICE_REQUEST.shape);
 
-pub(super) const DEPLOY: Shape = Shape::Object(&[
-    used(
-        "mode",
-        Shape::Word(&["replicated", "global", "replicated-job", "global-job"]),
-    ),
-    used("replicas", REPLICAS),
-    used("max_concurrent", Shape::Int(1, model::spec::REPLICAS_MAX as i64)),
-    used("schedule", Shape::Schedule),
-    used("endpoint_mode", Shape::Word(&["vip", "dnsrr"])),
-    used("labels", Shape::Pairs(false)),
-    used("install_only", Shape::Bool),
-    used("upgrade_only", Shape::Bool),
-    used("run_timeout", Shape::Duration),
-    used("update_config", UPDATE),
-    used("rollback_config", ROLLBACK),
-    used("ordered", Shape::Word(&["none", "updates", "all"])),
-    used("patient", Shape::Bool),
-    used("max_surge", Shape::Text),
-    used("max_unavailable", Shape::Text),
-    used(
-        "resources",
-        Shape::Object(&[
-            used(
-                "limits",
-                Shape::Object(&[
-                    used("cpus", Shape::Cpus),
-                    used("memory", Shape::Size),
-                    used("pids", PIDS),
-                ]),
-            ),
-            used(
-                "reservations",
-                Shape::Object(&[
-                    used("cpus", Shape::Cpus),
-                    used("memory", Shape::Size),
-                    used(
-                        "generic_resources",
-                        Shape::List(&Shape::Object(&[used(
-                            "discrete_resource_spec",
-                            Shape::Object(&[used("kind", Shape::Text), used("value", Shape::Int(1, UNITS))]),
-                        )])),
-                    ),
-                    used("devices", DEVICE_REQUESTS),
-                ]),
-            ),
-        ]),
-    ),
-    used(
-        "restart_policy",
-        Shape::Object(&[
-            used(
-                "condition",
-                Shape::Word(&["none", "on-failure", "any", "no", "always", "unless-stopped"]),
-            ),
-            used("delay", Shape::Duration),
-            used("max_attempts", Shape::Int(0, i64::MAX)),
-            used("window", Shape::Duration),
-            used("max_delay", Shape::Duration),
-            used("reset_after", Shape::Duration),
-        ]),
-    ),
-    used(
-        "placement",
-        Shape::Object(&[
-            used("constraints", Shape::Texts),
-            used(
-                "preferences",
-                Shape::List(&Shape::Object(&[used("spread", Shape::Text)])),
-            ),
-            used("max_replicas_per_node", Shape::Int(0, U32)),
-            used("strategy", Shape::Word(&["spread", "binpack"])),
-            used("rebalance", Shape::Word(&["never", "on-join"])),
-            used("affinity", Shape::Texts),
-        ]),
-    ),
-    used("on_disconnect", Shape::OnDisconnect),
-    used(
-        "autoscale",
-        Shape::Object(&[
-            used("min", Shape::Int(0, model::spec::REPLICAS_MAX as i64)),
-            used("max", Shape::Int(1, model::spec::REPLICAS_MAX as i64)),
-            used("cpu", Shape::Percent),
-            used("memory", Shape::Percent),
-            used("requests", Shape::Int(1, U32)),
-            used("scale_down_after", Shape::Duration),
-            used("idle_after", Shape::Duration),
-        ]),
-    ),
-    used("priority", Shape::Int(0, PRIORITY)),
-    used("follow_image", Shape::Duration),
-]);
+keys!(
+    DEVICE_REQUEST = DeviceRequestKeys {
+        driver: used(Shape::Text),
+        count: used(Shape::Or(&["all", "-1"], &Shape::Int(1, UNITS))),
+        device_ids: used(Shape::Texts),
+        capabilities: used(Shape::Texts),
+        _options: ignored(
+            Shape::Pairs(false),
+            "ignored: the nodes know the options of their devices",
+        ),
+    }
+);
 
-pub(crate) const SCHEDULE: Shape = Shape::Object(&[
-    used("cron", Shape::Text),
-    used("timezone", Shape::Text),
-    used("concurrency", Shape::Word(&["forbid", "allow", "replace"])),
-    used("history", Shape::Int(1, model::spec::HISTORY_MAX as i64)),
-    used("starting_deadline", Shape::Duration),
-]);
+keys!(
+    DEPLOY = DeployKeys {
+        mode: used(Shape::Word(&[
+            "replicated",
+            "global",
+            "replicated-job",
+            "global-job"
+        ])),
+        replicas: used(REPLICAS),
+        max_concurrent: used(Shape::Int(1, model::spec::REPLICAS_MAX as i64)),
+        schedule: used(Shape::Schedule),
+        endpoint_mode: used(Shape::Word(&["vip", "dnsrr"])),
+        labels: used(Shape::Pairs(false)),
+        install_only: used(Shape::Bool),
+        upgrade_only: used(Shape::Bool),
+        run_timeout: used(Shape::Duration),
+        update_config: used(UPDATE.shape),
+        rollback_config: used(ROLLBACK),
+        ordered: used(Shape::Word(&["none", "updates", "all"])),
+        patient: used(Shape::Bool),
+        max_surge: used(Shape::Text),
+        max_unavailable: used(Shape::Text),
+        resources: used(RESOURCES.shape),
+        restart_policy: used(RESTART.shape),
+        placement: used(PLACEMENT.shape),
+        on_disconnect: used(Shape::OnDisconnect),
+        autoscale: used(AUTOSCALE.shape),
+        priority: used(Shape::Int(0, PRIORITY)),
+        follow_image: used(Shape::Duration),
+    }
+);
 
-const UPDATE: Shape = Shape::Object(&[
-    used("parallelism", Shape::Int(0, U32)),
-    used("delay", Shape::Duration),
-    used("monitor", Shape::Duration),
-    used("failure_action", Shape::Word(&["pause", "continue", "rollback"])),
-    used("max_failure_ratio", Shape::Share),
-    used("order", Shape::Word(&["stop-first", "start-first"])),
-    used("canary", Shape::Int(0, U32)),
-    used("canary_weight", Shape::Percent),
-    used("canary_judge", Shape::Word(&["auto", "manual"])),
-    used("progress_deadline", Shape::Duration),
-]);
+keys!(
+    RESOURCES = ResourcesKeys {
+        limits: used(LIMITS.shape),
+        reservations: used(RESERVATIONS.shape),
+    }
+);
 
+keys!(
+    LIMITS = LimitsKeys {
+        cpus: used(Shape::Cpus),
+        memory: used(Shape::Size),
+        pids: used(PIDS),
+    }
+);
+
+keys!(
+    RESERVATIONS = ReservationsKeys {
+        cpus: used(Shape::Cpus),
+        memory: used(Shape::Size),
+        generic_resources: used(Shape::List(&GENERIC_RESOURCE.shape)),
+        devices: used(DEVICE_REQUESTS),
+    }
+);
+
+keys!(
+    GENERIC_RESOURCE = GenericResourceKeys {
+        discrete_resource_spec: used(AMOUNT.shape),
+    }
+);
+
+keys!(
+    AMOUNT = AmountKeys {
+        kind: used(Shape::Text),
+        value: used(Shape::Int(1, UNITS)),
+    }
+);
+
+keys!(
+    RESTART = RestartKeys {
+        condition: used(Shape::Word(&[
+            "none",
+            "on-failure",
+            "any",
+            "no",
+            "always",
+            "unless-stopped"
+        ])),
+        delay: used(Shape::Duration),
+        max_attempts: used(Shape::Int(0, i64::MAX)),
+        window: used(Shape::Duration),
+        max_delay: used(Shape::Duration),
+        reset_after: used(Shape::Duration),
+    }
+);
+
+keys!(
+    PLACEMENT = PlacementKeys {
+        constraints: used(Shape::Texts),
+        preferences: used(Shape::List(&PREFERENCE.shape)),
+        max_replicas_per_node: used(Shape::Int(0, U32)),
+        strategy: used(Shape::Word(&["spread", "binpack"])),
+        rebalance: used(Shape::Word(&["never", "on-join"])),
+        affinity: used(Shape::Texts),
+    }
+);
+
+keys!(
+    PREFERENCE = PreferenceKeys {
+        spread: used(Shape::Text),
+    }
+);
+
+keys!(
+    AUTOSCALE = AutoscaleKeys {
+        min: used(Shape::Int(0, model::spec::REPLICAS_MAX as i64)),
+        max: used(Shape::Int(1, model::spec::REPLICAS_MAX as i64)),
+        cpu: used(Shape::Percent),
+        memory: used(Shape::Percent),
+        requests: used(Shape::Int(1, U32)),
+        scale_down_after: used(Shape::Duration),
+        idle_after: used(Shape::Duration),
+    }
+);
+
+keys!(
+    SCHEDULE = ScheduleKeys {
+        cron: used(Shape::Text),
+        timezone: used(Shape::Text),
+        concurrency: used(Shape::Word(&["forbid", "allow", "replace"])),
+        history: used(Shape::Int(1, model::spec::HISTORY_MAX as i64)),
+        starting_deadline: used(Shape::Duration),
+    }
+);
+
+keys!(
+    UPDATE = UpdateKeys {
+        parallelism: used(Shape::Int(0, U32)),
+        delay: used(Shape::Duration),
+        monitor: used(Shape::Duration),
+        failure_action: used(Shape::Word(&["pause", "continue", "rollback"])),
+        max_failure_ratio: used(Shape::Share),
+        order: used(Shape::Word(&["stop-first", "start-first"])),
+        canary: used(Shape::Int(0, U32)),
+        canary_weight: used(Shape::Percent),
+        canary_judge: used(Shape::Word(&["auto", "manual"])),
+        progress_deadline: used(Shape::Duration),
+    }
+);
+
+/// A rollback has no canaries, and cannot be rolled back.
 const ROLLBACK: Shape = Shape::Object(&[
-    used("parallelism", Shape::Int(0, U32)),
-    used("delay", Shape::Duration),
-    used("monitor", Shape::Duration),
-    used("failure_action", Shape::Word(&["pause", "continue"])),
-    used("max_failure_ratio", Shape::Share),
-    used("order", Shape::Word(&["stop-first", "start-first"])),
-    used("progress_deadline", Shape::Duration),
+    UPDATE.parallelism,
+    UPDATE.delay,
+    UPDATE.monitor,
+    &used(Shape::Word(&["pause", "continue"])).named(UPDATE.failure_action.name),
+    UPDATE.max_failure_ratio,
+    UPDATE.order,
+    UPDATE.progress_deadline,
 ]);
 
-pub(crate) const ON_DISCONNECT: Shape = Shape::Object(&[used("stop_after", Shape::Duration)]);
+keys!(
+    ON_DISCONNECT = OnDisconnectKeys {
+        stop_after: used(Shape::Duration),
+    }
+);

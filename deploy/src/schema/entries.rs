@@ -1,201 +1,206 @@
 //! The long forms of the entries in the lists of a service: ports, mounts, networks, dependencies and others.
 
 use super::route_rules::{ERROR_PAGE, HEADERS, HSTS, MAINTENANCE, TASK_TLS};
-use super::{NO_MAC, OTHER_SYSTEMS, Shape, U32, ignored, of_compose, refused, used};
+use super::{NO_MAC, OTHER_SYSTEMS, Shape, U32, ignored, keys, of_compose, refused, used};
 
-pub(crate) const DEPENDENCY: Shape = Shape::Object(&[
-    used(
-        "condition",
-        Shape::Word(&[
+keys!(
+    DEPENDENCY = DependencyKeys {
+        condition: used(Shape::Word(&[
             "service_started",
             "service_healthy",
             "service_completed_successfully",
-        ]),
-    ),
-    used("required", Shape::Bool),
-    used("restart", Shape::Bool),
-]);
+        ])),
+        required: used(Shape::Bool),
+        restart: used(Shape::Bool),
+    }
+);
 
-pub(crate) const PORT: Shape = Shape::Object(&[
-    used("target", Shape::Int(1, 65_535)),
-    used("published", Shape::Int(0, 65_535)),
-    used("protocol", Shape::Word(&["tcp", "udp", "sctp"])),
-    used("mode", Shape::Word(&["ingress", "host"])),
-    used("name", Shape::Text),
-    used("host_ip", Shape::Text),
-    used("proxy_protocol", Shape::Word(&["v2"])),
-    ignored(
-        "app_protocol",
-        Shape::Text,
-        "ignored: ports are balanced by connection",
-    ),
-]);
+keys!(
+    PORT = PortKeys {
+        target: used(Shape::Int(1, 65_535)),
+        published: used(Shape::Int(0, 65_535)),
+        protocol: used(Shape::Word(&["tcp", "udp", "sctp"])),
+        mode: used(Shape::Word(&["ingress", "host"])),
+        name: used(Shape::Text),
+        host_ip: used(Shape::Text),
+        proxy_protocol: used(Shape::Word(&["v2"])),
+        _app_protocol: ignored(Shape::Text, "ignored: ports are balanced by connection"),
+    }
+);
 
-pub(crate) const MOUNT: Shape = Shape::Object(&[
-    used(
-        "type",
-        Shape::Word(&["volume", "bind", "tmpfs", "scratch", "npipe", "cluster", "image"]),
-    ),
-    used("source", Shape::Text),
-    used("target", Shape::Text),
-    used("read_only", Shape::Bool),
-    ignored("consistency", Shape::Text, OTHER_SYSTEMS),
-    used(
-        "bind",
-        Shape::Object(&[
-            used("propagation", Shape::Word(PROPAGATION)),
-            used("create_host_path", Shape::Bool),
-            ignored(
-                "selinux",
-                Shape::Word(&["z", "Z"]),
-                "ignored: containers have no labels of SELinux",
-            ),
-            of_compose(
-                "recursive",
-                Shape::Only(
-                    &["enabled", "disabled", "readonly"],
-                    "a read-only mount is read-only throughout: mount the writable part by itself",
-                ),
-            ),
-        ]),
-    ),
-    used(
-        "volume",
-        Shape::Object(&[
-            used("nocopy", Shape::Bool),
-            used("subpath", Shape::Text),
-            used("labels", Shape::Pairs(false)),
-        ]),
-    ),
-    used(
-        "tmpfs",
-        Shape::Object(&[used("size", Shape::Size), used("mode", Shape::Mode)]),
-    ),
-    used(
-        "scratch",
-        Shape::Object(&[
-            used("memory", Shape::Bool),
-            used("size", Shape::Size),
-            used("subpath", Shape::Text),
-        ]),
-    ),
-    refused(
-        "image",
-        "is not supported: copy the files into the image of the service",
-    ),
-]);
+keys!(
+    MOUNT = MountKeys {
+        r#type: used(Shape::Word(&[
+            "volume", "bind", "tmpfs", "scratch", "npipe", "cluster", "image"
+        ])),
+        source: used(Shape::Text),
+        target: used(Shape::Text),
+        read_only: used(Shape::Bool),
+        _consistency: ignored(Shape::Text, OTHER_SYSTEMS),
+        bind: used(BIND.shape),
+        volume: used(VOLUME_OPTIONS.shape),
+        tmpfs: used(TMPFS.shape),
+        scratch: used(SCRATCH.shape),
+        _image: refused("is not supported: copy the files into the image of the service"),
+    }
+);
+
+keys!(
+    BIND = BindKeys {
+        propagation: used(Shape::Word(PROPAGATION)),
+        create_host_path: used(Shape::Bool),
+        _selinux: ignored(
+            Shape::Word(&["z", "Z"]),
+            "ignored: containers have no labels of SELinux",
+        ),
+        recursive: of_compose(Shape::Only(
+            &["enabled", "disabled", "readonly"],
+            "a read-only mount is read-only throughout: mount the writable part by itself",
+        )),
+    }
+);
+
+keys!(
+    VOLUME_OPTIONS = VolumeOptionsKeys {
+        nocopy: used(Shape::Bool),
+        subpath: used(Shape::Text),
+        labels: used(Shape::Pairs(false)),
+    }
+);
+
+keys!(
+    TMPFS = TmpfsKeys {
+        size: used(Shape::Size),
+        mode: used(Shape::Mode),
+    }
+);
+
+keys!(
+    SCRATCH = ScratchKeys {
+        memory: used(Shape::Bool),
+        size: used(Shape::Size),
+        subpath: used(Shape::Text),
+    }
+);
 
 pub(crate) const PROPAGATION: &[&str] = &["rprivate", "private", "rshared", "shared", "rslave", "slave"];
 
-pub(crate) const FILE_REF: Shape = Shape::Object(&[
-    used("source", Shape::Text),
-    used("target", Shape::Text),
-    used("uid", Shape::Id),
-    used("gid", Shape::Id),
-    used("mode", Shape::Mode),
+/// Unlike a secret, a config cannot become a variable.
+pub(crate) const CONFIG_REF: Shape = Shape::Object(&[
+    FILE_REF.source,
+    FILE_REF.target,
+    FILE_REF.uid,
+    FILE_REF.gid,
+    FILE_REF.mode,
 ]);
 
-pub(super) const SECRET_REF: Shape = Shape::Object(&[
-    used("source", Shape::Text),
-    used("target", Shape::Text),
-    used("uid", Shape::Id),
-    used("gid", Shape::Id),
-    used("mode", Shape::Mode),
-    used("variable", Shape::Text),
-]);
+keys!(
+    FILE_REF = FileRefKeys {
+        source: used(Shape::Text),
+        target: used(Shape::Text),
+        uid: used(Shape::Id),
+        gid: used(Shape::Id),
+        mode: used(Shape::Mode),
+        variable: used(Shape::Text),
+    }
+);
 
-pub(crate) const ATTACHMENT: Shape = Shape::Object(&[
-    used("aliases", Shape::Texts),
-    used("ipv4_address", Shape::Text),
-    used("ipv6_address", Shape::Text),
-    of_compose("priority", RANK),
-    of_compose("gw_priority", RANK),
-    refused(
-        "link_local_ips",
-        "is not supported: give the service an ipv4_address instead",
-    )
-    .dropped_by_swarm(),
-    refused("mac_address", NO_MAC).dropped_by_swarm(),
-    refused(
-        "driver_opts",
-        "is not supported: remove it; kernel settings belong into sysctls",
-    )
-    .dropped_by_swarm(),
-    refused(
-        "interface_name",
-        "is not supported: remove it, and order the networks with priority",
-    )
-    .dropped_by_swarm(),
-]);
+keys!(
+    ATTACHMENT = AttachmentKeys {
+        aliases: used(Shape::Texts),
+        ipv4_address: used(Shape::Text),
+        ipv6_address: used(Shape::Text),
+        priority: of_compose(RANK),
+        gw_priority: of_compose(RANK),
+        _link_local_ips: refused("is not supported: give the service an ipv4_address instead")
+            .dropped_by_swarm(),
+        _mac_address: refused(NO_MAC).dropped_by_swarm(),
+        _driver_opts: refused("is not supported: remove it; kernel settings belong into sysctls")
+            .dropped_by_swarm(),
+        _interface_name: refused("is not supported: remove it, and order the networks with priority")
+            .dropped_by_swarm(),
+    }
+);
 
 const RANK: Shape = Shape::Int(-U32, U32);
 
-pub(crate) const DEVICE: Shape = Shape::Object(&[
-    used("source", Shape::Text),
-    used("target", Shape::Text),
-    used("permissions", Shape::Text),
-]);
+keys!(
+    DEVICE = DeviceKeys {
+        source: used(Shape::Text),
+        target: used(Shape::Text),
+        permissions: used(Shape::Text),
+    }
+);
 
-pub(crate) const ULIMIT: Shape = Shape::Object(&[
-    used("soft", Shape::Int(-1, i64::MAX)),
-    used("hard", Shape::Int(-1, i64::MAX)),
-]);
+keys!(
+    ULIMIT = UlimitKeys {
+        soft: used(Shape::Int(-1, i64::MAX)),
+        hard: used(Shape::Int(-1, i64::MAX)),
+    }
+);
 
-pub(crate) const ROUTE: Shape = Shape::Object(&[
-    used("host", Shape::Text),
-    used("path", Shape::Text),
-    used("port", Shape::Int(1, 65_535)),
-    used("protocol", Shape::Word(&["http1", "http2", "https", "tcp"])),
-    used("strip_path", Shape::Bool),
-    used("sticky", Shape::Bool),
-    used("redirect_to", Shape::Text),
-    used("timeout", Shape::Duration),
-    used("allow", Shape::OneOrList(&Shape::Subnet)),
-    used(
-        "auth",
-        Shape::Object(&[
-            used("basic", Shape::Text),
-            used("forward", Shape::Text),
-            used("headers", Shape::Texts),
-            used("use", Shape::Text),
-        ]),
-    ),
-    used("tls", Shape::RouteTls),
-    used("exact", Shape::Bool),
-    used("task_tls", Shape::Switch(&TASK_TLS)),
-    used("headers", HEADERS),
-    used("hsts", Shape::Switch(&HSTS)),
-    used("cors", Shape::Cors),
-    used("compress", Shape::Bool),
-    used("error_pages", Shape::List(&ERROR_PAGE)),
-    used("maintenance", Shape::Switch(&MAINTENANCE)),
-    used("rate_limit", Shape::RateLimit),
-    used("max_body", Shape::Size),
-    used("raw_path", Shape::Bool),
-    used("add_prefix", Shape::Text),
-]);
+keys!(
+    ROUTE = RouteKeys {
+        host: used(Shape::Text),
+        path: used(Shape::Text),
+        port: used(Shape::Int(1, 65_535)),
+        protocol: used(Shape::Word(&["http1", "http2", "https", "tcp"])),
+        strip_path: used(Shape::Bool),
+        sticky: used(Shape::Bool),
+        redirect_to: used(Shape::Text),
+        timeout: used(Shape::Duration),
+        allow: used(Shape::OneOrList(&Shape::Subnet)),
+        auth: used(AUTH.shape),
+        tls: used(Shape::RouteTls),
+        exact: used(Shape::Bool),
+        task_tls: used(Shape::Switch(&TASK_TLS.shape)),
+        headers: used(HEADERS.shape),
+        hsts: used(Shape::Switch(&HSTS.shape)),
+        cors: used(Shape::Cors),
+        compress: used(Shape::Bool),
+        error_pages: used(Shape::List(&ERROR_PAGE.shape)),
+        maintenance: used(Shape::Switch(&MAINTENANCE.shape)),
+        rate_limit: used(Shape::RateLimit),
+        max_body: used(Shape::Size),
+        raw_path: used(Shape::Bool),
+        add_prefix: used(Shape::Text),
+    }
+);
 
-pub(crate) const LOGIN: Shape = Shape::Object(&[
-    used("basic", Shape::Text),
-    used("forward", Shape::Text),
-    used("headers", Shape::Texts),
-]);
+keys!(
+    AUTH = AuthKeys {
+        basic: used(Shape::Text),
+        forward: used(Shape::Text),
+        headers: used(Shape::Texts),
+        r#use: used(Shape::Text),
+    }
+);
 
-pub(crate) const ROUTE_TLS: Shape = Shape::Object(&[used("secret", Shape::Text)]);
+/// The definition of a login cannot use another login.
+pub(crate) const LOGIN: Shape = Shape::Object(&[AUTH.basic, AUTH.forward, AUTH.headers]);
 
-pub(super) const NAME: Shape = Shape::Object(&[
-    used("name", Shape::Text),
-    used("mode", Shape::Word(&["virtual", "ready", "all"])),
-    used("task_names", Shape::Bool),
-    used("slot", Shape::Int(1, U32)),
-    used("own_address", Shape::Bool),
-    used(
-        "ports",
-        Shape::List(&Shape::Object(&[
-            used("name", Shape::Text),
-            used("port", Shape::Int(1, 65_535)),
-            used("target", Shape::Int(1, 65_535)),
-            used("protocol", Shape::Word(&["tcp", "udp"])),
-        ])),
-    ),
-]);
+keys!(
+    ROUTE_TLS = RouteTlsKeys {
+        secret: used(Shape::Text),
+    }
+);
+
+keys!(
+    NAME = NameKeys {
+        name: used(Shape::Text),
+        mode: used(Shape::Word(&["virtual", "ready", "all"])),
+        task_names: used(Shape::Bool),
+        slot: used(Shape::Int(1, U32)),
+        own_address: used(Shape::Bool),
+        ports: used(Shape::List(&NAME_PORT.shape)),
+    }
+);
+
+keys!(
+    NAME_PORT = NamePortKeys {
+        name: used(Shape::Text),
+        port: used(Shape::Int(1, 65_535)),
+        target: used(Shape::Int(1, 65_535)),
+        protocol: used(Shape::Word(&["tcp", "udp"])),
+    }
+);

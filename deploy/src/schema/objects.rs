@@ -4,137 +4,160 @@ use model::spec::STANDBY_COPIES_MAX;
 
 use super::service::SERVICE;
 use super::{
-    NO_GATEWAY, NO_MODELS, OWN_ADDRESSES, Shape, SwarmRule, WHOLE_SUBNET, ignored, refused, unneeded, used,
+    NO_GATEWAY, NO_MODELS, OWN_ADDRESSES, Shape, SwarmRule, WHOLE_SUBNET, ignored, keys, refused, unneeded,
+    used,
 };
 
-/// The whole file.
-pub(crate) const FILE: Shape = Shape::Object(&[
-    used("version", Shape::Text),
-    used("name", Shape::Text).in_swarm(SwarmRule::Dropped(
-        "ignored: the command sets the name of the stack; `rswarm up` takes it from the file",
-    )),
-    used("rules", Shape::Word(&["kubernetes"])),
-    used("include", Shape::List(&Shape::Short("path", &INCLUDE))),
-    used("services", Shape::Named(&SERVICE)),
-    used("networks", Shape::Named(&NETWORK)),
-    used("volumes", Shape::Named(&VOLUME)),
-    used("secrets", Shape::Named(&SECRET)),
-    used("configs", Shape::Named(&CONFIG)),
-    refused("models", NO_MODELS),
-]);
+// The whole file.
+keys!(
+    FILE = FileKeys {
+        // All versions of the format are read alike.
+        _version: used(Shape::Text),
+        name: used(Shape::Text).in_swarm(SwarmRule::Dropped(
+            "ignored: the command sets the name of the stack; `rswarm up` takes it from the file",
+        )),
+        rules: used(Shape::Word(&["kubernetes"])),
+        include: used(Shape::List(&Shape::Short(INCLUDE.path, &INCLUDE.shape))),
+        services: used(Shape::Named(&SERVICE.shape)),
+        networks: used(Shape::Named(&NETWORK.shape)),
+        volumes: used(Shape::Named(&VOLUME.shape)),
+        secrets: used(Shape::Named(&DATA.shape)),
+        configs: used(Shape::Named(&CONFIG)),
+        _models: refused(NO_MODELS),
+    }
+);
 
-const INCLUDE: Shape = Shape::Object(&[
-    used("path", Shape::TextOrTexts),
-    used("project_directory", Shape::Text),
-    used("env_file", Shape::TextOrTexts),
-]);
+keys!(
+    INCLUDE = IncludeKeys {
+        path: used(Shape::TextOrTexts),
+        project_directory: used(Shape::Text),
+        env_file: used(Shape::TextOrTexts),
+    }
+);
 
-const NETWORK: Shape = Shape::Object(&[
-    used("name", Shape::Text),
-    used("external", Shape::External),
-    used("driver", Shape::Text),
-    used("driver_opts", Shape::Pairs(false)),
-    used("internal", Shape::Bool),
-    used("attachable", Shape::Bool),
-    used("labels", Shape::Pairs(false)),
-    used(
-        "ipam",
-        Shape::Object(&[
-            unneeded(
-                "driver",
-                Shape::Only(&["default"], "the cluster hands out addresses: remove the key"),
-                "the cluster hands out addresses",
-            )
-            .in_swarm(SwarmRule::Dropped(OWN_ADDRESSES)),
-            ignored("options", Shape::Pairs(false), OWN_ADDRESSES),
-            used(
-                "config",
-                Shape::List(&Shape::Object(&[
-                    used("subnet", Shape::Text),
-                    ignored("gateway", Shape::Text, NO_GATEWAY),
-                    ignored("ip_range", Shape::Text, WHOLE_SUBNET),
-                    ignored("aux_addresses", Shape::Pairs(false), WHOLE_SUBNET),
-                ])),
-            ),
-        ]),
-    ),
-    used("enable_ipv6", Shape::Bool),
-    unneeded(
-        "enable_ipv4",
-        Shape::Only(&["true"], "every network has IPv4 addresses: remove the key"),
-        "every network has IPv4 addresses",
-    ),
-]);
+keys!(
+    NETWORK = NetworkKeys {
+        name: used(Shape::Text),
+        external: used(Shape::External),
+        driver: used(Shape::Text),
+        driver_opts: used(Shape::Pairs(false)),
+        internal: used(Shape::Bool),
+        attachable: used(Shape::Bool),
+        labels: used(Shape::Pairs(false)),
+        ipam: used(IPAM.shape),
+        enable_ipv6: used(Shape::Bool),
+        _enable_ipv4: unneeded(
+            Shape::Only(&["true"], "every network has IPv4 addresses: remove the key"),
+            "every network has IPv4 addresses",
+        ),
+    }
+);
 
-const VOLUME: Shape = Shape::Object(&[
-    used("name", Shape::Text),
-    used("external", Shape::External),
-    used("scope", Shape::Text),
-    used("size", Shape::Size),
-    used("max_pause", Shape::Duration),
-    used("standby", STANDBY),
-    used("backup", BACKUP),
-    refused(
-        "backing",
-        "is not supported, because a volume is always a folder: remove the key, and raise max_pause if snapshots need more time",
-    ),
-    used("driver", Shape::Text),
-    used("driver_opts", Shape::Pairs(false)),
-    used("labels", Shape::Pairs(false)),
-]);
+keys!(
+    IPAM = IpamKeys {
+        _driver: unneeded(
+            Shape::Only(&["default"], "the cluster hands out addresses: remove the key"),
+            "the cluster hands out addresses",
+        )
+        .in_swarm(SwarmRule::Dropped(OWN_ADDRESSES)),
+        _options: ignored(Shape::Pairs(false), OWN_ADDRESSES),
+        config: used(Shape::List(&POOL.shape)),
+    }
+);
 
-const STANDBY: Shape = Shape::Object(&[
-    used("copies", Shape::Int(0, STANDBY_COPIES_MAX as i64)),
-    used("interval", Shape::Duration),
-    used("failover", Shape::Word(&["manual", "auto"])),
-    used("max_loss", Shape::Duration),
-    used("verify", Shape::Duration),
-]);
+keys!(
+    POOL = PoolKeys {
+        subnet: used(Shape::Text),
+        _gateway: ignored(Shape::Text, NO_GATEWAY),
+        _ip_range: ignored(Shape::Text, WHOLE_SUBNET),
+        _aux_addresses: ignored(Shape::Pairs(false), WHOLE_SUBNET),
+    }
+);
+
+keys!(
+    VOLUME = VolumeKeys {
+        name: used(Shape::Text),
+        external: used(Shape::External),
+        scope: used(Shape::Text),
+        size: used(Shape::Size),
+        max_pause: used(Shape::Duration),
+        standby: used(STANDBY.shape),
+        backup: used(BACKUP.shape),
+        _backing: refused(
+            "is not supported, because a volume is always a folder: remove the key, and raise max_pause if snapshots need more time",
+        ),
+        driver: used(Shape::Text),
+        driver_opts: used(Shape::Pairs(false)),
+        labels: used(Shape::Pairs(false)),
+    }
+);
+
+// The model gets the keys below `standby` and `backup` as they are, and refuses unknown ones.
+keys!(
+    STANDBY = StandbyKeys {
+        _copies: used(Shape::Int(0, STANDBY_COPIES_MAX as i64)),
+        _interval: used(Shape::Duration),
+        _failover: used(Shape::Word(&["manual", "auto"])),
+        _max_loss: used(Shape::Duration),
+        _verify: used(Shape::Duration),
+    }
+);
 
 const KEPT: Shape = Shape::Int(0, u16::MAX as i64);
 
-const BACKUP: Shape = Shape::Object(&[
-    used("to", Shape::Text),
-    used("secret", Shape::Text),
-    used("schedule", Shape::Text),
-    used("verify", Shape::Text),
-    used("timezone", Shape::Text),
-    used(
-        "keep",
-        Shape::Object(&[
-            used("last", KEPT),
-            used("hourly", KEPT),
-            used("daily", KEPT),
-            used("weekly", KEPT),
-            used("monthly", KEPT),
-            used("yearly", KEPT),
-        ]),
-    ),
-]);
+keys!(
+    BACKUP = BackupKeys {
+        _to: used(Shape::Text),
+        secret: used(Shape::Text),
+        _schedule: used(Shape::Text),
+        _verify: used(Shape::Text),
+        _timezone: used(Shape::Text),
+        _keep: used(KEEP.shape),
+    }
+);
 
-const SECRET: Shape = Shape::Object(&[
-    used("name", Shape::Text),
-    used("external", Shape::External),
-    used("file", Shape::Text),
-    used("environment", Shape::Text),
-    used("content", Shape::Text),
-    used("content_base64", Shape::Text),
-    used("generated", Shape::Bool),
-    used("labels", Shape::Pairs(false)),
-    used("driver", Shape::Text),
-    used("driver_opts", Shape::Pairs(false)),
-    used("template_driver", Shape::Word(&["golang"])),
-]);
+keys!(
+    KEEP = KeepKeys {
+        _last: used(KEPT),
+        _hourly: used(KEPT),
+        _daily: used(KEPT),
+        _weekly: used(KEPT),
+        _monthly: used(KEPT),
+        _yearly: used(KEPT),
+    }
+);
 
+// A secret or a config.
+keys!(
+    DATA = DataKeys {
+        name: used(Shape::Text),
+        external: used(Shape::External),
+        file: used(Shape::Text),
+        environment: used(Shape::Text),
+        content: used(Shape::Text),
+        content_base64: used(Shape::Text),
+        generated: used(Shape::Bool),
+        labels: used(Shape::Pairs(false)),
+        driver: used(Shape::Text),
+        driver_opts: used(Shape::Pairs(false)),
+        template_driver: used(Shape::Word(&["golang"])),
+    }
+);
+
+/// Unlike a secret, a config has no driver and is never generated.
 const CONFIG: Shape = Shape::Object(&[
-    used("name", Shape::Text),
-    used("external", Shape::External),
-    used("file", Shape::Text),
-    used("environment", Shape::Text),
-    used("content", Shape::Text),
-    used("content_base64", Shape::Text),
-    used("labels", Shape::Pairs(false)),
-    used("template_driver", Shape::Word(&["golang"])),
+    DATA.name,
+    DATA.external,
+    DATA.file,
+    DATA.environment,
+    DATA.content,
+    DATA.content_base64,
+    DATA.labels,
+    DATA.template_driver,
 ]);
 
-pub(crate) const EXTERNAL: Shape = Shape::Object(&[used("name", Shape::Text)]);
+keys!(
+    EXTERNAL = ExternalKeys {
+        name: used(Shape::Text),
+    }
+);

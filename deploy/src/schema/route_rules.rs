@@ -1,48 +1,62 @@
 //! The mappings for the rules of a route, and for its TLS to the tasks.
 
-use super::{Shape, used};
+use super::{Shape, keys, used};
 
-pub(super) const TASK_TLS: Shape = Shape::Object(&[
-    used("server_name", Shape::Text),
-    used("ca", Shape::Text),
-    used("insecure_skip_verify", Shape::Bool),
-]);
+keys!(
+    TASK_TLS = TaskTlsKeys {
+        server_name: used(Shape::Text),
+        ca: used(Shape::Text),
+        insecure_skip_verify: used(Shape::Bool),
+    }
+);
 
-pub(super) const HEADERS: Shape = Shape::Object(&[
-    used("request", Shape::Pairs(false)),
-    used("response", Shape::Pairs(false)),
-]);
+keys!(
+    HEADERS = HeadersKeys {
+        request: used(Shape::Pairs(false)),
+        response: used(Shape::Pairs(false)),
+    }
+);
 
-pub(super) const HSTS: Shape = Shape::Object(&[
-    used("max_age", Shape::Duration),
-    used("include_subdomains", Shape::Bool),
-    used("preload", Shape::Bool),
-]);
+keys!(
+    HSTS = HstsKeys {
+        max_age: used(Shape::Duration),
+        include_subdomains: used(Shape::Bool),
+        preload: used(Shape::Bool),
+    }
+);
 
-pub(crate) const CORS: Shape = Shape::Object(&[
-    used("origins", Shape::TextOrTexts),
-    used("methods", Shape::TextOrTexts),
-    used("headers", Shape::TextOrTexts),
-    used("expose", Shape::TextOrTexts),
-    used("credentials", Shape::Bool),
-    used("max_age", Shape::Duration),
-]);
+keys!(
+    CORS = CorsKeys {
+        origins: used(Shape::TextOrTexts),
+        methods: used(Shape::TextOrTexts),
+        headers: used(Shape::TextOrTexts),
+        expose: used(Shape::TextOrTexts),
+        credentials: used(Shape::Bool),
+        max_age: used(Shape::Duration),
+    }
+);
 
-pub(super) const ERROR_PAGE: Shape = Shape::Object(&[
-    used("status", Shape::StatusList),
-    used("html", Shape::Text),
-    used("file", Shape::Text),
-    used("url", Shape::Text),
-]);
+keys!(
+    ERROR_PAGE = ErrorPageKeys {
+        status: used(Shape::StatusList),
+        html: used(Shape::Text),
+        file: used(Shape::Text),
+        url: used(Shape::Text),
+    }
+);
 
-pub(super) const MAINTENANCE: Shape = Shape::Object(&[
-    used("html", Shape::Text),
-    used("file", Shape::Text),
-    used("except", Shape::OneOrList(&Shape::Subnet)),
-]);
+keys!(
+    MAINTENANCE = MaintenanceKeys {
+        html: used(Shape::Text),
+        file: used(Shape::Text),
+        except: used(Shape::OneOrList(&Shape::Subnet)),
+    }
+);
 
-pub(crate) const RATE_LIMIT: Shape = Shape::Object(&[
-    used("average", Shape::Int(1, 1_000_000)),
-    used("period", Shape::Duration),
-    used("burst", Shape::Int(1, 1_000_000)),
-]);
+keys!(
+    RATE_LIMIT = RateLimitKeys {
+        average: used(Shape::Int(1, 1_000_000)),
+        period: used(Shape::Duration),
+        burst: used(Shape::Int(1, 1_000_000)),
+    }
+);

@@ -2,338 +2,367 @@
 
 use super::build::BUILD;
 use super::deploy::{DEPLOY, DEVICE_REQUESTS, PIDS, REPLICAS};
-use super::entries::SECRET_REF;
+use super::entries::{FILE_REF, NAME};
 use super::{
-    ANY_SERVICE, NO_MAC, NO_MODELS, OTHER_SYSTEMS, SchemaKey, Shape, SwarmRule, U32, ignored, of_compose,
-    refused, unneeded, used,
+    ANY_SERVICE, NO_MAC, NO_MODELS, OTHER_SYSTEMS, Shape, SwarmRule, U32, ignored, keys, of_compose, refused,
+    unneeded, used,
 };
 
-pub(crate) const SERVICE: Shape = Shape::Object(SERVICE_KEYS);
-
-pub(super) const SERVICE_KEYS: &[SchemaKey] = &[
-    used("image", Shape::Text),
-    used("build", Shape::Short("context", &BUILD)).in_swarm(SwarmRule::Lenient),
-    used("pull_policy", Shape::Text),
-    used("platform", Shape::Text),
-    used("extends", Shape::Short("service", &EXTENDS)),
-    used("profiles", Shape::Texts),
-    used("command", Shape::Command),
-    used("entrypoint", Shape::Command),
-    used("environment", Shape::Pairs(true)),
-    used("env_file", Shape::OneOrList(&Shape::Short("path", &ENV_FILE))),
-    used("hostname", Shape::Text),
-    used("extra_hosts", Shape::Hosts),
-    used("dns", Shape::TextOrTexts),
-    used("dns_search", Shape::TextOrTexts),
-    used("dns_opt", Shape::TextOrTexts),
-    used("healthcheck", HEALTHCHECK),
-    used("readiness", READINESS),
-    used("startup", STARTUP),
-    used("companions", Shape::Companions),
-    used("main_container", Shape::Text),
-    used("share_processes", Shape::Bool),
-    used("expand_variables", Shape::Bool),
-    used("fs_group", Shape::Id),
-    used("non_root", Shape::Bool),
-    used("create_subpaths", Shape::Bool),
-    used("open_new_volumes", Shape::Bool),
-    used("primary_group", Shape::Id),
-    used("labels", Shape::Pairs(false)),
-    used("label_file", Shape::TextOrTexts),
-    used("logging", LOGGING),
-    used("networks", Shape::Networks),
-    used("ports", Shape::Ports),
-    used("routes", Shape::Routes),
-    used("logins", Shape::Named(&Shape::Login)),
-    used("allow_from", Shape::Texts),
-    used("namespace", Shape::Text),
-    used("names", Shape::List(&super::entries::NAME)),
-    used("volumes", Shape::Mounts),
-    used("volumes_from", Shape::Texts),
-    used("tmpfs", Shape::TextOrTexts),
-    used("secrets", Shape::List(&Shape::Short("source", &SECRET_REF))),
-    used("configs", Shape::Files),
-    used("user", Shape::Text),
-    used("group_add", Shape::Texts),
-    used("working_dir", Shape::Text),
-    used("stop_signal", Shape::Text),
-    used("stop_grace_period", Shape::Duration),
-    used("tty", Shape::Bool),
-    used("stdin_open", Shape::Bool),
-    used("read_only", Shape::Bool),
-    used("init", Shape::Bool),
-    used("sysctls", Shape::Pairs(false)),
-    used("cap_add", Shape::Texts),
-    used("cap_drop", Shape::Texts),
-    used("security_opt", Shape::Texts),
-    used("ulimits", Shape::Ulimits),
-    used("oom_score_adj", Shape::Int(-1000, 1000)),
-    used("restart", Shape::Restart),
-    used("deploy", DEPLOY),
-    used("depends_on", Shape::DependsOn),
-    used("pre_start", Shape::List(&PRE_START)),
-    used("post_start", Shape::List(&HOOK)),
-    used("pre_stop", Shape::List(&HOOK)),
-    used("scale", REPLICAS),
-    used("cpus", Shape::Cpus),
-    used("cpu_quota", Shape::Int(-1, U32)),
-    used("cpu_period", Shape::Int(0, 1_000_000)),
-    used("cpu_shares", Shape::Int(0, U32)),
-    used("cpuset", Shape::Text),
-    used("mem_limit", Shape::Size),
-    used("mem_reservation", Shape::Size),
-    used("memswap_limit", Shape::Or(&["-1"], &Shape::Size)),
-    used("mem_swappiness", Shape::Int(-1, 100)),
-    used("oom_kill_disable", Shape::Bool),
-    used("pids_limit", PIDS),
-    used("gpus", Shape::Or(&["all"], &DEVICE_REQUESTS)),
-    used("blkio_config", DISKS),
-    used("storage_opt", Shape::Object(&[used("size", Shape::Size)])),
-    used("device_cgroup_rules", Shape::Texts),
-    used("cgroup", Shape::Word(&["host", "private"])),
-    used("uts", Shape::Only(&["host"], "write host, or remove the key")),
-    of_compose("container_name", Shape::Text),
-    of_compose("links", Shape::Texts),
-    used("domainname", Shape::Text).in_swarm(SwarmRule::OnlyWith("namespace")),
-    of_compose(
-        "network_mode",
-        Shape::Only(
+keys!(
+    SERVICE = ServiceKeys {
+        image: used(Shape::Text),
+        build: used(Shape::Short(BUILD.context, &BUILD.shape)).in_swarm(SwarmRule::Lenient),
+        pull_policy: used(Shape::Text),
+        platform: used(Shape::Text),
+        extends: used(Shape::Short(EXTENDS.service, &EXTENDS.shape)),
+        profiles: used(Shape::Texts),
+        command: used(Shape::Command),
+        entrypoint: used(Shape::Command),
+        environment: used(Shape::Pairs(true)),
+        env_file: used(Shape::OneOrList(&Shape::Short(ENV_FILE.path, &ENV_FILE.shape))),
+        hostname: used(Shape::Text),
+        extra_hosts: used(Shape::Hosts),
+        dns: used(Shape::TextOrTexts),
+        dns_search: used(Shape::TextOrTexts),
+        dns_opt: used(Shape::TextOrTexts),
+        healthcheck: used(CHECK.shape),
+        readiness: used(READINESS),
+        startup: used(STARTUP),
+        companions: used(Shape::Companions),
+        main_container: used(Shape::Text),
+        share_processes: used(Shape::Bool),
+        expand_variables: used(Shape::Bool),
+        fs_group: used(Shape::Id),
+        non_root: used(Shape::Bool),
+        create_subpaths: used(Shape::Bool),
+        open_new_volumes: used(Shape::Bool),
+        primary_group: used(Shape::Id),
+        labels: used(Shape::Pairs(false)),
+        label_file: used(Shape::TextOrTexts),
+        logging: used(LOGGING.shape),
+        networks: used(Shape::Networks),
+        ports: used(Shape::Ports),
+        routes: used(Shape::Routes),
+        logins: used(Shape::Named(&Shape::Login)),
+        allow_from: used(Shape::Texts),
+        namespace: used(Shape::Text),
+        names: used(Shape::List(&NAME.shape)),
+        volumes: used(Shape::Mounts),
+        volumes_from: used(Shape::Texts),
+        tmpfs: used(Shape::TextOrTexts),
+        secrets: used(Shape::List(&Shape::Short(FILE_REF.source, &FILE_REF.shape))),
+        configs: used(Shape::Files),
+        user: used(Shape::Text),
+        group_add: used(Shape::Texts),
+        working_dir: used(Shape::Text),
+        stop_signal: used(Shape::Text),
+        stop_grace_period: used(Shape::Duration),
+        tty: used(Shape::Bool),
+        stdin_open: used(Shape::Bool),
+        read_only: used(Shape::Bool),
+        init: used(Shape::Bool),
+        sysctls: used(Shape::Pairs(false)),
+        cap_add: used(Shape::Texts),
+        cap_drop: used(Shape::Texts),
+        security_opt: used(Shape::Texts),
+        ulimits: used(Shape::Ulimits),
+        oom_score_adj: used(Shape::Int(-1000, 1000)),
+        restart: used(Shape::Restart),
+        deploy: used(DEPLOY.shape),
+        depends_on: used(Shape::DependsOn),
+        pre_start: used(Shape::List(&HOOK.shape)),
+        post_start: used(Shape::List(&HOOK_IN_CONTAINER)),
+        pre_stop: used(Shape::List(&HOOK_IN_CONTAINER)),
+        scale: used(REPLICAS),
+        cpus: used(Shape::Cpus),
+        cpu_quota: used(Shape::Int(-1, U32)),
+        cpu_period: used(Shape::Int(0, 1_000_000)),
+        cpu_shares: used(Shape::Int(0, U32)),
+        cpuset: used(Shape::Text),
+        mem_limit: used(Shape::Size),
+        mem_reservation: used(Shape::Size),
+        memswap_limit: used(Shape::Or(&["-1"], &Shape::Size)),
+        mem_swappiness: used(Shape::Int(-1, 100)),
+        oom_kill_disable: used(Shape::Bool),
+        pids_limit: used(PIDS),
+        gpus: used(Shape::Or(&["all"], &DEVICE_REQUESTS)),
+        blkio_config: used(DISKS.shape),
+        storage_opt: used(STORAGE.shape),
+        device_cgroup_rules: used(Shape::Texts),
+        cgroup: used(Shape::Word(&["host", "private"])),
+        uts: used(Shape::Only(&["host"], "write host, or remove the key")),
+        container_name: of_compose(Shape::Text),
+        links: of_compose(Shape::Texts),
+        domainname: used(Shape::Text).in_swarm(SwarmRule::OnlyWith("namespace")),
+        network_mode: of_compose(Shape::Only(
             &["host", "none", "bridge", "default", ANY_SERVICE],
             "write host, none, bridge or service:NAME, or join a network with the key networks",
+        )),
+        privileged: of_compose(Shape::Bool),
+        devices: of_compose(Shape::Devices),
+        shm_size: of_compose(Shape::Size),
+        cgroup_parent: of_compose(Shape::Text),
+        pid: of_compose(Shape::Only(&["host", "private", ANY_SERVICE], NOT_SHARED)),
+        ipc: of_compose(Shape::Only(
+            &["host", "private", "shareable", ANY_SERVICE],
+            NOT_SHARED
+        )),
+        _expose: unneeded(Shape::Texts, "services of one network reach every port")
+            .in_swarm(SwarmRule::Lenient),
+        _attach: unneeded(
+            Shape::Bool,
+            "a deploy does not show the logs of services that run",
         ),
-    ),
-    of_compose("privileged", Shape::Bool),
-    of_compose("devices", Shape::Devices),
-    of_compose("shm_size", Shape::Size),
-    of_compose("cgroup_parent", Shape::Text),
-    of_compose("pid", Shape::Only(&["host", "private", ANY_SERVICE], NOT_SHARED)),
-    of_compose(
-        "ipc",
-        Shape::Only(&["host", "private", "shareable", ANY_SERVICE], NOT_SHARED),
-    ),
-    unneeded("expose", Shape::Texts, "services of one network reach every port").in_swarm(SwarmRule::Lenient),
-    unneeded(
-        "attach",
-        Shape::Bool,
-        "a deploy does not show the logs of services that run",
-    ),
-    unneeded("develop", DEVELOP, "only `docker compose watch` reads it"),
-    unneeded(
-        "userns_mode",
-        Shape::Only(
-            &["host"],
-            "containers have the users of their node: write host, or remove the key",
+        _develop: unneeded(DEVELOP.shape, "only `docker compose watch` reads it"),
+        _userns_mode: unneeded(
+            Shape::Only(
+                &["host"],
+                "containers have the users of their node: write host, or remove the key",
+            ),
+            "containers have the users of their node",
+        )
+        .dropped_by_swarm(),
+        _runtime: unneeded(
+            Shape::Only(
+                &["runc"],
+                "rswarm has one runtime: remove the key; for GPUs write gpus: all",
+            ),
+            "rswarm's runtime does the work of runc",
         ),
-        "containers have the users of their node",
-    )
-    .dropped_by_swarm(),
-    unneeded(
-        "runtime",
-        Shape::Only(
-            &["runc"],
-            "rswarm has one runtime: remove the key; for GPUs write gpus: all",
+        _use_api_socket: unneeded(
+            Shape::Only(&["false"], "mount /run/rswarm/docker.sock in volumes instead"),
+            "this is the default",
         ),
-        "rswarm's runtime does the work of runc",
-    ),
-    unneeded(
-        "use_api_socket",
-        Shape::Only(&["false"], "mount /run/rswarm/docker.sock in volumes instead"),
-        "this is the default",
-    ),
-    ignored(
-        "annotations",
-        Shape::Pairs(false),
-        "ignored: only other runtimes read annotations",
-    ),
-    ignored(
-        "pull_refresh_after",
-        Shape::Text,
-        "ignored: pull_policy decides when a deploy asks the registry",
-    ),
-    ignored("cpu_count", Shape::Int(0, U32), OTHER_SYSTEMS),
-    ignored("cpu_percent", Shape::Int(0, 100), OTHER_SYSTEMS),
-    ignored(
-        "credential_spec",
-        Shape::Object(&[
-            used("config", Shape::Text),
-            used("file", Shape::Text),
-            used("registry", Shape::Text),
-        ]),
-        OTHER_SYSTEMS,
-    ),
-    ignored("isolation", Shape::Text, OTHER_SYSTEMS),
-    refused("cpu_rt_period", NO_REAL_TIME),
-    refused("cpu_rt_runtime", NO_REAL_TIME),
-    refused(
-        "external_links",
-        "is not supported: join the network of the other service with external: true, and use its name",
-    )
-    .dropped_by_swarm(),
-    refused("mac_address", NO_MAC).dropped_by_swarm(),
-    refused("models", NO_MODELS),
-    refused(
-        "provider",
-        "is not supported: start the provided service yourself, and give its address in a variable",
-    ),
-    refused("cgroupns_mode", "is a key of Docker's stacks only: write cgroup")
-        .in_swarm(SwarmRule::Dropped("ignored, as in Docker's stacks: write cgroup")),
-    refused(
-        "volume_driver",
-        "was removed: name the driver in the top-level volumes",
-    ),
-];
+        _annotations: ignored(
+            Shape::Pairs(false),
+            "ignored: only other runtimes read annotations",
+        ),
+        _pull_refresh_after: ignored(
+            Shape::Text,
+            "ignored: pull_policy decides when a deploy asks the registry",
+        ),
+        _cpu_count: ignored(Shape::Int(0, U32), OTHER_SYSTEMS),
+        _cpu_percent: ignored(Shape::Int(0, 100), OTHER_SYSTEMS),
+        _credential_spec: ignored(CREDENTIALS.shape, OTHER_SYSTEMS),
+        _isolation: ignored(Shape::Text, OTHER_SYSTEMS),
+        _cpu_rt_period: refused(NO_REAL_TIME),
+        _cpu_rt_runtime: refused(NO_REAL_TIME),
+        _external_links: refused(
+            "is not supported: join the network of the other service with external: true, and use its name",
+        )
+        .dropped_by_swarm(),
+        _mac_address: refused(NO_MAC).dropped_by_swarm(),
+        _models: refused(NO_MODELS),
+        _provider: refused(
+            "is not supported: start the provided service yourself, and give its address in a variable",
+        ),
+        _cgroupns_mode: refused("is a key of Docker's stacks only: write cgroup")
+            .in_swarm(SwarmRule::Dropped("ignored, as in Docker's stacks: write cgroup")),
+        _volume_driver: refused("was removed: name the driver in the top-level volumes"),
+    }
+);
+
+keys!(
+    STORAGE = StorageKeys {
+        size: used(Shape::Size),
+    }
+);
+
+keys!(
+    CREDENTIALS = CredentialsKeys {
+        _config: used(Shape::Text),
+        _file: used(Shape::Text),
+        _registry: used(Shape::Text),
+    }
+);
 
 const NOT_SHARED: &str =
     "a task cannot join a single container: write host or service:NAME, or remove the key";
 const NO_REAL_TIME: &str =
     "is not supported: remove it, and give the service its share with cpus or cpu_shares";
 
-const EXTENDS: Shape = Shape::Object(&[used("service", Shape::Text), used("file", Shape::Text)]);
-
-const ENV_FILE: Shape = Shape::Object(&[
-    used("path", Shape::Text),
-    used("required", Shape::Bool),
-    used("format", Shape::Word(&["raw"])),
-]);
-
-const DISKS: Shape = Shape::Object(&[
-    used("weight", DISK_WEIGHT),
-    used(
-        "weight_device",
-        Shape::List(&Shape::Object(&[
-            used("path", Shape::Text),
-            used("weight", DISK_WEIGHT),
-        ])),
-    ),
-    used("device_read_bps", DISK_BYTES),
-    used("device_write_bps", DISK_BYTES),
-    used("device_read_iops", DISK_OPERATIONS),
-    used("device_write_iops", DISK_OPERATIONS),
-]);
-const DISK_WEIGHT: Shape = Shape::Int(0, 1_000);
-const DISK_BYTES: Shape = Shape::List(&Shape::Object(&[
-    used("path", Shape::Text),
-    used("rate", Shape::Size),
-]));
-const DISK_OPERATIONS: Shape = Shape::List(&Shape::Object(&[
-    used("path", Shape::Text),
-    used("rate", Shape::Int(0, U32)),
-]));
-
-const DEVELOP: Shape = Shape::Object(&[used(
-    "watch",
-    Shape::List(&Shape::Object(&[
-        used("path", Shape::Text),
-        used(
-            "action",
-            Shape::Word(&["rebuild", "sync", "restart", "sync+restart", "sync+exec"]),
-        ),
-        used("target", Shape::Text),
-        used("ignore", Shape::TextOrTexts),
-        used("include", Shape::TextOrTexts),
-        used("initial_sync", Shape::Bool),
-        used("exec", HOOK),
-    ])),
-)]);
-
-const HEALTHCHECK: Shape = Shape::Object(&[
-    used("test", Shape::Test),
-    used("interval", Shape::Duration),
-    used("timeout", Shape::Duration),
-    used("retries", Shape::Int(0, U32)),
-    used("start_period", Shape::Duration),
-    used("start_interval", Shape::Duration),
-    used("disable", Shape::Bool),
-    used("http", Shape::Http),
-    used("tcp", Shape::Int(1, 65_535)),
-    used("grpc", GRPC),
-    used("delay", Shape::Duration),
-    used("successes", Shape::Int(0, U32)),
-    used("assume_healthy", Shape::Bool),
-]);
-
-const HOOK_PRIVILEGES: SchemaKey = unneeded(
-    "privileged",
-    Shape::Only(
-        &["false"],
-        "a hook has the privileges of its container: set privileged for the service",
-    ),
-    "a hook has the privileges of its container",
+keys!(
+    EXTENDS = ExtendsKeys {
+        service: used(Shape::Text),
+        file: used(Shape::Text),
+    }
 );
 
-const HOOK: Shape = Shape::Object(&[
-    used("command", Shape::Command),
-    used("user", Shape::Text),
-    used("working_dir", Shape::Text),
-    used("environment", Shape::Pairs(true)),
-    HOOK_PRIVILEGES,
+keys!(
+    ENV_FILE = EnvFileKeys {
+        path: used(Shape::Text),
+        required: used(Shape::Bool),
+        format: used(Shape::Word(&["raw"])),
+    }
+);
+
+keys!(
+    DISKS = DisksKeys {
+        weight: used(WEIGHT),
+        weight_device: used(Shape::List(&DISK_WEIGHT.shape)),
+        device_read_bps: used(Shape::List(&DISK_BYTES.shape)),
+        device_write_bps: used(Shape::List(&DISK_BYTES.shape)),
+        device_read_iops: used(Shape::List(&DISK_OPERATIONS.shape)),
+        device_write_iops: used(Shape::List(&DISK_OPERATIONS.shape)),
+    }
+);
+
+keys!(
+    DISK_WEIGHT = DiskWeightKeys {
+        path: used(Shape::Text),
+        weight: used(WEIGHT),
+    }
+);
+
+const WEIGHT: Shape = Shape::Int(0, 1_000);
+
+keys!(
+    DISK_BYTES = DiskBytesKeys {
+        path: used(Shape::Text),
+        rate: used(Shape::Size),
+    }
+);
+
+keys!(
+    DISK_OPERATIONS = DiskOperationsKeys {
+        path: used(Shape::Text),
+        rate: used(Shape::Int(0, U32)),
+    }
+);
+
+keys!(
+    DEVELOP = DevelopKeys {
+        _watch: used(Shape::List(&WATCH.shape)),
+    }
+);
+
+keys!(
+    WATCH = WatchKeys {
+        _path: used(Shape::Text),
+        _action: used(Shape::Word(&[
+            "rebuild",
+            "sync",
+            "restart",
+            "sync+restart",
+            "sync+exec"
+        ])),
+        _target: used(Shape::Text),
+        _ignore: used(Shape::TextOrTexts),
+        _include: used(Shape::TextOrTexts),
+        _initial_sync: used(Shape::Bool),
+        _exec: used(HOOK_IN_CONTAINER),
+    }
+);
+
+keys!(
+    CHECK = CheckKeys {
+        test: used(Shape::Test),
+        interval: used(Shape::Duration),
+        timeout: used(Shape::Duration),
+        retries: used(Shape::Int(0, U32)),
+        start_period: used(Shape::Duration),
+        start_interval: used(Shape::Duration),
+        disable: used(Shape::Bool),
+        http: used(Shape::Http),
+        tcp: used(Shape::Int(1, 65_535)),
+        grpc: used(Shape::Short(GRPC.port, &GRPC.shape)),
+        delay: used(Shape::Duration),
+        successes: used(Shape::Int(0, U32)),
+        assume_healthy: used(Shape::Bool),
+    }
+);
+
+/// A hook that runs in the container of its task.
+const HOOK_IN_CONTAINER: Shape = Shape::Object(&[
+    HOOK.command,
+    HOOK.user,
+    HOOK.working_dir,
+    HOOK.environment,
+    HOOK.privileged,
 ]);
 
-const PRE_START: Shape = Shape::Object(&[
-    used("command", Shape::Command),
-    used("user", Shape::Text),
-    used("working_dir", Shape::Text),
-    used("environment", Shape::Pairs(true)),
-    used("image", Shape::Text),
-    unneeded(
-        "per_replica",
-        Shape::Only(
-            &["true"],
-            "the hook runs before each task: for a step that runs once, make a service and wait for it with service_completed_successfully",
+keys!(
+    HOOK = HookKeys {
+        command: used(Shape::Command),
+        user: used(Shape::Text),
+        working_dir: used(Shape::Text),
+        environment: used(Shape::Pairs(true)),
+        image: used(Shape::Text),
+        _per_replica: unneeded(
+            Shape::Only(
+                &["true"],
+                "the hook runs before each task: for a step that runs once, make a service and wait for it with service_completed_successfully",
+            ),
+            "the hook runs before each task",
         ),
-        "the hook runs before each task",
-    ),
-    HOOK_PRIVILEGES,
-]);
+        privileged: unneeded(
+            Shape::Only(
+                &["false"],
+                "a hook has the privileges of its container: set privileged for the service",
+            ),
+            "a hook has the privileges of its container",
+        ),
+    }
+);
 
+/// A readiness check has some keys of a health check.
 const READINESS: Shape = Shape::Object(&[
-    used("test", Shape::Test),
-    used("http", Shape::Http),
-    used("tcp", Shape::Int(1, 65_535)),
-    used("grpc", GRPC),
-    used("delay", Shape::Duration),
-    used("successes", Shape::Int(0, U32)),
-    used("interval", Shape::Duration),
-    used("timeout", Shape::Duration),
-    used("retries", Shape::Int(0, U32)),
-    used("start_interval", Shape::Duration),
-    refused(
-        "start_period",
-        "is not needed: a new task is not ready before its first success",
-    ),
-    refused("disable", "is not needed: remove readiness"),
+    CHECK.test,
+    CHECK.http,
+    CHECK.tcp,
+    CHECK.grpc,
+    CHECK.delay,
+    CHECK.successes,
+    CHECK.interval,
+    CHECK.timeout,
+    CHECK.retries,
+    CHECK.start_interval,
+    &refused("is not needed: a new task is not ready before its first success")
+        .named(CHECK.start_period.name),
+    &refused("is not needed: remove readiness").named(CHECK.disable.name),
 ]);
 
+/// A startup check has some keys of a health check.
 const STARTUP: Shape = Shape::Object(&[
-    used("test", Shape::Test),
-    used("http", Shape::Http),
-    used("tcp", Shape::Int(1, 65_535)),
-    used("grpc", GRPC),
-    used("delay", Shape::Duration),
-    used("successes", Shape::Int(0, U32)),
-    used("interval", Shape::Duration),
-    used("timeout", Shape::Duration),
-    used("retries", Shape::Int(0, U32)),
-    used("start_interval", Shape::Duration),
+    CHECK.test,
+    CHECK.http,
+    CHECK.tcp,
+    CHECK.grpc,
+    CHECK.delay,
+    CHECK.successes,
+    CHECK.interval,
+    CHECK.timeout,
+    CHECK.retries,
+    CHECK.start_interval,
 ]);
 
-const GRPC: Shape = Shape::Short(
-    "port",
-    &Shape::Object(&[used("port", Shape::Int(1, 65_535)), used("service", Shape::Text)]),
+keys!(
+    GRPC = GrpcKeys {
+        port: used(Shape::Int(1, 65_535)),
+        service: used(Shape::Text),
+    }
 );
 
-pub(crate) const HTTP: Shape = Shape::Object(&[
-    used("port", Shape::Int(1, 65_535)),
-    used("path", Shape::Text),
-    used("status", Shape::Statuses),
-    used("scheme", Shape::Word(&["http", "https"])),
-    used(
-        "headers",
-        Shape::List(&Shape::Object(&[
-            used("name", Shape::Text),
-            used("value", Shape::Text),
-        ])),
-    ),
-]);
+keys!(
+    HTTP = HttpKeys {
+        port: used(Shape::Int(1, 65_535)),
+        path: used(Shape::Text),
+        status: used(Shape::Statuses),
+        scheme: used(Shape::Word(&["http", "https"])),
+        headers: used(Shape::List(&HTTP_HEADER.shape)),
+    }
+);
 
-const LOGGING: Shape = Shape::Object(&[used("driver", Shape::Text), used("options", Shape::Pairs(false))]);
+keys!(
+    HTTP_HEADER = HttpHeaderKeys {
+        name: used(Shape::Text),
+        value: used(Shape::Text),
+    }
+);
+
+keys!(
+    LOGGING = LoggingKeys {
+        driver: used(Shape::Text),
+        options: used(Shape::Pairs(false)),
+    }
+);
