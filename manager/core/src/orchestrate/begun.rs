@@ -1,22 +1,32 @@
-//! Tells which tasks and slots a rollout has begun to change.
+//! Tells which tasks and slots a rollout has begun to change, and from when their deadlines count.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use model::Timestamp;
 use model::object::{Service, SlotKey, Task, UpdateStatus};
 
 use super::SlotTasks;
 use super::restart::ended_by_itself;
+use crate::state::{State, volumes};
 
 /// Whether a task has the spec of this rollout. Tasks from before a pause count, too.
 pub(super) fn of_rollout(service: &Service, task: &Task) -> bool {
     task.spec_version == service.spec_version
 }
 
-/// Whether a task is an attempt of the rollout since it began or was resumed. Tasks that a pause has withdrawn do not count.
-pub(super) fn is_attempt(service: &Service, status: &UpdateStatus, task: &Task) -> bool {
-    let has_failed = ended_by_itself(task) && task.over_at() >= status.started_at;
-    of_rollout(service, task) && (task.meta.created_at >= status.started_at || task.is_live() || has_failed)
+/// The earliest time from which the deadline of a slot counts. A wait for a volume is not the fault of the new spec, so the deadlines
+/// start again after it.
+pub(super) fn start_of_deadlines(state: &State, service: &Service, status: &UpdateStatus) -> Timestamp {
+    volumes::reopened_at(state, service.id)
+        .unwrap_or_default()
+        .max(status.started_at)
+}
+
+/// Whether a task is an attempt of the rollout at or after `since`. Tasks that a pause or a handover has withdrawn earlier do not count.
+pub(super) fn is_attempt(service: &Service, since: Timestamp, task: &Task) -> bool {
+    let has_failed = ended_by_itself(task) && task.over_at() >= since;
+    of_rollout(service, task) && (task.meta.created_at >= since || task.is_live() || has_failed)
 }
 
 /// The number of slots that the rollout has begun to change, including the time before a pause. A slot does not count

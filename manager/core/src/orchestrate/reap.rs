@@ -8,7 +8,7 @@ use model::spec::RestartPolicy;
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId};
 
-use super::begun::{is_attempt, of_rollout};
+use super::begun::{is_attempt, of_rollout, start_of_deadlines};
 use super::kept_files;
 use super::restart::{ended_by_itself, failed_revivals, ran_well};
 use crate::state::Scratch;
@@ -35,7 +35,10 @@ pub(super) fn history(scratch: &mut Scratch, id: ServiceId) {
         let run = open.contains(&task.iteration).then_some(task.iteration);
         slots.entry((task.slot, run)).or_default().push(task.clone());
     }
-    let rolled = (scratch.service(id)).filter(|s| s.is_between_specs()).cloned();
+    let rolled = scratch
+        .service(id)
+        .filter(|s| s.is_between_specs())
+        .and_then(|s| Some((s.clone(), start_of_deadlines(scratch, s, s.update.as_ref()?))));
     for ((_, run), mut tasks) in slots {
         tasks.sort_by_key(|t| (t.meta.created_at, t.id));
         let dead: Vec<TaskId> = failed_revivals(&tasks).map(|(dead, _)| dead).collect();
@@ -46,9 +49,8 @@ pub(super) fn history(scratch: &mut Scratch, id: ServiceId) {
         // One task stays at any limit: the completed task of a slot shows that the slot is done, and the deadline of a
         // rollout counts from its first attempt.
         let completed = (tasks.iter()).position(|t| run.is_some() && t.status.state == TaskState::Complete);
-        let first = rolled.as_ref().and_then(|service| {
-            let status = service.update.as_ref()?;
-            let attempt = tasks.iter().position(|t| is_attempt(service, status, t));
+        let first = rolled.as_ref().and_then(|(service, since)| {
+            let attempt = tasks.iter().position(|t| is_attempt(service, *since, t));
             attempt.or_else(|| tasks.iter().position(|t| of_rollout(service, t)))
         });
         if let Some(at) = completed.or(first) {

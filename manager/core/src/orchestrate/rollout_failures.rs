@@ -85,6 +85,7 @@ pub(super) fn ended_in_rollout(service: &Service, status: &UpdateStatus, task: &
 pub(super) fn crashed_inside(
     service: &Service,
     status: &UpdateStatus,
+    deadlines_from: Timestamp,
     config: &UpdateConfig,
     task: &Task,
 ) -> bool {
@@ -100,7 +101,7 @@ pub(super) fn crashed_inside(
     };
     let is_loop = task.crashes().is_some_and(|(count, _)| count >= LOOP_CRASHES);
     if is_patient(service, status, config) {
-        return is_loop && at >= task.meta.created_at.max(status.started_at) + config.progress_deadline;
+        return is_loop && at >= task.meta.created_at.max(deadlines_from) + config.progress_deadline;
     }
     is_loop
         || task

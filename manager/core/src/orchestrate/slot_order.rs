@@ -71,7 +71,7 @@ pub(super) fn earlier_outage<'t>(service: &Service, tasks: &'t [Arc<Task>]) -> O
     let recent = &tasks[last_started.unwrap_or(0)..];
     let is_out = tasks.iter().any(is_earlier)
         && !recent.iter().any(has_served)
-        && !tasks.iter().any(|t| is_attempt(service, status, t));
+        && !tasks.iter().any(|t| is_attempt(service, status.started_at, t));
     is_out.then_some(recent)
 }
 

@@ -15,7 +15,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
-use super::begun::{begun, is_attempt, of_rollout};
+use super::begun::{begun, is_attempt, of_rollout, start_of_deadlines};
 use super::kept_files::only_restarts;
 use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
@@ -50,10 +50,11 @@ pub(super) fn drive(
     let mut config = config_of(scratch, &service, &status, wanted.len());
     config.monitor = monitor_now(scratch, &service, &config, now);
     let mut slots = slots_of(scratch, id, wanted);
-    let status = count_failures(&service, status, &config, &slots, now);
+    let deadlines_from = start_of_deadlines(scratch, &service, &status);
+    let status = count_failures(&service, status, deadlines_from, &config, &slots, now);
     let deadlines = slots
         .values()
-        .filter_map(|tasks| deadline_of(&service, &status, &config, tasks));
+        .filter_map(|tasks| deadline_of(&service, deadlines_from, &config, tasks));
     deadlines.filter(|at| *at > now).for_each(|at| wake.at(at));
     if service.update.as_ref() != Some(&status) {
         scratch.edit_service(id, |s| s.update = Some(status.clone()));
@@ -74,7 +75,7 @@ pub(super) fn drive(
             if had_no_place(&service, tasks) {
                 return (*slot, SlotProgress::NoPlace);
             }
-            if is_given_up(&service, &status, &config, *slot, tasks, now) {
+            if is_given_up(&service, &status, deadlines_from, &config, *slot, tasks, now) {
                 return (*slot, SlotProgress::GivenUp);
             }
             let progress = progress_of(&service, tasks, &config, now);
@@ -249,19 +250,23 @@ fn config_of(state: &State, service: &Service, status: &UpdateStatus, slots: usi
 fn count_failures(
     service: &Service,
     mut status: UpdateStatus,
+    deadlines_from: Timestamp,
     config: &UpdateConfig,
     slots: &BTreeMap<SlotKey, SlotTasks>,
     now: Timestamp,
 ) -> UpdateStatus {
     for (slot, tasks) in slots {
         let crashes_count =
-            !is_patient(service, &status, config) || is_late(service, &status, config, tasks, now);
+            !is_patient(service, &status, config) || is_late(service, deadlines_from, config, tasks, now);
         let failed = (crashes_count
             && tasks
                 .iter()
                 .any(|t| failed_in_rollout(service, &status, config, t)))
-            || tasks.iter().any(|t| crashed_inside(service, &status, config, t))
-            || (is_overdue(service, &status, config, tasks, now) && !had_no_place(service, tasks));
+            || tasks
+                .iter()
+                .any(|t| crashed_inside(service, &status, deadlines_from, config, t))
+            || (is_overdue(service, &status, deadlines_from, config, tasks, now)
+                && !had_no_place(service, tasks));
         if failed && !status.failed_slots.contains(slot) {
             status.failed_slots.push(*slot);
         }
@@ -299,22 +304,22 @@ fn ran(service: &Service, tasks: &SlotTasks) -> bool {
 /// deadline is configured.
 fn deadline_of(
     service: &Service,
-    status: &UpdateStatus,
+    deadlines_from: Timestamp,
     config: &UpdateConfig,
     tasks: &SlotTasks,
 ) -> Option<Timestamp> {
-    let mut new = tasks.iter().filter(|t| is_attempt(service, status, t));
+    let mut new = tasks.iter().filter(|t| is_attempt(service, deadlines_from, t));
     let first = new.next().filter(|_| !config.progress_deadline.is_zero())?;
     // When a ready task becomes unready, the deadline starts again.
     let unready_at = (tasks.iter()).filter_map(|t| t.unready_at.filter(|_| is_unready(service, t)));
-    let since = first.meta.created_at.max(status.started_at);
+    let since = first.meta.created_at.max(deadlines_from);
     Some(unready_at.fold(since, Timestamp::max) + config.progress_deadline)
 }
 
 /// Whether the deadline of a slot has passed, and its new task is neither ready nor waiting for the old task.
 fn is_late(
     service: &Service,
-    status: &UpdateStatus,
+    deadlines_from: Timestamp,
     config: &UpdateConfig,
     tasks: &SlotTasks,
     now: Timestamp,
@@ -323,7 +328,7 @@ fn is_late(
     let stands = |t: &Arc<Task>| (t.status.state == TaskState::Ready && t.run_at <= now) || t.is_ready();
     let waits = (tasks.iter()).any(|t| t.is_live() && service.is_current(t) && stands(t));
     let is_done = tasks.last().is_some_and(|t| service.is_current(t) && t.is_done());
-    !waits && !is_done && deadline_of(service, status, config, tasks).is_some_and(|at| at <= now)
+    !waits && !is_done && deadline_of(service, deadlines_from, config, tasks).is_some_and(|at| at <= now)
 }
 
 /// Whether the new task of a slot runs, but is not ready.
@@ -339,6 +344,7 @@ const UNSTABLE_ENDS: usize = 2;
 fn is_overdue(
     service: &Service,
     status: &UpdateStatus,
+    deadlines_from: Timestamp,
     config: &UpdateConfig,
     tasks: &SlotTasks,
     now: Timestamp,
@@ -350,7 +356,7 @@ fn is_overdue(
             .count()
     };
     let unready = || tasks.iter().any(|t| is_unready(service, t));
-    let late = is_late(service, status, config, tasks, now);
+    let late = is_late(service, deadlines_from, config, tasks, now);
     late && (!ran(service, tasks) || unready() || ends() >= UNSTABLE_ENDS)
 }
 
@@ -360,6 +366,7 @@ fn is_overdue(
 fn is_given_up(
     service: &Service,
     status: &UpdateStatus,
+    deadlines_from: Timestamp,
     config: &UpdateConfig,
     slot: SlotKey,
     tasks: &SlotTasks,
@@ -375,7 +382,7 @@ fn is_given_up(
             .filter(|_| of_rollout(service, t) && ended_by_itself(t));
         ran.is_some_and(|ran| t.over_at().since(ran) > failure_window(config))
     };
-    let over = deadline_of(service, status, config, tasks).is_some_and(|at| at <= now);
+    let over = deadline_of(service, deadlines_from, config, tasks).is_some_and(|at| at <= now);
     over && !hands_over && (status.failed_slots.contains(&slot) || tasks.iter().any(was_good))
 }
 
@@ -496,7 +503,9 @@ fn deadline_failure(
     now: Timestamp,
 ) -> Option<QuotedText> {
     let slots = by_slot(scratch, service.id);
-    let tasks = (slots.values()).find(|tasks| is_overdue(service, status, config, tasks, now))?;
+    let deadlines_from = start_of_deadlines(scratch, service, status);
+    let tasks =
+        (slots.values()).find(|tasks| is_overdue(service, status, deadlines_from, config, tasks, now))?;
     let task = (tasks.iter().rev()).find(|t| of_rollout(service, t))?;
     let within = format_duration(config.progress_deadline);
     let (what, why) = if is_unready(service, task) {

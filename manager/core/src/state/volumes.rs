@@ -15,7 +15,7 @@ use model::object::{
 };
 use model::spec::{DiskVolume, Mount, TaskSpec, VolumeScope};
 use model::task_state::TaskState;
-use model::{Bytes, Level, NodeId, ServiceId, template};
+use model::{Bytes, Level, NodeId, ServiceId, Timestamp, template};
 
 use crate::state::{Scratch, State, is_closed, is_stranded, volume_id};
 
@@ -93,6 +93,29 @@ pub(super) fn known_to<'a>(state: &'a State, task: &'a Task) -> impl Iterator<It
 pub(crate) fn is_shut_out(state: &State, task: &Task) -> bool {
     let is_closed_here = |v: &Arc<Volume>| is_closed(v) && (task.node.is_none() || task.node == v.home);
     state.has_closed_volumes() && known_to(state, task).any(is_closed_here)
+}
+
+/// The last time at which a volume of a service became usable again, after a handover or on a promoted copy.
+pub(crate) fn reopened_at(state: &State, service: ServiceId) -> Option<Timestamp> {
+    let has_reopened = |outcome: &&WorkOutcome| match outcome.kind {
+        // A handover that fails while it copies has stopped no task.
+        WorkKind::Move | WorkKind::Drain | WorkKind::Restore => {
+            outcome.error.is_empty() || !outcome.time.is_zero()
+        }
+        WorkKind::Promotion | WorkKind::Failover => true,
+        WorkKind::Snapshot
+        | WorkKind::Backup
+        | WorkKind::Removal
+        | WorkKind::Verification
+        | WorkKind::ReadBack => false,
+    };
+    state
+        .tasks_of_service(service)
+        .flat_map(|task| known_to(state, task))
+        .flat_map(|volume| &volume.upkeep.outcomes)
+        .filter(has_reopened)
+        .map(|outcome| outcome.at)
+        .max()
 }
 
 /// Whether a task has data on its node, so that no other node can run it before a move.

@@ -10,7 +10,7 @@ use model::object::{
 use model::spec::VolumeScope;
 use model::task_state::DesiredState;
 use model::volume_duty::{FolderState, VolumeReport};
-use model::{Bytes, Level, NodeId, ServiceId, TaskId, Timestamp};
+use model::{Bytes, Level, NodeId, TaskId, Timestamp};
 
 use super::reports::VolumeReports;
 use crate::stacks::generated;
@@ -478,22 +478,17 @@ impl Decision {
         for user in &self.users {
             scratch.require_unchanged(Key::Service(user.service.id));
             if has_reopened {
-                resume_rollout(scratch, user, self.now);
+                clear_placement_errors(scratch, user);
             }
         }
     }
 }
 
-/// Lets a rollout continue after its tasks have waited for their volume. The wait counts neither against its deadline, nor as a sign
-/// that the tasks have no place.
-fn resume_rollout(scratch: &mut Scratch, user: &VolumeUser, now: Timestamp) {
+/// Clears the errors of the tasks that have waited for their volume. A rollout would take them as a sign that no node suits the tasks.
+fn clear_placement_errors(scratch: &mut Scratch, user: &VolumeUser) {
     if !(user.service.update.as_ref()).is_some_and(|update| update.state.is_active()) {
         return;
     }
-    let id: ServiceId = user.service.id;
-    scratch.edit_service(id, |s| {
-        s.update.iter_mut().for_each(|update| update.started_at = now)
-    });
     let waiting = user.tasks(scratch).filter(|t| t.node.is_none() && t.is_live());
     for task in Vec::from_iter(waiting.map(|t| t.id)) {
         scratch.edit_task(task, |t| t.status.error.clear());

@@ -275,6 +275,58 @@ fn a_move_neither_ends_nor_hurries_nor_fails_a_rollout() {
 }
 
 #[test]
+fn a_rollout_and_a_rollback_keep_their_start_and_their_delay_through_a_move() {
+    // The state of the rollout, whether the move is cancelled; the home and the images after it.
+    let rows = [
+        (UpdateState::RollbackStarted, false, 2, ["db", "new"]),
+        (UpdateState::RollbackStarted, true, 1, ["db", "new"]),
+        (UpdateState::Updating, false, 2, ["new", "db"]),
+        (UpdateState::Updating, true, 1, ["new", "db"]),
+    ];
+    for (state, is_cancelled, home, images) in rows {
+        let mut spec = service("web", 2, &[]);
+        spec.task.container.mounts = vec![volume("data", Some("cluster"))];
+        for config in [&mut spec.update, &mut spec.rollback] {
+            config.order = UpdateOrder::StopFirst;
+            config.parallelism = 1;
+            config.delay = Duration::from_secs(600);
+            config.progress_deadline = Duration::from_secs(30);
+        }
+        let mut hosts = Hosts::with(2, spec);
+        hosts.update(|spec| spec.task.container.image = "new".into());
+        if state == UpdateState::RollbackStarted {
+            for _slot in 0..2 {
+                hosts.steps(10);
+                hosts.skip(700);
+            }
+            let rollback = admit::rollback_service(&hosts.state, "web", None, None, hosts.now);
+            hosts.admit(rollback);
+        }
+        hosts.steps(1);
+        let started_at = hosts.web().update.as_ref().unwrap().started_at;
+
+        // The volume stays closed for longer than the deadline.
+        hosts.move_to(2).unwrap();
+        hosts.fault = |_, report| report.sealed = None;
+        hosts.steps(3);
+        hosts.skip(60);
+        if is_cancelled {
+            hosts.command(|group| group.cancel()).unwrap();
+        }
+        hosts.fault = |_, _| {};
+        hosts.steps(10);
+        hosts.skip(60);
+        hosts.steps(10);
+
+        let update = hosts.web().update.clone().unwrap();
+        assert_eq!(
+            (hosts.home(), update.state, update.started_at, hosts.images()),
+            (home, state, started_at, images.to_vec())
+        );
+    }
+}
+
+#[test]
 fn a_drain_copies_while_the_task_runs_and_its_deadline_stops_only_the_task() {
     for deadline in [None, Some(Duration::from_secs(60))] {
         let mut hosts = Hosts::with(2, database(""));
