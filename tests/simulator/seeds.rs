@@ -119,7 +119,8 @@ fn every_seed_keeps_the_invariants_and_converges() {
                         .counts
                         .iter()
                         .for_each(|(kind, n)| *all.entry(kind).or_default() += n);
-                    if report.problem.is_some() {
+                    if let Some(problem) = &report.problem {
+                        println!("seed {seed}: {problem:.600}");
                         failed.lock().expect("no thread panicked").push((seed, report));
                     }
                 }
@@ -129,18 +130,6 @@ fn every_seed_keeps_the_invariants_and_converges() {
     let (seeds, counts) = (ran.into_inner(), counts.into_inner().expect("no thread panicked"));
     println!("{seeds} seeds: {counts:#?}");
     let failed = failed.into_inner().expect("no thread panicked");
-    for (seed, report) in &failed {
-        println!(
-            "seed {seed}: {}",
-            report
-                .problem
-                .as_deref()
-                .unwrap_or_default()
-                .chars()
-                .take(600)
-                .collect::<String>()
-        );
-    }
     if let Some((seed, report)) = failed.first() {
         panic!(
             "{} of {seeds} seeds failed; {}",
@@ -156,6 +145,12 @@ fn every_seed_keeps_the_invariants_and_converges() {
             );
         }
     }
+}
+
+#[test]
+fn seed_282_moves_a_volume_during_a_rollback() {
+    let report = sim::run(282);
+    assert!(report.problem.is_none(), "{}", fail(282, &report));
 }
 
 #[test]

@@ -20,7 +20,16 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
             UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted
         );
         let again = was.started_at != is.started_at;
-        if seen.source == Source::Plan && back && (!ends_so || again) {
+        if seen.source != Source::Plan || !back {
+            continue;
+        }
+        if again {
+            return Err(format!(
+                "the rollback of service {} began at {:?}, and the managers began it again at {:?}",
+                after.spec.name, was.started_at, is.started_at
+            ));
+        }
+        if !ends_so {
             return Err(format!(
                 "the rollback of service {} changed to the state {:?}, which is not a state of a rollback",
                 after.spec.name, is.state
