@@ -154,6 +154,12 @@ fn seed_282_moves_a_volume_during_a_rollback() {
 }
 
 #[test]
+fn seed_1038_restarts_an_unchanged_slot_during_a_rollout() {
+    let report = sim::run(1038);
+    assert!(report.problem.is_none(), "{}", fail(1038, &report));
+}
+
+#[test]
 fn the_same_seed_gives_the_same_trace() {
     for seed in 0..TWICE {
         assert_eq!(sim::run(seed).trace, sim::run(seed).trace, "seed {seed}");

@@ -602,8 +602,11 @@ fn progress_of(service: &Service, tasks: &SlotTasks, config: &UpdateConfig, now:
     }
     if good_at > now {
         SlotProgress::Watched(good_at)
-    } else {
+    } else if of_rollout(service, fresh) {
         SlotProgress::Done(good_at)
+    } else {
+        // The slot had this spec already, and only restarted. It belongs to no group of the rollout.
+        SlotProgress::Done(Timestamp(0))
     }
 }
 
