@@ -257,7 +257,7 @@ async fn running(control: &mut ControlClient<Channel>, n: usize) -> (Vec<String>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_level_3_opens_and_takes_new_specs_when_its_node_is_upgraded() {
+async fn a_cluster_of_level_3_keeps_its_services_and_its_level_in_an_upgrade() {
     let level = async |daemon: &Daemon| {
         let info = daemon.control().get_info(control::GetInfoRequest {}).await;
         info.unwrap().into_inner().level
@@ -265,18 +265,23 @@ async fn a_cluster_of_level_3_opens_and_takes_new_specs_when_its_node_is_upgrade
     let dir = tempfile::tempdir().unwrap();
     let old = Daemon::start_at(dir.path(), model::Level::new(3)).await;
     old.init().await;
-    for request in [service("web", 2), config("page")] {
-        let refused = old.control().create(request).await.unwrap_err();
-        assert!(refused.message().contains("E_LEVEL"), "{refused}");
-    }
+    old.control().create(service("web", 2)).await.unwrap();
     old.stop().await;
 
     let daemon = Daemon::start(dir.path()).await;
     let agent = Agent::start(daemon.channel.clone()).await;
-    assert_eq!(level(&daemon).await, 3);
-    daemon.control().create(service("web", 2)).await.unwrap();
     running(&mut daemon.control(), 2).await;
-    assert_eq!(level(&daemon).await, 4);
+    let created = daemon
+        .control()
+        .create(config("page"))
+        .await
+        .unwrap()
+        .into_inner();
+    assert!(
+        created.warnings.concat().contains("feature level 3"),
+        "{created:?}"
+    );
+    assert_eq!(level(&daemon).await, 3);
     agent.task.abort();
     daemon.stop().await;
 }

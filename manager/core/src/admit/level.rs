@@ -6,14 +6,14 @@ use std::sync::Arc;
 use model::check::GROWTH_BYTES_MAX;
 use model::fields::EncodedSize;
 use model::level_needs::{self, LevelNeed};
-use model::object::{Key, Node, Object, TunnelKey};
+use model::object::{Node, Object, TunnelKey};
 use model::spec::{ServiceMode, ServiceSpec};
 use model::{Level, NodeId};
 
-use super::{Admitted, Refusal, RefusalKind};
+use super::{Refusal, RefusalKind};
 pub(crate) use crate::decision::require_level as require;
 use crate::state::State;
-use crate::txn::Action;
+use crate::txn::{Action, Txn};
 
 /// Maximum number of node names in the text of a refusal.
 const NAMED_MAX: usize = 5;
@@ -126,36 +126,21 @@ pub(super) fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), Ref
     )
 }
 
-/// Raises a cluster to [`Level::FIRST_RELEASE`] with the first request that writes a secret, a config or a new spec for tasks. No
-/// check knows the settings of that level, and an older build would drop them in silence.
-///
-/// # Errors
-/// [`Refusal`] with the names of the nodes that do not know that level.
-pub fn raise_for_specs(state: &State, mut admitted: Admitted) -> Result<Admitted, Refusal> {
+/// The warning for a transaction that writes a spec in a cluster below [`Level::FIRST_RELEASE`]. No check knows the settings of that
+/// level, and an older build ignores them.
+pub fn warning_below_first_release(state: &State, txn: &Txn) -> Option<String> {
     let writes_spec = |action: &Action| {
-        if let Action::Put(Object::Service(new)) = action {
-            return state
-                .service(new.id)
-                .is_none_or(|old| old.spec.task != new.spec.task);
-        }
-        matches!(action, Action::Put(Object::Secret(_) | Object::Config(_)))
+        matches!(
+            action,
+            Action::Put(Object::Service(_) | Object::Secret(_) | Object::Config(_))
+        )
     };
-    let txn = &mut admitted.txn;
-    if let Some(cluster) = state.cluster()
-        && cluster.level < Level::FIRST_RELEASE
-        && txn.actions.iter().any(writes_spec)
-    {
-        may_become(state, cluster.level, Level::FIRST_RELEASE)?;
-        let mut raised = cluster.clone();
-        Arc::make_mut(&mut raised).level = Level::FIRST_RELEASE;
-        txn.expect.push((Key::Cluster, cluster.meta.version));
-        txn.actions.push(Action::Put(Object::Cluster(raised)));
-        admitted.warnings.push(format!(
-            "this change has raised the feature level of the cluster to {}: hosts cannot go back to a version of rswarm with a lower level",
-            Level::FIRST_RELEASE
-        ));
-    }
-    Ok(admitted)
+    (state.level() < Level::FIRST_RELEASE && txn.actions.iter().any(writes_spec)).then(|| {
+        format!(
+            "the cluster has feature level {}, and a node of that level ignores newer settings, such as no-new-privileges and the options of volumes: upgrade all nodes, and run `rswarm swarm update --level newest`",
+            state.level()
+        )
+    })
 }
 
 /// Whether the state may store the tunnel key of a node. Two nodes must never have the same key.
@@ -249,7 +234,7 @@ mod tests {
     use super::*;
     use crate::admit::{ClusterChanges, update_cluster};
     use crate::orchestrate::tests::{Sim, node};
-    use crate::txn::{Entry, Txn};
+    use crate::txn::Entry;
     use model::Timestamp;
 
     /// A cluster at the level `written`, with nodes that know the given levels.
@@ -316,27 +301,20 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_level_3_holds_up_a_new_spec_for_tasks_but_no_scaling() {
-        let mut sim = Sim::new(1);
-        sim.write_at(Level::new(3));
-        sim.describes(1, |about| about.level = Level::new(3));
-        sim.create(crate::orchestrate::tests::spec("a", 1));
-        let update = |sim: &Sim, no_new_privileges| {
-            let mut spec = crate::orchestrate::tests::spec("a", 2);
-            spec.task.container.no_new_privileges = no_new_privileges;
-            let admitted = crate::admit::update_service(&sim.state, "web", None, spec, sim.now)?;
-            raise_for_specs(&sim.state, admitted)
-        };
-        sim.admit(update(&sim, false));
-        assert_eq!(sim.state.level(), Level::new(3));
-        let refused = update(&sim, true).expect_err("an older node").to_string();
-        assert!(
-            refused.contains("n1 (3) does not know feature level 4"),
-            "{refused}"
-        );
-        sim.describes(1, |about| about.level = Level::OURS);
-        sim.admit(update(&sim, true));
-        assert_eq!(sim.state.level(), Level::FIRST_RELEASE);
+    fn only_a_cluster_below_level_4_warns_of_a_new_spec() {
+        for (level, warns) in [(3, true), (4, false)] {
+            let mut sim = Sim::new(1);
+            sim.write_at(Level::new(level));
+            sim.create(crate::orchestrate::tests::spec("a", 1));
+            let spec = crate::orchestrate::tests::spec("b", 1);
+            let admitted = crate::admit::update_service(&sim.state, "web", None, spec, sim.now).unwrap();
+            assert_eq!(
+                warning_below_first_release(&sim.state, &admitted.txn).is_some(),
+                warns,
+                "level {level}"
+            );
+            assert_eq!(warning_below_first_release(&sim.state, &Txn::default()), None);
+        }
     }
 
     #[test]

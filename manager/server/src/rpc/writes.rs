@@ -243,8 +243,9 @@ impl Manager {
                         return Err(Refusal::forbidden("no registry has confirmed the images"));
                     }
                 }
-                let admitted = admit::level::raise_for_specs(state, admitted)?;
                 let mut admitted = admitted.signed(&user.actor.name, now);
+                let warning = admit::level::warning_below_first_release(state, &admitted.txn);
+                admitted.warnings.extend(warning);
                 if !admitted.txn.is_empty() {
                     let record = audit::record(state, &admitted.txn, &user.actor, user.path, wall_clock());
                     admitted.txn.actions.extend(record);
