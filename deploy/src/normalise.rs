@@ -70,7 +70,7 @@ fn long_form(node: &YamlNode, shape: &Shape, path: &KeyTrail<'_>, report: &mut R
         }),
         Shape::Texts => long_form(node, &Shape::List(&Shape::Text), path, report),
         Shape::TextOrTexts => long_form(node, &Shape::OneOrList(&Shape::Text), path, report),
-        Shape::Files => long_form(
+        Shape::Configs => long_form(
             node,
             &Shape::List(&Shape::Short(FILE_REF.source, &CONFIG_REF)),
             path,

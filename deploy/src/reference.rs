@@ -80,7 +80,7 @@ fn value(shape: &Shape) -> (String, &'static [KeyRef]) {
             "list of `SOURCE:TARGET[:ro]` or mappings".into(),
             schema::MOUNT.shape.keys(),
         ),
-        Shape::Files => ("list of names or mappings".into(), schema::CONFIG_REF.keys()),
+        Shape::Configs => ("list of names or mappings".into(), schema::CONFIG_REF.keys()),
         Shape::Networks => (
             "list of names, or names with a mapping".into(),
             schema::ATTACHMENT.shape.keys(),

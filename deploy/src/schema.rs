@@ -33,8 +33,10 @@ pub(crate) use service::{
 
 /// Declares a mapping as a constant with one field for each key. Its field `shape` describes the whole mapping.
 ///
-/// A reader writes `SERVICE.image`. So a misspelt key does not compile, and the compiler warns of a key that is never read.
-/// A key that needs no reader begins with `_`, which is no part of its name.
+/// `keys!(PORT = PortKeys { target: used(Shape::Text) })` declares the struct `PortKeys` and its only value, `PORT`. Code looks the key
+/// up as `PORT.target`. So a misspelt key does not compile, and the compiler warns of a key that is never read.
+///
+/// A field that no code names begins with `_`, which silences that warning. Neither this `_` nor the `r#` of `r#type` is a part of the key.
 macro_rules! keys {
     ($mapping:ident = $type:ident { $($key:ident: $rule:expr),* $(,)? }) => {
         pub(crate) struct $type {
@@ -114,8 +116,8 @@ pub(crate) enum Shape {
     Ports,
     /// Mounts in short or long form.
     Mounts,
-    /// Secrets or configs of a service in short or long form.
-    Files,
+    /// Configs of a service in short or long form.
+    Configs,
     /// Networks of a service in short or long form.
     Networks,
     /// Process limits in short or long form.

@@ -232,6 +232,42 @@ fn container(c: &ContainerSpec, needs: &mut LevelNeeds) {
         let setting = format!("the template {text:.80}");
         needs.add(Level::TASK_FIELDS, &setting, "fail to start its tasks");
     }
+    // A new option does not compile until it has its level here.
+    let ContainerOptions {
+        // Level 5, by the rule below.
+        privileged: _,
+        devices: _,
+        device_rules: _,
+        pid: _,
+        ipc: _,
+        uts_of_host: _,
+        cgroups_of_host: _,
+        cgroup_parent: _,
+        seccomp: _,
+        apparmor: _,
+        unmasked: _,
+        domainname: _,
+        shm_size: _,
+        cpu_shares: _,
+        cpuset_cpus: _,
+        cpuset_mems: _,
+        memory_reservation: _,
+        memory_swappiness: _,
+        oom_kill_disable: _,
+        disk_weight: _,
+        disks: _,
+        mac_address: _,
+        volumes_from: _,
+        links: _,
+        image_mounts: _,
+        // Level 6, with the other settings of pods.
+        expand_variables: _,
+        fs_group: _,
+        non_root: _,
+        create_subpaths: _,
+        open_new_volumes: _,
+        primary_group: _,
+    } = c.options;
     if c.options != ContainerOptions::default() {
         let given = c.options.given();
         let flag = given

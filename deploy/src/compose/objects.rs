@@ -90,7 +90,8 @@ pub(crate) struct ComposeVolume {
 pub(crate) struct ProtectionSection {
     pub name: String,
     pub at: Position,
-    /// The values below the key, as [`model::spec::Protection::from_settings`] takes them.
+    /// The values below the key, as [`model::spec::Protection::from_settings`] takes them. The model owns their names, such as
+    /// `backup.secret`.
     pub settings: BTreeMap<String, String>,
 }
 

@@ -11,7 +11,7 @@ use crate::compose::WAS_SERVICE;
 use crate::grammar::parse_restart;
 use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
-use crate::schema::{DEPENDENCY, DEPLOY, FILE, RESTART, SERVICE, is_task_key};
+use crate::schema::{DEPENDENCY, DEPLOY, FILE, KeyRef, RESTART, SERVICE, is_task_key};
 
 /// The conditions of `depends_on`, from the one that holds first.
 const CONDITIONS: [&str; 3] = [STARTED, HEALTHY, COMPLETED];
@@ -23,7 +23,7 @@ const COMPLETED: &str = "service_completed_successfully";
 type JoinedServices<'a> = BTreeMap<&'a str, &'a str>;
 
 /// The service that the value `service:NAME` of a key names.
-pub(super) fn joined<'a>(service: &'a YamlNode, key: &str) -> Option<&'a str> {
+pub(super) fn joined<'a>(service: &'a YamlNode, key: impl AsRef<str>) -> Option<&'a str> {
     service.text_of(key)?.strip_prefix("service:")
 }
 
@@ -32,7 +32,7 @@ pub(super) fn fold<'a>(tree: &'a YamlNode, report: &mut Report) -> Cow<'a, YamlN
     let services = tree.entries_of(FILE.services);
     let mut hosts = JoinedServices::new();
     for service in services {
-        hosts.extend(joined(&service.node, "network_mode").map(|host| (service.key.as_str(), host)));
+        hosts.extend(joined(&service.node, SERVICE.network_mode).map(|host| (service.key.as_str(), host)));
         check_namespaces(&service.node, &format!("services.{}", service.key), report);
     }
     if hosts.is_empty() {
@@ -64,21 +64,21 @@ pub(super) fn fold<'a>(tree: &'a YamlNode, report: &mut Report) -> Cow<'a, YamlN
         .zip(members)
         .map(|(host, guests)| task(host, &guests, &hosts, report));
     let mut folded = tree.clone();
-    set(&mut folded, "services", YamlValue::Map(tasks.collect()));
+    set(&mut folded, FILE.services, YamlValue::Map(tasks.collect()));
     Cow::Owned(folded)
 }
 
 /// Gives a key of a mapping a value, and keeps its position.
-fn set(node: &mut YamlNode, key: &str, mut value: YamlValue) {
-    node.set_default(key, "");
-    node.edit(&[key], &mut |old| std::mem::swap(&mut old.value, &mut value));
+fn set(node: &mut YamlNode, key: KeyRef, mut value: YamlValue) {
+    node.set_default(key.name, "");
+    node.edit(&[key.name], &mut |old| std::mem::swap(&mut old.value, &mut value));
 }
 
 /// Reports namespaces of containers in other tasks.
 fn check_namespaces(service: &YamlNode, path: &str, report: &mut Report) {
     for key in ["pid", "ipc"] {
         if let (Some(other), Some(value)) = (joined(service, key), service.get(key))
-            && joined(service, "network_mode") != Some(other)
+            && joined(service, SERVICE.network_mode) != Some(other)
         {
             let message = format!(
                 "only the containers of one task share this: write network_mode: service:{other} too, or use companions and share_processes"
@@ -103,12 +103,12 @@ fn task(
     for member in [host].iter().chain(guests) {
         add_dependencies(member, &host.key, hosts, &mut needs, report);
     }
-    set(&mut node, "depends_on", YamlValue::Map(needs));
+    set(&mut node, SERVICE.depends_on, YamlValue::Map(needs));
     if guests.is_empty() {
         return host.with(node);
     }
     let mut companions = node.items_of(SERVICE.companions).to_vec();
-    let shares = |guest: &&&YamlEntry| joined(&guest.node, "pid").is_some();
+    let shares = |guest: &&&YamlEntry| joined(&guest.node, SERVICE.pid).is_some();
     if let Some(first) = guests
         .iter()
         .find(shares)
@@ -121,7 +121,7 @@ fn task(
             );
             report.problem(first.at, &format!("services.{}.pid", first.key), message);
         }
-        set(&mut node, "share_processes", YamlValue::Bool(true));
+        set(&mut node, SERVICE.share_processes, YamlValue::Bool(true));
     }
     let late = late_guests(&host.key, guests);
     for guest in guests {
@@ -131,7 +131,7 @@ fn task(
         }
         companions.push(companion);
     }
-    set(&mut node, "companions", YamlValue::List(companions));
+    set(&mut node, SERVICE.companions, YamlValue::List(companions));
     node.set_default("main_container", &host.key);
     host.with(node)
 }
@@ -200,12 +200,16 @@ fn tighten(known: &mut YamlNode, other: &YamlNode) {
             .position(|word| node.text_of(DEPENDENCY.condition) == Some(word))
     };
     let latest = rank(known).max(rank(other)).unwrap_or(0);
-    set(known, "condition", YamlValue::Text(CONDITIONS[latest].to_owned()));
+    set(
+        known,
+        DEPENDENCY.condition,
+        YamlValue::Text(CONDITIONS[latest].to_owned()),
+    );
     if other.text_of(DEPENDENCY.required) != Some("false") {
         known.take(DEPENDENCY.required);
     }
     if other.text_of(DEPENDENCY.restart) == Some("true") {
-        set(known, "restart", YamlValue::Bool(true));
+        set(known, DEPENDENCY.restart, YamlValue::Bool(true));
     }
 }
 

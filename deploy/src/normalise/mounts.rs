@@ -94,7 +94,7 @@ fn short_mount(
     if !source.is_empty() {
         all.push((MOUNT.source, source.to_owned()));
     }
-    // Each type has one option here, whose last value counts.
+    // The short form sets at most one option of the mount type; the last one wins.
     let mut inner = None;
     for option in options.split(',').filter(|o| !o.is_empty()) {
         match option {

@@ -14,7 +14,7 @@ keys!(
 
 /// The keys of a service that describe one container, with spaces between them. Of `deploy`, only `resources` does.
 ///
-/// They are texts, because the compiler would take a field of [`SERVICE`] in this list for a key that has a reader.
+/// The names are strings: fields of [`SERVICE`] here would hide the warning for a key that is never read.
 pub(crate) const CONTAINER_KEYS: &str = "image build pull_policy command entrypoint environment env_file expand_variables \
     healthcheck readiness startup labels label_file volumes volumes_from tmpfs create_subpaths secrets configs user group_add \
     fs_group non_root primary_group open_new_volumes \

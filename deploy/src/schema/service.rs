@@ -51,7 +51,7 @@ keys!(
         volumes_from: used(Shape::Texts),
         tmpfs: used(Shape::TextOrTexts),
         secrets: used(Shape::List(&Shape::Short(FILE_REF.source, &FILE_REF.shape))),
-        configs: used(Shape::Files),
+        configs: used(Shape::Configs),
         user: used(Shape::Text),
         group_add: used(Shape::Texts),
         working_dir: used(Shape::Text),
@@ -93,6 +93,7 @@ keys!(
         uts: used(Shape::Only(&["host"], "write host, or remove the key")),
         container_name: of_compose(Shape::Text),
         links: of_compose(Shape::Texts),
+        // The other key is a string, because a constant cannot refer to itself.
         domainname: used(Shape::Text).in_swarm(SwarmRule::OnlyWith("namespace")),
         network_mode: of_compose(Shape::Only(
             &["host", "none", "bridge", "default", ANY_SERVICE],
