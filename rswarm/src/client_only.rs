@@ -29,6 +29,7 @@ fn refuse(command: &str) -> u8 {
     1
 }
 
+/// A client has no helper processes to prepare for.
 pub(crate) fn prepare() {}
 
 pub(crate) async fn run_daemon(_: AnyArgs, _: PathBuf) -> Result<u8, Fail> {

@@ -70,8 +70,12 @@ fn sources_in(folder: &str) -> Vec<(String, String)> {
     found
 }
 
-fn is_for_tests(part: &str) -> bool {
-    matches!(part, "tests" | "tests.rs" | "benches" | "hosts") || part.ends_with("_tests.rs")
+fn is_for_tests(path: &str) -> bool {
+    path.starts_with("rswarm/hosts/")
+        || path.ends_with("_tests.rs")
+        || path
+            .split('/')
+            .any(|part| matches!(part, "tests" | "tests.rs" | "benches"))
 }
 
 /// A source without its lines of comments, its white space and its module of tests.
@@ -266,7 +270,7 @@ fn nothing_is_left_for_later_without_an_issue() {
 fn a_folder_that_cannot_be_read_is_not_taken_for_an_empty_one() {
     let mut problems = Vec::new();
     for (path, text) in sources() {
-        if path.split('/').any(is_for_tests) {
+        if is_for_tests(&path) {
             continue;
         }
         for call in product_code(&text).split("read_dir(").skip(1) {
@@ -310,10 +314,7 @@ fn errors_that_leave_a_crate_are_types() {
     assert!(fails_with_text("fn a() -> Option<Result<(u8, u8), String>>"));
     assert!(!fails_with_text("fn a() -> io::Result<BTreeMap<u8, String>>"));
     let mut problems = Vec::new();
-    for (path, text) in sources()
-        .iter()
-        .filter(|(path, _)| !path.split('/').any(is_for_tests))
-    {
+    for (path, text) in sources().iter().filter(|(path, _)| !is_for_tests(path)) {
         let (mut rest, mut is_in_trait) = (text.as_str(), false);
         while let Some((line, next)) = rest.split_once('\n') {
             is_in_trait =
@@ -419,7 +420,7 @@ fn every_rule_sees_every_container() {
         let has_rules = ["agent/", "clients/", "manager/", "rswarm/daemon/"]
             .iter()
             .any(|part| path.starts_with(part));
-        if !has_rules || path.split('/').any(is_for_tests) {
+        if !has_rules || is_for_tests(&path) {
             continue;
         }
         for used in uses_of_first_container(&path, &product_code(&text)) {

@@ -138,7 +138,7 @@ impl KeptLogs {
     fn list(&self) -> io::Result<Vec<KeptLog>> {
         let entries = files::entries_in(&self.root)?;
         let mut logs = Vec::from_iter(entries.iter().filter_map(|entry| KeptLog::at(entry.path())));
-        logs.sort_unstable_by_key(|log| Reverse(log.created_ms));
+        logs.sort_by_key(|log| Reverse(log.created_ms));
         Ok(logs)
     }
 

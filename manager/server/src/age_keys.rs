@@ -15,7 +15,7 @@ pub(crate) fn identity(state: &State, stack: &str) -> Option<[u8; 32]> {
 }
 
 /// A private key as the crate `age` takes it. That crate reads keys only as text.
-pub fn parse_identity(key: &[u8; 32]) -> Identity {
+pub fn age_identity(key: &[u8; 32]) -> Identity {
     let text = bech32::encode_upper::<Bech32>(Hrp::parse_unchecked("AGE-SECRET-KEY-"), key);
     let text = text.expect("32 bytes are short enough");
     text.parse().expect("any 32 bytes are an X25519 key")
@@ -23,7 +23,7 @@ pub fn parse_identity(key: &[u8; 32]) -> Identity {
 
 /// The public key of an identity, as age writes it.
 pub fn recipient(identity: &[u8; 32]) -> String {
-    parse_identity(identity).to_public().to_string()
+    age_identity(identity).to_public().to_string()
 }
 
 #[cfg(test)]

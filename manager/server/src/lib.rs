@@ -52,7 +52,7 @@ mod restart_counts;
 mod route_certificates;
 mod timings;
 
-pub use age_keys::{parse_identity as age_identity, recipient as age_recipient};
+pub use age_keys::{age_identity, recipient as age_recipient};
 pub use ca::{CaError, TokenError};
 pub use git_address::{GitAddress, SshPlace};
 pub use leader::write_queue::WriteError;

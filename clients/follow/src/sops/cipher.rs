@@ -15,6 +15,8 @@ use super::SopsError::{self, Damaged};
 pub(super) const PATH_MAX: usize = 1024;
 /// Most recipients that are looked at.
 pub(super) const RECIPIENTS_MAX: usize = 1000;
+/// Most bytes of an encrypted data key. SOPS writes about 400, and the time for parsing grows with the square of the size.
+pub(super) const SEALED_KEY_MAX: usize = 4096;
 
 /// SOPS uses nonces of 32 bytes.
 type DataKey = AesGcm<Aes256, U32>;
@@ -58,6 +60,9 @@ impl ValueCipher {
         let own = manager_server::age_recipient(identity);
         let found = metadata.keys.iter().find(|(recipient, _)| *recipient == own);
         let (_, sealed) = found.ok_or(SopsError::OtherRecipient(own))?;
+        if sealed.len() > SEALED_KEY_MAX {
+            return Err(Damaged);
+        }
         let identity = manager_server::age_identity(identity);
         let key = age::decrypt(&identity, sealed.as_bytes()).map_err(|_| Damaged)?;
         let key = DataKey::new_from_slice(&key).map_err(|_| Damaged)?;

@@ -122,7 +122,7 @@ fn deploys(services: &[&Service], since: Timestamp) -> Vec<DeployMark> {
             revision,
         }));
     }
-    marks.sort_unstable_by_key(|mark| std::cmp::Reverse(mark.at_ms));
+    marks.sort_by_key(|mark| std::cmp::Reverse(mark.at_ms));
     marks.truncate(DEPLOYS_MAX);
     marks
 }
