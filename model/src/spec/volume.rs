@@ -219,8 +219,8 @@ pub fn template_prefix(name: &str) -> Option<&str> {
 /// As for [`check_name`].
 pub fn check_volume_name(name: &str) -> Result<(), NameError> {
     let (mut filled, mut rest) = (String::new(), name);
-    while let Some(before) = template_prefix(rest)
-        && let Some((_, after)) = rest[before.len()..].split_once("}}")
+    while let Some((before, template)) = rest.split_once("{{")
+        && let Some((_, after)) = template.split_once("}}")
     {
         filled.push_str(before);
         filled.push('0');

@@ -157,7 +157,8 @@ pub fn update_cluster(
         }
         if let Some(key) = &changes.unlock_key {
             let former = std::mem::replace(&mut cluster.security.unlock_key, key.clone());
-            if !former.is_empty() {
+            // An older manager would lose the former keys.
+            if !former.is_empty() && state.level() >= Level::FIRST_RELEASE {
                 let kept = &mut cluster.security.former_unlock_keys;
                 kept.insert(0, former);
                 kept.truncate(Security::FORMER_KEYS_MAX);

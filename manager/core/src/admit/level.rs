@@ -126,18 +126,18 @@ pub(super) fn check_service(state: &State, spec: &ServiceSpec) -> Result<(), Ref
     )
 }
 
-/// The warning for a transaction that writes a spec in a cluster below [`Level::FIRST_RELEASE`]. No check knows the settings of that
-/// level, and an older build ignores them.
+/// The warning for a transaction that writes a spec in a cluster below [`Level::FIRST_RELEASE`]. Settings up to that level are
+/// not checked, and an older build loses them.
 pub fn warning_below_first_release(state: &State, txn: &Txn) -> Option<String> {
     let writes_spec = |action: &Action| {
         matches!(
             action,
-            Action::Put(Object::Service(_) | Object::Secret(_) | Object::Config(_))
+            Action::Put(Object::Service(_) | Object::Network(_) | Object::Secret(_) | Object::Config(_))
         )
     };
     (state.level() < Level::FIRST_RELEASE && txn.actions.iter().any(writes_spec)).then(|| {
         format!(
-            "the cluster has feature level {}, and a node of that level ignores newer settings, such as no-new-privileges and the options of volumes: upgrade all nodes, and run `rswarm swarm update --level newest`",
+            "the cluster has feature level {}, and a node of that level loses newer settings (it ignores no-new-privileges, and mounts an empty folder for a volume with options): upgrade all nodes, and run `rswarm swarm update --level newest`",
             state.level()
         )
     })

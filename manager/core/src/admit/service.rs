@@ -227,7 +227,8 @@ pub fn update_service(
     dependencies::restart_dependents(state, &mut scratch, [id], now, &mut warnings)?;
     let is_same = scratch.service(id).is_some_and(|s| s.spec == service.spec);
     let version = service.spec_version;
-    if is_same && service.repeated_version != version {
+    // An older manager would lose the mark.
+    if is_same && service.repeated_version != version && state.level() >= Level::FIRST_RELEASE {
         scratch.edit_service(id, |s| s.repeated_version = version);
     }
     super::placement::check(state, &scratch, &[id])?;
