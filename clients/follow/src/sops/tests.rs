@@ -60,6 +60,25 @@ fn a_file_for_another_stack_names_the_recipient_to_add() {
 }
 
 #[test]
+fn a_sealed_key_has_a_size_limit() {
+    const END: &str = "-----END AGE ENCRYPTED FILE-----\\n";
+    let text = String::from_utf8(fixture("a.env")).unwrap();
+    let sealed = text
+        .lines()
+        .find_map(|line| line.split_once("__map_enc="))
+        .unwrap()
+        .1;
+    let room = cipher::SEALED_KEY_MAX - sealed.replace("\\n", "\n").len();
+    // The format allows white space at the end.
+    let padded = |spaces| {
+        let text = text.replace(END, &format!("{END}{}", " ".repeat(spaces)));
+        decrypted("a.env", text.as_bytes()).unwrap().err()
+    };
+    assert_eq!(padded(room), None);
+    assert_eq!(padded(room + 1), Some(SopsError::Damaged));
+}
+
+#[test]
 fn a_change_without_sops_is_refused() {
     for (name, old, new) in [
         ("a.env", "PASSWORD=", "#PASSWORD="),
