@@ -147,6 +147,8 @@ fn every_seed_keeps_the_invariants_and_converges() {
     }
 }
 
+// A change of the generator gives these seeds other events. Their causes also have tests that need no seed:
+// `a_rollout_and_a_rollback_keep_their_start_and_their_delay_through_a_move` and the scenario `restart_beside_the_first_group`.
 #[test]
 fn seed_282_moves_a_volume_during_a_rollback() {
     let report = sim::run(282);

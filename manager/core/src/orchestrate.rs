@@ -80,7 +80,7 @@ pub(crate) fn reconcile(
     }
     let wanted = wanted_slots(scratch, &service);
     let are_closed = close_slots(scratch, &service, &wanted);
-    // The end of the handover resumes the rollout.
+    // The end of the handover changes the waiting tasks, so the service is reconciled again.
     if are_closed && !is_shut_out && scratch.has_room(id) {
         update::drive(scratch, id, &wanted, now, ids, &mut wake);
     }

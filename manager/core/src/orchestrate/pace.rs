@@ -15,7 +15,7 @@ pub(super) enum SlotProgress {
     Changing,
     /// The new task of the slot runs. The rollout watches it until this time.
     Watched(Timestamp),
-    /// The new task of the slot has run long enough to count as good, since this time.
+    /// The new task of the slot has run long enough to count as good, since this time. Zero: the slot belongs to no group.
     Done(Timestamp),
     /// The slot has no live task.
     Empty,

@@ -65,20 +65,18 @@ pub(super) fn failure_window(config: &UpdateConfig) -> Duration {
 pub(super) fn failed_in_rollout(
     service: &Service,
     status: &UpdateStatus,
+    deadlines_from: Timestamp,
     config: &UpdateConfig,
     task: &Task,
 ) -> bool {
     let watched = |ran| is_watched(status, config, task.over_at().since(ran));
-    ended_in_rollout(service, status, task) && task.running_at.is_none_or(watched)
+    ended_in_rollout(service, deadlines_from, task) && task.running_at.is_none_or(watched)
 }
 
 /// Whether a task of the new spec ended by itself, and not because its work was done. Tasks that ended before the rollout
-/// was last resumed do not count.
-pub(super) fn ended_in_rollout(service: &Service, status: &UpdateStatus, task: &Task) -> bool {
-    of_rollout(service, task)
-        && ended_by_itself(task)
-        && !task.is_done()
-        && task.over_at() >= status.started_at
+/// was last resumed, or while it waited for a volume, do not count.
+pub(super) fn ended_in_rollout(service: &Service, deadlines_from: Timestamp, task: &Task) -> bool {
+    of_rollout(service, task) && ended_by_itself(task) && !task.is_done() && task.over_at() >= deadlines_from
 }
 
 /// Whether a new task counts as failed although it goes on, because its containers restart alone.
@@ -95,7 +93,7 @@ pub(super) fn crashed_inside(
     }
     let Some(at) = task
         .crashed_at
-        .filter(|at| *at >= status.started_at && task.is_live() && of_rollout(service, task))
+        .filter(|at| *at >= deadlines_from && task.is_live() && of_rollout(service, task))
     else {
         return false;
     };

@@ -82,7 +82,7 @@ pub(super) fn drive(
             let has_crashed = || {
                 tasks
                     .last()
-                    .is_some_and(|t| ended_in_rollout(&service, &status, t))
+                    .is_some_and(|t| ended_in_rollout(&service, deadlines_from, t))
             };
             if progress == SlotProgress::Empty && is_patient(&service, &status, &config) && has_crashed() {
                 // The slot is about to get its next attempt.
@@ -261,12 +261,11 @@ fn count_failures(
         let failed = (crashes_count
             && tasks
                 .iter()
-                .any(|t| failed_in_rollout(service, &status, config, t)))
+                .any(|t| failed_in_rollout(service, &status, deadlines_from, config, t)))
             || tasks
                 .iter()
                 .any(|t| crashed_inside(service, &status, deadlines_from, config, t))
-            || (is_overdue(service, &status, deadlines_from, config, tasks, now)
-                && !had_no_place(service, tasks));
+            || (is_overdue(service, deadlines_from, config, tasks, now) && !had_no_place(service, tasks));
         if failed && !status.failed_slots.contains(slot) {
             status.failed_slots.push(*slot);
         }
@@ -343,7 +342,6 @@ const UNSTABLE_ENDS: usize = 2;
 /// and is not any more, or the new tasks ended several times.
 fn is_overdue(
     service: &Service,
-    status: &UpdateStatus,
     deadlines_from: Timestamp,
     config: &UpdateConfig,
     tasks: &SlotTasks,
@@ -352,7 +350,7 @@ fn is_overdue(
     let ends = || {
         tasks
             .iter()
-            .filter(|t| ended_in_rollout(service, status, t))
+            .filter(|t| ended_in_rollout(service, deadlines_from, t))
             .count()
     };
     let unready = || tasks.iter().any(|t| is_unready(service, t));
@@ -504,8 +502,7 @@ fn deadline_failure(
 ) -> Option<QuotedText> {
     let slots = by_slot(scratch, service.id);
     let deadlines_from = start_of_deadlines(scratch, service, status);
-    let tasks =
-        (slots.values()).find(|tasks| is_overdue(service, status, deadlines_from, config, tasks, now))?;
+    let tasks = (slots.values()).find(|tasks| is_overdue(service, deadlines_from, config, tasks, now))?;
     let task = (tasks.iter().rev()).find(|t| of_rollout(service, t))?;
     let within = format_duration(config.progress_deadline);
     let (what, why) = if is_unready(service, task) {
