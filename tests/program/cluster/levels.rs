@@ -83,7 +83,12 @@ pub(crate) fn old_and_new_builds(bed: &Bed) -> Outcome {
     bed.refused(1, spread, "swarm update --level newest")?;
     let volumes = "volume ls --cluster";
     bed.refused(1, volumes, "swarm update --level newest")?;
+    let disk_size = || crate::volumes::description_of(bed, 2).map(|node| node.volume_disk_bytes);
+    equal("the size of a disk, which level 4 cannot store", disk_size()?, 0)?;
     contains(&bed.ok(1, "swarm update --level newest")?, "level 5 now")?;
+    until("the size of the disk is stored", PATIENCE, || {
+        Ok(is(disk_size()? > 0, true))
+    })?;
     bed.ok(1, spread)?;
     bed.runs(1, "wide", 3)?;
     bed.ok(1, "service rm wide")?;

@@ -3,7 +3,7 @@
 use libtest_mimic::Failed;
 use model::spec::IMAGE_VOLUME_LABEL;
 use proto::control::GetRequest;
-use proto::types::{Kind, object};
+use proto::types::{Kind, NodeDescription, object};
 
 use crate::bed::{Bed, Outcome, PATIENCE, equal, is, until, with_control};
 
@@ -25,8 +25,8 @@ fn says(bed: &Bed, line: &str, part: &str) -> Outcome {
     .map(drop)
 }
 
-/// The volumes that a host has reported as unwritten, each as `NAME@EPOCH`. No command shows them.
-fn unwritten_on(bed: &Bed, host: u8) -> Result<String, Failed> {
+/// The description of a host, as the managers have stored it.
+pub(crate) fn description_of(bed: &Bed, host: u8) -> Result<NodeDescription, Failed> {
     let request = GetRequest {
         kind: Kind::Node.into(),
         reference: format!("h{host}"),
@@ -35,7 +35,12 @@ fn unwritten_on(bed: &Bed, host: u8) -> Result<String, Failed> {
     let Some(object::Object::Node(node)) = found.object else {
         return Err(format!("h{host} is no node").into());
     };
-    let volumes = node.description.and_then(|own| own.volumes).unwrap_or_default();
+    Ok(node.description.unwrap_or_default())
+}
+
+/// The volumes that a host has reported as unwritten, each as `NAME@EPOCH`. No command shows them.
+fn unwritten_on(bed: &Bed, host: u8) -> Result<String, Failed> {
+    let volumes = description_of(bed, host)?.volumes.unwrap_or_default();
     Ok(Vec::from_iter(
         volumes
             .epochs
