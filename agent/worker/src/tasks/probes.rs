@@ -9,6 +9,7 @@ use agent_core::grpc_probe;
 use agent_core::health::{Health, OUTPUT_MAX, ProbeCounter};
 use agent_core::http_probe::{HttpReply, read_reply, request};
 use agent_core::variables::expand_words;
+use image::ImageConfig;
 use model::TaskId;
 use model::object::QuotedText;
 use model::spec::{ContainerSpec, Healthcheck, LogTls, NetProbe};
@@ -87,6 +88,17 @@ fn completed(
     check
 }
 
+/// The settings of a container's image. They are empty if the image cannot be read, so that the checks of the spec still run.
+fn image_config(context: &TaskContext, spec: &ContainerSpec) -> ImageConfig {
+    match context.images.store.resolve(&spec.image) {
+        Ok(found) => found.config,
+        Err(error) => {
+            tracing::warn!(image = %spec.image, error = chain(error), "cannot read the image of a container: only the checks of its spec run");
+            ImageConfig::default()
+        }
+    }
+}
+
 impl Check {
     /// Starts the startup check of a running container, and after it the health check of its spec or its image. `None` without both.
     /// `well` means that an earlier agent has already seen them succeed.
@@ -96,13 +108,13 @@ impl Check {
         spec: &ContainerSpec,
         well: bool,
     ) -> Option<Self> {
-        let image = context.images.store.resolve(&spec.image).ok()?;
+        let image = image_config(context, spec);
         let complete = |check| {
             completed(
                 context,
                 &target,
                 spec,
-                container_config::with_shell(check, &image.config),
+                container_config::with_shell(check, &image),
             )
         };
         let startup = spec
@@ -110,7 +122,7 @@ impl Check {
             .clone()
             .filter(|check| !well && check.asks())
             .map(|check| ProbeCounter::for_startup(complete(check), boottime()));
-        let counter = container_config::healthcheck(spec, &image.config)
+        let counter = container_config::healthcheck(spec, &image)
             .map(|check| ProbeCounter::new(complete(check), boottime()));
         if startup.is_none() && counter.is_none() {
             return None;
@@ -140,10 +152,7 @@ impl Check {
         well: bool,
         health: Option<&Self>,
     ) -> Option<Self> {
-        let mut check = spec.readiness.clone()?;
-        if let Ok(image) = context.images.store.resolve(&spec.image) {
-            check = container_config::with_shell(check, &image.config);
-        }
+        let check = container_config::with_shell(spec.readiness.clone()?, &image_config(context, spec));
         let counter = ProbeCounter::for_readiness(completed(context, &target, spec, check), boottime());
         let counter = if well { counter.already_healthy() } else { counter };
         let (sender, verdict) = watch::channel(ProbeVerdict::default());
