@@ -211,7 +211,8 @@ impl HostContainers {
             StoreError::NotFound(_) | StoreError::NoBlob(_) => ContainerError::NoImage {
                 name: spec.image.clone(),
             },
-            other => ContainerError::Invalid(chain(other)),
+            StoreError::Ambiguous(_) => ContainerError::Invalid(chain(e)),
+            other => ContainerError::Internal(chain(other)),
         })?;
         config.image_id = image;
         let policy = policy(config.restart);

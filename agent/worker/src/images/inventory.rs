@@ -57,6 +57,7 @@ impl Images {
     }
 
     async fn report_changes(&self, mut manager: ManagerSession) {
+        let mut has_warned = false;
         loop {
             let store = self.store.clone();
             let read = blocking(move || (store.version(), store.inventory())).await;
@@ -74,11 +75,14 @@ impl Images {
             };
             match result {
                 Ok(version) => {
+                    has_warned = false;
                     self.inventory.reported.send_replace(Some(version));
                     self.inventory.changed.notified().await;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "cannot report to the manager which images this node has: trying again");
+                    if !std::mem::replace(&mut has_warned, true) {
+                        tracing::warn!(%error, "cannot report to the manager which images this node has: trying again");
+                    }
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }

@@ -114,8 +114,11 @@ impl Images for ImagesService {
         let (store, text) = (self.store.clone(), reference.clone());
         let offer = move || {
             store.offer(&text).map_err(|error| {
-                let why = causes::chain(&error);
-                Status::not_found(format!("this node cannot send image {text}: {why}"))
+                let message = format!("this node cannot send image {text}: {}", chain(&error));
+                match error {
+                    StoreError::Io { .. } => Status::internal(message),
+                    _ => Status::not_found(message),
+                }
             })
         };
         let offer = self.offers.run(&reference, offers::OFFER_LIMIT, offer).await?;
