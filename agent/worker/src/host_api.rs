@@ -136,9 +136,10 @@ fn store_status(error: &StoreError) -> Status {
     let text = chain(error);
     match error {
         StoreError::NotFound(_) | StoreError::NoBlob(_) => Status::not_found(text),
-        StoreError::InUse(_) | StoreError::Running(_) | StoreError::SeveralReferences(_) => {
-            Status::failed_precondition(text)
-        }
+        StoreError::InUse(_)
+        | StoreError::Running(_)
+        | StoreError::SeveralReferences(_)
+        | StoreError::UnknownLayersInUse(_) => Status::failed_precondition(text),
         StoreError::Ambiguous(_) | StoreError::Reference(_) | StoreError::Config(_) => {
             Status::invalid_argument(text)
         }

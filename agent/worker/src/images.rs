@@ -52,6 +52,8 @@ impl Images {
         runtime: Runtime,
         keychain: Keychain,
     ) -> Self {
+        let containers = runtime.clone();
+        store.set_container_check(move |id| in_use::may_have_container(&containers, id));
         let fetcher = Fetcher::new(store.clone(), peers, manager.clone(), Some(registries.clone()));
         Self {
             inventory: Inventory::of(&store),

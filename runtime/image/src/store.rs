@@ -8,6 +8,7 @@ pub(crate) mod index;
 mod layer_jobs;
 mod layer_sizes;
 mod manifests;
+mod needed_layers;
 pub(crate) mod packed;
 mod paths;
 mod prune;
@@ -16,7 +17,7 @@ mod share;
 mod spare_file;
 mod unlisted_folders;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -43,6 +44,7 @@ use build_contexts::PendingContexts;
 use change_notifier::ChangeNotifier;
 use index::{NoteIndex, NoteKind};
 use layer_jobs::LayerJobs;
+use needed_layers::ContainerCheck;
 
 /// Maximum size of an image config in bytes.
 pub(crate) const CONFIG_MAX: u64 = 4 << 20;
@@ -61,7 +63,7 @@ pub enum StoreError {
         #[source]
         source: io::Error,
     },
-    /// An operation must know the layers of all images, and the config of one is damaged or cannot be read.
+    /// The config of an image is damaged or cannot be read.
     #[error("cannot read image {id} (pull or load it again, or remove it with `rswarm image rm`)")]
     UnreadableImage {
         /// The image ID.
@@ -70,6 +72,11 @@ pub enum StoreError {
         #[source]
         source: Box<StoreError>,
     },
+    /// A container uses the image with this ID, whose config cannot be read. So the container may need any layer.
+    #[error(
+        "cannot delete any layer, because a container uses image {0}, whose list of layers cannot be read: pull or load that image again, or remove its containers"
+    )]
+    UnknownLayersInUse(String),
     /// The image does not exist on this host.
     #[error(
         "image {0} not found on this node: load or build it here (`rswarm image load`, `rswarm image build`)"
@@ -140,6 +147,7 @@ struct StoreInner {
     references: Mutex<BTreeMap<String, String>>,
     /// Tells the agent that names or images have changed.
     changes: ChangeNotifier,
+    container_check: ContainerCheck,
     layer_jobs: LayerJobs,
     index: NoteIndex,
     contexts: PendingContexts,
@@ -183,6 +191,7 @@ impl ImageStore {
                 root: root.to_owned(),
                 references: Mutex::new(references),
                 changes: ChangeNotifier::default(),
+                container_check: ContainerCheck::default(),
                 layer_jobs: LayerJobs::default(),
                 index: NoteIndex::open(&root.join("index")),
                 contexts: PendingContexts::default(),
@@ -417,11 +426,11 @@ impl ImageStore {
     /// only the image with this image ID or manifest digest, even if the name belongs to another image now.
     pub(crate) fn lookup(&self, text: &str) -> Result<String, StoreError> {
         let missing = || StoreError::NotFound(text.to_owned());
-        if is_digest(text) && exists(&self.config_path(text))? {
+        if is_digest(text) && self.has_image(text)? {
             return Ok(text.to_owned());
         }
         if let Some((_, digest)) = text.split_once('@') {
-            if is_digest(digest) && exists(&self.config_path(digest))? {
+            if is_digest(digest) && self.has_image(digest)? {
                 return Ok(digest.to_owned());
             }
             // Registries identify an image by the digest of its manifest or of the index above it.
@@ -451,6 +460,11 @@ impl ImageStore {
         }
     }
 
+    /// Whether the store has the image with this ID. The folder still lists a config that cannot be examined.
+    fn has_image(&self, id: &str) -> Result<bool, StoreError> {
+        exists(&self.config_path(id)).or_else(|_| Ok(self.ids()?.iter().any(|listed| listed == id)))
+    }
+
     /// Returns the IDs of all images, sorted.
     fn ids(&self) -> Result<Vec<String>, StoreError> {
         let folder = self.inner.root.join("images");
@@ -469,25 +483,8 @@ impl ImageStore {
         match self.document(id) {
             Ok(document) => Ok(Some(document)),
             Err(StoreError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(StoreError::UnreadableImage {
-                id: id.to_owned(),
-                source: Box::new(error),
-            }),
+            Err(error) => Err(error),
         }
-    }
-
-    /// Returns the digests of the layers that any image in the store needs.
-    ///
-    /// # Errors
-    /// [`StoreError`] if an image config is damaged or cannot be read. Its layers are then unknown, and a container may still use them.
-    pub(crate) fn layers_of_images(&self) -> Result<BTreeSet<String>, StoreError> {
-        let mut layers = BTreeSet::new();
-        for id in self.ids()? {
-            if let Some(document) = self.listed_document(&id)? {
-                layers.extend(document.rootfs.diff_ids.iter().cloned());
-            }
-        }
-        Ok(layers)
     }
 
     /// Reads the config of an image.
@@ -496,10 +493,17 @@ impl ImageStore {
             return Ok(known.clone());
         }
         let path = self.config_path(id);
-        let text = fs::read(&path).map_err(at(&path))?;
+        let unreadable = |cause: StoreError| StoreError::UnreadableImage {
+            id: id.to_owned(),
+            source: Box::new(cause),
+        };
+        let text = fs::read(&path).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => at(&path)(error),
+            _ => unreadable(at(&path)(error)),
+        })?;
         let document: Arc<ConfigDocument> = ConfigDocument::read(&text)
             .map(Arc::new)
-            .map_err(|e| StoreError::Config(format!("{}: {e}", path.display())))?;
+            .map_err(|e| unreadable(StoreError::Config(format!("{}: {e}", path.display()))))?;
         let mut known = self.inner.configs.lock();
         if known.len() >= CONFIGS_MAX {
             known.clear();
@@ -587,7 +591,7 @@ impl ImageStore {
     ///
     /// # Errors
     /// [`StoreError`] if the image does not exist or is in use. It is also an error if `reference` is an ID, the image
-    /// has several names, and `force` is not set.
+    /// has several names, and `force` is not set. [`StoreError::UnknownLayersInUse`] if its layers cannot be deleted.
     pub fn remove(
         &self,
         reference: &str,
@@ -619,6 +623,10 @@ impl ImageStore {
             return Err(StoreError::InUse(reference.to_owned()));
         }
         let deleted = last && !in_use(&id);
+        if deleted {
+            // The user must learn if the removal can free no space.
+            self.needed_layers()?;
+        }
         let mut next = known.clone();
         next.retain(|name, _| !(untag.contains(name) || deleted && digests.contains(name)));
         self.save_names(&next)?;

@@ -892,3 +892,14 @@ fn a_context_cannot_access_files_outside_of_it() {
     );
     fs::remove_dir_all(outside).expect("removed");
 }
+
+#[test]
+fn a_repeated_build_repairs_a_damaged_config() {
+    let bed = Bed::new();
+    let dockerfile = "FROM scratch\nCOPY app /app";
+    let id = bed.build(dockerfile).id;
+    let path = bed.dir.path().join("store/images").join(&id[7..]);
+    fs::write(&path, "{").expect("written");
+    assert_eq!(bed.build(dockerfile).id, id);
+    assert_eq!(image::id_of(&fs::read(&path).expect("the config")), id);
+}

@@ -245,33 +245,117 @@ fn an_unreadable_folder_of_images_is_not_an_empty_store() {
     }
 }
 
-#[test]
-fn an_image_with_an_unreadable_config_stays_until_it_is_loaded_again_or_removed() {
+/// A store with the image `a:1`, whose config is spoiled, and the healthy image `b:1`, which no container uses.
+fn spoiled_store(
+    spoil: fn(&Path),
+    has_container: bool,
+) -> (tempfile::TempDir, ImageStore, [image::Image; 2]) {
     need_root();
+    let (dir, store) = store();
+    let images = ["a:1", "b:1"].map(|name| load_named(&store, name));
+    let (root, spoiled) = (dir.path().join("store"), images[0].id.clone());
+    // An open store has the config in memory.
+    drop(store);
+    spoil(&root.join("images").join(&spoiled[7..]));
+    let store = ImageStore::open(&root).expect("it opens");
+    store.set_container_check(move |id| has_container && id == spoiled);
+    (dir, store, images)
+}
+
+fn all_unused() -> PruneRequest {
+    PruneRequest {
+        all: true,
+        ..PruneRequest::default()
+    }
+}
+
+#[test]
+fn a_damaged_image_is_listed_and_measured_but_not_offered() {
     for spoil in [damage, make_unreadable] {
-        let (dir, store) = store();
-        let (root, image) = (dir.path().join("store"), load_named(&store, "a:1"));
-        // An open store has the config in memory.
-        let spoiled = |store: ImageStore| {
-            drop(store);
-            spoil(&root.join("images").join(&image.id[7..]));
-            ImageStore::open(&root).expect("it opens")
-        };
-        let prune = |store: &ImageStore| store.prune(&PruneRequest::default(), &BTreeSet::new());
+        for has_container in [false, true] {
+            let (_dir, store, [_, healthy]) = spoiled_store(spoil, has_container);
+            assert!(
+                store
+                    .list()
+                    .expect("the images")
+                    .iter()
+                    .any(|i| i.references == ["a:1"])
+            );
+            assert_eq!(store.disk_use(&BTreeSet::new()).expect("measured").total, 2);
+            store.disk_use_of_builds().expect("measured");
+            let offered = store.inventory().expect("the images");
+            assert_eq!(offered.len(), 1);
+            assert_eq!(offered[0].id, healthy.id);
+            assert!(matches!(
+                store.resolve("a:1"),
+                Err(StoreError::UnreadableImage { .. })
+            ));
+        }
+    }
+}
 
-        let store = spoiled(store);
-        assert_eq!(store.list().expect("the images")[0].references, ["a:1"]);
-        assert!(matches!(prune(&store), Err(StoreError::UnreadableImage { id, .. }) if id == image.id));
+#[test]
+fn a_damaged_image_without_a_container_stops_no_removal() {
+    for spoil in [damage, make_unreadable] {
+        let (_dir, store, [damaged, healthy]) = spoiled_store(spoil, false);
+        store.make_room(&BTreeSet::new()).expect("room");
+        store.prune_builds().expect("pruned");
+        store.remove("b:1", false, &|_| false).expect("removed");
+        assert!(!healthy.layers[0].exists());
+
+        load_named(&store, "b:1");
+        let of_services = BTreeSet::from([damaged.id.clone()]);
+        store.prune(&all_unused(), &of_services).expect("pruned");
+        assert!(!healthy.layers[0].exists());
+
+        let pruned = store.prune(&all_unused(), &BTreeSet::new()).expect("pruned");
+        assert!(pruned.removed.contains(&Removed::Deleted(damaged.id.clone())));
         store.remove_leftovers(Duration::ZERO);
-        assert!(image.layers[0].exists());
+        assert!(!damaged.layers[0].exists());
+    }
+}
+
+#[test]
+fn a_damaged_image_with_a_container_keeps_all_layers_until_it_is_loaded_again() {
+    for spoil in [damage, make_unreadable] {
+        let (_dir, store, [damaged, healthy]) = spoiled_store(spoil, true);
+        let in_use = BTreeSet::from([damaged.id.clone()]);
+        for (what, error) in [
+            ("remove", store.remove("b:1", false, &|_| false).err()),
+            ("prune", store.prune(&all_unused(), &in_use).err()),
+            ("builds", store.prune_builds().err()),
+            ("old builds", store.prune_old_builds(Duration::ZERO).err()),
+        ] {
+            let names_it = matches!(&error, Some(StoreError::UnknownLayersInUse(id)) if *id == damaged.id);
+            assert!(names_it, "{what}: {error:?}");
+        }
+        store.remove_leftovers(Duration::ZERO);
+        assert!(damaged.layers[0].exists() && healthy.layers[0].exists());
+
         load_named(&store, "a:1");
-        prune(&store).expect("the load has repaired the store");
+        store.prune(&all_unused(), &in_use).expect("pruned");
+        assert!(damaged.layers[0].exists() && !healthy.layers[0].exists());
+    }
+}
 
-        let store = spoiled(store);
-        store.remove("a:1", false, &|_| false).expect("removed");
-        assert!(store.list().expect("the images").is_empty());
-        store.remove_leftovers(Duration::ZERO);
-        assert!(!image.layers[0].exists());
+#[test]
+fn a_damaged_image_is_found_and_removed_by_each_kind_of_reference() {
+    for spoil in [damage, make_unreadable] {
+        for form in ["a:1", "SHORT", "ID", "a:1@ID"] {
+            let (_dir, store, [damaged, healthy]) = spoiled_store(spoil, false);
+            let reference = form
+                .replace("ID", &damaged.id)
+                .replace("SHORT", &damaged.id[7..19]);
+            let found = store.find_if_present(&reference).expect(form);
+            assert_eq!(found.as_ref(), Some(&damaged.id), "{form}");
+            store.remove(&reference, false, &|_| false).expect(form);
+            assert_eq!(store.list().expect("the images").len(), 1, "{form}");
+            store.remove_leftovers(Duration::ZERO);
+            assert!(
+                !damaged.layers[0].exists() && healthy.layers[0].exists(),
+                "{form}"
+            );
+        }
     }
 }
 

@@ -53,7 +53,7 @@ pub(super) async fn builds(host: &HostService, request: w::PruneBuildsRequest) -
     let images = host.images.store.clone();
     let freed = blocking(move || match request.unused_ms {
         0 => images.prune_builds(),
-        unused => Ok(images.prune_old_builds(Duration::from_millis(unused))),
+        unused => images.prune_old_builds(Duration::from_millis(unused)),
     });
     freed
         .await

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use causes::chain;
-use runtime::{ContainerInfo, ContainerState};
+use runtime::{ContainerInfo, ContainerState, Runtime};
 use tonic::Status;
 
 use super::Images;
@@ -20,6 +20,16 @@ fn of_container(labels: &BTreeMap<String, String>) -> Vec<String> {
         .into_iter()
         .filter_map(|label| labels.get(label));
     lists.flat_map(|ids| ids.split(',')).map(str::to_owned).collect()
+}
+
+/// Whether a container of this host uses the image with this ID. Also true if the containers cannot be listed.
+pub(super) fn may_have_container(runtime: &Runtime, id: &str) -> bool {
+    let Ok(all) = runtime.try_list() else {
+        return true;
+    };
+    all.iter()
+        .flat_map(|c| of_container(&c.labels))
+        .any(|used| used == id)
 }
 
 impl Images {

@@ -455,7 +455,8 @@ impl Build<'_> {
         let id = id_of(&text);
         // If the image already has these names, nothing is written, and nobody is notified.
         let known = |tag: &Reference| self.store.references().get(&tag.to_string()) == Some(&id);
-        if !self.store.config_path(&id).exists() || !tags.iter().all(known) {
+        let is_stored = fs::read(self.store.config_path(&id)).is_ok_and(|stored| stored == text);
+        if !is_stored || !tags.iter().all(known) {
             self.store.add_image(&text, tags)?;
         }
         self.event(

@@ -11,7 +11,7 @@ impl ImageStore {
     /// Returns the number of freed bytes.
     ///
     /// # Errors
-    /// [`StoreError::Io`] when a file cannot be removed.
+    /// [`StoreError::Io`] when a file cannot be removed; [`StoreError::UnknownLayersInUse`] if the layers had to stay.
     pub fn prune_builds(&self) -> Result<u64, StoreError> {
         let at = |source| StoreError::Io {
             path: self.root().display().to_string(),
@@ -19,25 +19,30 @@ impl ImageStore {
         };
         let cache = BuildCache::of(self);
         let (layers, folders) = cache.clear().map_err(at)?;
-        Ok(self.remove_contexts(Duration::ZERO) + folders + self.remove_unused(layers))
+        Ok(self.remove_contexts(Duration::ZERO) + folders + self.remove_unused(layers)?)
     }
 
     /// Like [`Self::prune_builds`], but only for what no build has used for the duration `unused`. Folders of cache mounts stay.
-    pub fn prune_old_builds(&self, unused: Duration) -> u64 {
-        self.remove_contexts(unused) + self.expire_builds(unused)
+    ///
+    /// # Errors
+    /// [`StoreError`] if the layers had to stay.
+    pub fn prune_old_builds(&self, unused: Duration) -> Result<u64, StoreError> {
+        Ok(self.remove_contexts(unused) + self.remove_unused(BuildCache::of(self).expire(unused))?)
     }
 
     /// Removes the results of build steps that no build has used for the duration `unused`, and their layers if no
     /// image has them. Returns the number of freed bytes. The store records the last use of a step only once per hour.
     pub fn expire_builds(&self, unused: Duration) -> u64 {
         self.remove_unused(BuildCache::of(self).expire(unused))
+            .inspect_err(|error| tracing::warn!(%error, "the layers of old builds were not removed"))
+            .unwrap_or(0)
     }
 
     /// Returns the disk usage of the build cache: layers that no image has, folders of cache mounts, and build
     /// contexts.
     ///
     /// # Errors
-    /// [`StoreError`] if the folder of the images or one of their configs cannot be read.
+    /// [`StoreError`] if the folder of the images cannot be read.
     pub fn disk_use_of_builds(&self) -> Result<DiskShare, StoreError> {
         let images = self.layers_of_images()?;
         let is_here = |layer: &String| !images.contains(layer) && self.layer_folder(layer).exists();
@@ -55,13 +60,11 @@ impl ImageStore {
     }
 
     /// Removes those of the given layers that no image and no running build uses. Returns their total size in bytes.
-    pub(crate) fn remove_unused(&self, layers: Vec<String>) -> u64 {
+    pub(crate) fn remove_unused(&self, layers: Vec<String>) -> Result<u64, StoreError> {
         let layers: BTreeSet<String> = layers.into_iter().collect();
         // The lock prevents that a new image uses these layers. The files are deleted after it is released.
         let names = self.references();
-        let Ok(kept) = self.layers_of_images() else {
-            return 0;
-        };
+        let kept = self.needed_layers()?;
         let sized = layers.iter().filter(|l| !kept.contains(*l));
         let sizes: Vec<_> = sized
             .map(|l| (l.clone(), bytes_below(&self.layer_folder(l))))
@@ -72,6 +75,6 @@ impl ImageStore {
         let gone = sizes
             .iter()
             .filter(|(layer, _)| !self.layer_folder(layer).exists());
-        gone.map(|(_, bytes)| bytes).sum()
+        Ok(gone.map(|(_, bytes)| bytes).sum())
     }
 }

@@ -69,7 +69,7 @@ impl ImageStore {
     /// of the image names, so that no new image uses one of the layers meanwhile. The caller must drop the returned
     /// folder after it has released the lock, because deleting the files takes time.
     pub(crate) fn remove_layers(&self, layers: impl IntoIterator<Item = String>) -> Option<ScratchFolder> {
-        let kept = match self.layers_of_images() {
+        let kept = match self.needed_layers() {
             Ok(kept) => kept,
             Err(error) => {
                 tracing::warn!(error = causes::chain(error), "unused layers were not removed");

@@ -138,7 +138,7 @@ impl ImageStore {
     /// of the images that are in use.
     ///
     /// # Errors
-    /// [`StoreError`] if the folder of the images or one of their configs cannot be read.
+    /// [`StoreError`] if the folder of the images cannot be read.
     pub fn disk_use(&self, in_use: &BTreeSet<String>) -> Result<DiskShare, StoreError> {
         let names = self.references().clone();
         let images = self.stored_images(&names, in_use)?;
@@ -176,16 +176,19 @@ impl ImageStore {
         let named: BTreeSet<&String> = tags.map(|(_, id)| id).collect();
         let mut images = Vec::new();
         for id in self.ids()? {
-            let Some(document) = self.listed_document(&id)? else {
-                continue;
+            let (labels, layers) = match self.listed_document(&id) {
+                Ok(Some(document)) => (document.labels(), document.rootfs.diff_ids.clone()),
+                Ok(None) => continue,
+                // `remove_leftovers` finds the layers of a damaged image.
+                Err(_) => (BTreeMap::new(), Vec::new()),
             };
             images.push(StoredImage {
                 named: named.contains(&id),
                 in_use: in_use.contains(&id),
                 last_used_ms: self.last_used_ms(&id),
                 created_ms: self.created(&id),
-                labels: document.labels(),
-                layers: document.rootfs.diff_ids.clone(),
+                labels,
+                layers,
                 id,
             });
         }
@@ -216,6 +219,8 @@ impl ImageStore {
         if plan.is_empty() {
             return Ok(Pruned::default());
         }
+        // No image is given up if that can free no space.
+        self.needed_layers()?;
         let mut next = known.clone();
         next.retain(|_, id| !plan.contains(id));
         self.save_names(&next)?;

@@ -53,7 +53,8 @@ pub struct InventoryImage {
 }
 
 impl ImageStore {
-    /// Returns all images in the store with their names, sorted by image ID.
+    /// Returns the images in the store with their names, sorted by image ID. An image whose config cannot be read is left out,
+    /// because no host can fetch it from here.
     ///
     /// # Errors
     /// [`StoreError::Io`] if the folder of the images cannot be read.
@@ -63,22 +64,20 @@ impl ImageStore {
             names.entry(id).or_default().push(name);
         }
         let held = |id: String| {
+            let architecture = self.document(&id).ok()?.architecture.clone();
             let references = names.remove(&id).unwrap_or_default();
             let mut digests = references.iter().filter_map(|name| Some(name.split_once('@')?.1));
             let manifest =
                 digests.find(|digest| self.documents_of(digest, &id).is_some_and(|all| all.len() == 1));
-            InventoryImage {
+            Some(InventoryImage {
                 created_ms: self.created(&id),
-                architecture: self
-                    .document(&id)
-                    .map(|d| d.architecture.clone())
-                    .unwrap_or_default(),
+                architecture,
                 manifest: manifest.map(str::to_owned),
                 references,
                 id,
-            }
+            })
         };
-        Ok(self.ids()?.into_iter().map(held).collect())
+        Ok(self.ids()?.into_iter().filter_map(held).collect())
     }
 
     pub(crate) fn created(&self, id: &str) -> u64 {

@@ -28,6 +28,9 @@ impl Worker {
         match self.look_for_image().await {
             Ok(Ok(_)) => return Preparation::Done,
             Ok(Err(StoreError::NotFound(_))) => {}
+            Ok(Err(StoreError::UnreadableImage { id, source })) => {
+                tracing::warn!(image = %id, error = chain(*source), "cannot read an image: fetching it again");
+            }
             Ok(Err(error)) => return Preparation::Failed(chain(error)),
             Err(error) => return Preparation::Failed(error.into()),
         }
