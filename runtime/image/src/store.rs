@@ -623,8 +623,8 @@ impl ImageStore {
             return Err(StoreError::InUse(reference.to_owned()));
         }
         let deleted = last && !in_use(&id);
-        if deleted {
-            // The user must learn if the removal can free no space.
+        if deleted && self.document(&id).is_ok() {
+            // The user must learn if the removal can free no space. An image that cannot be read can always be removed.
             self.needed_layers()?;
         }
         let mut next = known.clone();

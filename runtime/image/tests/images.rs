@@ -296,46 +296,57 @@ fn a_damaged_image_is_listed_and_measured_but_not_offered() {
 
 #[test]
 fn a_damaged_image_without_a_container_stops_no_removal() {
-    for spoil in [damage, make_unreadable] {
-        let (_dir, store, [damaged, healthy]) = spoiled_store(spoil, false);
-        store.make_room(&BTreeSet::new()).expect("room");
-        store.prune_builds().expect("pruned");
-        store.remove("b:1", false, &|_| false).expect("removed");
-        assert!(!healthy.layers[0].exists());
+    let (_dir, store, [damaged, healthy]) = spoiled_store(damage, false);
+    store.make_room(&BTreeSet::new()).expect("room");
+    store.prune_builds().expect("pruned");
+    store.remove("b:1", false, &|_| false).expect("removed");
+    assert!(!healthy.layers[0].exists());
 
-        load_named(&store, "b:1");
-        let of_services = BTreeSet::from([damaged.id.clone()]);
-        store.prune(&all_unused(), &of_services).expect("pruned");
-        assert!(!healthy.layers[0].exists());
+    load_named(&store, "b:1");
+    let of_services = BTreeSet::from([damaged.id.clone()]);
+    store.prune(&all_unused(), &of_services).expect("pruned");
+    assert!(!healthy.layers[0].exists());
 
-        let pruned = store.prune(&all_unused(), &BTreeSet::new()).expect("pruned");
-        assert!(pruned.removed.contains(&Removed::Deleted(damaged.id.clone())));
-        store.remove_leftovers(Duration::ZERO);
-        assert!(!damaged.layers[0].exists());
-    }
+    let pruned = store.prune(&all_unused(), &BTreeSet::new()).expect("pruned");
+    assert!(pruned.removed.contains(&Removed::Deleted(damaged.id.clone())));
+    store.remove_leftovers(Duration::ZERO);
+    assert!(!damaged.layers[0].exists());
 }
 
 #[test]
 fn a_damaged_image_with_a_container_keeps_all_layers_until_it_is_loaded_again() {
-    for spoil in [damage, make_unreadable] {
-        let (_dir, store, [damaged, healthy]) = spoiled_store(spoil, true);
-        let in_use = BTreeSet::from([damaged.id.clone()]);
-        for (what, error) in [
-            ("remove", store.remove("b:1", false, &|_| false).err()),
-            ("prune", store.prune(&all_unused(), &in_use).err()),
-            ("builds", store.prune_builds().err()),
-            ("old builds", store.prune_old_builds(Duration::ZERO).err()),
-        ] {
-            let names_it = matches!(&error, Some(StoreError::UnknownLayersInUse(id)) if *id == damaged.id);
-            assert!(names_it, "{what}: {error:?}");
-        }
-        store.remove_leftovers(Duration::ZERO);
-        assert!(damaged.layers[0].exists() && healthy.layers[0].exists());
-
-        load_named(&store, "a:1");
-        store.prune(&all_unused(), &in_use).expect("pruned");
-        assert!(damaged.layers[0].exists() && !healthy.layers[0].exists());
+    let (_dir, store, [damaged, healthy]) = spoiled_store(damage, true);
+    let in_use = BTreeSet::from([damaged.id.clone()]);
+    for (what, error) in [
+        ("remove", store.remove("b:1", false, &|_| false).err()),
+        ("prune", store.prune(&all_unused(), &in_use).err()),
+        ("builds", store.prune_builds().err()),
+        ("old builds", store.prune_old_builds(Duration::ZERO).err()),
+    ] {
+        let names_it = matches!(&error, Some(StoreError::UnknownLayersInUse(id)) if *id == damaged.id);
+        assert!(names_it, "{what}: {error:?}");
     }
+    store.remove_leftovers(Duration::ZERO);
+    assert!(damaged.layers[0].exists() && healthy.layers[0].exists());
+
+    load_named(&store, "a:1");
+    store.prune(&all_unused(), &in_use).expect("pruned");
+    assert!(damaged.layers[0].exists() && !healthy.layers[0].exists());
+}
+
+#[test]
+fn an_io_error_deletes_no_image_and_no_layer() {
+    let (_dir, store, images) = spoiled_store(make_unreadable, false);
+    for error in [
+        store.remove("b:1", false, &|_| false).err(),
+        store.prune(&all_unused(), &BTreeSet::new()).err(),
+    ] {
+        let names_it = matches!(&error, Some(StoreError::UnreadableImage { id, .. }) if *id == images[0].id);
+        assert!(names_it, "{error:?}");
+    }
+    store.remove_leftovers(Duration::ZERO);
+    assert_eq!(store.list().expect("the images").len(), 2);
+    assert!(images.iter().all(|image| image.layers[0].exists()));
 }
 
 #[test]
