@@ -23,7 +23,7 @@ const COMPLETED: &str = "service_completed_successfully";
 type JoinedServices<'a> = BTreeMap<&'a str, &'a str>;
 
 /// The service that the value `service:NAME` of a key names.
-pub(super) fn joined<'a>(service: &'a YamlNode, key: impl AsRef<str>) -> Option<&'a str> {
+pub(super) fn joined(service: &YamlNode, key: impl AsRef<str>) -> Option<&str> {
     service.text_of(key)?.strip_prefix("service:")
 }
 
