@@ -147,7 +147,7 @@ fn every_seed_keeps_the_invariants_and_converges() {
     }
 }
 
-// A change of the generator gives these seeds other events. Their causes also have tests that need no seed:
+// A change of the generator gives these seeds other events. The first two causes also have tests that need no seed:
 // `a_rollout_and_a_rollback_keep_their_start_and_their_delay_through_a_move` and the scenario `restart_beside_the_first_group`.
 #[test]
 fn seed_282_moves_a_volume_during_a_rollback() {
@@ -159,6 +159,12 @@ fn seed_282_moves_a_volume_during_a_rollback() {
 fn seed_1038_restarts_an_unchanged_slot_during_a_rollout() {
     let report = sim::run(1038);
     assert!(report.problem.is_none(), "{}", fail(1038, &report));
+}
+
+#[test]
+fn seed_6745_closes_a_slot_while_its_volume_moves() {
+    let report = sim::run(6745);
+    assert!(report.problem.is_none(), "{}", fail(6745, &report));
 }
 
 #[test]

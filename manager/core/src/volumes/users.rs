@@ -165,7 +165,7 @@ fn name_in(service: &Service, slot: u32, name: &str) -> Option<String> {
 }
 
 /// The number of slots that a service has also while it has no task: it sleeps, is stopped, or waits for its next run.
-fn resting_slots(service: &Service) -> u32 {
+pub(super) fn resting_slots(service: &Service) -> u32 {
     match service.spec.mode {
         ServiceMode::Replicated { replicas } if service.is_asleep || service.is_stopped => replicas,
         ServiceMode::ReplicatedJob { completions, .. } => completions,
@@ -173,16 +173,29 @@ fn resting_slots(service: &Service) -> u32 {
     }
 }
 
+/// The number of the slot that exists because of this task.
+pub(super) fn open_slot(task: &Task) -> Option<u32> {
+    match task.slot {
+        SlotKey::Replica(number) => (task.desired != DesiredState::Remove).then_some(number),
+        SlotKey::Node(_) => None,
+    }
+}
+
 fn has_slot(state: &State, service: &Service, slot: u32) -> bool {
     let mut tasks = state.tasks_of_slot(service.id, SlotKey::Replica(slot));
-    (1..=resting_slots(service)).contains(&slot) || tasks.any(|t| t.desired != DesiredState::Remove)
+    (1..=resting_slots(service)).contains(&slot) || tasks.any(|task| open_slot(task).is_some())
 }
 
 fn slots(state: &State, service: &Service) -> BTreeSet<u32> {
-    let tasks = (state.tasks_of_service(service.id)).filter(|t| t.desired != DesiredState::Remove);
-    let open = tasks.filter_map(|task| match task.slot {
-        SlotKey::Replica(number) => Some(number),
-        SlotKey::Node(_) => None,
-    });
+    let open = state
+        .tasks_of_service(service.id)
+        .filter_map(|task| open_slot(task));
     open.chain(1..=resting_slots(service)).collect()
+}
+
+/// The names of the volumes that belong to one slot alone.
+pub(super) fn volumes_of_slot(service: &Service, slot: u32) -> impl Iterator<Item = String> {
+    on_disk(&service.spec.task)
+        .filter(|volume| volume.is_named_by_slot())
+        .filter_map(move |volume| name_in(service, slot, volume.name))
 }

@@ -14,7 +14,7 @@ use crate::network::routes::secret_named;
 use crate::state::volumes::on_disk;
 use crate::state::{State, has_replication};
 use crate::txn::Changes;
-use crate::volumes::users::Users;
+use crate::volumes::users::{Users, open_slot, resting_slots, volumes_of_slot};
 
 /// Maximum number of images, and of tasks, in one assignment.
 const IMAGES_MAX: usize = 16;
@@ -119,11 +119,16 @@ pub fn nodes_with_new_assignments(state: &State, changes: &Changes) -> BTreeSet<
         )),
         _ => None,
     };
-    let image = |object: &Option<Object>| match object {
+    let usage = |object: &Option<Object>| match object {
         Some(Object::Service(s)) if on_disk(&s.spec.task).next().is_some() => Some((
             Vec::from_iter(s.spec.task.images().map(str::to_owned)),
             demands(s, None),
+            resting_slots(s),
         )),
+        _ => None,
+    };
+    let slot = |object: &Option<Object>| match object {
+        Some(Object::Task(task)) => Some((task.service, open_slot(task)?)),
         _ => None,
     };
     let (mut nodes, mut concerns_all) = (BTreeSet::new(), false);
@@ -136,10 +141,18 @@ pub fn nodes_with_new_assignments(state: &State, changes: &Changes) -> BTreeSet<
                 nodes.extend(volume.upkeep.deleting.iter().copied());
             }
         }
+        // The volumes of a slot gain or lose their user with it.
+        if state.has_replication()
+            && let Some((service, number)) = slot(&change.before).xor(slot(&change.after))
+            && let Some(service) = state.service(service)
+        {
+            let volumes = volumes_of_slot(service, number).filter_map(|name| state.volume(&name));
+            nodes.extend(volumes.flat_map(|volume| volume.nodes()));
+        }
         concerns_all |= state.has_replication()
             && (matches!(change.key, Key::Secret(_))
                 || reach(&change.before) != reach(&change.after)
-                || image(&change.before) != image(&change.after));
+                || usage(&change.before) != usage(&change.after));
     }
     if concerns_all {
         nodes.extend(state.volumes_with_replication().flat_map(|volume| volume.nodes()));
