@@ -147,24 +147,18 @@ fn every_seed_keeps_the_invariants_and_converges() {
     }
 }
 
-// A change of the generator gives these seeds other events. The first two causes also have tests that need no seed:
-// `a_rollout_and_a_rollback_keep_their_start_and_their_delay_through_a_move` and the scenario `restart_beside_the_first_group`.
+/// These seeds run whatever `SEEDS` says. A change of the generator gives them other events.
 #[test]
-fn seed_282_moves_a_volume_during_a_rollback() {
-    let report = sim::run(282);
-    assert!(report.problem.is_none(), "{}", fail(282, &report));
-}
-
-#[test]
-fn seed_1038_restarts_an_unchanged_slot_during_a_rollout() {
-    let report = sim::run(1038);
-    assert!(report.problem.is_none(), "{}", fail(1038, &report));
-}
-
-#[test]
-fn seed_6745_closes_a_slot_while_its_volume_moves() {
-    let report = sim::run(6745);
-    assert!(report.problem.is_none(), "{}", fail(6745, &report));
+fn the_seeds_that_found_bugs_pass() {
+    for (seed, event) in [
+        (282, "a volume moves during a rollback"),
+        (1038, "an unchanged slot restarts during a rollout"),
+        (6745, "a slot closes while its volume moves"),
+        (9937, "the end of a job makes room for a stranded volume"),
+    ] {
+        let report = sim::run(seed);
+        assert!(report.problem.is_none(), "{event}: {}", fail(seed, &report));
+    }
 }
 
 #[test]

@@ -39,7 +39,7 @@ pub use assignments::{assignments, nodes_with_new_assignments};
 pub(crate) use details::{VolumeCondition, conditions};
 pub use details::{VolumeCopy, VolumeDetails, describe, why};
 pub(crate) use group::Group;
-pub use group::{HomeLoss, ROOM_WAIT};
+pub use group::HomeLoss;
 pub(crate) use handover::refuse_during;
 pub(crate) use promotion::in_seconds;
 pub use promotion::{BestCopy, is_being_proven};
@@ -195,7 +195,8 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
     };
     let matters = |object: &Object| {
         if let Object::Task(task) = object {
-            task_matters(task)
+            // Any task on a node may make room for a stranded volume.
+            task_matters(task) || (task.node.is_some() && state.has_stranded_volumes())
         } else if let Object::Volume(volume) = object {
             is_tended(volume)
         } else if let Object::Service(service) = object {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use manager_core::volumes::replication::{self, VolumeReports};
 use manager_core::{Action, Changes, State, Txn};
-use model::object::{HandoverPhase, Object, WorkKind};
+use model::object::{Object, WorkKind};
 use model::volume_duty::VolumeDuty;
 use model::{NodeId, Timestamp};
 
@@ -23,8 +23,6 @@ pub struct UpkeepLead {
     pub duties: BTreeMap<NodeId, (Vec<VolumeDuty>, bool)>,
     is_due: bool,
     wake: Option<Timestamp>,
-    /// The last entry of the log that a plan has seen.
-    planned_index: u64,
 }
 
 impl UpkeepLead {
@@ -35,7 +33,6 @@ impl UpkeepLead {
             duties: BTreeMap::new(),
             is_due: true,
             wake: None,
-            planned_index: 0,
         }
     }
 
@@ -184,7 +181,6 @@ impl Cluster {
         }
         let plan = replication::plan(&self.state, &mut self.upkeep.reports, now);
         self.upkeep.wake = plan.wake;
-        self.upkeep.planned_index = self.state.index();
         if plan.txn.is_empty() {
             return Ok(false);
         }
@@ -208,31 +204,6 @@ impl Cluster {
         }
     }
 
-    /// Whether an action begins a stranded drain that the timer will begin in time. Other tasks free room without waking the planner, but
-    /// a change of a node or of the volume must wake it.
-    fn is_drain_with_new_room(&self, action: &Action, now: Timestamp) -> bool {
-        let Action::Put(Object::Volume(new)) = action else {
-            return false;
-        };
-        let (Some(old), Some(handover)) = (self.state.volume(&new.name), &new.upkeep.handover) else {
-            return false;
-        };
-        let mut versions = self
-            .state
-            .nodes()
-            .map(|node| node.meta.version)
-            .chain([old.meta.version]);
-        old.upkeep.handover.is_none()
-            && (old.upkeep.outcomes.iter()).any(|o| o.kind == WorkKind::Drain && o.node.is_none())
-            && (handover.kind, handover.phase) == (WorkKind::Drain, HandoverPhase::Copying)
-            && (old.home, old.epoch) == (new.home, new.epoch)
-            && versions.all(|version| version <= self.upkeep.planned_index)
-            && self
-                .upkeep
-                .wake
-                .is_some_and(|at| at <= now + replication::ROOM_WAIT)
-    }
-
     /// Checks that the leader has missed no reason to plan, or to send duties.
     ///
     /// # Errors
@@ -240,12 +211,7 @@ impl Cluster {
     pub(in crate::sim) fn upkeep_is_settled(&mut self) -> Result<(), String> {
         let now = self.managers.log_now(self.now);
         let again = replication::plan(&self.state, &mut self.upkeep.reports.clone(), now);
-        if !again
-            .txn
-            .actions
-            .iter()
-            .all(|action| self.is_drain_with_new_room(action, now))
-        {
+        if !again.txn.actions.is_empty() {
             return Err(format!(
                 "plan_is_settled: the leader had nothing left to do for volumes, but a new plan has {:?}",
                 again.txn.actions

@@ -54,6 +54,7 @@ pub(in crate::state) struct ReplicationIndex {
     by_group: OrdSet<(VolumeId, VolumeId)>,
     by_node: OrdSet<(NodeId, VolumeId)>,
     closed: OrdSet<VolumeId>,
+    stranded: OrdSet<VolumeId>,
     /// The settings in the labels of each service that has some, with their mounts. Two containers may have other volumes at one target.
     given: OrdMap<ServiceId, Arc<[(Mount, Protection)]>>,
     removed: OrdSet<VolumeId>,
@@ -81,6 +82,7 @@ impl ReplicationIndex {
         if let Some(old) = old.filter(|volume| has_replication(volume)) {
             self.by_group.remove(&(volume_id(old.group()), old.id));
             self.closed.remove(&old.id);
+            self.stranded.remove(&old.id);
             for node in old.nodes() {
                 self.by_node.remove(&(node, old.id));
             }
@@ -88,6 +90,7 @@ impl ReplicationIndex {
         if let Some(new) = new.filter(|volume| has_replication(volume)) {
             self.by_group.insert((volume_id(new.group()), new.id));
             self.closed.extend(is_closed(new).then_some(new.id));
+            self.stranded.extend(is_stranded(new).then_some(new.id));
             self.by_node.extend(new.nodes().map(|node| (node, new.id)));
         }
     }
@@ -138,6 +141,11 @@ impl State {
     /// Whether any volume has replication.
     pub(crate) fn has_replication(&self) -> bool {
         !self.replication.by_group.is_empty()
+    }
+
+    /// Whether any volume waits on its drained home for a node that can take it.
+    pub(crate) fn has_stranded_volumes(&self) -> bool {
+        !self.replication.stranded.is_empty()
     }
 
     /// Whether a handover keeps the tasks from any volume.

@@ -19,7 +19,7 @@ use crate::state::{Scratch, State, has_replication, is_closed};
 use crate::volumes::users::{Users, VolumeUser};
 
 /// Time between two searches for a node while none has room.
-pub const ROOM_WAIT: Duration = Duration::from_secs(15);
+const ROOM_WAIT: Duration = Duration::from_secs(15);
 
 /// Why the home of a group cannot give its data any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -341,7 +341,7 @@ impl<'a> Group<'a> {
         at <= self.now
     }
 
-    /// Looks at the group again soon, because no node has room for it. Room and disk space become free without a change that concerns it.
+    /// Looks at the group again soon, because no node has room for it. Room and disk space can become free without a change that concerns it.
     pub(super) fn wait_for_room(&mut self) {
         self.has_come(self.now + ROOM_WAIT);
     }
