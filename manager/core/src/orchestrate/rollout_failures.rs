@@ -74,7 +74,7 @@ pub(super) fn failed_in_rollout(
 }
 
 /// Whether a task of the new spec ended by itself, and not because its work was done. Tasks that ended before the rollout
-/// was last resumed, or while it waited for a volume, do not count.
+/// was last resumed, or before its volume last became usable again, do not count.
 pub(super) fn ended_in_rollout(service: &Service, deadlines_from: Timestamp, task: &Task) -> bool {
     of_rollout(service, task) && ended_by_itself(task) && !task.is_done() && task.over_at() >= deadlines_from
 }

@@ -98,9 +98,6 @@ pub(crate) fn is_shut_out(state: &State, task: &Task) -> bool {
 /// The last time at which a volume of a service became usable again, after a handover or on a promoted copy. A volume keeps only
 /// its last outcomes, so many later snapshots or backups hide this time.
 pub(crate) fn reopened_at(state: &State, service: ServiceId) -> Option<Timestamp> {
-    if !state.has_replication() {
-        return None;
-    }
     let has_reopened = |outcome: &&WorkOutcome| match outcome.kind {
         // A handover that fails while it copies has stopped no task.
         WorkKind::Move | WorkKind::Drain | WorkKind::Restore => {

@@ -544,6 +544,9 @@ fn a_restore_of_one_volume_keeps_the_group_together_and_its_failure_ends_the_sea
         ("n1: disk full", 0)
     );
     assert!(!hosts.state.has_replication());
+    // A rollout must still learn that its tasks have waited for the volume.
+    let reopened_at = crate::state::volumes::reopened_at(&hosts.state, hosts.web().id);
+    assert_eq!(reopened_at, Some(hosts.outcome().at));
     hosts.fault = |_, _| {};
     hosts
         .command(|g| g.begin_restore(&sources(&["data"]), None))
