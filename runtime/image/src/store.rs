@@ -160,6 +160,13 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> StoreError {
     move |source| StoreError::Io { path, source }
 }
 
+impl StoreError {
+    /// Whether the config of an image was read, and is invalid. Unlike an I/O error, this does not pass by itself.
+    fn is_damaged_image(&self) -> bool {
+        matches!(self, Self::UnreadableImage { source, .. } if matches!(**source, Self::Config(_)))
+    }
+}
+
 /// Whether a path exists. Unlike [`Path::exists`], this does not take an error for a missing file.
 fn exists(path: &Path) -> Result<bool, StoreError> {
     path.try_exists().map_err(|error| at(path)(error))

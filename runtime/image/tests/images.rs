@@ -271,7 +271,8 @@ fn all_unused() -> PruneRequest {
 
 #[test]
 fn a_damaged_image_is_listed_and_measured_but_not_offered() {
-    for spoil in [damage, make_unreadable] {
+    // An I/O error may pass, so the leader must still learn of that image.
+    for (spoil, count) in [(damage as fn(&Path), 1), (make_unreadable, 2)] {
         for has_container in [false, true] {
             let (_dir, store, [_, healthy]) = spoiled_store(spoil, has_container);
             assert!(
@@ -284,8 +285,8 @@ fn a_damaged_image_is_listed_and_measured_but_not_offered() {
             assert_eq!(store.disk_use(&BTreeSet::new()).expect("measured").total, 2);
             store.disk_use_of_builds().expect("measured");
             let offered = store.inventory().expect("the images");
-            assert_eq!(offered.len(), 1);
-            assert_eq!(offered[0].id, healthy.id);
+            assert_eq!(offered.len(), count);
+            assert!(offered.iter().any(|image| image.id == healthy.id));
             assert!(matches!(
                 store.resolve("a:1"),
                 Err(StoreError::UnreadableImage { .. })

@@ -17,6 +17,8 @@ impl ImageStore {
             path: self.root().display().to_string(),
             source,
         };
+        // A prune that cannot delete layers changes nothing.
+        self.needed_layers()?;
         let cache = BuildCache::of(self);
         let (layers, folders) = cache.clear().map_err(at)?;
         Ok(self.remove_contexts(Duration::ZERO) + folders + self.remove_unused(layers)?)
@@ -27,6 +29,7 @@ impl ImageStore {
     /// # Errors
     /// [`StoreError`] if the layers had to stay.
     pub fn prune_old_builds(&self, unused: Duration) -> Result<u64, StoreError> {
+        self.needed_layers()?;
         Ok(self.remove_contexts(unused) + self.remove_unused(BuildCache::of(self).expire(unused))?)
     }
 
@@ -34,7 +37,12 @@ impl ImageStore {
     /// image has them. Returns the number of freed bytes. The store records the last use of a step only once per hour.
     pub fn expire_builds(&self, unused: Duration) -> u64 {
         self.remove_unused(BuildCache::of(self).expire(unused))
-            .inspect_err(|error| tracing::warn!(%error, "the layers of old builds were not removed"))
+            .inspect_err(|error| {
+                tracing::warn!(
+                    error = causes::chain(error),
+                    "the layers of old builds were not removed"
+                )
+            })
             .unwrap_or(0)
     }
 
@@ -61,6 +69,9 @@ impl ImageStore {
 
     /// Removes those of the given layers that no image and no running build uses. Returns their total size in bytes.
     pub(crate) fn remove_unused(&self, layers: Vec<String>) -> Result<u64, StoreError> {
+        if layers.is_empty() {
+            return Ok(0);
+        }
         let layers: BTreeSet<String> = layers.into_iter().collect();
         // The lock prevents that a new image uses these layers. The files are deleted after it is released.
         let names = self.references();

@@ -46,9 +46,7 @@ impl ImageStore {
             match self.listed_document(&id) {
                 Ok(Some(document)) => layers.extend(document.rootfs.diff_ids.iter().cloned()),
                 Ok(None) => {}
-                Err(StoreError::UnreadableImage { source, .. })
-                    if matches!(*source, StoreError::Config(_)) =>
-                {
+                Err(error) if error.is_damaged_image() => {
                     if check.as_ref().is_some_and(|is_used| is_used(&id)) {
                         return Err(StoreError::UnknownLayersInUse(id));
                     }

@@ -213,6 +213,8 @@ impl ImageStore {
         plan: impl FnOnce(&[StoredImage], &BTreeMap<String, u64>) -> Vec<String>,
     ) -> Result<Pruned, StoreError> {
         let mut known = self.references();
+        // This is asked first, so that no plan uses an image whose labels an I/O error has hidden.
+        let needed = self.needed_layers();
         let images = self.stored_images(&known, in_use)?;
         let layers = self.layer_bytes(&images);
         let plan: BTreeSet<String> = plan(&images, &layers).into_iter().collect();
@@ -220,7 +222,7 @@ impl ImageStore {
             return Ok(Pruned::default());
         }
         // No image is given up if that can free no space.
-        self.needed_layers()?;
+        needed?;
         let mut next = known.clone();
         next.retain(|_, id| !plan.contains(id));
         self.save_names(&next)?;

@@ -53,7 +53,7 @@ pub struct InventoryImage {
 }
 
 impl ImageStore {
-    /// Returns the images in the store with their names, sorted by image ID. An image whose config cannot be read is left out,
+    /// Returns the images in the store with their names, sorted by image ID. An image whose config is damaged is left out,
     /// because no host can fetch it from here.
     ///
     /// # Errors
@@ -64,7 +64,11 @@ impl ImageStore {
             names.entry(id).or_default().push(name);
         }
         let held = |id: String| {
-            let architecture = self.document(&id).ok()?.architecture.clone();
+            let architecture = match self.document(&id) {
+                Ok(document) => document.architecture.clone(),
+                Err(error) if error.is_damaged_image() => return None,
+                Err(_) => String::new(),
+            };
             let references = names.remove(&id).unwrap_or_default();
             let mut digests = references.iter().filter_map(|name| Some(name.split_once('@')?.1));
             let manifest =
