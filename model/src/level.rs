@@ -107,8 +107,8 @@ impl Level {
     /// Lowest level with companions, scratch folders, and the settings of containers and probes that pods have. An older agent would
     /// ignore them.
     pub const COMPANIONS: Self = Self(6);
-    /// The highest level that this build knows. Level 6 is released, and therefore closed: the next new format opens level 7.
-    pub const OURS: Self = Self(6);
+    /// The highest level that this build knows. The lower ones are released, and therefore closed.
+    pub const OURS: Self = Self(7);
 
     /// Creates a level from its number. The number 0 means that a message contained no level, and gives the lowest
     /// level.
