@@ -6,6 +6,7 @@ use std::path::Path;
 
 use crate::dns;
 use crate::family::Family;
+use crate::host::docker_user;
 use crate::host::firewall::{self, FIREWALLD_FORWARD, FIREWALLD_INPUT, IPTABLES_FORWARD};
 use crate::host::uplink::Uplink;
 use crate::sys::nft::{self, Batch, Chain, HookPoint};
@@ -25,7 +26,7 @@ const HOST: &str = "\
 ";
 const FIREWALLS: &str = "\
 # These rules let packets of containers pass the firewalls of other programs. They stand before all other rules of
-# these chains.
+# these chains. The jump exists only if the host has the chain DOCKER-USER.
 ";
 const NAMES: &str = "\
 # This table is in the namespace of a container that needs port 53 for a name server of its own. It leads the queries of the
@@ -44,7 +45,12 @@ fn opening(uplink: &Uplink, family: i32, (table, name): (&str, &str), hook: Hook
         hook,
         drops_by_default: false,
     };
-    nft::accept_interface(&chain, &uplink.host_end, &firewall::comment(uplink))
+    let comment = firewall::comment(uplink);
+    let mut batch = nft::accept_interface(&chain, &uplink.host_end, &comment);
+    if (table, name) == IPTABLES_FORWARD {
+        batch.first_rule(name, &docker_user::jump(&uplink.host_end, true), &comment);
+    }
+    batch
 }
 
 fn host_table(uplink: &Uplink, family: Family) -> Batch {

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use tokio::io::unix::AsyncFd;
 
 use crate::error::{NetError, failed_to};
+use crate::host::docker_user::{self, DOCKER_USER};
 use crate::host::uplink::Uplink;
 use crate::sys::netlink::{Socket, find, short};
-use crate::sys::nft::{self, Chain, HookPoint};
+use crate::sys::nft::{self, Chain, FoundRule, HookPoint};
 
 /// The chain (with its table) in which iptables filters forwarded packets. Docker and ufw use it as well.
 pub(crate) const IPTABLES_FORWARD: (&str, &str) = ("filter", "FORWARD");
@@ -18,8 +19,8 @@ pub(crate) const IPTABLES_FORWARD: (&str, &str) = ("filter", "FORWARD");
 pub(crate) const FIREWALLD_FORWARD: (&str, &str) = ("firewalld", "filter_FORWARD");
 /// The chain (with its table) in which firewalld filters received packets.
 pub(crate) const FIREWALLD_INPUT: (&str, &str) = ("firewalld", "filter_INPUT");
-/// The kernel's list of the tables of iptables-legacy. The kernel tells only their names.
-const LEGACY_TABLES: &str = "/proc/thread-self/net/ip_tables_names";
+/// The beginning of the comments of all dataplanes.
+const COMMENT_PREFIX: &str = "rswarm: ";
 
 /// A firewall of the host that may drop packets of containers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +33,7 @@ pub enum BlockingFirewall {
 
 /// Returns the comment that marks the rules of rswarm in tables of other programs.
 pub(crate) fn comment(uplink: &Uplink) -> String {
-    format!("rswarm: {}", uplink.host_end)
+    format!("{COMMENT_PREFIX}{}", uplink.host_end)
 }
 
 /// Adds rules to the chains of iptables and firewalld that let packets of containers pass, as Docker does. A rule in a table of
@@ -58,25 +59,46 @@ pub(crate) fn open(tables: &mut Socket, uplink: &Uplink) -> Result<BTreeSet<Bloc
             blocking.insert(BlockingFirewall::Chain(name));
         }
     }
-    let legacy = std::fs::read_to_string(LEGACY_TABLES).unwrap_or_default();
-    if legacy.lines().any(|table| table == IPTABLES_FORWARD.0) {
+    if docker_user::has_legacy_filter() {
         blocking.insert(BlockingFirewall::Chain("FORWARD of iptables-legacy".into()));
     }
     Ok(blocking)
 }
 
+/// Whether a rule of another program jumps to `DOCKER-USER`. Docker puts such a rule first, and it takes all packets.
+fn is_jump_of_docker(rule: &FoundRule) -> bool {
+    rule.jumps_to == DOCKER_USER && !rule.comment.starts_with(COMMENT_PREFIX)
+}
+
 fn open_chain(tables: &mut Socket, chain: &Chain, uplink: &Uplink) -> io::Result<()> {
     let comment = comment(uplink);
-    let rules = match chain.hook {
-        HookPoint::Input => 1,
+    let (accepts, jumps) = match chain.hook {
+        HookPoint::Input => (1, false),
         // One for each direction.
-        HookPoint::Forward => 2,
+        HookPoint::Forward => (2, nft::has_sibling(tables, chain, DOCKER_USER)?),
     };
-    if nft::rules_with_comment(tables, chain, &comment)?.len() != rules {
-        remove_rules(tables, chain, &comment)?;
-        nft::accept_interface(chain, &uplink.host_end, &comment).commit(tables)?;
+    let found = nft::rules(tables, chain.family, &chain.table, &chain.name)?;
+    let is_ours = |rule: &&FoundRule| rule.comment == comment;
+    let before_docker = found.iter().take_while(|rule| !is_jump_of_docker(rule));
+    if before_docker.filter(is_ours).count() == accepts + usize::from(jumps) {
+        return Ok(());
     }
-    Ok(())
+    // One transaction, so that no packet meets half of the rules.
+    let mut replace = |has_conntrack_match| {
+        let mut batch = nft::accept_interface(chain, &uplink.host_end, &comment);
+        if jumps {
+            batch.first_rule(
+                &chain.name,
+                &docker_user::jump(&uplink.host_end, has_conntrack_match),
+                &comment,
+            );
+        }
+        for old in found.iter().filter(is_ours) {
+            batch.delete_rule(&chain.name, &old.handle);
+        }
+        batch.commit(tables)
+    };
+    replace(true).or_else(|_| replace(false))
 }
 
 fn remove_rules(tables: &mut Socket, chain: &Chain, comment: &str) -> io::Result<()> {
@@ -148,10 +170,11 @@ impl TableMonitor {
     }
 }
 
-/// Whether a change removed a rule of rswarm, or added a chain that may drop packets of containers.
+/// Whether a change removed a rule of rswarm, or added a chain or a jump that may drop packets of containers.
 fn needs_repair(kind: u16, body: &[u8], table: &str, comment: &str) -> bool {
     const TABLE_DELETED: u16 = short(libc::NFT_MSG_DELTABLE);
     const RULE_DELETED: u16 = short(libc::NFT_MSG_DELRULE);
+    const RULE_ADDED: u16 = short(libc::NFT_MSG_NEWRULE);
     const CHAIN_ADDED: u16 = short(libc::NFT_MSG_NEWCHAIN);
     let all = body.get(nft::HEADER..).unwrap_or_default();
     let of_table = find(all, nft::NFTA_TABLE_NAME);
@@ -163,6 +186,8 @@ fn needs_repair(kind: u16, body: &[u8], table: &str, comment: &str) -> bool {
             let data = find(all, nft::NFTA_RULE_USERDATA);
             is_our_table || data.is_some_and(|data| data == nft::comment(comment))
         }
+        RULE_ADDED => FoundRule::read(all).is_some_and(|rule| is_jump_of_docker(&rule)),
+        CHAIN_ADDED if nft::has_text(all, nft::NFTA_CHAIN_NAME, DOCKER_USER) => true,
         CHAIN_ADDED => !is_our_table && find(all, nft::NFTA_CHAIN_HOOK).is_some(),
         _ => false,
     }
@@ -304,6 +329,14 @@ mod tests {
         iptables().replacing_table().commit(&mut tables).unwrap();
         assert_eq!(again(&mut tables), (BTreeSet::new(), 2));
         assert_eq!(ask(10).unwrap(), "a");
+        // An operator closes the ports of Docker, which does not run.
+        let mut closed = Batch::new(Family::V4, table);
+        closed.chain(DOCKER_USER);
+        closed.rule(DOCKER_USER, &[nft::Expression::Drop]);
+        closed.commit(&mut tables).unwrap();
+        assert_eq!(again(&mut tables), (BTreeSet::new(), 3));
+        assert!(ask(1).is_err());
+        iptables().replacing_table().commit(&mut tables).unwrap();
         // A chain that only its owner may change.
         dropping(("own", "forward"), libc::NF_INET_FORWARD)
             .commit(&mut tables)

@@ -13,7 +13,7 @@ pub(crate) use expression::{Expression, R1, W0, W1, W2, W3, W4};
 
 /// Attributes (linux/netfilter/nf_tables.h). Every object names its table in attribute 1.
 pub(crate) const NFTA_TABLE_NAME: u16 = 1;
-const NFTA_CHAIN_NAME: u16 = 3;
+pub(crate) const NFTA_CHAIN_NAME: u16 = 3;
 pub(crate) const NFTA_CHAIN_HOOK: u16 = 4;
 const NFTA_CHAIN_POLICY: u16 = 5;
 const NFTA_CHAIN_TYPE: u16 = 7;
@@ -167,6 +167,20 @@ impl Batch {
         self.messages.push(m);
     }
 
+    /// Adds a rule with a comment before all rules of a chain.
+    pub(crate) fn first_rule(&mut self, chain: &str, expressions: &[Expression], text: &str) {
+        let mut m = self.rule_message(chain, expressions, 0);
+        m.put(NFTA_RULE_USERDATA, &comment(text));
+        self.messages.push(m);
+    }
+
+    /// Deletes the rule with this handle.
+    pub(crate) fn delete_rule(&mut self, chain: &str, handle: &[u8]) {
+        let mut m = self.message(libc::NFT_MSG_DELRULE, 0);
+        m.text(NFTA_RULE_CHAIN, chain).put(NFTA_RULE_HANDLE, handle);
+        self.messages.push(m);
+    }
+
     /// Begins the message for a rule. The caller adds it to the batch.
     fn rule_message(&mut self, chain: &str, expressions: &[Expression], flags: u16) -> Message {
         #[cfg(test)]
@@ -316,45 +330,100 @@ fn batch_of(chain: &Chain) -> Batch {
     }
 }
 
+/// Whether the table of a chain has another chain with this name.
+pub(crate) fn has_sibling(socket: &mut Socket, chain: &Chain, name: &str) -> io::Result<bool> {
+    let bodies = socket.dump(batch_of(chain).message(libc::NFT_MSG_GETCHAIN, DUMP))?;
+    let mut all = bodies.iter().filter_map(|body| body.get(HEADER..));
+    Ok(all.any(|all| has_text(all, NFTA_TABLE_NAME, &chain.table) && has_text(all, NFTA_CHAIN_NAME, name)))
+}
+
+/// Whether an attribute has this text.
+pub(crate) fn has_text(all: &[u8], attribute: u16, text: &str) -> bool {
+    find(all, attribute).is_some_and(|value| text_of(&value) == text.as_bytes())
+}
+
+/// A rule that the kernel has.
+pub(crate) struct FoundRule {
+    pub(crate) handle: Vec<u8>,
+    pub(crate) comment: String,
+    /// The chain to which it jumps; empty: none.
+    pub(crate) jumps_to: String,
+    /// Whether its verdict is `return`.
+    pub(crate) returns: bool,
+}
+
+impl FoundRule {
+    /// Reads the attributes of a message about a rule.
+    pub(crate) fn read(all: &[u8]) -> Option<Self> {
+        let text = |bytes: &[u8]| String::from_utf8_lossy(text_of(bytes)).into_owned();
+        let expressions = find(all, NFTA_RULE_EXPRESSIONS).unwrap_or_default();
+        let verdict = attributes(&expressions)
+            .into_iter()
+            .find_map(|(_, one)| expression::read_verdict(one));
+        let (code, chain) = verdict.unwrap_or((libc::NFT_CONTINUE, None));
+        let data = find(all, NFTA_RULE_USERDATA).unwrap_or_default();
+        Some(Self {
+            handle: find(all, NFTA_RULE_HANDLE)?,
+            comment: text(data.get(2..).unwrap_or_default()),
+            jumps_to: text(&chain.unwrap_or_default()),
+            returns: code == libc::NFT_RETURN,
+        })
+    }
+}
+
+/// The rules of a chain in their order. A missing chain has none.
+pub(crate) fn rules(socket: &mut Socket, family: u8, table: &str, chain: &str) -> io::Result<Vec<FoundRule>> {
+    let mut m = Message::new(
+        message_type(libc::NFT_MSG_GETRULE),
+        REQUEST | DUMP,
+        &[family, 0, 0, 0],
+    );
+    m.text(NFTA_TABLE_NAME, table).text(NFTA_RULE_CHAIN, chain);
+    let bodies = socket.dump(m)?;
+    let all = bodies.iter().filter_map(|body| body.get(HEADER..));
+    // A kernel may list the rules of other chains as well.
+    Ok(all
+        .filter(|all| has_text(all, NFTA_RULE_CHAIN, chain))
+        .filter_map(FoundRule::read)
+        .collect())
+}
+
 /// The handles of the rules of a chain that have this comment.
 pub(crate) fn rules_with_comment(socket: &mut Socket, chain: &Chain, text: &str) -> io::Result<Vec<Vec<u8>>> {
-    let mut m = batch_of(chain).message(libc::NFT_MSG_GETRULE, DUMP);
-    m.text(NFTA_RULE_CHAIN, &chain.name);
-    let read = |body: &Vec<u8>| {
-        let all = body.get(HEADER..)?;
-        let has_comment = find(all, NFTA_RULE_USERDATA)? == comment(text);
-        // A kernel may list the rules of other chains as well.
-        let is_of_chain = text_of(&find(all, NFTA_RULE_CHAIN)?) == chain.name.as_bytes();
-        find(all, NFTA_RULE_HANDLE).filter(|_| has_comment && is_of_chain)
-    };
-    Ok(socket.dump(m)?.iter().filter_map(read).collect())
+    let all = rules(socket, chain.family, &chain.table, &chain.name)?.into_iter();
+    Ok(all
+        .filter(|rule| rule.comment == text)
+        .map(|rule| rule.handle)
+        .collect())
+}
+
+/// Compares the name of an interface of the packet, in the only form that iptables can show.
+pub(crate) fn interface_is(key: i32, interface: &str, equal: bool) -> [Expression; 2] {
+    let value = [interface.as_bytes(), &[0]].concat();
+    [
+        Expression::Meta { key, to: R1 },
+        Expression::Compare {
+            from: R1,
+            equal,
+            value,
+        },
+    ]
 }
 
 /// Makes rules that accept the packets of an interface before any other rule of a chain: those that come from it and, if the
 /// host forwards them, those that go to it.
 pub(crate) fn accept_interface(chain: &Chain, interface: &str, text: &str) -> Batch {
     let mut batch = batch_of(chain);
-    let name = [interface.as_bytes(), &[0]].concat();
     let keys: &[i32] = match chain.hook {
         HookPoint::Input => &[libc::NFT_META_IIFNAME],
         HookPoint::Forward => &[libc::NFT_META_IIFNAME, libc::NFT_META_OIFNAME],
     };
     for key in keys {
-        // iptables can show only rules of this form.
         let rule = [
-            Expression::Meta { key: *key, to: R1 },
-            Expression::Compare {
-                from: R1,
-                equal: true,
-                value: name.clone(),
-            },
-            Expression::Counter,
-            Expression::Accept,
+            interface_is(*key, interface, true),
+            [Expression::Counter, Expression::Accept],
         ];
-        // Without the flag APPEND the rule becomes the first one.
-        let mut m = batch.rule_message(&chain.name, &rule, 0);
-        m.put(NFTA_RULE_USERDATA, &comment(text));
-        batch.messages.push(m);
+        batch.first_rule(&chain.name, &rule.concat(), text);
     }
     batch
 }
@@ -362,9 +431,7 @@ pub(crate) fn accept_interface(chain: &Chain, interface: &str, text: &str) -> Ba
 /// Removes a rule from a chain by its handle.
 pub(crate) fn remove_rule(socket: &mut Socket, chain: &Chain, handle: &[u8]) -> io::Result<()> {
     let mut batch = batch_of(chain);
-    let mut m = batch.message(libc::NFT_MSG_DELRULE, 0);
-    m.text(NFTA_RULE_CHAIN, &chain.name).put(NFTA_RULE_HANDLE, handle);
-    batch.messages.push(m);
+    batch.delete_rule(&chain.name, handle);
     batch.commit(socket)
 }
 

@@ -1,7 +1,7 @@
 //! The expressions of a rule: each loads, compares or changes something, or decides about the packet.
 
 use crate::family::Family;
-use crate::sys::netlink::Message;
+use crate::sys::netlink::{Message, find};
 
 /// The first register of 16 bytes.
 pub(crate) const R1: u32 = libc::NFT_REG_1.cast_unsigned();
@@ -60,6 +60,9 @@ const NFTA_REJECT_TYPE: u16 = 1;
 const NFTA_REJECT_ICMP_CODE: u16 = 2;
 const NFTA_DUP_SREG_ADDR: u16 = 1;
 const NFTA_DUP_SREG_DEV: u16 = 2;
+const NFTA_MATCH_NAME: u16 = 1;
+const NFTA_MATCH_REV: u16 = 2;
+const NFTA_MATCH_INFO: u16 = 3;
 
 /// Results and flags of `fib` expressions (linux/netfilter/nf_tables.h).
 const NFT_FIB_RESULT_OIF: u32 = 1;
@@ -95,6 +98,9 @@ pub(crate) enum Expression {
     OriginalDestination { to: u32 },
     /// Loads the source address that the packets of one direction of the connection have when they arrive.
     ConnectionSource { direction: u8, to: u32 },
+    /// The rule continues only for the client's packets of a connection whose destination was rewritten. This is a match of iptables,
+    /// because iptables refuses to list a chain with [`Self::Connection`].
+    FromRedirectedClient,
     /// Keeps the bits of a mask.
     Mask { register: u32, mask: [u8; 4] },
     /// The rule continues only if the register is equal to the value, or only if it is not.
@@ -145,6 +151,7 @@ impl Expression {
             | Self::OriginalDestination { .. }
             | Self::ConnectionSource { .. }
             | Self::SetConnectionMark { .. } => "ct",
+            Self::FromRedirectedClient => "match",
             Self::Mask { .. } => "bitwise",
             Self::Compare { .. } => "cmp",
             Self::Lookup { .. } | Self::NotInSet { .. } => "lookup",
@@ -214,6 +221,11 @@ impl Expression {
                 m.be32(NFTA_CT_DREG, *to)
                     .be32(NFTA_CT_KEY, libc::NFT_CT_SRC.cast_unsigned())
                     .put(NFTA_CT_DIRECTION, &[*direction]);
+            }
+            Self::FromRedirectedClient => {
+                m.text(NFTA_MATCH_NAME, "conntrack")
+                    .be32(NFTA_MATCH_REV, 3)
+                    .put(NFTA_MATCH_INFO, &redirected_client());
             }
             Self::Mask { register, mask } => {
                 m.be32(NFTA_BITWISE_SREG, *register)
@@ -293,6 +305,27 @@ impl Expression {
             Self::Drop => put_verdict(m, libc::NF_DROP, None),
         }
     }
+}
+
+/// `struct xt_conntrack_mtinfo3` (linux/netfilter/xt_conntrack.h) for `--ctstate DNAT --ctdir ORIGINAL`.
+fn redirected_client() -> [u8; 168] {
+    const MATCH_FLAGS_AT: usize = 146;
+    const STATE_MASK_AT: usize = 150;
+    const STATE_AND_DIRECTION: u16 = 1 | (1 << 12);
+    const STATE_DNAT: u16 = 1 << 7;
+    let mut info = [0; 168];
+    info[MATCH_FLAGS_AT..][..2].copy_from_slice(&STATE_AND_DIRECTION.to_ne_bytes());
+    info[STATE_MASK_AT..][..2].copy_from_slice(&STATE_DNAT.to_ne_bytes());
+    info
+}
+
+/// The code of an expression that is a verdict, and the chain to which it jumps.
+pub(super) fn read_verdict(expression: &[u8]) -> Option<(i32, Option<Vec<u8>>)> {
+    find(expression, NFTA_EXPR_NAME).filter(|name| name == b"immediate\0")?;
+    let value = find(&find(expression, NFTA_EXPR_DATA)?, NFTA_IMMEDIATE_DATA)?;
+    let verdict = find(&value, NFTA_DATA_VERDICT)?;
+    let code = i32::from_be_bytes(find(&verdict, NFTA_VERDICT_CODE)?.try_into().ok()?);
+    Some((code, find(&verdict, NFTA_VERDICT_CHAIN)))
 }
 
 /// Loads a verdict into the register of verdicts, which decides about the packet.

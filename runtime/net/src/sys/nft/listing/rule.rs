@@ -401,6 +401,7 @@ impl<'a> Rule<'a> {
                 let device = self.operand(*device, &[Type::InterfaceIndex]);
                 self.say(format!("dup to {gateway} device {device}"));
             }
+            Expression::FromRedirectedClient => self.say("ct direction original ct status dnat"),
             Expression::Jump(chain) => self.say(format!("jump {chain}")),
             Expression::Return => self.say("return"),
             Expression::Accept => self.say("accept"),
