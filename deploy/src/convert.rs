@@ -30,6 +30,7 @@ pub use build::{Build, BuildContext, BuildWhen, DOCKERFILE_MAX, PullPolicy, Serv
 pub use context::{ProjectNode, StackEnvironment, service_name};
 pub use dependencies::parse_dependency;
 pub use literal::quote as quote_templates;
+pub use mount::{OWN_SLOT, slot_volume};
 pub use project_volumes::{ImageMounts, ProjectVolumes};
 pub use service::IMAGE_LABEL;
 

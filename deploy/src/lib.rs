@@ -50,6 +50,7 @@ mod print;
 pub use convert::{Build, BuildContext, BuildWhen, DOCKERFILE_MAX, PullPolicy, ServiceBuild, ServiceImage};
 pub use convert::{Converted, IMAGE_LABEL, ProjectNode, StackEnvironment, parse_dependency};
 pub use convert::{ImageMounts, ProjectVolumes};
+pub use convert::{OWN_SLOT, slot_volume};
 pub use convert::{quote_templates, service_name};
 pub use print::to_yaml;
 

@@ -5,6 +5,7 @@ mod build_context;
 mod commit;
 mod copy;
 mod disk_use;
+mod docker;
 mod events;
 mod exec;
 mod exec_registry;
@@ -208,6 +209,7 @@ impl Host for HostService {
     type CopyFromStream = Events<w::CopyOutput>;
     type WaitContainerStream = Events<w::WaitContainerReply>;
     type EventsStream = Events<w::Event>;
+    type ImportVolumesStream = Events<w::ImportProgress>;
 
     async fn create_container(
         &self,
@@ -553,6 +555,23 @@ impl Host for HostService {
         volumes::remove(self, request.into_inner())
             .await
             .map(Response::new)
+    }
+
+    async fn inspect_docker(
+        &self,
+        request: Request<w::InspectDockerRequest>,
+    ) -> Result<Response<w::DockerProject>, Status> {
+        let (volumes, request) = (self.volumes.clone(), request.into_inner());
+        blocking(move || docker::inspect(&volumes, request))
+            .await?
+            .map(Response::new)
+    }
+
+    async fn import_volumes(
+        &self,
+        request: Request<w::ImportVolumesRequest>,
+    ) -> Result<Response<Self::ImportVolumesStream>, Status> {
+        Ok(Response::new(docker::import(self, request.into_inner())))
     }
 
     async fn list_containers(

@@ -10,6 +10,7 @@
 mod blocking;
 mod chunk_streams;
 mod clock;
+mod docker_folder;
 mod driver_program;
 mod file_servers;
 mod hardware;
@@ -62,6 +63,7 @@ mod metrics;
 pub use ::image::RegistrySettings;
 pub use agent::{Agent, AgentConfig, AgentError, ContainerSettings};
 pub use causes::chain;
+pub use docker_folder::may_have_docker;
 pub use floating::run_address_keeper;
 pub use host_api::{ControlService, HostService, registry_check};
 pub use images::ImagesService;

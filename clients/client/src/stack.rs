@@ -11,6 +11,7 @@ pub use render::{RenderCall, Renderer};
 // From files to a request.
 mod builds;
 mod chart_inputs;
+mod docker_data;
 mod edit;
 mod external_networks;
 mod generated;
@@ -29,6 +30,7 @@ mod renamed_folder;
 mod renamed_volume;
 mod selection;
 mod takeover;
+pub use docker_data::{VolumePair, docker_restart_warning, volume_pairs};
 pub use edit::{OpenedStack, ServiceSetting};
 pub use image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
 pub use images::ImageOptions;

@@ -127,10 +127,10 @@ fn anonymous_name(service: &ComposeService, entry: Mounted<'_>, stack: &StackCon
 }
 
 /// The template for the slot of a task.
-pub(super) const OWN_SLOT: &str = "{{.Task.Slot}}";
+pub const OWN_SLOT: &str = "{{.Task.Slot}}";
 
 /// The name of the volume that the service `key` has at `target` in a slot.
-pub(super) fn slot_volume(namespace: &str, key: &str, target: &str, slot: &str) -> String {
+pub fn slot_volume(namespace: &str, key: &str, target: &str, slot: &str) -> String {
     let target = target.trim_matches('/');
     format!("{}-{slot}", derived_name(namespace, &format!("{key}/{target}")))
 }

@@ -10,7 +10,7 @@ use crate::catalogue;
 #[rustfmt::skip]
 const EXCUSED: &[(&str, &[&str])] = &[
     ("It changes nothing in a cluster.", &[
-        "doctor", "info", "version", "completion", "inspect", "events", "audit", "search", "migrate", "console",
+        "doctor", "info", "version", "completion", "inspect", "events", "audit", "search", "migrate swarm", "console",
         "ps", "wait", "logs", "diff", "export", "port", "stats", "top", "images", "history", "save",
         "service ls", "service ps", "service inspect", "service history", "service diff", "service why", "service runs",
         "stack config", "stack diff", "stack history", "stack plan", "stack ls", "stack ps", "stack services",
@@ -24,6 +24,7 @@ const EXCUSED: &[(&str, &[&str])] = &[
     ]),
     ("It is another name of a command in this list or in a step.", &["container", "build", "builder build", "service exec"]),
     ("It changes only files of the person who types it.", &["login", "logout", "context", "auth"]),
+    ("It needs the data of Docker, which the hosts lack. The move from Compose has its own scenario.", &["migrate compose", "migrate volume"]),
     ("It needs no daemon, or makes hosts of its own.", &["oci", "demo"]),
     ("It needs a server that the hosts lack: ssh, a registry, an authority or a provider of logins.", &[
         "swarm add", "swarm upgrade", "pull", "push", "image pull", "image push", "route renew", "issuer", "grant",

@@ -48,7 +48,7 @@ fn unreadable(error: std::io::Error) -> Status {
 }
 
 /// Adds an event about a volume.
-fn report(host: &HostService, action: &str, name: &str) {
+pub(super) fn report(host: &HostService, action: &str, name: &str) {
     let driver = host.volumes.get(name).unwrap_or_default().driver_name();
     let attributes = std::collections::BTreeMap::from([("driver".to_owned(), driver)]);
     host.containers.events.add("volume", action, name, attributes);

@@ -17,7 +17,7 @@ const NAMES_MAX: usize = 1_000;
 
 /// A sum over the names in a folder. Each write raises a ctime, and no program can set one back.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct ChangeTimes {
+pub(super) struct ChangeTimes {
     names: usize,
     bytes: u64,
     nanoseconds: i64,
@@ -30,7 +30,7 @@ struct UnwrittenCopy {
 }
 
 /// `None` if the folder has more than `most` names.
-fn change_times(root: &Path, most: usize) -> io::Result<Option<ChangeTimes>> {
+pub(super) fn change_times(root: &Path, most: usize) -> io::Result<Option<ChangeTimes>> {
     let (mut sum, mut open) = (ChangeTimes::default(), vec![root.to_owned()]);
     while let Some(folder) = open.pop() {
         for entry in fs::read_dir(folder)? {

@@ -1,4 +1,4 @@
-//! `rswarm migrate swarm`: writes stack files for the services of a Docker Swarm. It needs no rswarm daemon.
+//! `rswarm migrate`: takes volumes of Docker over, and writes stack files for the services of a Docker Swarm.
 
 mod check;
 mod commands;
@@ -12,17 +12,25 @@ mod specs;
 #[cfg(test)]
 mod tests;
 mod unsupported;
+mod volumes;
 
 use std::path::PathBuf;
 
 use super::stack::preview::CHANGES;
-use crate::client::Fail;
+use crate::client::{Client, Fail};
 use crate::render;
 use dump::SwarmDump;
 
-/// Write stack files for the services of another orchestrator
+/// Move projects, volumes and stacks from Docker to rswarm
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
+    /// Copy the named, external and anonymous volumes of this folder's Compose project from Docker
+    ///
+    /// Run it on Docker's host, between `docker compose stop` and `rswarm up`. It changes nothing in Docker, overwrites no volume, and can
+    /// be repeated after an interruption.
+    Compose(Box<volumes::MigrateComposeArgs>),
+    /// Copy one volume from Docker on this host
+    Volume(volumes::MigrateVolumeArgs),
     /// Write stack files that deploy the services of a Docker Swarm, and a report with the remaining steps
     ///
     /// The command only reads the Swarm, and needs no rswarm daemon. The exit code is 0 if the files express every setting, and 5 if
@@ -43,7 +51,15 @@ pub(crate) struct SwarmArgs {
     output: PathBuf,
 }
 
-pub(crate) async fn run(Command::Swarm(args): Command) -> Result<u8, Fail> {
+pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
+    match command {
+        Command::Compose(args) => volumes::compose(client, *args).await,
+        Command::Volume(args) => volumes::volume(client, args).await,
+        Command::Swarm(args) => swarm(args).await,
+    }
+}
+
+async fn swarm(args: SwarmArgs) -> Result<u8, Fail> {
     let dump = if args.files.is_empty() {
         let address = args.from.or_else(|| std::env::var("DOCKER_HOST").ok());
         socket::read(socket::path(address.as_deref().unwrap_or_default())?).await?

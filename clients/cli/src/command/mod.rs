@@ -184,7 +184,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Service(c) => service::run(client, c).await,
         Command::Stack(c) => stack::run(client, c).await,
         Command::Route(c) => route::run(client, c).await,
-        Command::Migrate(c) => migrate::run(c).await,
+        Command::Migrate(c) => migrate::run(client, c).await,
         Command::Node(c) => node::run(client, c).await,
         Command::Network(c) => network::run(client, c).await,
         Command::Volume(c) => volume::run(client, c).await,

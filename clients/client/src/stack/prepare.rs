@@ -169,7 +169,7 @@ pub async fn prepare<F: Frontend>(
     converted.stack.source = Some(Arc::new(project.source(node(&info.node_id), &info.hostname)));
     if reading == Reading::Compose && stored.is_empty() {
         check_link(client, frontend, &info, &converted.stack, project.link_advice()).await?;
-        super::takeover::check(client, frontend, &converted.stack).await?;
+        super::takeover::check(client, frontend, &converted.stack, options.start_empty).await?;
         if !options.change_origin {
             super::renamed_folder::check(client, &converted.stack).await?;
         }

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use model::spec::{Mount, StackSpec};
 use proto::control::Filter;
-use proto::host::{Container, ListContainersRequest, ListVolumesRequest};
+use proto::host::{Container, DockerProject, ListContainersRequest, ListVolumesRequest};
 use tokio::time::timeout;
 use tonic::Code;
 
+use super::docker_data::{ask_hosts, docker_restart_warning, volume_pairs};
 use super::frontend::{Frontend, StackError};
 use super::node_volumes::{ANSWER_LIMIT, wait_until_known};
 use crate::calls::Client;
@@ -15,9 +16,68 @@ use crate::calls::Client;
 const PROJECT_LABEL: &str = "com.docker.compose.project";
 const FOLDER_LABEL: &str = "com.docker.compose.project.working_dir";
 
-/// Refuses a new stack while a host has containers of a Compose project with its name. Waits until the managers know the volumes that such
-/// a project has left, so that the tasks go to their data.
+/// Refuses a new stack while Compose has a project with its name, in Docker or at the Docker socket of rswarm.
 pub(super) async fn check<F: Frontend>(
+    client: &Client<F::Error>,
+    out: &F,
+    stack: &StackSpec,
+    starts_empty: bool,
+) -> Result<(), F::Error> {
+    let mounts = stack.services.iter().flat_map(|service| service.task.mounts());
+    let names = Vec::from_iter(
+        mounts
+            .filter_map(Mount::disk_volume)
+            .map(|volume| volume.name.to_owned()),
+    );
+    let asked = ask_hosts(client, &stack.namespace, &names);
+    let (answers, ()) = futures::future::try_join(asked, check_own_socket(client, out, stack)).await?;
+    let is_public = stack
+        .services
+        .iter()
+        .any(|service| !service.endpoint.ports.is_empty() || !service.routes.is_empty());
+    for (host, answer) in answers {
+        // The guard against an empty start names a host whose files cannot be read.
+        let Ok(docker) = answer else { continue };
+        if let Some(why) = docker_conflict(&docker, &stack.namespace, &names) {
+            if !starts_empty {
+                return Err(StackError::Refused(format!(
+                    "nothing was deployed: on {host}, {why}. --start-empty goes on without Docker's data, and -p NAME makes a second project"
+                )).into());
+            }
+            out.warn(&format!("on {host}, {why}"));
+        } else if let Some(text) = docker_restart_warning(&docker) {
+            out.warn(&format!("on {host}, {text}"));
+        }
+        if is_public && !docker.firewall_warning.is_empty() {
+            out.warn(&format!(
+                "on {host}, {}: see docs/networking/firewalls.md",
+                docker.firewall_warning
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Why the project still belongs to Docker: it runs there, or has run there since its volumes were copied.
+fn docker_conflict(docker: &DockerProject, project: &str, names: &[String]) -> Option<String> {
+    if let Some(running) = docker.containers.iter().find(|container| container.is_running) {
+        return Some(format!(
+            "Docker runs {} of a project {project} from {}. After `docker compose stop` in that folder, `rswarm migrate compose` takes its data over",
+            running.name, running.folder
+        ));
+    }
+    let outdated = volume_pairs(docker, project, names)
+        .into_iter()
+        .find(|pair| pair.is_outdated())?;
+    Some(format!(
+        "Docker has used volume {} since it was copied. If Docker has the right data, remove the copy and repeat `rswarm migrate compose`; if rswarm has it, run `docker compose down`",
+        outdated.name
+    ))
+}
+
+/// Refuses the containers that Compose has made through rswarm. Waits until the managers know the volumes that such a project has left, so
+/// that the tasks go to their data.
+async fn check_own_socket<F: Frontend>(
     client: &Client<F::Error>,
     out: &F,
     stack: &StackSpec,

@@ -133,6 +133,8 @@ const COMMANDS: &[(&str, &str)] = &[
     ("PruneBuilds", "builder prune"),
     ("Prune", "prune"),
     ("CreateVolume", "volume create"),
+    ("InspectDocker", "migrate compose"),
+    ("ImportVolumes", "migrate compose|volume"),
     ("RemoveVolumes", "volume rm"),
     ("CreateHostNetwork", "network create"),
     ("RemoveHostNetwork", "network rm"),

@@ -48,6 +48,8 @@ pub(super) struct Facts {
     /// Firewall chains of the host that drop packets of containers, or the reason why no test network could be created.
     /// None if this was not tested.
     pub(super) network: Option<Result<Vec<String>, String>>,
+    /// Where the rules in the chain `DOCKER-USER` do not hold. None if the host has no such rules.
+    pub(super) docker_user: Option<String>,
 }
 
 /// What the socket of the daemon says.
@@ -150,6 +152,10 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![kernel(&facts.kernel), cgroups(facts)];
     if facts.is_root {
         findings.extend([container(facts), network(facts)]);
+        findings.extend(facts.docker_user.as_ref().map(|limits| {
+            let advice = "try each port from an address that must stay out, see docs/networking/firewalls.md";
+            bad("firewall", Verdict::Warning, limits, advice)
+        }));
         findings.extend(facts.apparmor.as_ref().map(apparmor));
     } else {
         let detail = "not checked, because this needs root";

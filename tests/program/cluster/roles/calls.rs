@@ -26,7 +26,7 @@ const OF_ADMINS: &str = "InitCluster JoinCluster Unlock UpdateCluster UpdateAcme
     LeaveCluster RehomeVolume ListAccess UpdateApi CreateToken RevokeTokens PutProvider RemoveProviders AddBinding RemoveBindings \
     UpdatePolicy LoadImage SaveImages ImportImage CompareContext BuildImage ForwardSshAgent PullImage PushImage PruneBuilds \
     ImageHistory TagImage RemoveImages PruneImages Prune CreateVolume CreateContainer ChangeContainer RemoveContainer WaitContainer \
-    CommitContainer CreateHostNetwork RemoveHostNetwork ConnectContainer DisconnectContainer";
+    CommitContainer CreateHostNetwork RemoveHostNetwork ConnectContainer DisconnectContainer ImportVolumes";
 /// Everybody makes these calls, also without a token.
 const OF_VISITORS: &str = "AcceptInvitation ListLoginProviders BeginLogin FinishLogin BeginDeviceLogin PollDeviceLogin ExchangeIdToken";
 /// No user makes the calls of these services, or these calls.
@@ -126,6 +126,8 @@ fn on_hosts(aim: &Aim) -> Vec<Row> {
         row("DiskUse", All(Read), (), ""),
         row("ListHostNetworks", Any(Read), (), ""),
         row("ListVolumes", Any(Read), (), ""),
+        row("InspectDocker", In(Deploy), m!(h::InspectDockerRequest { project: &*aim.stack }), ""),
+        row("InspectDocker", All(Admin), m!(h::InspectDockerRequest { project: &*aim.stack, data_root: "/absent" }), ""),
         row("InspectProxy", In(Read), m!(c::InspectProxyRequest { route: &*route }), ""),
         row("RouteLogs", In(Operate), m!(c::RouteLogsRequest { routes: [route] }), ""),
         row("Logs", In(Operate), m!(h::LogsRequest { containers: [task.into()] }), "started"),

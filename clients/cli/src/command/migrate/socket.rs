@@ -52,7 +52,7 @@ fn check_manager(swarm: &Value) -> Result<(), String> {
         .collect();
     Err(match text(&swarm["LocalNodeState"]) {
         _ if swarm["ControlAvailable"] == true => return Ok(()),
-        "" | "inactive" => "this Docker is in no Swarm: run the command on a manager; a Compose project needs only `rswarm up`".into(),
+        "" | "inactive" => "this Docker is in no Swarm: run the command on a manager; for a Compose project, use `rswarm migrate compose`".into(),
         "locked" => "the Swarm is locked: run `docker swarm unlock` first".into(),
         "active" => format!("this node is a worker: run the command on a manager ({})", managers.join(", ")),
         state => format!("this node is in the state {state}: look at `docker info`, or use another manager"),

@@ -231,6 +231,15 @@ impl HostCall<'_> {
             HostRpc::RemoveVolumes => {
                 same(self.check_volumes(&decode::<w::RemoveVolumesRequest>(message)?.names))
             }
+            HostRpc::InspectDocker => edit(message, |r: &mut w::InspectDockerRequest| {
+                let prefix = format!("{}_", r.project);
+                r.volumes
+                    .retain(|name| self.sight.sees_all() || name.starts_with(&prefix));
+                match r.data_root.is_empty() {
+                    true => self.require(Role::Deploy, Some(&r.project)),
+                    false => self.require(Role::Admin, None),
+                }
+            }),
             HostRpc::InspectProxy => {
                 same(self.check_route(&decode::<control::InspectProxyRequest>(message)?.route))
             }
@@ -409,6 +418,13 @@ impl HostCall<'_> {
             HostRpc::BuildImage => {
                 let options = decode::<w::Chunk>(message).unwrap_or_default().build;
                 (options.map(|options| options.tags).unwrap_or_default(), None)
+            }
+            HostRpc::ImportVolumes => {
+                let request = decode::<w::ImportVolumesRequest>(message).unwrap_or_default();
+                (
+                    request.volumes.into_iter().map(|volume| volume.name).collect(),
+                    None,
+                )
             }
             HostRpc::TagImage => {
                 let request = decode::<w::TagImageRequest>(message).unwrap_or_default();

@@ -1,0 +1,280 @@
+//! `migrate compose` and `migrate volume`: take volumes of Docker over, and print the way back.
+
+use std::collections::BTreeMap;
+
+use client::stack::{self, FoundProject, Machine, StackError, VolumePair};
+use deploy::ProjectNode;
+use model::spec::{IMAGE_VOLUME_LABEL, Labels, MountKind, STACK_LABEL};
+use proto::control::ClusterVolume;
+use proto::host::{
+    DockerProject, ImportStage, ImportVolumesRequest, InspectDockerRequest, ListVolumesRequest, VolumeImport,
+};
+
+use super::commands::quoted;
+use crate::client::{Client, Fail};
+use crate::command::stack::terminal::Terminal;
+use crate::command::up::ProjectArgs;
+use crate::render;
+
+#[derive(clap::Args)]
+struct DataRootArgs {
+    /// Read this data folder of Docker, on the host of the daemon [default: that of the running dockerd, else `data-root` in
+    /// /etc/docker/daemon.json, else /var/lib/docker]
+    #[arg(long, value_name = "PATH")]
+    data_root: Option<String>,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct MigrateComposeArgs {
+    #[command(flatten)]
+    project: ProjectArgs,
+    #[command(flatten)]
+    docker: DataRootArgs,
+    /// Copy nothing, and print the rsync commands that replace the files in Docker's volumes by those of rswarm
+    #[arg(long)]
+    way_back: bool,
+}
+
+#[derive(clap::Args)]
+pub(crate) struct MigrateVolumeArgs {
+    /// Name of the volume in Docker
+    volume: String,
+    /// Name of the volume in rswarm [default: the same]
+    new_name: Option<String>,
+    #[command(flatten)]
+    docker: DataRootArgs,
+}
+
+/// What the files say about the volumes of all profiles.
+struct WantedVolumes {
+    project: String,
+    /// The volumes on a disk with their labels. The names of anonymous volumes have a template.
+    labels: BTreeMap<String, Labels>,
+}
+
+impl WantedVolumes {
+    fn read(args: &ProjectArgs) -> Result<Self, Fail> {
+        let (machine, mut options) = (Machine::of_process()?, args.options()?);
+        // With profiles, the user leaves out those whose files have mistakes.
+        if options.profiles.is_empty() {
+            options.profiles.push("*".into());
+        }
+        let mut project = FoundProject::find(&machine, &options, &Terminal::default())?.load()?;
+        project.check_name()?;
+        let converted = project
+            .convert(ProjectNode::Unknown, &[])
+            .map_err(StackError::Problems)?;
+        let mounts = converted
+            .stack
+            .services
+            .iter()
+            .flat_map(|service| service.task.mounts());
+        let labels = mounts.filter_map(|mount| match &mount.kind {
+            MountKind::Volume { labels, .. } => Some((mount.disk_volume()?.name.to_owned(), labels.clone())),
+            _ => None,
+        });
+        Ok(Self {
+            project: project.name,
+            labels: labels.collect(),
+        })
+    }
+
+    /// A volume gets the labels that its first task would give it, so that `down -v` and policies know its stack.
+    fn import(&self, pair: &VolumePair<'_>) -> VolumeImport {
+        let labels = match pair.anonymous {
+            None => self.labels.get(&pair.name).cloned().unwrap_or_default(),
+            Some((service, target)) => {
+                let declared = deploy::slot_volume(&self.project, service, target, deploy::OWN_SLOT);
+                let of_image = [
+                    (STACK_LABEL.into(), self.project.clone()),
+                    (IMAGE_VOLUME_LABEL.into(), service.into()),
+                ];
+                self.labels.get(&declared).cloned().unwrap_or(of_image.into())
+            }
+        };
+        VolumeImport {
+            source: pair.source.name.clone(),
+            name: pair.name.clone(),
+            labels,
+        }
+    }
+}
+
+pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result<u8, Fail> {
+    let wanted = WantedVolumes::read(&args.project)?;
+    let names = Vec::from_iter(wanted.labels.keys().filter(|name| !name.contains("{{")).cloned());
+    let project = &wanted.project;
+    let request = InspectDockerRequest {
+        project: project.clone(),
+        volumes: names.clone(),
+        data_root: args.docker.data_root.unwrap_or_default(),
+    };
+    let docker = client.host().inspect_docker(request).await?.into_inner();
+    if docker.containers.is_empty() && docker.volumes.is_empty() {
+        return Err(Fail::new(format!(
+            "Docker has no container and no volume of a project {project} on this host: name the project with -p, or Docker's data folder with --data-root"
+        )));
+    }
+    if let Some(running) = docker.containers.iter().find(|container| container.is_running) {
+        return Err(Fail::new(format!(
+            "nothing was copied, because Docker runs {}: run `docker compose stop` first. `down` would lose the anonymous volumes",
+            running.name
+        )));
+    }
+    let pairs = stack::volume_pairs(&docker, project, &names);
+    for name in names
+        .iter()
+        .filter(|name| pairs.iter().all(|pair| pair.name != **name))
+    {
+        render::warn(&format!(
+            "volume {name} is left out, because Docker has no such volume in {}",
+            docker.data_root
+        ));
+    }
+    if args.way_back {
+        way_back(client, &docker, &pairs)
+            .await?
+            .iter()
+            .for_each(render::line);
+        return Ok(0);
+    }
+    if docker.containers.is_empty() {
+        render::warn(
+            "Docker has no container of the project, so its anonymous volumes are unknown: `rswarm migrate volume` takes one over by its name",
+        );
+    }
+    import(
+        client,
+        docker.data_root.clone(),
+        pairs.iter().map(|pair| wanted.import(pair)).collect(),
+    )
+    .await?;
+    if let Some(text) = stack::docker_restart_warning(&docker) {
+        render::warn(&text);
+    }
+    render::progress("Docker keeps its data. `rswarm up` starts the project with the copies");
+    Ok(0)
+}
+
+pub(super) async fn volume(client: &Client, args: MigrateVolumeArgs) -> Result<u8, Fail> {
+    let volume = VolumeImport {
+        name: args.new_name.unwrap_or_else(|| args.volume.clone()),
+        source: args.volume,
+        labels: Labels::new(),
+    };
+    import(client, args.docker.data_root.unwrap_or_default(), vec![volume]).await?;
+    Ok(0)
+}
+
+/// The volumes of the cluster whose data is on another node. `None`: this host is no manager, and cannot tell.
+async fn on_other_nodes(client: &Client) -> Result<Option<Vec<ClusterVolume>>, Fail> {
+    let info = client.info().await?;
+    if !info.active || !info.manager {
+        return Ok(None);
+    }
+    let mut all = stack::cluster_volumes(client).await?;
+    all.retain(|volume| !volume.home_id.is_empty() && volume.home_id != info.node_id);
+    Ok(Some(all))
+}
+
+async fn import(client: &Client, data_root: String, volumes: Vec<VolumeImport>) -> Result<(), Fail> {
+    let elsewhere = on_other_nodes(client).await?;
+    if let Some(ClusterVolume { name, home, .. }) = elsewhere
+        .iter()
+        .flatten()
+        .find(|other| volumes.iter().any(|own| own.name == other.name))
+    {
+        return Err(Fail::new(format!(
+            "nothing was copied, because rswarm has a volume {name} on {home}. If Docker has the right data, delete rswarm's with `rswarm volume rm --cluster {name}`, and try again"
+        )));
+    }
+    let mut reports = client
+        .host()
+        .import_volumes(ImportVolumesRequest { volumes, data_root })
+        .await?
+        .into_inner();
+    let mut shown_percent = None;
+    while let Some(report) = reports.message().await? {
+        let name = &report.volume;
+        match report.stage() {
+            ImportStage::Copying => render::progress(&format!("Copying volume {name}")),
+            ImportStage::Imported => render::line(format!("Volume {name} is taken over")),
+            ImportStage::Present => render::line(format!("Volume {name} was taken over before")),
+            ImportStage::Working => {
+                let percent = report
+                    .done_bytes
+                    .saturating_mul(100)
+                    .checked_div(report.total_bytes);
+                if percent.is_some() && std::mem::replace(&mut shown_percent, percent) != percent {
+                    let [done, total] =
+                        [report.done_bytes, report.total_bytes].map(|count| render::bytes(count, 1000, 3));
+                    render::progress(&format!("  {done} of {total}"));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The commands that copy the volumes back. They delete files, so there are none unless rswarm has the newest data on this host.
+async fn way_back(
+    client: &Client,
+    docker: &DockerProject,
+    pairs: &[VolumePair<'_>],
+) -> Result<Vec<String>, Fail> {
+    if docker.containers.is_empty() {
+        return Err(Fail::new(
+            "Docker has no container of the project, and so no place for its anonymous volumes: run `docker compose up --no-start` first",
+        ));
+    }
+    let elsewhere = on_other_nodes(client).await?.unwrap_or_default();
+    let ours = client
+        .host()
+        .list_volumes(ListVolumesRequest::default())
+        .await?
+        .into_inner()
+        .volumes;
+    let mut commands = Vec::new();
+    for pair in pairs.iter().filter(|pair| !pair.source.folder.is_empty()) {
+        let name = &pair.name;
+        let refuse = |why: &str| {
+            Err(Fail::new(format!(
+                "volume {name} cannot go back to Docker, because {why}"
+            )))
+        };
+        if let Some(ClusterVolume { home, .. }) = elsewhere.iter().find(|volume| volume.name == *name) {
+            return refuse(&format!(
+                "it is on {home}: bring it here with `rswarm volume move`"
+            ));
+        }
+        if let Some(writer) = pair.source.writers.first() {
+            return refuse(&format!(
+                "a container of Docker writes to it: run `docker stop {writer}`"
+            ));
+        }
+        if pair.is_outdated() {
+            return refuse(
+                "Docker has used it since the move, and may have newer data. To replace that data, run `docker compose up --no-start --force-recreate` first",
+            );
+        }
+        match ours
+            .iter()
+            .find(|volume| volume.name == *name && volume.is_reported && volume.options.is_empty())
+        {
+            Some(own) if !own.users.is_empty() => {
+                return refuse("a container of rswarm uses it: run `rswarm down`");
+            }
+            Some(own) => {
+                let [from, to] =
+                    [&own.mountpoint, &pair.source.folder].map(|folder| quoted(&format!("{folder}/")));
+                commands.push(format!(
+                    "rsync -aHAXS --numeric-ids --checksum --delete {from} {to}"
+                ));
+            }
+            None => render::warn(&format!(
+                "Docker keeps its files of volume {name}, because rswarm has none on this host"
+            )),
+        }
+    }
+    Ok(commands)
+}

@@ -1,0 +1,219 @@
+//! Asks the nodes what Docker has of a project, and pairs the volumes of Docker with those of the stack.
+
+use std::fmt;
+
+use proto::host::{DockerProject, DockerVolume, InspectDockerRequest};
+use tokio::time::timeout;
+use tonic::Code;
+
+use super::node_volumes::ANSWER_LIMIT;
+use crate::calls::{CallError, Client};
+
+/// A volume of Docker, and its place in a stack.
+#[derive(Debug)]
+pub struct VolumePair<'a> {
+    /// The volume of Docker.
+    pub source: &'a DockerVolume,
+    /// The name of the volume in rswarm.
+    pub name: String,
+    /// The key of the service and the path, if the volume is anonymous.
+    pub anonymous: Option<(&'a str, &'a str)>,
+}
+
+impl VolumePair<'_> {
+    /// Whether the volume was copied on this host.
+    pub fn is_taken_over(&self) -> bool {
+        self.source.copies.contains_key(&self.name)
+    }
+
+    /// Whether Docker has started a container with the volume since the copy.
+    pub fn is_outdated(&self) -> bool {
+        self.source.copies.get(&self.name) == Some(&true)
+    }
+}
+
+/// The volumes with these `names`, and the anonymous volumes of the project's containers.
+pub fn volume_pairs<'a>(docker: &'a DockerProject, project: &str, names: &[String]) -> Vec<VolumePair<'a>> {
+    let (named, others): (Vec<_>, Vec<_>) = docker
+        .volumes
+        .iter()
+        .partition(|volume| names.contains(&volume.name));
+    let mut pairs = Vec::from_iter(named.into_iter().map(|source| VolumePair {
+        source,
+        name: source.name.clone(),
+        anonymous: None,
+    }));
+    for container in &docker.containers {
+        // The numbers of Compose may have gaps, and slots have none.
+        let siblings = docker
+            .containers
+            .iter()
+            .filter(|other| other.service == container.service);
+        let slot = 1 + siblings.filter(|other| other.number < container.number).count();
+        for (target, name) in &container.anonymous_volumes {
+            let source = others.iter().copied().find(|volume| volume.name == *name);
+            pairs.extend(source.map(|source| VolumePair {
+                source,
+                name: deploy::slot_volume(project, &container.service, target, &slot.to_string()),
+                anonymous: Some((&container.service, target)),
+            }));
+        }
+    }
+    pairs
+}
+
+/// The advice for stopped containers that the next start of Docker would start beside the stack.
+pub fn docker_restart_warning(docker: &DockerProject) -> Option<String> {
+    let waiting = docker
+        .containers
+        .iter()
+        .filter(|container| container.starts_with_docker);
+    let names = Vec::from_iter(waiting.map(|container| container.name.as_str())).join(" ");
+    (!names.is_empty()).then(|| format!(
+        "the next start of Docker runs the project a second time, with the same folders and ports: run `docker update --restart no {names}`"
+    ))
+}
+
+/// The answer of each host, or why it cannot read the files of Docker. Silent hosts and those of earlier releases are left out.
+pub(super) async fn ask_hosts<E: CallError>(
+    client: &Client<E>,
+    project: &str,
+    names: &[String],
+) -> Result<Vec<(String, Result<DockerProject, String>)>, E> {
+    let mut questions = Vec::new();
+    for (node, _) in client.nodes(&[]).await? {
+        if node.status.is_away() {
+            continue;
+        }
+        let request = InspectDockerRequest {
+            project: project.into(),
+            volumes: names.to_vec(),
+            data_root: String::new(),
+        };
+        let (mut host, hostname) = (client.host_of(Some(node.id)), node.description.hostname.clone());
+        questions.push(async move {
+            match timeout(ANSWER_LIMIT, host.inspect_docker(request)).await.ok()? {
+                Ok(reply) => Some((hostname, Ok(reply.into_inner()))),
+                Err(status) if status.code() == Code::DataLoss => {
+                    Some((hostname, Err(status.message().to_owned())))
+                }
+                Err(_) => None,
+            }
+        });
+    }
+    Ok(futures::future::join_all(questions)
+        .await
+        .into_iter()
+        .flatten()
+        .collect())
+}
+
+/// Data that a deploy would leave behind in Docker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum DockerData {
+    Named {
+        name: String,
+        host: String,
+    },
+    /// `name` is that of the volume in rswarm, and `service` is the key in the files.
+    Anonymous {
+        name: String,
+        service: String,
+        target: String,
+        host: String,
+    },
+    Unreadable {
+        host: String,
+        why: String,
+    },
+}
+
+impl fmt::Display for DockerData {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Named { name, host } => write!(f, "Docker has the data of volume {name} on {host}")?,
+            Self::Anonymous {
+                service,
+                target,
+                host,
+                ..
+            } => write!(
+                f,
+                "Docker has the data of {target} of service {service} on {host}"
+            )?,
+            Self::Unreadable { host, why } => {
+                return write!(f, "Docker may have data of this project on {host}: {why}");
+            }
+        }
+        f.write_str(": `rswarm migrate compose` on that host takes it over")
+    }
+}
+
+/// The data that was not taken over: in the volumes with these `names`, and in the anonymous volumes of the project.
+pub(super) async fn left_in_docker<E: CallError>(
+    client: &Client<E>,
+    project: &str,
+    names: &[String],
+) -> Result<Vec<DockerData>, E> {
+    let mut left = Vec::new();
+    for (host, answer) in ask_hosts(client, project, names).await? {
+        match answer {
+            Ok(docker) => left.extend(left_on(&host, volume_pairs(&docker, project, names))),
+            Err(why) => left.push(DockerData::Unreadable { host, why }),
+        }
+    }
+    Ok(left)
+}
+
+fn left_on(host: &str, mut pairs: Vec<VolumePair<'_>>) -> Vec<DockerData> {
+    pairs.retain(|pair| pair.source.has_data && !pair.is_taken_over());
+    let describe = |VolumePair { name, anonymous, .. }| match anonymous {
+        None => DockerData::Named {
+            name,
+            host: host.into(),
+        },
+        Some((service, target)) => DockerData::Anonymous {
+            name,
+            service: service.into(),
+            target: target.into(),
+            host: host.into(),
+        },
+    };
+    pairs.into_iter().map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use proto::host::DockerContainer;
+
+    use super::*;
+
+    #[test]
+    fn replicas_get_the_slots_from_one_on_and_only_uncopied_data_is_left() {
+        let container = |number, volume: &str| DockerContainer {
+            service: "db".into(),
+            number,
+            anonymous_volumes: [("/data".into(), volume.into())].into(),
+            ..DockerContainer::default()
+        };
+        let volume = |name: &str| DockerVolume {
+            name: name.into(),
+            has_data: name != "empty",
+            copies: [("taken".into(), false)].into(),
+            ..DockerVolume::default()
+        };
+        let docker = DockerProject {
+            containers: vec![container(7, "b"), container(3, "a")],
+            volumes: ["a", "b", "empty", "taken"].map(volume).into(),
+            ..DockerProject::default()
+        };
+        let pairs = volume_pairs(&docker, "shop", &["empty".into(), "taken".into()]);
+        let anonymous = |slot| DockerData::Anonymous {
+            name: deploy::slot_volume("shop", "db", "/data", slot),
+            service: "db".into(),
+            target: "/data".into(),
+            host: "h1".into(),
+        };
+        assert_eq!(left_on("h1", pairs), ["2", "1"].map(anonymous));
+    }
+}
