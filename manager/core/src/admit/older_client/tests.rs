@@ -88,6 +88,7 @@ fn a_client_of_level_5_drops_no_key_of_a_route() {
         (None, false, Some(true)),
         (Some(Level::ROUTES), false, Some(true)),
         (None, true, None),
+        (Some(Level::ROUTE_KEYS), false, Some(false)),
         (Some(Level::OURS), false, Some(false)),
     ] {
         let mut sent = stored.clone();
@@ -101,7 +102,7 @@ fn a_client_of_level_5_drops_no_key_of_a_route() {
             ..StackSpec::default()
         };
         let deployed = complete_deploy(&sim.state, client, &mut stack);
-        assert_eq!(deployed.is_ok(), client == Some(Level::OURS), "{client:?}");
+        assert_eq!(deployed.is_ok(), client >= Some(Level::ROUTE_KEYS), "{client:?}");
         let done = complete_update(&sim.state, client, "web", &mut sent);
         assert_eq!(
             done.ok().map(|_| sent.routes == stored.routes),
@@ -232,6 +233,7 @@ fn an_older_client_keeps_companions_and_scratch_folders() {
     for (client, wanted) in [
         (None, &whole),
         (Some(Level::new(5)), &whole),
+        (Some(Level::COMPANIONS), &read),
         (Some(Level::OURS), &read),
     ] {
         let mut sent = read.clone();
@@ -246,7 +248,11 @@ fn an_older_client_keeps_names_and_rules_for_slots() {
     (whole.discovery.namespace, whole.slots.patient) = ("shop".into(), true);
     let mut sim = cluster(6, 6);
     sim.create(whole);
-    for (client, is_kept) in [(None, true), (Some(Level::OURS), false)] {
+    for (client, is_kept) in [
+        (None, true),
+        (Some(Level::new(6)), false),
+        (Some(Level::OURS), false),
+    ] {
         let mut sent = spec("a", 1);
         complete_update(&sim.state, client, "web", &mut sent).unwrap();
         assert_eq!([sent.slots.patient, !sent.discovery.is_empty()], [is_kept; 2]);
