@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use model::Level;
+use model::constraint::canonical;
 use model::spec::{ImageId, ImageRef, STACK_LABEL, SecretSpec, ServiceSpec};
 use prost::Message;
 use proto::control::{CreateRequest, Spec, spec};
-use proto::host::{CheckLoginRequest, RegistryAuth, ResolveImageReply, ResolveImageRequest};
+use proto::host::{CheckLoginRequest, RegistryAuth, RegistryFailure, ResolveImageReply, ResolveImageRequest};
 use proto::types::Kind;
 use serde_json::Value;
 use tonic::{Code, Status};
@@ -40,7 +41,7 @@ pub fn is_open(image: &str) -> bool {
 }
 
 /// What the name of an image means for a service.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct ResolvedImage {
     /// The name with its digest; the name alone if no registry has the image.
     pub image: String,
@@ -48,6 +49,49 @@ pub struct ResolvedImage {
     pub is_found: bool,
     /// Why the registry did not resolve the name.
     pub warning: Option<String>,
+    /// The kind of that failure.
+    pub failure: RegistryFailure,
+    /// The architectures for which a new digest has the image that the service runs.
+    pub unchanged_architectures: Vec<String>,
+}
+
+impl ResolvedImage {
+    /// Whether the registry's answer stops a command, although the cluster may have an image of this name. A pull that the user
+    /// asked for must happen. Otherwise the nodes may have a login that the user lacks, unless the command `shares_login` with them.
+    pub fn is_refused(&self, must_pull: bool, shares_login: bool) -> bool {
+        match self.failure {
+            RegistryFailure::None | RegistryFailure::Silent => false,
+            RegistryFailure::Refused => must_pull,
+            RegistryFailure::LoginRefused => must_pull || shares_login,
+        }
+    }
+
+    /// The warning for a command that goes on.
+    pub fn notice(&self) -> Option<String> {
+        let why = self.warning.as_ref()?;
+        Some(if self.is_found && self.failure != RegistryFailure::None {
+            format!(
+                "{why}. The service runs the cluster's image {}, which may not be the newest",
+                self.image
+            )
+        } else {
+            why.clone()
+        })
+    }
+}
+
+/// Whether each node has one of these architectures.
+pub async fn covers_all_nodes<E: CallError>(client: &Client<E>, architectures: &[String]) -> Result<bool, E> {
+    if architectures.is_empty() {
+        return Ok(false);
+    }
+    let has = |own: &str| {
+        architectures
+            .iter()
+            .any(|other| canonical(other) == canonical(own))
+    };
+    let nodes = client.nodes(&[]).await?;
+    Ok(nodes.iter().all(|(node, _)| has(&node.description.platform.arch)))
 }
 
 async fn ask<E: CallError>(client: &Client<E>, request: ResolveImageRequest) -> Result<ResolvedImage, E> {
@@ -58,18 +102,18 @@ async fn ask<E: CallError>(client: &Client<E>, request: ResolveImageRequest) -> 
         Err(status) if status.code() == Code::Unimplemented => ResolveImageReply::default(),
         Err(status) => return Err(status.into()),
     };
-    if !reply.digest.is_empty() {
+    let digest = [&reply.digest, &reply.fallback_digest]
+        .into_iter()
+        .find(|digest| !digest.is_empty());
+    if let Some(digest) = digest {
         let parts = ImageRef::parse(&image);
-        image = format!(
-            "{}:{}@{}",
-            parts.name,
-            parts.tag.unwrap_or("latest"),
-            reply.digest
-        );
+        image = format!("{}:{}@{}", parts.name, parts.tag.unwrap_or("latest"), digest);
     }
     Ok(ResolvedImage {
         image,
-        is_found: reply.is_known || !reply.digest.is_empty(),
+        is_found: reply.is_known || digest.is_some(),
+        failure: reply.failure(),
+        unchanged_architectures: reply.unchanged_architectures,
         warning: Some(reply.warning).filter(|warning| !warning.is_empty()),
     })
 }
@@ -78,9 +122,8 @@ async fn ask<E: CallError>(client: &Client<E>, request: ResolveImageRequest) -> 
 pub async fn find_in_cluster<E: CallError>(client: &Client<E>, image: &str) -> Result<ResolvedImage, E> {
     let request = ResolveImageRequest {
         reference: image.to_owned(),
-        auth: None,
         cluster_only: true,
-        volumes_for: None,
+        ..ResolveImageRequest::default()
     };
     ask(client, request).await
 }
@@ -91,38 +134,48 @@ pub async fn resolve<E: CallError>(
     image: &str,
     auth: Option<RegistryAuth>,
 ) -> Result<ResolvedImage, E> {
+    resolve_again(client, image, auth, None).await
+}
+
+/// The exact image that a service has under a name.
+pub fn pinned_in<'a>(spec: &'a ServiceSpec, name: &str) -> Option<&'a str> {
+    let key = ImageRef::parse(name).key();
+    spec.task.images().find(|image| {
+        let parts = ImageRef::parse(image);
+        parts.digest.is_some() && parts.key() == key
+    })
+}
+
+/// As [`resolve`], for a service that runs the image `present` under this name. That image stays if the registry fails.
+pub async fn resolve_again<E: CallError>(
+    client: &Client<E>,
+    image: &str,
+    auth: Option<RegistryAuth>,
+    present: Option<&str>,
+) -> Result<ResolvedImage, E> {
+    let present = present.and_then(|image| ImageRef::parse(image).digest);
     let request = ResolveImageRequest {
         reference: image.to_owned(),
         auth,
+        present_digest: present.unwrap_or_default().to_owned(),
         ..ResolveImageRequest::default()
     };
     let found = ask(client, request).await?;
-    let Some(why) = found.warning.as_ref().filter(|_| !found.is_found) else {
+    if found.is_found || found.warning.is_none() {
         return Ok(found);
-    };
-    // The registry cannot be reached. Nodes do not store the tag of an image that they pulled by its digest, but another service may have
-    // the digest for this name.
-    let key = ImageRef::parse(image).key();
+    }
+    // Nodes do not store the tag of an image that they pulled by its digest, but another service may have the digest for this name.
     let services = client.services(&[]).await?;
     let present = services.iter().map(|(service, ..)| &service.spec);
     let previous = services
         .iter()
         .filter_map(|(service, ..)| service.previous_spec.as_ref());
-    let same = present.chain(previous).find_map(|spec| {
-        let image = spec.task.images().find(|image| {
-            let parts = ImageRef::parse(image);
-            parts.digest.is_some() && parts.key() == key
-        })?;
-        Some((spec, image))
-    });
+    let same = present.chain(previous).find_map(|spec| pinned_in(spec, image));
     Ok(match same {
-        Some((other, image)) => ResolvedImage {
+        Some(image) => ResolvedImage {
             image: image.to_owned(),
             is_found: true,
-            warning: Some(format!(
-                "{why}. The image that service {} has under this name is used",
-                other.name
-            )),
+            ..found
         },
         None => found,
     })
@@ -172,7 +225,7 @@ pub async fn share_login<E: CallError>(
     // A bearer token can be valid for one repository alone, so the check says nothing about it.
     if login.registry_token.is_empty()
         && let Ok(Err(status)) = tokio::time::timeout(LOGIN_CHECK_LIMIT, host.check_login(request)).await
-        && status.code() == Code::Unauthenticated
+        && matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
     {
         let text = format!(
             "cannot replace the login in the secret {}: {}. Log in again, or leave out --with-registry-auth",

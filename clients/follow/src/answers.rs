@@ -17,6 +17,8 @@ const QUESTIONS_OF_SERVER_MAX: usize = 8;
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct VersionQuestion {
     pub(crate) target: (String, String),
+    /// The digest that the service runs.
+    pub(crate) present: String,
     pub(crate) login: Vec<u8>,
     pub(crate) host_keys: String,
     pub(crate) may_reach_host: bool,

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::calls::{Client, Services};
+use client::images;
 use manager_server::{FollowCredentials, Follower};
 use model::object::{Follow, FollowReport, FollowedRepository};
 use model::policy::is_beyond_host;
 use model::spec::ImageRef;
 use parking_lot::Mutex;
 use prost::Message;
-use proto::host::{RegistryAuth, ResolveImageRequest};
+use proto::host::{RegistryAuth, RegistryFailure, ResolveImageRequest};
 use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -264,11 +265,16 @@ impl PollWorker {
             let login = poller.follower.registry_login(seen, &seen.image)?;
             question.login = login.as_ref().map(Message::encode_to_vec).unwrap_or_default();
             question.token = seen.owner.token;
+            let parts = ImageRef::parse(&seen.image);
+            let present = parts.digest.unwrap_or_default();
+            present.clone_into(&mut question.present);
             let answer = self.answer.insert(poller.answers.lock().of(question));
             let mut found = answer
-                .get(since, digest_of(poller.client(&credentials), &address, login))
+                .get(
+                    since,
+                    digest_of(poller.client(&credentials), &address, present, login),
+                )
                 .await?;
-            let parts = ImageRef::parse(&seen.image);
             found.version = format!(
                 "{}:{}@{}",
                 parts.name,
@@ -322,14 +328,22 @@ fn git_access(seen: &Follow, credentials: &FollowCredentials) -> GitAccess {
 async fn digest_of(
     client: Client<Setback>,
     image: &str,
+    present: &str,
     auth: Option<RegistryAuth>,
 ) -> Result<NewestVersion, Setback> {
     let request = ResolveImageRequest {
         reference: image.to_owned(),
         auth,
+        present_digest: present.to_owned(),
         ..ResolveImageRequest::default()
     };
     let reply = client.host().resolve_image(request).await?.into_inner();
+    if reply.failure() == RegistryFailure::LoginRefused {
+        return Err(Setback::passing(format!(
+            "{}. Renew the stored login with --with-registry-auth, or name a helper under [credential_helpers] in the settings of the managers",
+            reply.warning
+        )));
+    }
     if !reply.warning.is_empty() {
         return Err(Setback::passing(reply.warning));
     }
@@ -338,8 +352,9 @@ async fn digest_of(
             "{image} was built or loaded in the cluster, so no registry is asked: push it, or remove this name from the nodes"
         )));
     }
+    let is_same = images::covers_all_nodes(&client, &reply.unchanged_architectures).await?;
     Ok(NewestVersion {
-        version: reply.digest,
+        version: if is_same { present.to_owned() } else { reply.digest },
         platforms: reply.platforms,
     })
 }

@@ -1,7 +1,7 @@
 //! Parses the manifests and indexes of images, and selects an image for a platform. A manifest lists the layers of one
 //! image, and an index lists the images of one name for several platforms.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +36,7 @@ pub(crate) struct Descriptor {
     #[serde(default, skip_serializing)]
     pub(super) artifact_type: Option<String>,
     #[serde(default, skip_serializing)]
-    pub(super) annotations: Option<std::collections::BTreeMap<String, String>>,
+    pub(super) annotations: Option<BTreeMap<String, String>>,
 }
 
 impl Descriptor {
@@ -195,6 +195,19 @@ pub(crate) fn platforms(manifests: &[Descriptor]) -> Vec<Platform> {
 pub(crate) fn platforms_of(manifests: &[Descriptor]) -> Vec<Platform> {
     let all: Option<_> = images(manifests).map(|entry| entry.platform.clone()).collect();
     all.unwrap_or_default()
+}
+
+/// Returns the digests of the images for Linux in an index, by their architecture.
+pub(crate) fn by_architecture(manifests: &[Descriptor]) -> BTreeMap<String, BTreeSet<String>> {
+    let mut all = BTreeMap::<String, BTreeSet<String>>::new();
+    for entry in images(manifests) {
+        if let Some(platform) = entry.platform.as_ref().filter(|platform| platform.os == "linux") {
+            all.entry(platform.architecture.clone())
+                .or_default()
+                .insert(entry.digest.clone());
+        }
+    }
+    all
 }
 
 /// Returns the documents that lead from `digest` to the image `id`: the indexes, and last its manifest. They prove that

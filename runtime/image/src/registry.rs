@@ -10,7 +10,7 @@ mod search;
 mod settings;
 mod tls;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,6 +112,8 @@ pub struct RegistryImage {
     pub size: u64,
     /// The platforms for which the registry has the image. Empty if they could not be read.
     pub platforms: Vec<Platform>,
+    /// The digests of the manifests in its index, by their architecture.
+    manifests: BTreeMap<String, BTreeSet<String>>,
 }
 
 /// The manifest or index that a registry returned for an image name.
@@ -192,9 +194,45 @@ impl Registries {
         Ok(RegistryImage {
             media_type: found.document.media_type(&found.text),
             size: u64::try_from(found.text.len()).unwrap_or(u64::MAX),
+            manifests: match &found.document {
+                ManifestDocument::Index(entries) => manifest::by_architecture(entries),
+                ManifestDocument::Manifest { .. } => BTreeMap::new(),
+            },
             digest: found.digest,
             platforms,
         })
+    }
+
+    /// Returns the architectures for which a new index has the same images as the digest `earlier`. There are none if the registry
+    /// no longer gives that digest, because nodes could not pull it.
+    ///
+    /// # Errors
+    /// [`RegistryError`] when the registry is down or busy.
+    pub async fn unchanged_architectures(
+        &self,
+        store: &ImageStore,
+        reference: &Reference,
+        (earlier, new): (&str, &RegistryImage),
+        credentials: Option<&RegistryLogin>,
+    ) -> Result<Vec<String>, RegistryError> {
+        if !is_digest(earlier) || earlier == new.digest || new.manifests.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (session, repository) = (self.session(reference, credentials), reference.repository());
+        let found = fetch_manifest(&session, repository, earlier, Some(store), &|_, _| {}).await;
+        let mut same = new.manifests.clone();
+        match found.map(|found| found.document) {
+            Ok(ManifestDocument::Index(entries)) => {
+                let old = manifest::by_architecture(&entries);
+                same.retain(|architecture, digests| old.get(architecture) == Some(&*digests));
+            }
+            Ok(ManifestDocument::Manifest { .. }) => {
+                same.retain(|_, digests| digests.iter().all(|own| own == earlier))
+            }
+            Err(error) if error.is_outage() => return Err(error),
+            Err(_) => same.clear(),
+        }
+        Ok(same.into_keys().collect())
     }
 
     /// Returns the paths that an image of a registry declares as volumes. Fetches no layer.

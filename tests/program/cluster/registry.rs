@@ -207,7 +207,7 @@ pub(crate) fn services_run_from_a_registry(bed: &Bed) -> Outcome {
     ok("service scale web=6")?;
     bed.runs(1, "web", 6)?;
     let said = ok(&format!("service create -q --name again --replicas 3 {name}:1"))?;
-    contains(&said, "The image that service web has")?;
+    contains(&said, "runs the cluster's image")?;
     bed.runs(1, "again", 3)?;
     until("the login is a secret of the cluster", PATIENCE, || {
         let all = bed.ok(1, "secret ls")?;

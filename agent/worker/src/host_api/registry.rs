@@ -327,13 +327,20 @@ pub(super) async fn resolve(
         });
     }
     let credentials = credentials(request.auth);
-    let asked = tokio::time::timeout(
-        RESOLVE_LIMIT,
-        images.registries.resolve(&name, credentials.as_ref()),
-    )
-    .await;
-    let why = match asked {
-        Ok(Ok(found)) => {
+    let (registries, login, present) = (
+        &images.registries,
+        credentials.as_ref(),
+        request.present_digest.as_str(),
+    );
+    let ask = async {
+        let found = registries.resolve(&name, login).await?;
+        let unchanged = registries
+            .unchanged_architectures(&images.store, &name, (present, &found), login)
+            .await?;
+        Ok::<_, RegistryError>((found, unchanged))
+    };
+    let (failure, warning) = match tokio::time::timeout(RESOLVE_LIMIT, ask).await {
+        Ok(Ok((found, unchanged_architectures))) => {
             let platforms = Vec::from_iter(found.platforms.iter().map(ToString::to_string));
             images.manager.report_platforms(&found.digest, &platforms).await;
             return Ok(w::ResolveImageReply {
@@ -341,25 +348,39 @@ pub(super) async fn resolve(
                 media_type: found.media_type,
                 size_bytes: found.size,
                 platforms,
+                unchanged_architectures,
                 ..w::ResolveImageReply::default()
             });
         }
-        Ok(Err(error)) => error.to_string(),
-        Err(_) => format!(
-            "the registry {} did not answer within {} s",
-            name.registry(),
-            RESOLVE_LIMIT.as_secs()
+        Ok(Err(error)) => (failure_of(&error, login.is_some()), error.to_string()),
+        Err(_) => (
+            w::RegistryFailure::Silent,
+            format!(
+                "the registry {} did not answer within {} s",
+                name.registry(),
+                RESOLVE_LIMIT.as_secs()
+            ),
         ),
     };
-    let warning = match known {
-        Some(_) => format!("{why}. The service uses the cluster's own copy of {name}"),
-        None => why,
-    };
+    // The copy under this name may be older than the image that the service runs.
+    let fallback = Some(present).filter(|digest| !digest.is_empty()).or(pulled);
     Ok(w::ResolveImageReply {
         is_known: known.is_some(),
         warning,
+        failure: failure.into(),
+        fallback_digest: fallback.unwrap_or_default().to_owned(),
         ..w::ResolveImageReply::default()
     })
+}
+
+fn failure_of(error: &RegistryError, has_login: bool) -> w::RegistryFailure {
+    match error {
+        RegistryError::WrongLogin { .. } | RegistryError::Denied { .. } if has_login => {
+            w::RegistryFailure::LoginRefused
+        }
+        _ if error.is_outage() => w::RegistryFailure::Silent,
+        _ => w::RegistryFailure::Refused,
+    }
 }
 
 /// The answer of a registry to the question whether it gives an image to a login.

@@ -90,44 +90,50 @@ pub(crate) async fn login_for(image: &str) -> Result<Option<RegistryAuth>, Fail>
         .await
 }
 
-/// Prepares services whose images are in registries.
+/// Prepares a service whose images are in registries. `old` is its present spec.
 ///
-/// For the services that `resolves` selects, adds the current digest to the name of the image. With `share_login`, stores
-/// the user's logins for the registries in the cluster.
-pub(crate) async fn prepare<'a>(
+/// With `resolve`, adds the current digest to the name of each image. With `share_login`, stores the user's logins for the
+/// registries in the cluster.
+pub(crate) async fn prepare(
     client: &Client,
-    services: impl Iterator<Item = &'a mut ServiceSpec>,
-    resolves: impl Fn(&ServiceSpec) -> bool,
+    service: &mut ServiceSpec,
+    old: Option<&ServiceSpec>,
+    resolve: bool,
     share_login: bool,
 ) -> Result<(), Fail> {
     let mut shared = BTreeSet::new();
-    for service in services {
-        let resolve = resolves(service);
-        let mut names = Vec::from_iter(service.task.images().map(str::to_owned));
-        for image in &mut names {
-            let is_open = images::is_open(image);
-            if !(share_login || resolve && is_open) {
-                continue;
-            }
-            let auth = login_for(image).await?;
-            if share_login
-                && let Some(auth) = &auth
-                && shared.insert(ImageRef::parse(image).login_secret())
-            {
-                images::share_login(client, service, image, auth).await?;
-            }
-            if !resolve || !is_open {
-                continue;
-            }
-            let found = images::resolve(client, image, auth).await?;
-            if let Some(warning) = found.warning {
-                render::warn(&format!("service {}: {warning}", service.name));
-            }
-            *image = found.image;
+    let mut names = Vec::from_iter(service.task.images().map(str::to_owned));
+    for image in &mut names {
+        let is_open = images::is_open(image);
+        if !(share_login || resolve && is_open) {
+            continue;
         }
-        for (container, image) in service.task.containers_mut().zip(names) {
-            container.image = image;
+        let auth = login_for(image).await?;
+        if share_login
+            && let Some(auth) = &auth
+            && shared.insert(ImageRef::parse(image).login_secret())
+        {
+            images::share_login(client, service, image, auth).await?;
         }
+        if !resolve || !is_open {
+            continue;
+        }
+        let present = old.and_then(|old| images::pinned_in(old, image));
+        let found = images::resolve_again(client, image, auth, present).await?;
+        if found.is_refused(false, share_login) {
+            return Err(Fail::new(format!(
+                "service {}: the image {image} cannot be had: {}\nNo service was changed: log in again, or add --no-resolve-image",
+                service.name,
+                found.warning.unwrap_or_default()
+            )));
+        }
+        if let Some(notice) = found.notice() {
+            render::warn(&format!("service {}: {notice}", service.name));
+        }
+        *image = found.image;
+    }
+    for (container, image) in service.task.containers_mut().zip(names) {
+        container.image = image;
     }
     Ok(())
 }

@@ -198,13 +198,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Create(args) => {
             let mut spec = from_create(&args)?;
             let resolve = !args.spec.no_resolve_image;
-            registry::prepare(
-                client,
-                [&mut spec].into_iter(),
-                |_| resolve,
-                args.spec.with_registry_auth,
-            )
-            .await?;
+            registry::prepare(client, &mut spec, None, resolve, args.spec.with_registry_auth).await?;
             let id = create(client, &spec, !resolve).await?;
             render::line(&id);
             return wait_for_service(client, &id, None, &args.spec.wait).await;
@@ -219,8 +213,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             let resolve = !args.spec.no_resolve_image;
             registry::prepare(
                 client,
-                [&mut new].into_iter(),
-                |_| resolve,
+                &mut new,
+                Some(&*old.spec),
+                resolve,
                 args.spec.with_registry_auth,
             )
             .await?;

@@ -33,6 +33,7 @@ async fn ask<F: Frontend>(
         auth: None,
         cluster_only: true,
         volumes_for: Some(question.platform.clone()),
+        ..ResolveImageRequest::default()
     };
     let mut reply = client.host().resolve_image(request.clone()).await?.into_inner();
     for holder in reply

@@ -75,6 +75,8 @@ struct Question<'a> {
     is_removed: bool,
     /// Whether a newer image that was pulled under this name replaces the running one.
     takes_pulled: bool,
+    /// Compose compares the images for its own platform. Swarm compares the digests of whole indexes.
+    ignores_other_platforms: bool,
 }
 
 /// Returns the last specs of the services that a project had and that are not `stored`, if the deploy creates a service. Nodes keep no name
@@ -170,6 +172,7 @@ pub(super) async fn look_up<F: Frontend>(
                     running,
                     is_removed,
                     takes_pulled,
+                    ignores_other_platforms: stack.reading == Reading::Compose,
                 })
                 .or_default()
                 .push(number);
@@ -196,6 +199,7 @@ async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> Option<(Stri
         cluster_only: true,
         // Only the answer to this question has the ID and the holders.
         volumes_for: Some(String::new()),
+        ..ResolveImageRequest::default()
     };
     let found = client.host().resolve_image(request).await.ok()?.into_inner();
     let mut nodes = vec![None];
@@ -261,6 +265,7 @@ async fn answer<F: Frontend>(
                 "the image stays, because a node is not ready and the others have only an older build of {name}. To run that build, \
                  write {name}@{older} in the file"
             )),
+            ..found
         });
     }
     Ok(found)
@@ -273,13 +278,15 @@ async fn find<F: Frontend>(
     question: &Question<'_>,
 ) -> Result<ResolvedImage, F::Error> {
     let name = question.name;
+    let present = match question.running {
+        Some(ran) if question.is_removed && !images::find_in_cluster(client, ran).await?.is_found => None,
+        running => running,
+    };
     if question.policy != PullPolicy::Always {
         let mut found = images::find_in_cluster(client, name).await?;
         // An image that was built or loaded under this name is the user's wish. A pulled one may be older than that of the stack.
         let is_own = found.is_found && images::is_open(&found.image);
-        if let Some(running) = question.running.filter(|_| !is_own)
-            && (!question.is_removed || images::find_in_cluster(client, running).await?.is_found)
-        {
+        if let Some(running) = present.filter(|_| !is_own) {
             let is_other =
                 found.is_found && ImageRef::parse(&found.image).digest != ImageRef::parse(running).digest;
             if is_other && question.takes_pulled {
@@ -311,8 +318,13 @@ async fn find<F: Frontend>(
             return Ok(found);
         }
     }
-    let mut found = images::resolve(client, name, frontend.login(name).await?).await?;
-    // The manager lets a service keep its image if nobody knows the name.
+    let mut found = images::resolve_again(client, name, frontend.login(name).await?, present).await?;
+    if let Some(present) = present.filter(|_| question.ignores_other_platforms)
+        && images::covers_all_nodes(client, &found.unchanged_architectures).await?
+    {
+        present.clone_into(&mut found.image);
+    }
+    // An older daemon names no fallback, but its manager lets the service keep its image.
     found.is_found |= question.running.is_some() && !question.is_removed;
     Ok(found)
 }
@@ -331,6 +343,7 @@ mod tests {
                 image: image.clone(),
                 is_found: true,
                 warning: warning.map(str::to_owned),
+                ..ResolvedImage::default()
             };
             assert_eq!(confirms(&newest, &a), wanted, "{image} {warning:?}");
         }

@@ -477,11 +477,18 @@ impl<F: Frontend> Deploy<'_, F> {
             let (name, image) = (&service.name, &service.task.container.image);
             if !found.is_found && policy == PullPolicy::Never {
                 missing.push(format!("service {name}: no node has the image {image}, and this deploy may not pull it: build, load or pull it first"));
-            } else if let Some(why) = found.warning {
-                if !found.is_found && (self.strict || reading == Reading::Compose) {
+            } else if let Some(why) = &found.warning {
+                let is_needed = self.strict || reading == Reading::Compose;
+                let must_pull = policy == PullPolicy::Always && (is_needed || options.pull.is_some());
+                // As in Compose, no registry needs to know an image that the project can build.
+                let is_buildable =
+                    (0..keys.len()).any(|n| keys[n] == keys[number] && when(n) != BuildWhen::Never);
+                if (is_needed && !found.is_found)
+                    || (!is_buildable && found.is_refused(must_pull, options.share_logins))
+                {
                     missing.push(format!("service {name}: the image {image} cannot be had: {why}"));
-                } else {
-                    self.frontend.warn(&format!("service {name}: {why}"));
+                } else if let Some(notice) = found.notice() {
+                    self.frontend.warn(&format!("service {name}: {notice}"));
                 }
             }
             let takes_pulled = self.options.start.takes_pulled_images() && policy == PullPolicy::Missing;
@@ -491,7 +498,7 @@ impl<F: Frontend> Deploy<'_, F> {
         if missing.is_empty() {
             return Ok(jobs);
         }
-        missing.push("nothing was deployed: correct the images, or let the nodes look for them with --resolve-image never".into());
+        missing.push("nothing was deployed: correct the images or the login, or let the nodes look for them with --resolve-image never".into());
         Err(StackError::Refused(missing.join("\n")).into())
     }
 

@@ -167,9 +167,11 @@ async fn plan(
             None,
         ),
         None => {
-            let found = client::images::resolve(&visit.daemon, &setting.value, None).await?;
+            let present = client::images::pinned_in(&service.spec, &setting.value);
+            let found = client::images::resolve_again(&visit.daemon, &setting.value, None, present).await?;
+            let notice = found.notice();
             let typed = std::mem::replace(&mut setting.value, found.image);
-            (format!("--image {}", quoted(&typed)), found.warning)
+            (format!("--image {}", quoted(&typed)), notice)
         }
     };
     let mut new = (*service.spec).clone();

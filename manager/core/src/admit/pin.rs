@@ -1,7 +1,7 @@
 //! Replaces the image name in the spec of a service by the exact image that the name means now, so that all tasks run
 //! the same image (trap D8).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::object::{ObjectKind, Service};
@@ -33,6 +33,8 @@ pub struct Pinning {
     pub when: Option<ResolveImage>,
     /// The architecture of the nodes that run each exact image, if it has only one.
     architectures: BTreeMap<ImageId, &'static str>,
+    /// The present images of the services that their names still mean. An image has an ID and digests, and each can be its pin.
+    current: BTreeSet<String>,
 }
 
 /// The present spec of the service with this name.
@@ -78,6 +80,12 @@ impl Pinning {
         heard: impl Fn(NodeId) -> bool,
     ) -> Self {
         let (mut known, mut digests) = (BTreeMap::new(), Vec::new());
+        let mut current = BTreeSet::new();
+        let id_of = |image: &str| inventory.resolve(image, &heard).map(|found| found.id);
+        let is_current = |image: &&str| {
+            !Self::is_open(image)
+                && id_of(&ImageRef::parse(image).key()).is_some_and(|id| id_of(image) == Some(id))
+        };
         for spec in services {
             for image in spec.task.images() {
                 if when.is_some()
@@ -91,6 +99,7 @@ impl Pinning {
             }
             if let Some(old) = stored(state, &spec.name) {
                 digests.extend(old.task.images().filter_map(digest_of));
+                current.extend(old.task.images().filter(is_current).map(str::to_owned));
             }
         }
         let architectures = (digests.into_iter())
@@ -100,6 +109,7 @@ impl Pinning {
             known,
             when,
             architectures,
+            current,
         }
     }
 
@@ -163,6 +173,7 @@ impl Pinning {
         let parts = ImageRef::parse(image);
         let (pinned, warning) = match (self.when?, kept, self.known.get(image.as_str())) {
             (ResolveImage::Changed | ResolveImage::Never, Some(kept), _) => (Some(kept), None),
+            (ResolveImage::Always, Some(kept), _) if self.current.contains(&kept) => (Some(kept), None),
             (ResolveImage::Always | ResolveImage::Changed, _, Some(id)) => (Some(parts.pinned(*id)), None),
             (ResolveImage::Always, Some(kept), None) if !Self::is_open(&kept) => {
                 let warning = format!(
@@ -217,6 +228,26 @@ mod tests {
         };
         state.apply(&entry).expect("it applies");
         state
+    }
+
+    #[test]
+    fn a_pin_by_digest_stays_while_the_name_means_the_same_image() {
+        let (id, digest) = (ImageId([1; 32]), ImageId([2; 32]));
+        for (pulled_as, wanted) in [(digest, digest), (ImageId([3; 32]), id)] {
+            let (mut inventory, mut spec) = (Inventory::default(), spec("web:1"));
+            let held = crate::images::HeldImage {
+                id,
+                created: Timestamp(0),
+                names: ["web:1".to_owned(), format!("web@{pulled_as}")].into(),
+                architecture: String::new(),
+                manifest: None,
+            };
+            inventory.report(NodeId(1), vec![held]).unwrap();
+            let state = state(Some(&format!("web:1@{digest}")));
+            Pinning::new(&state, &inventory, [&spec], Some(ResolveImage::Always), |_| true)
+                .apply(&state, &mut spec);
+            assert_eq!(spec.task.container.image, format!("web:1@{wanted}"));
+        }
     }
 
     #[test]
@@ -366,6 +397,7 @@ mod tests {
                 known: known.iter().map(|id| ((*image).to_owned(), *id)).collect(),
                 when: Some(*when),
                 architectures: BTreeMap::new(),
+                current: BTreeSet::new(),
             };
             let mut spec = spec(image);
             let state = state(*now);

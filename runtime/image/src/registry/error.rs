@@ -246,7 +246,7 @@ impl RegistryError {
     }
 
     /// Whether the host is down or busy, so that other requests to it would fail too.
-    pub(crate) fn is_outage(&self) -> bool {
+    pub fn is_outage(&self) -> bool {
         matches!(
             self,
             Self::Unreachable { .. }
