@@ -4,6 +4,7 @@ pub(super) mod apply;
 pub(super) mod args;
 mod config;
 pub(super) mod follow;
+mod follow_args;
 mod history;
 mod outcome;
 pub(crate) mod preview;
@@ -60,7 +61,7 @@ pub(crate) enum Command {
     History(history::HistoryArgs),
     Source(source::SourceArgs),
     Rollback(history::RollbackArgs),
-    Follow(Box<follow::FollowArgs>),
+    Follow(Box<follow_args::FollowArgs>),
     /// Stop following the repository of a stack; the stack keeps running
     Unfollow {
         /// Stack that follows

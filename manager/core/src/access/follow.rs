@@ -3,6 +3,7 @@
 //! The record of a following lends the rights of a user, so it is a record about access.
 
 mod consequences;
+mod kept_options;
 mod results;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,7 @@ use crate::state::{AGE_SEED_ID, Kind, State, follow_id, stack_of_service};
 use crate::txn::Action;
 
 pub use consequences::add_consequences;
+pub use kept_options::keep_options;
 pub use results::{deploy_once, keep_stopped, must_wait, report, update_image};
 
 /// Maximum number of stacks that follow. The leader polls for all of them.
@@ -235,6 +237,10 @@ fn check_repository(repository: &FollowedRepository, host_keys: &str) -> Result<
             "the path must be a folder inside the repository, without `..` and without `/` at its start",
         ),
         (
+            repository.keeps_secrets && repository.new_secrets.iter().any(|name| name == "*"),
+            "--keep-secrets and --new-secrets contradict each other: remove one with --unset",
+        ),
+        (
             bytes + host_keys.len() > SETTINGS_MAX,
             "the settings have more than 64 KiB: put variables into a file of the repository",
         ),
@@ -344,11 +350,6 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
         )));
     }
     let proven = old.map(|old| old.earlier.as_deref().unwrap_or(old));
-    if let Some(old) = proven.filter(|old| old.repository.as_ref().is_some_and(|r| r.url == repository.url))
-        && wanted.host_keys.is_empty()
-    {
-        wanted.host_keys.clone_from(&old.host_keys);
-    }
     // A new token alone needs no proof, so a bad commit does not prevent its renewal.
     wanted.earlier = proven.filter(|old| !old.deployed.is_empty()).map(|old| {
         let mut earlier = Box::new(old.clone());

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use base64::Engine;
-use manager_core::Kind;
 use manager_core::access::Sight;
 use manager_core::access::follow::{self, FollowOrder};
+use manager_core::{Kind, Refusal};
 use model::InvalidValue;
 use model::access::Role;
-use model::object::{Confidential, Follow, FollowedRepository};
+use model::object::{Confidential, Follow, FollowChange, FollowOption, FollowedRepository};
 use proto::control as wire;
 use proto::control::follows_server::Follows;
 use tonic::{Request, Response, Status};
@@ -34,8 +34,11 @@ fn listed(sight: Sight<'_>, mut record: Follow) -> wire::ListedFollow {
         record.poll_error = refusal.to_string();
     }
     // A chart may make a Secret of any value.
-    for pair in record.repository.iter_mut().flat_map(|r| &mut r.set) {
-        *pair = format!("{}=(hidden)", pair.split('=').next().unwrap_or_default());
+    if let Some(repository) = &mut record.repository {
+        repository.set = repository
+            .value_keys()
+            .map(|key| format!("{key}=(hidden)"))
+            .collect();
     }
     if !sight.rights.has(Role::Deploy, record.stack.as_deref()) {
         record.warnings.clear();
@@ -63,6 +66,21 @@ fn check_address(repository: &FollowedRepository) -> Result<(), InvalidValue> {
     Ok(())
 }
 
+fn change_of(change: wire::FollowChange) -> Result<FollowChange, Status> {
+    let option = |name: &String| {
+        FollowOption::named(name).ok_or_else(|| {
+            Status::invalid_argument(format!(
+                "the leader does not know the option {name:.80}: upgrade the managers"
+            ))
+        })
+    };
+    Ok(FollowChange {
+        replaced: change.replaced.iter().map(option).collect::<Result<_, _>>()?,
+        removed_variables: change.removed_variables,
+        removed_values: change.removed_values,
+    })
+}
+
 impl Follows for FollowsRpc {
     async fn follow_stack(&self, request: Request<wire::FollowStackRequest>) -> RpcResult<wire::UpdateReply> {
         let origin = RequestOrigin::of(&request).naming(Kind::Stack, [&request.get_ref().stack]);
@@ -75,14 +93,21 @@ impl Follows for FollowsRpc {
             owner: origin.actor.clone(),
             ..Follow::default()
         };
-        if let Some(Err(why)) = wanted.repository.as_ref().map(check_address) {
-            return Err(Status::invalid_argument(format!(
-                "stack {:.80} cannot follow this repository: {why}",
-                wanted.name
-            )));
-        }
+        let change = request
+            .change
+            .map_or_else(|| Ok(FollowChange::everything()), change_of)?;
         let written = self.0.write(origin, move |state, _, _| {
-            follow::follow_stack(Sight::new(state, &rights), wanted.clone())
+            let (sight, mut wanted) = (Sight::new(state, &rights), wanted.clone());
+            let notice = follow::keep_options(sight, &mut wanted, &change, wall_clock())?;
+            if let Some(Err(why)) = wanted.repository.as_ref().map(check_address) {
+                return Err(Refusal::invalid(format!(
+                    "stack {:.80} cannot follow this repository: {why}",
+                    wanted.name
+                )));
+            }
+            let mut admitted = follow::follow_stack(sight, wanted)?;
+            admitted.warnings.extend(notice);
+            Ok(admitted)
         });
         let (admitted, version) = written.await?;
         let warnings = admitted.warnings;

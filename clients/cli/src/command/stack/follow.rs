@@ -1,14 +1,13 @@
 //! `stack follow`, `stack unfollow` and `follow`: stacks that follow a repository, and services that follow their image.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use client::stack::label;
 use client::time;
-use model::Timestamp;
-use model::object::{Follow, FollowedRepository};
+use model::object::{Follow, FollowChange, FollowOption};
 use model::spec::Reading;
-use model::units::{format_duration, parse_duration};
+use model::units::format_duration;
+use model::{Level, Timestamp};
 use proto::control::{
     AgeRecipientRequest, Change, DeployStackReply, FollowStackRequest, FollowVerb, ListFollowsRequest,
     StackChange, SteerFollowRequest,
@@ -16,11 +15,9 @@ use proto::control::{
 use proto::types::Kind;
 use serde_json::{Value, json};
 
-use super::args::ManifestArgs;
+use super::follow_args::FollowArgs;
 use super::outcome::{self, Before};
-use crate::caller::Caller;
 use crate::client::{Client, Fail};
-use crate::command::network::pairs;
 use crate::command::service;
 use crate::command::service_flags::Wait;
 use crate::progress::{TIMED_OUT, last_rollout};
@@ -30,62 +27,6 @@ use crate::render::{self, ListArgs};
 const ASK_EVERY: Duration = Duration::from_millis(200);
 /// Time for which the managers may be without a leader while a command waits.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
-
-/// Deploy a Compose project from a git repository, now and after each new commit
-#[derive(clap::Args)]
-#[command(
-    after_help = "The cluster does what `rswarm up` does, with your rights. The command waits for the first deploy. Run again, it replaces all options and deploys the newest commit anew; if that fails, the earlier source and options stay. `rswarm follow` shows and steers the following."
-)]
-pub(crate) struct FollowArgs {
-    /// Repository, with a branch or tag and the folder of the project, such as git@example.com:team/shop.git#main:deploy
-    #[arg(value_name = "URL#REF:PATH")]
-    repository: String,
-    /// Name of the stack
-    stack: String,
-    /// Time between two polls
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration, default_value = "1m")]
-    interval: Duration,
-    /// Log in with this secret: a private ssh key, or TOKEN or USER:TOKEN for HTTP; the certificate of a private CA may follow
-    #[arg(long, value_name = "NAME")]
-    secret: Option<String>,
-    /// Trust the keys of the ssh server in this file of this machine [default: those of the first contact]
-    #[arg(long, value_name = "FILE")]
-    known_hosts: Option<PathBuf>,
-    /// Accept webhooks that are signed with this secret
-    #[arg(long, value_name = "NAME")]
-    webhook_secret: Option<String>,
-    /// Compose file, manifests, chart or kustomization in the folder of the project (repeatable) [default: compose.yaml and its override file]
-    #[arg(long, short, value_name = "FILE")]
-    file: Vec<String>,
-    /// Read variables from this file in the folder of the project, in place of .env (repeatable)
-    #[arg(long, value_name = "FILE")]
-    env_file: Vec<String>,
-    /// Set a variable for the files; a name alone takes the value of this shell (repeatable)
-    #[arg(long, short, value_name = "NAME=VALUE")]
-    env: Vec<String>,
-    /// Include the services of this profile (repeatable)
-    #[arg(long, value_name = "NAME")]
-    profile: Vec<String>,
-    /// Remove services of the stack that are no longer in its files
-    #[arg(long, visible_alias = "remove-orphans")]
-    prune: bool,
-    /// Build the image of each service that has `build`, also if it has `image` and that image exists
-    #[arg(long)]
-    build: bool,
-    /// Let the first deploy replace a stack of another origin or dialect; data in its project folder does not come along
-    #[arg(long)]
-    change_origin: bool,
-    /// Let the first deploy start a renamed claim or StatefulSet with empty volumes; the old volumes stay
-    #[arg(long)]
-    start_empty: bool,
-    /// Deploy a branch also after its history was rewritten
-    #[arg(long)]
-    allow_force_push: bool,
-    #[command(flatten)]
-    manifests: Box<ManifestArgs>,
-    #[command(flatten)]
-    wait: Wait,
-}
 
 /// The stack or service that follows.
 #[derive(clap::Args, Default)]
@@ -187,51 +128,26 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
 }
 
 pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail> {
-    let (url, rest) = args.repository.split_once('#').unwrap_or((&args.repository, ""));
-    let (reference, path) = rest.split_once(':').unwrap_or((rest, ""));
-    let choices = args.manifests.choices()?;
-    let repository = FollowedRepository {
-        url: url.into(),
-        reference: reference.into(),
-        path: Vec::from_iter(path.split('/').filter(|part| !["", "."].contains(part))).join("/"),
-        secret: args.secret.unwrap_or_default(),
-        webhook_secret: args.webhook_secret.unwrap_or_default(),
-        files: args.file,
-        env_files: args.env_file,
-        profiles: args.profile,
-        variables: pairs(&Caller::this().env(&[], &args.env)?),
-        prune: args.prune,
-        build: args.build,
-        take_over: args.change_origin,
-        start_empty: args.start_empty,
-        allow_force_push: args.allow_force_push,
-        values: choices.values,
-        set: choices.set,
-        skip: choices.skip,
-        host: choices.host,
-        keeps_secrets: choices.keeps_secrets,
-        new_secrets: choices.new_secrets,
-    };
-    let mut host_keys = String::new();
-    if let Some(file) = &args.known_hosts {
-        host_keys = crate::settings_file::read_text(file)
-            .map_err(|error| format!("read {}: {error}", file.display()))?;
-        if host_keys.trim().is_empty() {
-            return Err(Fail::new(format!(
-                "{} is empty: fill it with `ssh-keyscan HOST`",
-                file.display()
-            )));
-        }
-    }
+    let (wanted, change) = args.wish()?;
+    check_leader_keeps(client, &wanted, &change).await?;
     let request = FollowStackRequest {
-        stack: args.stack.clone(),
-        repository: Some((&repository).into()),
-        interval_ns: u64::try_from(args.interval.as_nanos()).unwrap_or(u64::MAX),
-        host_keys,
+        stack: wanted.name.clone(),
+        repository: wanted.repository.as_ref().map(Into::into),
+        interval_ns: u64::try_from(wanted.interval.as_nanos()).unwrap_or(u64::MAX),
+        host_keys: wanted.host_keys,
+        change: Some(proto::control::FollowChange {
+            replaced: change
+                .replaced
+                .iter()
+                .map(|option| option.name().to_owned())
+                .collect(),
+            removed_variables: change.removed_variables,
+            removed_values: change.removed_values,
+        }),
     };
     let of = FollowName {
         service: false,
-        name: args.stack,
+        name: wanted.name,
     };
     let ask = async {
         let reply = client.follows().follow_stack(request).await?.into_inner();
@@ -239,6 +155,29 @@ pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail
         Ok::<(), Fail>(())
     };
     ask_and_wait(client, &of, &Follow::default(), ask, args.wait).await
+}
+
+/// Refuses a command whose stack would lose options, because a manager of an earlier release replaces them all.
+async fn check_leader_keeps(client: &Client, wanted: &Follow, change: &FollowChange) -> Result<(), Fail> {
+    let managers = client.nodes(&["role=manager".into()]).await?;
+    let Some((older, _)) = managers
+        .iter()
+        .find(|(node, _)| node.description.level == Level::FOLLOW)
+    else {
+        return Ok(());
+    };
+    let all = read(client, &FollowName::default()).await?;
+    let own = all.iter().filter(|(old, ..)| old.subject() == wanted.subject());
+    let mut kept = own.flat_map(|(old, ..)| change.complete(&mut wanted.clone(), old));
+    match kept.find(|option| *option != FollowOption::KnownHosts) {
+        Some(option) => Err(Fail::new(format!(
+            "E_LEVEL: the rswarm on {} cannot keep the option `{}` of {}: repeat the URL and all options, or upgrade the managers",
+            older.description.hostname,
+            option.name(),
+            wanted.subject()
+        ))),
+        None => Ok(()),
+    }
 }
 
 pub(super) async fn unfollow(client: &Client, name: String) -> Result<(), Fail> {

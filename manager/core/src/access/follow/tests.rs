@@ -1,7 +1,7 @@
 //! Followings: each version once, failures, pauses and rights.
 
 use model::audit::Actor;
-use model::object::{FOLLOW_ATTEMPTS_MAX, FollowReport, set_follow_image};
+use model::object::{FOLLOW_ATTEMPTS_MAX, FollowChange, FollowOption, FollowReport, set_follow_image};
 use model::spec::{
     Dependency, DependencyCondition, ImageId, RestartCondition, STACK_LABEL, SecretSpec, ServiceSpec,
     StackSpec,
@@ -491,4 +491,69 @@ fn nothing_follows_without_its_token_or_in_a_drill() {
     scratch.put(Object::Cluster(Arc::new(cluster)));
     sim.commit(scratch.into_txn());
     assert!(rights_of(&sim.state, &shop(&sim), sim.now).is_err() && advice(&sim.state, sim.now).is_some());
+}
+
+#[test]
+fn a_second_command_keeps_the_options_that_it_does_not_name() {
+    let record = |url: &str, env: &str, set: &str, token: Option<AccessId>| Follow {
+        name: "shop".into(),
+        repository: Some(FollowedRepository {
+            url: url.into(),
+            variables: env.chars().map(|name| (name.to_string(), "1".into())).collect(),
+            set: set.split_whitespace().map(str::to_owned).collect(),
+            ..FollowedRepository::default()
+        }),
+        owner: Actor {
+            token,
+            ..Actor::default()
+        },
+        ..Follow::default()
+    };
+    let (admin, ann, bob) = (None, Some(AccessId(1)), Some(AccessId(2)));
+    // The owner; the caller; the URL, variables and values of the command; replaced options and removed names; the result.
+    for row @ (owner, caller, url, env, set, named, result) in [
+        (admin, admin, "", "", "", "", r"a key pin AB x=1\,y=,y={2,3}"),
+        (ann, ann, "a", "C", "x=4", "source", "a key pin ABC y={2,3} x=4"),
+        (admin, admin, "", "", "", "A y secret", r"a  pin B x=1\,y="),
+        (admin, admin, "", "C", "", "env set known-hosts", "a key  C "),
+        (admin, admin, "b", "A", "", "source set", "`env` does not pass"),
+        (admin, admin, "b", "AB", "", "source", "`set` does not pass"),
+        (admin, admin, "b", "AB", "", "source set", "b   AB "),
+        (ann, bob, "", "", "", "", "`set` does not pass"),
+        (admin, bob, "", "", "x=5,y=6", "", "a key pin AB x=5,y=6"),
+        (ann, admin, "", "", "", "env set", "`source` does not pass"),
+        (ann, admin, "a", "", "", "source set", "`env` does not pass"),
+    ] {
+        let (mut sim, mut stored) = (Sim::new(1), Admitted::default());
+        let mut old = record("a", "AB", r"x=1\,y=,y={2,3}", owner);
+        old.host_keys = "pin".into();
+        let options = old.repository.as_mut().unwrap();
+        (options.secret, options.prune, options.start_empty) = ("key".into(), true, true);
+        put(&sim.state, &mut stored, old);
+        sim.commit(stored.txn);
+        let names = Vec::from_iter(named.split(' ').map(str::to_owned));
+        let change = FollowChange {
+            replaced: named.split(' ').filter_map(FollowOption::named).collect(),
+            removed_variables: names.clone(),
+            removed_values: names,
+        };
+        let (rights, mut wanted) = (
+            rights(caller.map_or("admin", |_| "deploy:shop")),
+            record(url, env, set, caller),
+        );
+        if let Err(refusal) = keep_options(Sight::new(&sim.state, &rights), &mut wanted, &change, sim.now) {
+            assert!(refusal.to_string().contains(result), "{row:?}: {refusal}");
+            continue;
+        }
+        let new = wanted.repository.unwrap();
+        assert!(new.prune && !new.start_empty, "{row:?}");
+        let parts = [
+            new.url,
+            new.secret,
+            wanted.host_keys,
+            new.variables.into_keys().collect(),
+            new.set.join(" "),
+        ];
+        assert_eq!(parts.join(" "), result, "{row:?}");
+    }
 }

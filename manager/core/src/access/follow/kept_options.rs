@@ -1,0 +1,67 @@
+//! Decides which stored options a `stack follow` may keep.
+
+use model::Timestamp;
+use model::access::Role;
+use model::object::{Follow, FollowChange, FollowOption};
+
+use super::{Sight, is_of_admin};
+use crate::admit::{Refusal, RefusalKind};
+
+/// Gives `wanted` the options of its stack that `change` does not name. Returns a notice that lists them.
+///
+/// # Errors
+/// [`Refusal`] if a stored value would go to another repository, to a user who cannot read it, or from a token to an administrator.
+pub fn keep_options(
+    sight: Sight<'_>,
+    wanted: &mut Follow,
+    change: &FollowChange,
+    now: Timestamp,
+) -> Result<Option<String>, Refusal> {
+    use FollowOption::{Env, KnownHosts, Set, Source};
+    let name = wanted.name.clone();
+    sight.require(Role::Deploy, Some(&name))?;
+    let Some(old) = sight.state.follow(false, &name) else {
+        let text = format!("stack {name:.80} follows no repository: run `rswarm stack follow URL STACK`");
+        return change
+            .replaced
+            .contains(&Source)
+            .then_some(None)
+            .ok_or_else(|| Refusal::new(RefusalKind::NotFound, text));
+    };
+    let url = |follow: &Follow| {
+        follow
+            .repository
+            .as_ref()
+            .map(|repository| repository.url.clone())
+    };
+    // A user who takes back a mistyped URL finds the login and the pinned keys again.
+    let old = (old.earlier.as_deref())
+        .filter(|earlier| url(earlier) == url(wanted) && url(earlier) != url(old))
+        .unwrap_or(old);
+    let mut kept = change.complete(wanted, old);
+    let (barred, why): (&[FollowOption], &str) = if url(old) != url(wanted) {
+        (&[Env, Set], "to another repository")
+    } else if sight.rights.is_admin() && !is_of_admin(sight.state, old, now) {
+        (&[Source, Env, Set], "from a token to an administrator")
+    } else if !sight.rights.is_admin() && old.owner.token != wanted.owner.token {
+        (&[Set], "to another token")
+    } else {
+        (&[], "")
+    };
+    if let Some(&option) = barred.iter().find(|option| kept.contains(option)) {
+        let (flag, way) = (
+            option.name(),
+            if option == Source {
+                "name the URL".into()
+            } else {
+                format!("give all its values again, or add --unset {}", option.name())
+            },
+        );
+        return Err(Refusal::invalid(format!(
+            "stack {name} was not changed, because its stored option `{flag}` does not pass {why}: {way}. `rswarm follow inspect {name}` shows the options"
+        )));
+    }
+    kept.retain(|option| ![Source, KnownHosts].contains(option));
+    let flags = Vec::from_iter(kept.iter().map(|option| format!("--{}", option.name()))).join(", ");
+    Ok((!flags.is_empty()).then(|| format!("stack {name} keeps its {flags}: --unset removes an option")))
+}
