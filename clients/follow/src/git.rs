@@ -210,7 +210,7 @@ impl Git {
         let scan = async {
             let peers = resolver::lookup(&place.host).await?;
             access.check(&peers)?;
-            ssh::shown_keys(place.port, &peers).await
+            ssh::shown_keys(&place, &peers).await
         };
         let keys = timeout(POLL_LIMIT, scan)
             .await

@@ -24,7 +24,7 @@ pub(super) const CLOSE_ALL: &str =
     r#"for s in ./*; do [ -S "$s" ] && ssh -F /dev/null -S "$s" -O exit server; done"#;
 /// Seconds after which an unused connection ends by itself.
 const IDLE_SECONDS: u32 = if cfg!(test) { 5 } else { 330 };
-/// Most bytes of messages or host keys that are read.
+/// Most bytes of messages that are read.
 const TEXT_MAX: usize = 16 << 10;
 /// The exit code for failures of `ssh` itself.
 const SSH_FAILED: i32 = 255;
@@ -154,20 +154,25 @@ fn program(name: &str) -> Result<Command, GitError> {
     Ok(command)
 }
 
-/// Returns the keys that the server shows, as lines of `TYPE KEY`.
-pub(super) async fn shown_keys(port: u16, peers: &[IpAddr]) -> Result<String, GitError> {
+/// Returns the key that the server shows, as `TYPE KEY`. This takes one connection, without a login. `ssh-keyscan` takes five, and
+/// `ufw limit` refuses the sixth.
+pub(super) async fn shown_keys(place: &SshPlace, peers: &[IpAddr]) -> Result<String, GitError> {
+    let (port, mut memory) = (place.port, MemoryFiles::default());
     for peer in peers {
-        let mut child = program("ssh-keyscan")?
-            .arg(format!("-p{port}"))
-            .arg(peer.to_string())
+        let known = memory.add("")?;
+        program("ssh")?
+            .arg("-F")
+            .arg(settings(place, *peer, &GitAccess::default(), &mut memory)?)
+            .args(["-oStrictHostKeyChecking=accept-new", "-oPubkeyAuthentication=no"])
+            .arg(format!("-oUserKnownHostsFile={known}"))
+            .args(["server", "true"])
             .stdin(Stdio::null())
+            .stdout(Stdio::null())
             .stderr(Stdio::null())
-            .spawn()?;
-        let output = read(child.stdout.take(), TEXT_MAX).await?;
-        let output = String::from_utf8_lossy(&output);
-        let lines = output.lines().filter(|line| !line.starts_with('#'));
-        let mut keys: Vec<&str> = lines.filter_map(|line| Some(line.split_once(' ')?.1)).collect();
-        keys.sort_unstable();
+            .status()
+            .await?;
+        let lines = std::fs::read_to_string(known)?;
+        let keys = Vec::from_iter(lines.lines().filter_map(|line| Some(line.split_once(' ')?.1)));
         if !keys.is_empty() {
             return Ok(keys.join("\n"));
         }

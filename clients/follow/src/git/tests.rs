@@ -366,7 +366,7 @@ async fn ssh_needs_the_deploy_key_and_the_pinned_host_key() {
         format!("-oHostKey={path}/host"),
         format!("-oAuthorizedKeysFile={path}/deploy.pub"),
     ];
-    let (port, _) = listen(move |stream| {
+    let (port, connections) = listen(move |stream| {
         Command::new(SSHD)
             .args([
                 "-iq",
@@ -390,6 +390,7 @@ async fn ssh_needs_the_deploy_key_and_the_pinned_host_key() {
     );
     let shown = Git::keys_to_pin(&address, &token("")).await.unwrap().unwrap();
     assert!(right.host_keys.starts_with(&shown));
+    assert_eq!(connections.load(Ordering::SeqCst), 1);
     assert_eq!(Git::keys_to_pin(&address, &right).await.unwrap(), None);
     reads_each_reference(&git, &folder, &address, &right).await;
     git.commit_of(&address, "", &right).await.unwrap();
