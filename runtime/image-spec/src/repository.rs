@@ -166,7 +166,8 @@ impl Repository {
             }
             name => name,
         };
-        git(&["init", "-q"])?;
+        // Git 3 creates repositories for SHA-256, which few servers have. GIT_DEFAULT_HASH still wins.
+        git(&["-c", "init.defaultObjectFormat=sha1", "init", "-q"])?;
         // Addresses of submodules may be relative to this one.
         git(&["config", "remote.origin.url", &self.address])?;
         let mut names = vec!["FETCH_HEAD".to_owned()];

@@ -240,6 +240,8 @@ impl CommitFetch<'_> {
             .env("HOME", self.into.join(".git/home"))
             .env("GIT_CONFIG_NOSYSTEM", "1")
             .env("GIT_ATTR_NOSYSTEM", "1")
+            // Git 3 creates repositories for SHA-256, which cannot fetch these commits.
+            .env("GIT_DEFAULT_HASH", "sha1")
             .env("GIT_ALLOC_LIMIT", ALLOCATION_MAX)
             .args(SETTINGS.into_iter().flat_map(|setting| ["-c", setting]))
             .arg("-c")
