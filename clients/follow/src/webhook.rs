@@ -3,7 +3,9 @@
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use client::calls::{Client, Services};
 use http_body_util::BodyExt;
 use manager_server::Follower;
@@ -23,6 +25,8 @@ const SIGNATURES: [&str; 4] = [
 ];
 /// The header in which GitLab sends the secret itself.
 const TOKEN: &str = "x-gitlab-token";
+/// Most signatures that count in one header. A sender lists several while it changes its key.
+const LISTED_MAX: usize = 8;
 
 type HookAnswer = (StatusCode, &'static str);
 
@@ -69,11 +73,31 @@ async fn receive(
     Ok((StatusCode::ACCEPTED, "the leader polls the repository\n"))
 }
 
+/// Begins the signature of Standard Webhooks, which GitLab makes with a signing token. The age of its timestamp does not matter,
+/// because a repeated webhook only asks for a poll.
+fn standard_sum(secret: &[u8], headers: &HeaderMap) -> hmac::Context {
+    let decoded = secret
+        .strip_prefix(b"whsec_")
+        .and_then(|text| STANDARD.decode(text).ok());
+    let key = decoded.as_deref().filter(|key| !key.is_empty()).unwrap_or(secret);
+    let mut sum = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, key));
+    for name in ["webhook-id", "webhook-timestamp"] {
+        sum.update(header(headers, name));
+        sum.update(b".");
+    }
+    sum
+}
+
+fn header<'a>(headers: &'a HeaderMap, name: &str) -> &'a [u8] {
+    headers.get(name).map(HeaderValue::as_bytes).unwrap_or_default()
+}
+
 /// Checks that the sender knows the secret. It takes the same steps if there is none.
 async fn verify(secret: Option<Vec<u8>>, headers: &HeaderMap, mut body: Body) -> Result<(), HookAnswer> {
     let known = secret.as_deref().unwrap_or_default();
     let key = hmac::Key::new(hmac::HMAC_SHA256, known);
     let (mut sum, mut size) = (hmac::Context::with_key(&key), 0);
+    let mut standard = standard_sum(known, headers);
     while let Some(frame) = body.frame().await {
         let data = frame.map_err(|_| FORGED)?.into_data().unwrap_or_default();
         size += data.len();
@@ -84,19 +108,23 @@ async fn verify(secret: Option<Vec<u8>>, headers: &HeaderMap, mut body: Body) ->
             ));
         }
         sum.update(&data);
+        standard.update(&data);
     }
     let digits = Vec::from_iter(sum.sign().as_ref().iter().map(|byte| format!("{byte:02x}"))).concat();
-    let has = |name: &str, wanted: &[u8]| {
-        // The time of this comparison does not depend on the place of a difference.
-        headers.get(name).is_some_and(|given| {
-            hmac::verify(&key, given.as_bytes(), hmac::sign(&key, wanted).as_ref()).is_ok()
-        })
-    };
+    // The time of this comparison does not depend on the place of a difference.
+    let is_same =
+        |given: &[u8], wanted: &[u8]| hmac::verify(&key, given, hmac::sign(&key, wanted).as_ref()).is_ok();
+    let has = |name: &str, wanted: &[u8]| is_same(header(headers, name), wanted);
+    let standard = format!("v1,{}", STANDARD.encode(standard.sign()));
+    let listed = header(headers, "webhook-signature").split(|byte| *byte == b' ');
+    let is_standard = listed
+        .take(LISTED_MAX)
+        .any(|given| is_same(given, standard.as_bytes()));
     let forms = [format!("sha256={digits}"), digits];
     let is_signed = SIGNATURES
         .into_iter()
         .any(|name| forms.iter().any(|form| has(name, form.as_bytes())));
-    ((is_signed || has(TOKEN, known)) && !known.is_empty())
+    ((is_signed || is_standard || has(TOKEN, known)) && !known.is_empty())
         .then_some(())
         .ok_or(FORGED)
 }
@@ -104,6 +132,30 @@ async fn verify(secret: Option<Vec<u8>>, headers: &HeaderMap, mut body: Body) ->
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_signing_token_covers_the_id_the_time_and_the_body() {
+        let token = format!("whsec_{}", STANDARD.encode("the key of a test"));
+        for row @ (secret, id, time, body, is_accepted) in [
+            (token.as_str(), "7", "1700000000", "{}", true),
+            (&token, "8", "1700000000", "{}", false),
+            (&token, "7", "1700000001", "{}", false),
+            (&token, "7", "1700000000", "[]", false),
+            ("whsec_", "7", "1700000000", "{}", false),
+        ] {
+            let mut headers = HeaderMap::new();
+            let listed = "v1,b2xk v1,hg8DA8ZqvqlcwEBV9GwxXJ8fYlDn8MEhM4v8ExzRh/I=";
+            for (name, value) in [
+                ("webhook-id", id),
+                ("webhook-timestamp", time),
+                ("webhook-signature", listed),
+            ] {
+                headers.insert(name, value.parse().unwrap());
+            }
+            let result = verify(Some(secret.into()), &headers, Body::from(body)).await;
+            assert_eq!(result.is_ok(), is_accepted, "{row:?}");
+        }
+    }
 
     #[tokio::test]
     async fn only_a_sender_with_the_secret_is_accepted() {
