@@ -174,7 +174,9 @@ impl PollWorker {
         };
         let (end, report) = match self.newest(&mut seen, since).await {
             Err(error) => (end_after(&error), FollowReport::PollFailed(error.cause)),
-            Ok(NewestVersion { version, .. }) if !seen.wants(&version) => {
+            Ok(NewestVersion { version, .. })
+                if !seen.wants(&version) && !self.poller.follower.tries_again(&seen) =>
+            {
                 (PollEnd::Settled, FollowReport::Unchanged(version))
             }
             Ok(NewestVersion { version, .. }) if self.poller.still_waits(&seen, &version) => {

@@ -24,6 +24,7 @@ use model::{AccessId, Level, Timestamp};
 use super::policy::{allows, is_confined};
 use super::visible::Sight;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::orchestrate::is_paused_by_failure;
 use crate::orchestrate::shortfall::has_failed_for_good;
 use crate::state::{AGE_SEED_ID, Kind, State, follow_id, stack_of_service};
 use crate::txn::Action;
@@ -118,6 +119,24 @@ pub fn find(sight: Sight<'_>, is_service: bool, name: &str) -> Result<Follow, Re
 
 /// The services that do not run the deployed version, and will not do so by themselves.
 pub fn failed_services(state: &State, follow: &Follow) -> Vec<String> {
+    failed(state, follow)
+        .iter()
+        .map(|service| service.spec.name.clone())
+        .collect()
+}
+
+/// Whether a poll deploys the deployed version again: a user has asked for it after a failed rollout. A rollout that waits for the
+/// decision of an operator is left to them.
+pub fn tries_again(state: &State, seen: &Follow) -> bool {
+    let is_held = |s: &Service| {
+        s.update.as_ref().is_some_and(|u| u.state == UpdateState::Paused) && !is_paused_by_failure(s)
+    };
+    seen.is_asked()
+        && seen.paused.is_empty()
+        && failed(state, seen).iter().any(|s| !s.is_stopped && !is_held(s))
+}
+
+fn failed<'a>(state: &'a State, follow: &Follow) -> Vec<&'a Arc<Service>> {
     let is_part = |service: &Service| match follow.repository {
         Some(_) => {
             stack_of_service(service) == Some(follow.name.as_str()) && service.spec.one_off_of().is_none()
@@ -136,7 +155,7 @@ pub fn failed_services(state: &State, follow: &Follow) -> Vec<String> {
     let failed = state
         .services()
         .filter(|s| follow.deployed_at.is_some() && is_part(s) && has_failed(s));
-    failed.map(|service| service.spec.name.clone()).collect()
+    failed.collect()
 }
 
 /// The content of a secret that a user sends to the server of a repository; `None` if `name` is empty.

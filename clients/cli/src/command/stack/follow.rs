@@ -59,7 +59,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         of: FollowName,
     },
-    /// Look for a new commit or image now, or try a failed one again
+    /// Look for a new commit or image now, or try a failed one or its rollout again
     Poll {
         #[command(flatten)]
         of: FollowName,
@@ -327,13 +327,8 @@ async fn ask_and_wait(
             return Ok(0);
         }
         let (state, cause) = state_of(&record, &failed_services);
-        let again = if of.service {
-            "rswarm service update --force"
-        } else {
-            "rswarm stack follow"
-        };
         return Err(Fail::new(format!(
-            "{}: {state}: {cause}\nPush another version, or try again with `{again}`",
+            "{}: {state}: {cause}\nPush another version, or continue a paused rollout with `rswarm service resume`",
             record.subject()
         )));
     }

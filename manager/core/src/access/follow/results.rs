@@ -4,7 +4,7 @@ use model::Timestamp;
 use model::object::{FOLLOW_ATTEMPTS_MAX, Follow, FollowFailure, FollowReport, Key, Object, Service};
 use model::spec::ImageRef;
 
-use super::{SETTINGS_MAX, current, has_same_options, put, service_named};
+use super::{SETTINGS_MAX, current, has_same_options, put, service_named, tries_again};
 use crate::admit::{self, Admitted, Refusal, RefusalKind};
 use crate::images::architectures::only_architecture;
 use crate::orchestrate::shortfall::runs_once;
@@ -27,7 +27,7 @@ fn still(state: &State, seen: &Follow) -> Option<Follow> {
 
 /// Decides about the deploy of a version, and marks the version as deployed in the same transaction. So no leader repeats it.
 /// `seen` has the builds and specs of this version, and the warnings about its files. A commit with the deployed specs is only marked,
-/// so it undoes no rollback.
+/// so it undoes no rollback. [`tries_again`] lifts both rules.
 ///
 /// # Errors
 /// [`RefusalKind::Conflict`] if the record has changed, is paused or has this version; else the refusal of `deploy`, or one
@@ -39,14 +39,15 @@ pub fn deploy_once(
     now: Timestamp,
     deploy: impl FnOnce() -> Result<Admitted, Refusal>,
 ) -> Result<Admitted, Refusal> {
-    let Some(mut follow) = still(state, seen).filter(|follow| follow.deployed != version) else {
+    let is_retry = tries_again(state, seen);
+    let Some(mut follow) = still(state, seen).filter(|follow| is_retry || follow.deployed != version) else {
         let message = format!(
             "{}: {version} is not deployed, because the following has changed meanwhile",
             seen.subject()
         );
         return Err(Refusal::new(RefusalKind::Conflict, message));
     };
-    let is_same = !seen.specs.is_empty() && seen.specs == follow.specs;
+    let is_same = !is_retry && !seen.specs.is_empty() && seen.specs == follow.specs;
     let mut admitted = if is_same { Admitted::default() } else { deploy()? };
     check_services_remain(state, seen, &admitted.txn.actions)?;
     // `stack follow` is the way past a migration that hangs, but only for the commit that it has found.
@@ -178,6 +179,10 @@ pub fn update_image(
             )));
         }
         let mut spec = (*service.spec).clone();
+        // Another attempt needs a rollout, also if the failed one has not gone back.
+        if spec.task.container.image == image {
+            spec.task.force_update = spec.task.force_update.wrapping_add(1);
+        }
         // An init container that migrates the data must have the version of its program.
         for container in spec
             .task
@@ -231,7 +236,9 @@ pub fn report(state: &State, seen: &Follow, report: &FollowReport) -> Admitted {
         }
         FollowReport::Unchanged(version) => {
             follow.poll_error.clear();
-            follow.failure.take_if(|failure| failure.version != *version);
+            follow
+                .failure
+                .take_if(|failure| failure.version != *version || *version == old.deployed);
             // A user has set the newest image by hand, and the tag may return to the one before.
             if *version == old.image && *version != old.deployed {
                 follow.deployed.clear();

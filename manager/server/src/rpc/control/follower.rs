@@ -176,6 +176,13 @@ impl Follower {
             .is_some_and(|state| follow::must_wait(&state, service))
     }
 
+    /// Whether a user has asked for another attempt at a failed rollout. It only reads memory.
+    pub fn tries_again(&self, seen: &Follow) -> bool {
+        self.0
+            .known_state()
+            .is_some_and(|state| follow::tries_again(&state, seen))
+    }
+
     /// The key with which the webhooks of a stack are signed, without white space at its ends; `None`: the stack takes none. Every
     /// manager knows it. The rpc `SteerFollow` takes the request for a poll to the leader.
     pub fn webhook_secret(&self, stack: &str) -> Option<Vec<u8>> {
