@@ -1,6 +1,6 @@
 //! Parses files of variables: `.env`, `env_file` and `label_file` in Compose's grammar, and the raw lines of Docker.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::InvalidValue;
 use model::spec::Reading;
@@ -23,6 +23,8 @@ pub struct EnvFile {
     pub variables: Vec<(String, String)>,
     /// Warnings for the user, for example about unset variables.
     pub warnings: Vec<Problem>,
+    /// The variables that became blanks, because they have no value.
+    pub unset_variables: BTreeSet<String>,
 }
 
 /// Parses a file in Compose's grammar. `${NAME}` has the value of `vars`, else that of a line above.
@@ -35,6 +37,7 @@ pub fn read_env_file(source: &Source, vars: Vars<'_>) -> Result<EnvFile, Vec<Pro
     add_variables(source, vars, &mut all, &mut report);
     Ok(EnvFile {
         variables: all.into_iter().collect(),
+        unset_variables: report.unset_variables(),
         warnings: report.finish()?,
     })
 }

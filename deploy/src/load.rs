@@ -81,6 +81,7 @@ pub struct Compose {
     has_inline_secrets: bool,
     profiles: profiles::ServiceProfiles,
     warnings: Vec<Problem>,
+    unset_variables: BTreeSet<String>,
 }
 
 /// The state of one load.
@@ -153,6 +154,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
         manifest_gaps: crate::kubernetes::ManifestGaps::default(),
         has_inline_secrets: loader.has_inline_secrets,
         profiles,
+        unset_variables: loader.report.unset_variables(),
         warnings: loader.report.finish()?,
     })
 }
@@ -386,6 +388,11 @@ impl Compose {
         &self.warnings
     }
 
+    /// The variables that became blanks, because they have no value. [`Compose::convert`] adds those of each `env_file`.
+    pub fn unset_variables(&self) -> &BTreeSet<String> {
+        &self.unset_variables
+    }
+
     /// Makes paths absolute, so that the output of [`Compose::to_yaml`] is valid in any folder.
     pub fn absolute(&mut self, folder: &str, home: &str) {
         change_in_file(&mut self.tree, &|path| absolute(path, folder, home));
@@ -449,6 +456,7 @@ impl Compose {
         let stack = convert(&file, namespace, &from, &mut report);
         validate(&tree, &stack.stack, &mut report);
         self.warnings.append(&mut report.warnings);
+        self.unset_variables.extend(report.unset_variables());
         report.finish().map(|_| stack)
     }
 }

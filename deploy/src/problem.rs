@@ -1,5 +1,7 @@
 //! Problems of a file, with their positions.
 
+use std::collections::BTreeSet;
+
 use model::spec::Reading;
 
 use crate::interpolate::unset_warning;
@@ -7,6 +9,8 @@ use crate::node::Position;
 
 /// Most problems of one load, most warnings about unset variables, and most other warnings.
 pub const PROBLEMS_MAX: usize = 100;
+/// Most remembered uses of unset variables. Those in services of other profiles count until these are left out.
+const BLANKS_MAX: usize = 10 * PROBLEMS_MAX;
 
 /// A problem or warning.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +54,8 @@ pub(crate) struct Report {
     suspects: Vec<Problem>,
     /// How many of the warnings are about unset variables.
     unset: usize,
+    /// The paths and names of the variables that became blanks.
+    blanks: Vec<(String, String)>,
     /// The values whose variables could not be filled in.
     unfilled: Vec<Problem>,
 }
@@ -115,12 +121,20 @@ impl Report {
 
     /// Warns about a variable without a value. These warnings have a bound of their own, so that they hide no others.
     pub(crate) fn unset(&mut self, at: Position, path: &str, name: &str) {
+        if self.blanks.len() < BLANKS_MAX {
+            self.blanks.push((path.to_owned(), name.to_owned()));
+        }
         let entry = self.entry(at, path, unset_warning(name));
         let before = self.warnings.len();
         if self.unset <= PROBLEMS_MAX {
             push(&mut self.warnings, entry, before.saturating_sub(self.unset));
             self.unset += self.warnings.len() - before;
         }
+    }
+
+    /// The names of the variables without a value.
+    pub(crate) fn unset_variables(&self) -> BTreeSet<String> {
+        self.blanks.iter().map(|(_, name)| name.clone()).collect()
     }
 
     /// Adds a likely cause of problems. It stands before them, and is a warning if there are none.
@@ -133,6 +147,7 @@ impl Report {
     pub(crate) fn forget(&mut self, is_unwanted: impl Fn(&str) -> bool) {
         self.problems.retain(|p| !is_unwanted(&p.path));
         self.warnings.retain(|p| !is_unwanted(&p.path));
+        self.blanks.retain(|(path, _)| !is_unwanted(path));
     }
 
     /// The warnings, or the problems if there are any.

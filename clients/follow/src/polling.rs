@@ -455,7 +455,7 @@ impl Poller {
             warnings: RefCell::default(),
         };
         let deployed = up::deploy(&self.client(&credentials), &frontend, repository, commit).await;
-        // A warning, such as one about a missing variable, often explains the failure.
+        // A warning often explains the failure.
         deployed.map_err(|mut error| {
             error.is_passing |= checkout.disk_error().is_some();
             error.cause.extend(

@@ -3,10 +3,10 @@
 use base64::Engine;
 use client::calls::Client;
 use client::stack::{
-    DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices, ProjectOptions, StackError, Start,
-    prepare,
+    DeployOptions, FoundProject, ImageOptions, LoadedProject, Machine, ManifestChoices, ProjectOptions,
+    StackError, Start, prepare,
 };
-use deploy::{Converted, ProjectNode, PullPolicy};
+use deploy::{Converted, ProjectNode, PullPolicy, ReadError};
 use model::object::{Follow, FollowedRepository};
 use model::spec::{
     CHART_INPUTS_LABEL, Generated, Labels, RANDOM_PARTS_LABEL, Reading, StackOrigin, StackSpec,
@@ -39,6 +39,29 @@ fn machine(repository: &FollowedRepository, commit: &str, checkout: &Checkout) -
     }
 }
 
+/// The ways by which a variable reaches a commit.
+const WAYS_TO_SET: &str = "set each variable with `rswarm stack follow -e NAME=VALUE`, or commit an env file, encrypted with SOPS if it has passwords";
+
+/// Env files are often kept out of git, so a missing one needs more than its name.
+fn check_env_files(machine: &Machine, names: &[String]) -> Result<(), Setback> {
+    let is_missing =
+        |name: &&String| matches!(machine.files.entry(&machine.path(name)), Err(ReadError::Missing));
+    names.iter().find(is_missing).map_or(Ok(()), |name| {
+        Err(Setback::lasting(format!("the commit has no {name}, which --env-file names: {WAYS_TO_SET}. `--unset env-file` removes that option")))
+    })
+}
+
+/// Refuses a commit that has a blank in place of a variable. `up` only warns, but nobody watches this deploy.
+fn check_variables(project: &LoadedProject<'_>) -> Result<(), Setback> {
+    let names = Vec::from_iter(project.unset_variables().map(String::as_str)).join(", ");
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(Setback::lasting(format!(
+        "these variables are not set: {names:.1000}. To go on, {WAYS_TO_SET}. For a blank, write ${{NAME:-}} or `-e NAME=`"
+    )))
+}
+
 /// Deploys a commit. It blocks while it reads files.
 pub(crate) async fn deploy(
     client: &Client<Setback>,
@@ -63,8 +86,10 @@ pub(crate) async fn deploy(
         },
         ..ProjectOptions::default()
     };
+    check_env_files(&machine, &repository.env_files)?;
     let found = FoundProject::find(&machine, &project, frontend);
     let mut project = found.and_then(FoundProject::load).map_err(Setback::lasting)?;
+    check_variables(&project)?;
     let options = DeployOptions {
         images: ImageOptions {
             build: repository.build.then_some(true),
@@ -90,6 +115,8 @@ pub(crate) async fn deploy(
     let mut converted = project
         .convert(ProjectNode::Repository, &mounts)
         .map_err(StackError::Problems)?;
+    // Only the conversion reads each `env_file`.
+    check_variables(&project)?;
     // Otherwise each commit would seem to change the stack.
     for secret in &mut converted.stack.secrets {
         let is_mixed = secret.labels.remove(RANDOM_PARTS_LABEL).is_some();

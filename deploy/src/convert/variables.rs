@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::{Labels, Reading};
 
-use super::context::StackContext;
+use super::context::{ProjectNode, StackContext};
 use crate::compose::{ComposeHook, ComposeService, ComposeVariable};
 use crate::env_file::{add_raw_variables, add_variables};
 use crate::files::{ReadError, read_source};
@@ -30,6 +30,11 @@ pub(super) fn of_service(service: &ComposeService, stack: &mut StackContext<'_>)
             }
             Ok(source) => add_variables(&source, &with_own, &mut from_files, stack.report),
             Err(ReadError::Missing) if !file.required => {}
+            Err(ReadError::Missing) if stack.environment.node == ProjectNode::Repository => stack.report.problem(
+                file.at,
+                &format!("{path}.env_file[{i}]"),
+                format!("the commit has no {name}: commit the file, encrypted with SOPS if it has passwords. Or give it `required: false`, list its variables under `environment`, and set them with `rswarm stack follow -e NAME=VALUE`"),
+            ),
             Err(e) => stack.report.problem(
                 file.at,
                 &format!("{path}.env_file[{i}]"),

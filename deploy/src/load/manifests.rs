@@ -1,6 +1,6 @@
 //! Loads Kubernetes manifests as a stack file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::spec::Reading;
 
@@ -97,6 +97,7 @@ impl Compose {
             manifest_files: Vec::new(),
             manifest_gaps: ManifestGaps::default(),
             warnings: Vec::new(),
+            unset_variables: BTreeSet::new(),
         }
     }
 

@@ -70,7 +70,7 @@ impl Machine {
     }
 
     /// Makes a path of the command line absolute.
-    pub(super) fn path(&self, name: &str) -> String {
+    pub fn path(&self, name: &str) -> String {
         let path: std::path::PathBuf = Path::new(&self.folder).join(name).components().collect();
         path.display().to_string()
     }

@@ -69,6 +69,8 @@ pub struct FoundProject<'a> {
     /// The variables of the env files, and the name of the project.
     variables: BTreeMap<String, String>,
     warnings: Vec<Problem>,
+    /// The variables that became blanks in the env files.
+    unset_variables: BTreeSet<String>,
     /// The env files that were read; later ones win.
     env_files: Vec<String>,
     recorder: SourceRecorder<'a>,
@@ -92,6 +94,7 @@ impl<'a> FoundProject<'a> {
             folder: String::new(),
             variables: BTreeMap::new(),
             warnings: Vec::new(),
+            unset_variables: BTreeSet::new(),
             env_files: options.env_files.clone(),
             recorder: SourceRecorder::new(machine),
             texts: ProjectTexts::default(),
@@ -185,6 +188,7 @@ impl<'a> FoundProject<'a> {
             deploy::read_env_file(&source, &|name| self.variable(name)).map_err(StackError::Problems)?;
         out.note(&format!("Using the variables of {name}"));
         self.warnings.extend(read.warnings);
+        self.unset_variables.extend(read.unset_variables);
         Ok(read.variables.into_iter().collect())
     }
 
@@ -449,6 +453,11 @@ impl LoadedProject<'_> {
 
     pub(super) fn is_commit(&self) -> bool {
         self.found.machine.is_commit()
+    }
+
+    /// The variables that became blanks, because they have no value.
+    pub fn unset_variables(&self) -> impl Iterator<Item = &String> {
+        self.found.unset_variables.union(self.compose.unset_variables())
     }
 
     /// Checks that a stack can have the name of the project.
