@@ -2,34 +2,20 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use client::images::{HUB, registry};
+use client::credential_helper::{self, HelperError, call, key};
+use client::images::registry;
 use proto::host::RegistryAuth;
 use serde_json::{Map, Value, json};
-use tokio::io::AsyncWriteExt;
 
 use crate::client::Fail;
-
-/// Name of this registry in Docker's configuration file.
-const HUB_KEY: &str = "https://index.docker.io/v1/";
-/// User name in the response of a helper if the secret is a token.
-const TOKEN_USER: &str = "<token>";
-/// Time limit for a credential helper. It is long because some helpers ask the user for a password.
-const HELPER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The user's configuration file of Docker.
 pub(crate) struct DockerConfig {
     path: PathBuf,
     content: Map<String, Value>,
-}
-
-/// Returns the name of a registry in the configuration file and for helpers.
-fn key(registry: &str) -> &str {
-    if registry == HUB { HUB_KEY } else { registry }
 }
 
 /// Returns the home folder of the user. Without `HOME` it reads `/etc/passwd` itself, because glibc would load libraries
@@ -87,33 +73,7 @@ impl DockerConfig {
     /// Returns the login for a registry; absent if the user has not logged in.
     pub(crate) async fn find(&self, registry: &str) -> Result<Option<RegistryAuth>, Fail> {
         if let Some(helper) = self.helper(registry) {
-            let answer = call(helper, "get", key(registry).as_bytes()).await?;
-            let Some(answer) = answer else { return Ok(None) };
-            let value: Value = serde_json::from_slice(&answer).map_err(|e| {
-                Fail::new(format!(
-                    "docker-credential-{helper} answered what is no login: {e}"
-                ))
-            })?;
-            let field = |name: &str| {
-                value
-                    .get(name)
-                    .and_then(Value::as_str)
-                    .unwrap_or_default()
-                    .to_owned()
-            };
-            let (username, secret) = (field("Username"), field("Secret"));
-            return Ok(Some(if username == TOKEN_USER {
-                RegistryAuth {
-                    identity_token: secret,
-                    ..RegistryAuth::default()
-                }
-            } else {
-                RegistryAuth {
-                    username,
-                    password: secret,
-                    ..RegistryAuth::default()
-                }
-            }));
+            return Ok(credential_helper::login(helper, registry).await?);
         }
         let auths = self.content.get("auths").and_then(Value::as_object);
         // Old files have URLs instead of the names of registries.
@@ -229,44 +189,16 @@ impl DockerConfig {
     }
 }
 
-/// Calls a credential helper and returns its output; absent if the helper has no such login.
-async fn call(helper: &str, action: &str, input: &[u8]) -> Result<Option<Vec<u8>>, Fail> {
-    let program = format!("docker-credential-{helper}");
-    let to_error = |problem: String| {
-        Fail::new(format!(
-            "the credential helper {program}, which Docker's configuration file names, failed to {action} a login: {problem}"
-        ))
-    };
-    let mut child = tokio::process::Command::new(&program)
-        .arg(action)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::inherit())
-        .kill_on_drop(true)
-        .spawn()
-        .map_err(|e| to_error(e.to_string()))?;
-    if let Some(mut stdin) = child.stdin.take() {
-        // A write error is ignored: a helper that does not read its input reports the cause in its output.
-        let _ = stdin.write_all(input).await;
-    }
-    let output = tokio::time::timeout(HELPER_TIMEOUT, child.wait_with_output()).await;
-    let output = output
-        .map_err(|_| to_error(format!("it did not answer within {} s", HELPER_TIMEOUT.as_secs())))?
-        .map_err(|e| to_error(e.to_string()))?;
-    if output.status.success() {
-        return Ok(Some(output.stdout));
-    }
-    let message = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-    // The protocol of the helpers reports a missing login only with this message.
-    if message.contains("credentials not found") {
-        Ok(None)
-    } else {
-        Err(to_error(message))
+impl From<HelperError> for Fail {
+    fn from(error: HelperError) -> Self {
+        Self::new(format!("{error}. Docker's configuration file names this helper"))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use client::images::HUB;
+
     use super::*;
 
     #[tokio::test]

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod calls;
+pub mod credential_helper;
 pub mod github_runner;
 mod https;
 

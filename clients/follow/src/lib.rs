@@ -20,5 +20,9 @@ mod webhook;
 pub use polling::run;
 pub use webhook::webhooks;
 
+// The logins with which registries are followed.
+mod logins;
+pub use logins::{CredentialHelper, renew_logins};
+
 #[cfg(test)]
 mod mutations;

@@ -342,7 +342,7 @@ async fn digest_of(
     let reply = client.host().resolve_image(request).await?.into_inner();
     if reply.failure() == RegistryFailure::LoginRefused {
         return Err(Setback::passing(format!(
-            "{}. Renew the stored login with --with-registry-auth, or name a helper under [credential_helpers] in the settings of the managers",
+            "{}. Renew the stored login with --with-registry-auth, or name a helper under [[credential_helpers]] in the settings of the managers",
             reply.warning
         )));
     }

@@ -60,7 +60,7 @@ pub use pin::{Pinning, ResolveImage};
 pub use rebalance::rebalance_service;
 pub use rollout::{Steer, follow_ruling, rollback_service, steer_rollout};
 pub use route::{SecretOfRoute, new_secrets_of_logins, new_secrets_of_routes};
-pub use secrets_and_configs::{create_file, relabel_file};
+pub use secrets_and_configs::{create_file, relabel_file, renew_login};
 pub use service::{create_service, remove_services, scale_services, update_service};
 pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{deploy_stack, deploy_stack_in_its_reading};

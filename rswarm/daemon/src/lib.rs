@@ -335,6 +335,10 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
     docker_api::serve(args.docker, &socket, &full, &reading, &stopping).await?;
     let checkouts = data.join("checkouts");
     let polls = tokio::spawn(follow::run(manager.follower(), full.clone(), checkouts));
+    let logins = tokio::spawn(follow::renew_logins(
+        manager.follower(),
+        settings.credential_helpers,
+    ));
     let webhooks = follow::webhooks(manager.follower(), full.clone());
     let users = tokio::spawn(user_port::run(
         manager.clone(),
@@ -385,6 +389,7 @@ async fn run_until_signal(args: Args, socket: PathBuf) -> Result<u8, DaemonError
     };
     users.abort();
     polls.abort();
+    logins.abort();
     let is_last_daemon = host_shuts_down().await;
     last_agent.say_farewell(is_last_daemon).await;
     manager.hand_over().await;

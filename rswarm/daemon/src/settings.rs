@@ -35,6 +35,8 @@ pub(crate) fn read_file(path: &Path) -> io::Result<Vec<u8>> {
 pub(crate) struct Settings {
     /// Settings for registries.
     pub(crate) registries: RegistrySettings,
+    /// The programs that renew stored logins for registries.
+    pub(crate) credential_helpers: Vec<follow::CredentialHelper>,
     /// Settings for all containers.
     pub(crate) containers: ContainerSettings,
     /// Bounds for the logs of ended tasks.

@@ -36,6 +36,28 @@ where
     Ok(Admitted::new(scratch, vec![key]))
 }
 
+/// Creates or replaces the secret with a login for a registry, in one step. The same login changes nothing.
+///
+/// # Errors
+/// [`Refusal`] if the secret is not valid, or a service mounts it.
+pub fn renew_login(
+    state: &State,
+    spec: model::spec::SecretSpec,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<Admitted, Refusal> {
+    let mut scratch = Scratch::new(state);
+    if let Some(key @ Key::Secret(id)) = state.named(Kind::Secret, &spec.name) {
+        if state.secret(id).is_some_and(|old| old.spec.data == spec.data) {
+            return Ok(Admitted::default());
+        }
+        super::remove_unused(state, Kind::Secret, std::slice::from_ref(&spec.name))?;
+        scratch.delete(key);
+    }
+    let key = add::<model::SecretId, true>(&mut scratch, spec, now, ids)?;
+    Ok(Admitted::new(scratch, vec![key]))
+}
+
 fn add<Id: Copy, const IS_SECRET: bool>(
     scratch: &mut Scratch,
     spec: FileSpec<IS_SECRET>,

@@ -11,10 +11,11 @@
 use std::net::Ipv4Addr;
 
 use manager_core::access::{Sight, follow};
-use manager_core::{Change, Kind, Refusal, State};
+use manager_core::{Change, Kind, Refusal, State, admit};
 use model::Level;
 use model::access::Rights;
 use model::object::{AccessEntry, FOLLOW_IMAGE_LABEL, Follow, FollowReport, Object};
+use model::spec::SecretSpec;
 use proto::authz::{self, User};
 use proto::control::{DeployStackReply, DeployStackRequest};
 use proto::host::RegistryAuth;
@@ -167,6 +168,26 @@ impl Follower {
         let rights = rights_of(&state, seen)?;
         let login = follow::registry_login(Sight::new(&state, &rights), seen, image);
         login.map(|(name, data)| stored_login(&name, &data)).transpose()
+    }
+
+    /// Whether this node leads its cluster.
+    pub fn leads(&self) -> bool {
+        self.0
+            .cluster()
+            .is_some_and(|cluster| cluster.log.role().borrow().leader)
+    }
+
+    /// Stores the login of a credential helper.
+    ///
+    /// # Errors
+    /// This node is no longer the leader, or the secret cannot be replaced.
+    pub async fn renew_login(&self, secret: SecretSpec) -> Result<(), Status> {
+        let cluster = self.0.require_cluster()?;
+        cluster
+            .writer
+            .write(move |state, now, ids| admit::renew_login(state, secret.clone(), now, ids))
+            .await?;
+        Ok(())
     }
 
     /// Whether a version that waits for this service would still be refused. It only reads memory.
