@@ -12,6 +12,7 @@ services:
   web:
     build: .
     ports: ['8080:8080']
+    environment: [WORD=$WORD]
     volumes: ['../conf:/www/conf:ro']
     deploy: {update_config: {monitor: 1ms}}
 ";
@@ -62,7 +63,9 @@ pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
     fs::write(&secret, "right\n")?;
     bed.ok(1, &format!("secret create hook {}", secret.display()))?;
     bed.ok(1, &format!("swarm update --api-host {}", bed.host(1).address()))?;
-    follow("--interval 168h --webhook-secret hook")?;
+    let blank = format!("stack follow --interval 168h '{}#main:app' shop", git.url("shop"));
+    bed.refused(1, &blank, "these variables are not set: WORD")?;
+    follow("-e WORD=kept --webhook-secret hook")?;
     page("one")?;
     answers(bed, "http://HOST:8080/conf/word", "travels")?;
 
@@ -91,7 +94,9 @@ pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
     hook("right", "paused")?;
     page("one")?;
 
-    follow("--interval 1s")?;
+    bed.ok(1, "stack follow --interval 1s --unset webhook-secret shop")?;
+    contains(&bed.ok(1, "service inspect shop_web")?, "WORD=kept")?;
+    hook("right", " 403")?;
     git.push(&[("app/page", "three")])?;
     page("three")?;
     bed.ok(1, "stack unfollow shop")?;

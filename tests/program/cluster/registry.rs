@@ -145,6 +145,36 @@ impl Registry {
     }
 }
 
+/// The cluster has a copy of `image`, and the user's login has ended.
+fn refusals_stop_a_deploy(bed: &Bed, registry: &Registry, image: &str) -> Outcome {
+    let folder = bed.hosts.dir().join("ended");
+    fs::create_dir_all(&folder)?;
+    // user:wrong
+    let logins = serde_json::json!({"auths": {&registry.address: {"auth": "dXNlcjp3cm9uZw=="}}});
+    fs::write(folder.join("config.json"), logins.to_string())?;
+    fs::write(
+        folder.join("a.yml"),
+        format!("services: {{web: {{image: '{image}'}}}}"),
+    )?;
+    let folder = folder.display().to_string();
+    for (command, is_refused) in [
+        ("up --pull always -f", true),
+        ("up -f", false),
+        ("stack deploy ended --with-registry-auth -c", true),
+        ("stack deploy ended -c", false),
+    ] {
+        let line = format!("{command} {folder}/a.yml --dry-run");
+        let (_, said) = registry.typed(bed, &line, &[("DOCKER_CONFIG", &folder)])?;
+        contains(&said, "ended_web")?;
+        equal(
+            &format!("{line}: {said}"),
+            said.contains("cannot be had"),
+            is_refused,
+        )?;
+    }
+    Ok(())
+}
+
 /// An image that is pushed by one host runs on all, each layer being sent once; updates follow the tag; without the registry
 /// services still scale, and what is there can be deployed.
 pub(crate) fn services_run_from_a_registry(bed: &Bed) -> Outcome {
@@ -202,8 +232,17 @@ pub(crate) fn services_run_from_a_registry(bed: &Bed) -> Outcome {
         contains(&said, part)?;
     }
 
+    refusals_stop_a_deploy(bed, &registry, &format!("{name}:2"))?;
+
+    // This host now has another image under the name that the service runs.
+    ok(&format!("tag {name}:2 {name}:1"))?;
     registry.stop();
     let ok = |line: &str| registry.ok(bed, line, &[]);
+    let image = || ok("service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Image}} web");
+    let pinned = image()?;
+    ok(&format!("service update -d --image {name}:1 web"))?;
+    equal("the image after an update without the registry", image()?, pinned)?;
+    ok(&format!("image rm {name}:1"))?;
     ok("service scale web=6")?;
     bed.runs(1, "web", 6)?;
     let said = ok(&format!("service create -q --name again --replicas 3 {name}:1"))?;

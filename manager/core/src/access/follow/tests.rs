@@ -557,3 +557,47 @@ fn a_second_command_keeps_the_options_that_it_does_not_name() {
         assert_eq!(parts.join(" "), result, "{row:?}");
     }
 }
+
+#[test]
+fn only_the_poll_of_a_user_tries_a_failed_rollout_again() {
+    for row @ (ended, is_asked, wanted) in [
+        (UpdateState::RollbackCompleted, true, true),
+        (UpdateState::RollbackCompleted, false, false),
+        (UpdateState::Completed, true, false),
+        // No task has failed, so an operator has paused it.
+        (UpdateState::Paused, true, false),
+    ] {
+        let mut sim = following();
+        let first = shop(&sim);
+        assert!(deploys(&mut sim, &first, "a"));
+        let mut scratch = crate::state::Scratch::new(&sim.state);
+        scratch.edit_service(service_named(&sim.state, "shop_web").unwrap().id, |service| {
+            service.update = Some(model::object::UpdateStatus::begun(ended, sim.now, ""));
+        });
+        sim.commit(scratch.into_txn());
+        assert!(!is_asked || orders(&mut sim, "operate:shop", FollowOrder::Poll));
+        let seen = shop(&sim);
+        assert_eq!(deploys(&mut sim, &seen, "a"), wanted, "{row:?}");
+        assert!(!deploys(&mut sim, &seen, "a"), "{row:?}: again");
+    }
+}
+
+#[test]
+fn a_renewed_login_replaces_the_stored_one_in_one_step() {
+    let mut sim = following();
+    for (data, is_news) in [("one", true), ("one", false), ("two", true)] {
+        let login = SecretSpec {
+            name: "shop_registry-login.r.test".into(),
+            data: data.into(),
+            ..SecretSpec::default()
+        };
+        let txn = admit::renew_login(&sim.state, login, sim.now, &mut sim.ids)
+            .unwrap()
+            .txn;
+        assert_eq!(!txn.is_empty(), is_news, "{data}");
+        sim.commit(txn);
+        let rights = rights("deploy:shop");
+        let found = registry_login(Sight::new(&sim.state, &rights), &shop(&sim), "r.test/a");
+        assert_eq!(found.unwrap().1, data.as_bytes());
+    }
+}
