@@ -107,6 +107,8 @@ impl Level {
     /// Lowest level with companions, scratch folders, and the settings of containers and probes that pods have. An older agent would
     /// ignore them.
     pub const COMPANIONS: Self = Self(6);
+    /// Lowest level at which each leader reads the facts of a project. An older leader would drop them.
+    pub const PROJECT_FACTS: Self = Self(7);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(7);
 

@@ -19,6 +19,7 @@ mod log_receiver;
 mod network;
 mod options;
 mod placement;
+mod project_facts;
 mod protection;
 mod random_parts;
 mod route;
@@ -53,6 +54,7 @@ pub use log_receiver::*;
 pub use network::*;
 pub use options::*;
 pub use placement::*;
+pub use project_facts::*;
 pub use protection::*;
 pub use random_parts::{
     CERTIFIED_LABEL, CHART_INPUTS_LABEL, FITS_LABEL, RANDOM_PARTS_LABEL, RandomParts, is_password_hash,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{ConfigSpec, Labels, NetworkSpec, SecretSpec, ServiceSpec, StackSource};
+use super::{ConfigSpec, Labels, NetworkSpec, ProjectFacts, SecretSpec, ServiceSpec, StackSource};
 
 /// Label that contains the name of an object's stack. It is Docker's label, so that Docker's tools find it.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -95,6 +95,8 @@ pub struct StackSpec {
     pub changes_origin: bool,
     /// Whether a service may get an empty volume in place of the one with its data.
     pub starts_empty: bool,
+    /// What the client knows about the whole project; absent: it tells only the services that it sends or keeps.
+    pub facts: Option<ProjectFacts>,
     /// The targets of the old and new mounted paths that lead through a link, on the node of the source.
     pub real_paths: std::collections::BTreeMap<String, String>,
     /// The [`ServiceSpec::container_paths`] of the containers that get new anonymous volumes in this deploy.

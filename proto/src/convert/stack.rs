@@ -2,7 +2,9 @@
 
 use model::Timestamp;
 use model::object as m;
-use model::spec::{DataOrigin, StackOrigin, StackSource};
+use model::spec::{
+    DataElsewhere, DataHolder, DataOrigin, DeclaredService, ProjectFacts, StackOrigin, StackSource,
+};
 
 use super::need;
 use super::table::Field;
@@ -12,6 +14,10 @@ use crate::types as w;
 checked_messages! {
     s: m::Stack, w::Stack { id, meta, name, oldest, history, pruned };
 
+    f: ProjectFacts, w::ProjectFacts { is_named, services, empty, elsewhere };
+
+    d: DataElsewhere, w::DataElsewhere { holder, description };
+
     r: m::StackRevision, w::StackRevision, in "history" { number, reading, is_automatic, is_removed, changed, before, source, source_role, bytes }
     write { made: r.origin.to_wire() }
     read { origin: need(r.made, "history.made")?.into() };
@@ -19,6 +25,7 @@ checked_messages! {
 
 enums! {
     m::SourceRole, w::SourceRole { Bypassed: Bypassed, Deployed: Deployed, Reworded: Reworded }
+    DataHolder, w::DataHolder { Docker: Docker, EarlierFolder: EarlierFolder, DeployedFolder: DeployedFolder }
 }
 
 messages! {
@@ -27,6 +34,7 @@ messages! {
         data_origin
     };
     d: DataOrigin, w::DataOrigin { origin, folder, folder_id };
+    s: DeclaredService, w::DeclaredService { name, image, is_active, volumes, constraints };
 }
 
 values! {

@@ -579,6 +579,7 @@ impl LoadedProject<'_> {
             source: Some((&source).into()),
             images,
             removes_volumes,
+            facts: None,
         })
     }
 

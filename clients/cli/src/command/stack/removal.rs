@@ -35,6 +35,7 @@ async fn remove_objects(
         purge: args.purge,
         project,
         leaving_volumes,
+        is_down: false,
     };
     let reply = client.control().remove_stacks(request).await?.into_inner();
     reply.changes.iter().for_each(print_change);

@@ -245,6 +245,7 @@ pub(super) fn source(
         reading: types::Reading::from(revision.reading).into(),
         revision: revision.number,
         is_changed: stacks::differs_from_source(sight.state, stack, revision.number),
+        is_admitted: false,
     })
 }
 
