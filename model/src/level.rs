@@ -100,6 +100,8 @@ impl Level {
     pub const ONE_OFFS: Self = Self(6);
     /// Lowest level at which standbys and backups are verified on request, or by a setting. An older agent would take a snapshot instead.
     pub const VERIFY: Self = Self(6);
+    /// All managers renew the copied files of a service at its start.
+    pub const RENEWED_COPIES: Self = Self(7);
     /// All nodes apply the pattern of a request for logs.
     pub const LOG_SEARCH: Self = Self(6);
     /// Lowest level at which a service records the architecture of its image.

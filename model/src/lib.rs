@@ -15,6 +15,7 @@ pub mod time;
 pub mod spec;
 
 // The objects that the cluster remembers: spec, status and version.
+pub mod compose_names;
 mod done;
 pub mod job;
 pub mod object;

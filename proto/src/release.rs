@@ -10,6 +10,7 @@ pub const CLIENT_LEVEL: &str = "rswarm-level";
 /// The calls of clients that a daemon of level 4 lacks, by the beginning of their paths, each with the first level that has it.
 const LATER_CALLS: &[(&str, Level)] = &[
     ("/rswarm.control.Audit/", Level::ACCESS),
+    ("/rswarm.control.Control/CompareCopies", Level::RENEWED_COPIES),
     ("/rswarm.control.Control/CompareStack", Level::PROJECTS),
     ("/rswarm.control.Control/GetStackSource", Level::SOURCES),
     ("/rswarm.control.Control/ListClusterVolumes", Level::HOMES),

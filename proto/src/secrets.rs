@@ -336,7 +336,7 @@ classify! {
     host::ListContainersReply { containers }
     host::Container {
         id, name, image, command, created_at_ms, state, pid, exit_code, task, service, labels, started_at_ms, finished_at_ms,
-        health, image_id, ports, mounts, endpoints, network_mode
+        health, image_id, ports, mounts, endpoints, network_mode, compose_name
     }
     host::StatsReply { containers, read_at_ns, host_cpu_ns, cpus }
     host::ContainerStats {
@@ -354,7 +354,7 @@ classify! {
     }
     host::ContainerConfig {
         name, task, network_mode, networks, ports, publish_all, exposed_ports, restart, auto_remove, stdin_once, options,
-        image_id, attached, image_defaults, docker_form, networks_complete
+        image_id, attached, image_defaults, docker_form, networks_complete, starts_empty
     }
     host::DockerForm {
         binds, tmpfs, volumes, security, ipc_shareable, cpu_period_us, cpu_quota_us, annotations, network_mode, volume_driver,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use model::compose_names::CONTAINER_NAME_LABEL;
 use model::spec::{NetworkAttachment, ServiceSpec};
 
 use super::context::StackContext;
@@ -21,6 +22,8 @@ pub(super) fn add(specs: &mut [ServiceSpec], stack: &mut StackContext<'_>) {
             let message = format!("the service {other} has this name too: change one of them");
             stack.report.problem(name.at, &path, message);
         }
+        spec.labels
+            .extend(name.map(|name| (CONTAINER_NAME_LABEL.to_owned(), name.value.clone())));
         for sidecar in service.former_services() {
             let called = sidecar
                 .container_name

@@ -104,6 +104,12 @@ impl StackContext<'_> {
         labels
     }
 
+    /// An absolute path, relative to the project if it is inside. It then stays when the project moves to another folder.
+    pub(super) fn in_project<'p>(&self, path: &'p str) -> &'p str {
+        let folder = format!("{}/", self.environment.folder.trim_end_matches('/'));
+        path.strip_prefix(&folder).unwrap_or(path)
+    }
+
     /// Makes a path on the user's machine absolute.
     pub(super) fn path(&self, path: &str) -> String {
         absolute(path, self.environment.folder, self.environment.home)

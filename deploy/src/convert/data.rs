@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 
 use base64::Engine;
 use model::spec::{
-    CONFIG_MAX, ConfigRef, FileSpec, FileTarget, Reading, SECRET_MAX, SecretDriver, SecretRef, StackSpec,
+    CONFIG_MAX, ConfigRef, FILE_PATH_LABEL, FileSpec, FileTarget, Reading, SECRET_MAX, SecretDriver,
+    SecretRef, StackSpec,
 };
 use model::{ConfigId, SecretId};
 
@@ -59,9 +60,15 @@ pub(super) fn objects<const IS_SECRET: bool>(
                 .problem(item.object.at, &format!("{kind}s.{}", item.object.key), why);
             Vec::new()
         });
+        let mut labels = stack.labels(&item.labels);
+        if let [DataSource::File(path)] = item.sources.as_slice()
+            && stack.acts_as_compose()
+        {
+            labels.insert(FILE_PATH_LABEL.into(), stack.in_project(&stack.path(path)).into());
+        }
         new.push(FileSpec {
             name,
-            labels: stack.labels(&item.labels),
+            labels,
             data,
             is_template: item.is_template,
             driver: (!item.driver.is_empty()).then(|| SecretDriver {

@@ -68,11 +68,9 @@ impl Luggage {
             ));
         }
         self.bytes += bytes;
-        let folder = format!("{}/", stack.environment.folder.trim_end_matches('/'));
         let file = |(inner, entry, data): (String, FolderEntry, Vec<u8>)| {
-            // The name stays when the project moves to another folder.
             let path = format!("{source}{inner}");
-            let path = path.strip_prefix(&folder).unwrap_or(&path);
+            let path = stack.in_project(&path);
             let name = stack.derived_name(path);
             // Users of the cluster can read a config, so a file that its owner keeps private becomes a secret.
             let is_secret = entry.mode & 0o004 == 0 && (1..=SECRET_MAX).contains(&data.len());

@@ -10,6 +10,8 @@ pub const STACK_LABEL: &str = "com.docker.stack.namespace";
 /// Label of a config or secret that stands for a file of the project. A deploy removes such a file as soon as the stack no
 /// longer has it, also without `--prune`.
 pub const PROJECT_FILE_LABEL: &str = "rswarm.project.file";
+/// Label of a config or secret with the path of its `file:`. Compose would mount that file, so a start renews the content.
+pub const FILE_PATH_LABEL: &str = "rswarm.project.path";
 
 /// Label of a secret whose value was made up, as Helm charts do with passwords. Its value is a [`Generated`].
 pub const GENERATED_LABEL: &str = "rswarm.project.generated";

@@ -28,6 +28,13 @@ pub fn is_running(container: &Container) -> bool {
     ["running", "paused", "restarting"].contains(&container.state.as_str())
 }
 
+/// The name of a container, and the one that Compose would give to it.
+pub fn names(container: &Container) -> impl Iterator<Item = &str> {
+    [container.name.as_str(), container.compose_name.as_str()]
+        .into_iter()
+        .filter(|name| !name.is_empty())
+}
+
 /// Keeps the containers that match. Those that do not run stay only with `all`, or if a filter asks for them. `image_id` finds an
 /// image of the host by its name.
 ///
@@ -80,7 +87,7 @@ fn test(
         "name" => {
             let name = pattern(filter)?;
             // Scripts write `^web$` as well as `^/web$`.
-            Box::new(move |c| name.is_match(&c.name) || name.is_match(&format!("/{}", c.name)))
+            Box::new(move |c| names(c).any(|own| name.is_match(own) || name.is_match(&format!("/{own}"))))
         }
         "label" => Box::new(move |c| has_label(&c.labels, &value)),
         "status" => {
