@@ -42,15 +42,17 @@ pub use project::{FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT, U
 pub use selection::{ServiceSelection, Start};
 
 // Before and after a deploy.
+mod copies;
 pub mod diff;
 mod outcome;
 mod remove;
 mod shown_plan;
 mod switch;
+pub use copies::{outdated_copies, read_copies};
 pub use outcome::{ServiceAddress, TaskLogTail, addresses, last_lines};
 pub use remove::{StackVolumes, declared_volumes, remove_from_cluster, remove_volumes, wait_until_gone};
 pub use shown_plan::ShownPlan;
-pub use switch::{drop_files, restart, start, stop};
+pub use switch::{drop_files, is_kill, kill, restart, start, stop, stop_with, switch_with_copies};
 
 use std::sync::Arc;
 

@@ -5,6 +5,7 @@ mod anonymous_volumes;
 mod attachment;
 mod balancer;
 mod cluster;
+mod copied_files;
 mod dependencies;
 pub mod duplicate;
 mod floating;
@@ -47,6 +48,7 @@ use crate::volumes::admission::protection;
 pub use attachment::{AttachRequest, attach_container, detach_container};
 pub use balancer::{BalancerChanges, new_default_certificate};
 pub use cluster::{ClusterChanges, ClusterRequest, EXPIRY_DEFAULT, init_cluster, update_cluster};
+pub use copied_files::{outdated_copies, switch_with_copies};
 pub use floating::end_floating_trial;
 pub use job::run_job;
 pub use join::{

@@ -322,6 +322,7 @@ pub(crate) fn make_task(
 ) -> TaskId {
     let id = TaskId::new(ids);
     let uses_labels = spec.containers().any(template::uses_labels)
+        || model::compose_names::needs_labels(&service.spec)
         || spec
             .configs()
             .any(|c| scratch.config(c.id).is_some_and(|config| config.spec.is_template))

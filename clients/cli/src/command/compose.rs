@@ -73,7 +73,7 @@ enum ComposeCommand {
     },
     /// Send a signal to the containers of services
     Kill {
-        /// Signal to send [default: stop the services, as `compose stop` does]
+        /// Signal to send [default: SIGKILL, after which the services stay stopped]
         #[arg(long, short)]
         signal: Option<String>,
         /// Include the jobs of `compose run`
@@ -267,23 +267,22 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
         }
         C::Ps(args) => list::ps(client, &deployed.await?, args).await,
         C::Logs(args) => containers::logs(client, &deployed.await?, args).await,
-        C::Exec(args) => containers::exec(client, &deployed.await?, args).await,
+        C::Exec(args) => containers::exec(client, &deployed.await?, &project, args).await,
         C::Run(args) => run::run(client, project, *args).await,
-        C::Start(args) => lifecycle::start(client, &deployed.await?, args).await,
-        C::Stop(args) => lifecycle::stop(client, &deployed.await?, &args.into_keys()).await,
+        C::Start(args) => lifecycle::start(client, &deployed.await?, &project, args).await,
+        C::Stop(args) => lifecycle::stop_in_time(client, &deployed.await?, args).await,
         C::Restart { no_deps, stop } => {
-            lifecycle::restart(client, &deployed.await?, &stop.into_keys(), !no_deps).await
+            lifecycle::restart(client, &deployed.await?, &project, &stop.into_keys(), !no_deps).await
         }
         C::Kill {
             signal,
             remove_orphans,
             services,
-        } => match signal {
+        } => match signal.filter(|signal| !client::stack::is_kill(signal)) {
             Some(signal) => {
                 containers::signal(client, &deployed.await?, &services, &signal, remove_orphans).await
             }
-            None if remove_orphans => lifecycle::remove_jobs(client, &deployed.await?, &services, true).await,
-            None => lifecycle::stop(client, &deployed.await?, &services).await,
+            None => lifecycle::kill(client, &deployed.await?, &services, remove_orphans).await,
         },
         C::Rm {
             stop,

@@ -4,8 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Node, Service, Task};
+use model::spec::StackSpec;
 use model::task_state::TaskState;
 use proto::control::{Switch, SwitchServicesRequest};
+use proto::host::ChangeContainerRequest;
+use proto::host::change_container_request::Change;
 use tonic::{Code, Status};
 
 use crate::calls::{CallError, Client};
@@ -22,16 +25,44 @@ async fn switch<E: CallError>(
     services: &[String],
     switch: Switch,
 ) -> Result<Vec<String>, E> {
-    let request = SwitchServicesRequest {
+    switch_with_copies(client, services, switch, None).await
+}
+
+/// Switches services. Those that start get the files of `copies`, from [`super::read_copies`]. Does not wait for their tasks.
+///
+/// # Errors
+/// The manager refuses.
+pub async fn switch_with_copies<E: CallError>(
+    client: &Client<E>,
+    services: &[String],
+    switch: Switch,
+    copies: Option<&StackSpec>,
+) -> Result<Vec<String>, E> {
+    let request = |project: Option<&StackSpec>| SwitchServicesRequest {
         references: services.to_vec(),
         switch: switch.into(),
+        project: project.map(Into::into),
     };
-    match client.control().switch_services(request).await {
+    let mut warnings = Vec::new();
+    if copies.is_some() && client.info().await?.level_known < model::Level::RENEWED_COPIES.number() {
+        warnings
+            .push("this daemon is too old to renew copied files: after an edit, run `rswarm up`".to_owned());
+    }
+    let mut reply = client.control().switch_services(request(copies)).await;
+    // A policy may allow the restart of a service, and refuse new files for it. The manager then names the copies that stay.
+    if copies.is_some()
+        && reply
+            .as_ref()
+            .is_err_and(|status| status.code() == Code::PermissionDenied)
+    {
+        reply = client.control().switch_services(request(None)).await;
+    }
+    match reply {
         Err(status) if status.code() == Code::Unimplemented => Err(Status::failed_precondition(
             "E_LEVEL: this cluster cannot stop or start services: upgrade all hosts, and raise the feature level with `rswarm swarm update --level newest`",
         )
         .into()),
-        reply => Ok(client.reply(reply).await?.warnings),
+        reply => Ok([warnings, client.reply(reply).await?.warnings].concat()),
     }
 }
 
@@ -40,6 +71,71 @@ async fn switch<E: CallError>(
 /// # Errors
 /// The manager refuses, or a task does not end in time.
 pub async fn stop<E: CallError>(client: &Client<E>, services: &[String]) -> Result<Vec<String>, E> {
+    stop_with(client, services, "", None).await
+}
+
+/// Whether a signal of `kill` is SIGKILL, which is the default.
+pub fn is_kill(signal: &str) -> bool {
+    signal.is_empty() || model::signal::parse(signal) == model::signal::parse("KILL")
+}
+
+/// As [`stop`], without a grace period.
+///
+/// # Errors
+/// As for [`stop`].
+pub async fn kill<E: CallError>(client: &Client<E>, services: &[String]) -> Result<Vec<String>, E> {
+    stop_with(client, services, "", Some(Duration::ZERO)).await
+}
+
+/// Sends a signal to the containers of stopped services. Returns warnings if the user may not do that.
+async fn hasten<E: CallError>(
+    client: &Client<E>,
+    services: &[Arc<Service>],
+    signal: &str,
+) -> Result<Vec<String>, E> {
+    let filters = Vec::from_iter(services.iter().map(|service| format!("service={}", service.id)));
+    let (mut tasks, mut warnings) = (client.tasks(&filters).await?, Vec::new());
+    tasks.retain(|task| task.node.is_some() && !task.status.state.is_terminal());
+    for task in tasks {
+        let mut containers = Vec::from_iter(
+            task.spec
+                .companions
+                .iter()
+                .map(|own| task.id.runtime_id(&own.name)),
+        );
+        containers.push(task.id.to_string());
+        for container in containers {
+            let request = ChangeContainerRequest {
+                container,
+                change: Some(Change::Kill(signal.into())),
+            };
+            let sent =
+                tokio::time::timeout(NODE_POLL, client.host_of(task.node).change_container(request)).await;
+            // Other errors do not count: a container may have ended meanwhile, and the wait for its task names a silent node.
+            if matches!(sent, Ok(Err(status)) if status.code() == Code::PermissionDenied) {
+                warnings.push(format!(
+                    "{} stops within its grace period, because a signal needs the role admin",
+                    task.name()
+                ));
+            }
+        }
+    }
+    Ok(warnings)
+}
+
+/// As [`stop`]. The containers also get `signal`, unless it is empty, and are killed after `limit`.
+///
+/// # Errors
+/// As for [`stop`], or the signal does not exist.
+pub async fn stop_with<E: CallError>(
+    client: &Client<E>,
+    services: &[String],
+    signal: &str,
+    limit: Option<Duration>,
+) -> Result<Vec<String>, E> {
+    if !signal.is_empty() && model::signal::parse(signal).is_none() {
+        return Err(Status::invalid_argument(format!("Invalid signal: {signal:.50}")).into());
+    }
     let (mut left, mut warnings) = (Vec::new(), Vec::new());
     for name in services {
         left.push(client.service(name).await?);
@@ -51,7 +147,28 @@ pub async fn stop<E: CallError>(client: &Client<E>, services: &[String]) -> Resu
         let next = Vec::from_iter(left.extract_if(.., |s| is_circle || !needed.contains(&s.spec.name)));
         let names = Vec::from_iter(next.iter().map(|s| s.spec.name.clone()));
         warnings.extend(switch(client, &names, Switch::Stop).await?);
+        if !signal.is_empty() {
+            warnings.extend(hasten(client, &next, signal).await?);
+        }
+        if let Some(limit) = limit {
+            let ended = async {
+                for service in &next {
+                    wait_until_ended(client, service).await?;
+                }
+                Ok::<_, E>(())
+            };
+            let waited = tokio::time::timeout(limit, ended).await;
+            if waited.ok().transpose()?.is_none() {
+                warnings.extend(hasten(client, &next, "KILL").await?);
+            }
+        }
         for service in &next {
+            if limit.is_some_and(|limit| limit > service.spec.task.longest_stop()) {
+                warnings.push(format!(
+                    "the timeout cannot extend the grace period of service {}: raise its stop_grace_period",
+                    service.spec.name
+                ));
+            }
             warnings.extend(wait_until_ended(client, service).await?);
         }
     }

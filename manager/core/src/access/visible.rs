@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use model::NodeId;
 use model::access::{Rights, Role};
+use model::compose_names::ProjectContainer;
 use model::object::{Key, Object, Service, Task};
 use model::spec::STACK_LABEL;
 
@@ -203,6 +204,7 @@ impl<'a> Sight<'a> {
         let begins = |task: &&Arc<Task>| {
             !reference.is_empty()
                 && (task.service_name == reference
+                    || ProjectContainer::of_view(task).is_some_and(|own| own.is_called(task.slot, reference))
                     || task.service.to_string() == reference
                     || task.id.to_string().starts_with(reference)
                     || task.id.container_id().starts_with(reference))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::compose_names::CONTAINER_NAME_LABEL;
 use model::ids::IdSource;
 use model::object::{Endpoint, Key, Meta, NodeState, Object, Service};
 use model::spec::{
@@ -312,6 +313,10 @@ pub(super) fn change(
     }
     let rollout = !spec.task.runs_like(&old.task) || !endpoint.has_host_ports_of(&service.endpoint);
     scratch.edit_service(id, |s| s.endpoint = endpoint);
+    let name = spec.labels.get(CONTAINER_NAME_LABEL);
+    if !rollout && name != old.labels.get(CONTAINER_NAME_LABEL) {
+        rename_containers(scratch, id, name);
+    }
     if rollout {
         revision::begin(scratch, id, spec, now);
     } else if (route::changes_access(old, &spec) || spec.task != old.task) && !service.is_between_specs() {
@@ -337,6 +342,22 @@ pub(super) fn change(
         });
     }
     Ok(())
+}
+
+/// Gives the existing tasks of a service its `container_name`, which needs no restart.
+fn rename_containers(scratch: &mut Scratch, id: ServiceId, name: Option<&String>) {
+    // Compose allows the name only for one replica, and this bounds the transaction.
+    for task in Vec::from_iter(
+        scratch
+            .tasks_of_slot(id, model::object::SlotKey::Replica(1))
+            .map(|task| task.id),
+    ) {
+        scratch.edit_task(task, |task| {
+            let labels = Arc::make_mut(&mut task.service_labels);
+            labels.remove(CONTAINER_NAME_LABEL);
+            labels.extend(name.map(|name| (CONTAINER_NAME_LABEL.to_owned(), name.clone())));
+        });
+    }
 }
 
 /// Keeps the number of replicas that the cluster has chosen, because a stack file does not know this number. This also

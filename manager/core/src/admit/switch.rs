@@ -35,6 +35,31 @@ pub fn switch_services(
     switch: Switch,
     now: Timestamp,
 ) -> Result<Admitted, Refusal> {
+    decide(state, references, switch, now).map(SwitchedServices::admitted)
+}
+
+/// The state after a switch, before it becomes a transaction.
+pub(super) struct SwitchedServices {
+    pub(super) scratch: Scratch,
+    pub(super) named: Vec<ServiceId>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl SwitchedServices {
+    pub(super) fn admitted(self) -> Admitted {
+        Admitted {
+            warnings: self.warnings,
+            ..Admitted::new(self.scratch, self.named.into_iter().map(Key::Service).collect())
+        }
+    }
+}
+
+pub(super) fn decide(
+    state: &State,
+    references: &[String],
+    switch: Switch,
+    now: Timestamp,
+) -> Result<SwitchedServices, Refusal> {
     require_level(state)?;
     let (mut scratch, mut ids, mut warnings) = (Scratch::new(state), Vec::new(), Vec::new());
     let mut restarted = Vec::new();
@@ -92,9 +117,10 @@ pub fn switch_services(
     for id in restarted {
         scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
     }
-    Ok(Admitted {
+    Ok(SwitchedServices {
+        scratch,
+        named: ids,
         warnings,
-        ..Admitted::new(scratch, ids.into_iter().map(Key::Service).collect())
     })
 }
 

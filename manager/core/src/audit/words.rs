@@ -26,6 +26,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("RemoveStacks", "stack rm"),
     ("RollbackStack", "stack rollback"),
     ("StackHistory", "stack history"),
+    ("CompareCopies", "compose exec"),
     ("GetStackSource", "stack source"),
     ("CompareStack", "stack diff"),
     ("PlanStack", "stack diff"),

@@ -18,10 +18,14 @@ pub(super) fn holder<'a>(tasks: impl IntoIterator<Item = &'a Arc<Task>>) -> Opti
 }
 
 fn has_same_container(old: &TaskSpec, new: &TaskSpec) -> bool {
-    old.runs_like(&TaskSpec {
-        force_update: old.force_update,
-        ..new.clone()
-    })
+    let mut new = new.clone();
+    new.force_update = old.force_update;
+    // A restart renews the copies of files.
+    for (own, was) in new.containers_mut().zip(old.containers()) {
+        own.secrets.clone_from(&was.secrets);
+        own.configs.clone_from(&was.configs);
+    }
+    old.runs_like(&new)
 }
 
 /// Whether the last rollout of a service is a user's restart, and carries no update along.

@@ -234,6 +234,24 @@ pub fn is_bound(state: &State, volume: &Volume) -> bool {
     (volume.home).is_some_and(|home| volume.may_have_data || state.tasks_of_node(home).any(claims))
 }
 
+/// The name of a node other than `here` that has the data of a volume: its home, or without one any node that reports files.
+pub fn other_holder(state: &State, name: &str, here: NodeId) -> Option<String> {
+    let has_files = |node: &&Arc<Node>| {
+        node.id != here
+            && node
+                .description
+                .volumes
+                .get(name)
+                .is_some_and(|v| v.content == VolumeContent::Files)
+    };
+    let holder = match state.volume(name) {
+        Some(volume) if volume.scope == VolumeScope::Node => None,
+        Some(volume) if is_bound(state, volume) => volume.home.filter(|home| *home != here),
+        Some(_) | None => state.nodes().find(has_files).map(|node| node.id),
+    };
+    holder.map(|node| node_argument(state, node))
+}
+
 /// Whether the home of a volume is down, and has last reported that nothing was written to it. Then the volume may begin again on another
 /// node. A host that answers runs its tasks without a daemon, so nobody knows what they have written. The same must hold for its whole group.
 pub(crate) fn is_lost_unwritten(state: &State, volume: &Volume) -> bool {

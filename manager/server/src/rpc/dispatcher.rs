@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use manager_core::state::volumes::other_holder;
 use manager_core::traffic::autoscale::TaskUsage;
 use manager_core::{State, admit};
 use model::object::Key;
@@ -18,6 +19,9 @@ use super::stream_body::{self, Placeholder};
 use crate::clock::wall_clock;
 use crate::node::Manager;
 use crate::random::RandomIds;
+
+/// Most names in one search for volumes. Each may need a look at all nodes.
+const SOUGHT_VOLUMES_MAX: usize = 4096;
 
 /// The Dispatcher service of a manager.
 pub struct DispatcherRpc {
@@ -273,6 +277,24 @@ impl Dispatcher for DispatcherRpc {
         let session = request.into_inner().session;
         let references = (self.manager.require_cluster()?.dispatcher.images).needed(node, &session)?;
         Ok(Response::new(wire::NeededImagesReply { references }))
+    }
+
+    async fn find_volumes(
+        &self,
+        request: Request<wire::FindVolumesRequest>,
+    ) -> RpcResult<wire::FindVolumesReply> {
+        let node = calling_node(&request)?;
+        let (request, cluster) = (request.into_inner(), self.manager.require_cluster()?);
+        cluster.dispatcher.sessions.check(node, &request.session)?;
+        if request.names.len() > SOUGHT_VOLUMES_MAX {
+            return Err(Status::invalid_argument(format!(
+                "a search can name at most {SOUGHT_VOLUMES_MAX} volumes"
+            )));
+        }
+        let state = cluster.log.read();
+        let found = |name: String| other_holder(&state, &name, node).map(|holder| (name, holder));
+        let holders = request.names.into_iter().filter_map(found).collect();
+        Ok(Response::new(wire::FindVolumesReply { holders }))
     }
 
     async fn attach_container(

@@ -44,9 +44,19 @@ pub(super) struct ComposeExecArgs {
     words: Vec<String>,
 }
 
-pub(super) async fn exec(client: &Client, project: &Deployed, mut args: ComposeExecArgs) -> Result<u8, Fail> {
+pub(super) async fn exec(
+    client: &Client,
+    project: &Deployed,
+    options: &ProjectOptions,
+    mut args: ComposeExecArgs,
+) -> Result<u8, Fail> {
     let key = project.resolve(&args.words.remove(0), &mut args.how.choice.container_name);
     let tasks = project.some_running(client, &key, args.index).await?;
+    for member in project.choose(&[key], false)? {
+        if let Some(warning) = client::stack::outdated_copies(client, options, &member.service).await {
+            render::warn(&warning);
+        }
+    }
     args.how.tty &= !args.no_tty && !args.detach && is_at_terminal();
     let located = container_of(client, &tasks[0]).await?;
     exec::run(located, args.how, args.words, args.detach).await

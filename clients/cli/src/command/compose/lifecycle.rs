@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use client::stack;
+use client::stack::{self, ProjectOptions};
+use proto::control::Switch;
 use proto::types::Kind;
 
 use super::deployed::{Deployed, Member};
@@ -13,7 +14,7 @@ use crate::render;
 /// The services that a command stops.
 #[derive(clap::Args)]
 pub(super) struct ComposeStopArgs {
-    /// Has no effect: stop_grace_period in the file gives the time for a stop
+    /// With stop, kill the containers after this number of seconds [default and maximum: stop_grace_period]
     #[arg(long, short, value_name = "SECONDS")]
     timeout: Option<u64>,
     /// Keys of services [default: all]
@@ -58,6 +59,48 @@ pub(super) async fn stop(client: &Client, project: &Deployed, keys: &[String]) -
     Ok(0)
 }
 
+pub(super) async fn stop_in_time(
+    client: &Client,
+    project: &Deployed,
+    args: ComposeStopArgs,
+) -> Result<u8, Fail> {
+    let services = names(&project.active(&args.services, false)?);
+    warn(&stack::stop_with(client, &services, "", args.timeout.map(Duration::from_secs)).await?);
+    Ok(0)
+}
+
+pub(super) async fn kill(
+    client: &Client,
+    project: &Deployed,
+    keys: &[String],
+    with_jobs: bool,
+) -> Result<u8, Fail> {
+    warn(&stack::kill(client, &names(&project.active(keys, false)?)).await?);
+    if with_jobs {
+        return remove_jobs(client, project, keys, true).await;
+    }
+    Ok(0)
+}
+
+/// Starts or restarts services with new copies of their files. Dependents that restart with them get theirs too.
+async fn switch(
+    client: &Client,
+    project: &Deployed,
+    options: &ProjectOptions,
+    members: &[&Member],
+    how: Switch,
+) -> Result<(), Fail> {
+    let all = Vec::from_iter(
+        project
+            .choose(&[], false)?
+            .iter()
+            .map(|member| member.service.clone()),
+    );
+    let copies = stack::read_copies(client, options, &all).await;
+    warn(&stack::switch_with_copies(client, &names(members), how, copies.as_ref()).await?);
+    Ok(())
+}
+
 /// Returns the services with these keys, which must be deployed.
 fn existing<'a>(project: &'a Deployed, keys: &[String]) -> Result<Vec<&'a Member>, Fail> {
     let mut members = project.active(keys, false)?;
@@ -85,7 +128,12 @@ fn existing<'a>(project: &'a Deployed, keys: &[String]) -> Result<Vec<&'a Member
     )))
 }
 
-pub(super) async fn start(client: &Client, project: &Deployed, args: ComposeStartArgs) -> Result<u8, Fail> {
+pub(super) async fn start(
+    client: &Client,
+    project: &Deployed,
+    options: &ProjectOptions,
+    args: ComposeStartArgs,
+) -> Result<u8, Fail> {
     let mut members = existing(project, &args.services)?;
     let mut stopped = project.choose(&[], false)?;
     stopped.retain(|other| other.service.is_stopped && members.iter().all(|m| m.key != other.key));
@@ -95,7 +143,7 @@ pub(super) async fn start(client: &Client, project: &Deployed, args: ComposeStar
     }) {
         members.push(stopped.remove(needed));
     }
-    warn(&stack::start(client, &names(&members)).await?);
+    switch(client, project, options, &members, Switch::Start).await?;
     let limit = args
         .wait_timeout
         .filter(|seconds| *seconds > 0)
@@ -111,11 +159,17 @@ pub(super) async fn start(client: &Client, project: &Deployed, args: ComposeStar
 pub(super) async fn restart(
     client: &Client,
     project: &Deployed,
+    options: &ProjectOptions,
     keys: &[String],
     with_dependents: bool,
 ) -> Result<u8, Fail> {
     let members = existing(project, keys)?;
-    warn(&stack::restart(client, &names(&members), with_dependents).await?);
+    let how = if with_dependents {
+        Switch::Restart
+    } else {
+        Switch::RestartAlone
+    };
+    switch(client, project, options, &members, how).await?;
     wait(client, &members, None, OnCrashes::GiveUpUnlessStarted).await
 }
 

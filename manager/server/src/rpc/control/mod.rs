@@ -2,6 +2,7 @@
 
 mod acme;
 mod cluster;
+mod copies;
 mod dependencies;
 mod filter;
 pub(crate) mod follower;
@@ -480,11 +481,15 @@ impl Control for ControlRpc {
             wire::Switch::RestartAlone => admit::Switch::RestartAlone,
             wire::Switch::DropFiles => admit::Switch::DropFiles,
         };
-        let names = request.into_inner().references;
-        let written = self.write(id, move |state, now, _| {
-            admit::switch_services(state, &names, switch, now)
-        });
-        Ok(updated(written.await?))
+        let decision = copies::switch_decision(request.into_inner(), switch, id.rights.clone())?;
+        Ok(updated(self.write(id, decision).await?))
+    }
+
+    async fn compare_copies(
+        &self,
+        request: Request<wire::CompareCopiesRequest>,
+    ) -> RpcResult<wire::CompareCopiesReply> {
+        self.read_as(request, copies::compare).await
     }
 
     async fn run_job(&self, request: Request<wire::RunJobRequest>) -> RpcResult<wire::UpdateReply> {

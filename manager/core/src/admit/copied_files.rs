@@ -1,0 +1,479 @@
+//! Renews the copies of the files that Compose would mount, when their service starts or restarts.
+//!
+//! As with a mount, only the folder from which the stack was deployed counts, and only the paths that the service has.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use model::ids::IdSource;
+use model::object::{Key, Service};
+use model::spec::{
+    ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, MountKind, PROJECT_FILE_LABEL,
+    SecretRef, SecretSpec, StackOrigin, StackSource, StackSpec,
+};
+use model::{ConfigId, SecretId, Timestamp};
+
+use super::switch::{Switch, SwitchedServices, decide};
+use super::{Admitted, Refusal, owner, secrets_and_configs, validate};
+use crate::orchestrate::{only_restarts, revision};
+use crate::state::{Kind, Scratch, State};
+
+/// The secret or config with the content of a file.
+#[derive(Clone, Copy)]
+enum CopyContent<'a> {
+    Secret(&'a SecretSpec),
+    Config(&'a ConfigSpec),
+}
+
+impl<'a> CopyContent<'a> {
+    fn parts(self) -> (Kind, &'a str, &'a Labels, &'a [u8]) {
+        match self {
+            Self::Secret(file) => (Kind::Secret, &file.name, &file.labels, &file.data),
+            Self::Config(file) => (Kind::Config, &file.name, &file.labels, &file.data),
+        }
+    }
+
+    /// Its path in the project; absent: it is no copy.
+    fn path(self) -> Option<&'a str> {
+        let (_, _, labels, _) = self.parts();
+        labels
+            .get(PROJECT_FILE_LABEL)
+            .or(labels.get(FILE_PATH_LABEL))
+            .map(String::as_str)
+    }
+}
+
+/// Secrets and configs of a container, by their paths in it.
+type CopiedFiles<'a> = BTreeMap<PathBuf, (&'a FileTarget, CopyContent<'a>)>;
+
+fn secret_path(file: &SecretRef) -> PathBuf {
+    Path::new("/run/secrets").join(&file.target.name)
+}
+
+fn config_path(file: &ConfigRef) -> PathBuf {
+    Path::new("/").join(&file.target.name)
+}
+
+fn files_of<'a>(
+    container: &'a ContainerSpec,
+    secret: impl Fn(&SecretRef) -> Option<&'a SecretSpec>,
+    config: impl Fn(&ConfigRef) -> Option<&'a ConfigSpec>,
+) -> CopiedFiles<'a> {
+    let secrets = container.secrets.iter().filter(|file| file.variable.is_empty());
+    let secrets = secrets.filter_map(|file| {
+        Some((
+            secret_path(file),
+            (&file.target, CopyContent::Secret(secret(file)?)),
+        ))
+    });
+    let configs = container.configs.iter();
+    let configs = configs.filter_map(|file| {
+        Some((
+            config_path(file),
+            (&file.target, CopyContent::Config(config(file)?)),
+        ))
+    });
+    secrets.chain(configs).collect()
+}
+
+/// The source and the target of the mount that a copy stands for. A copied folder is a read-only tmpfs with its files in it.
+fn mount_of(container: &ContainerSpec, source: &str, target: &Path) -> (PathBuf, PathBuf) {
+    let mut folders = container
+        .mounts
+        .iter()
+        .filter(|m| m.read_only && matches!(m.kind, MountKind::Tmpfs(_)));
+    let inner = folders.find_map(|folder| target.strip_prefix(&folder.target).ok());
+    let depth = inner
+        .filter(|inner| Path::new(source).ends_with(inner))
+        .map_or(0, |inner| inner.iter().count());
+    let above = |path: &Path| path.ancestors().nth(depth).unwrap_or(path).to_owned();
+    (above(Path::new(source)), above(target))
+}
+
+/// A mounted file or folder of a deployed container.
+#[derive(Default)]
+struct CopiedMount<'a> {
+    deployed: CopiedFiles<'a>,
+    /// Empty: the caller has not read it.
+    on_disk: CopiedFiles<'a>,
+}
+
+impl CopiedMount<'_> {
+    fn is_outdated(&self) -> bool {
+        let [was, is] = [&self.deployed, &self.on_disk].map(|files| {
+            files.iter().map(|(path, (target, content))| {
+                (path, target.uid, target.gid, target.mode, content.parts().3)
+            })
+        });
+        !self.on_disk.is_empty() && !was.eq(is)
+    }
+}
+
+/// Mounts by the place of their container in the task, their source and their target.
+type CopiedMounts<'a> = BTreeMap<(usize, PathBuf, PathBuf), CopiedMount<'a>>;
+
+fn source_of<'a>(state: &'a State, service: &Service) -> Option<&'a StackSource> {
+    let object = state.object(Key::Service(service.id))?;
+    state.stack(object.stack()?)?.source().map(|source| &**source)
+}
+
+/// Puts the copies of a service beside the files of the caller's project.
+fn compare<'a>(state: &'a State, service: &'a Service, project: &'a StackSpec) -> CopiedMounts<'a> {
+    let is_own = |key| owner::belongs(state, key, &project.namespace);
+    let wanted = project
+        .services
+        .iter()
+        .find(|spec| spec.name == service.spec.name && is_own(Key::Service(service.id)));
+    let sources = source_of(state, service).zip(project.source.as_deref());
+    let has_same_texts =
+        sources.is_some_and(|(was, is)| (&was.files, &was.variables) == (&is.files, &is.variables));
+    let mut mounts = CopiedMounts::new();
+    for (place, (name, old, _)) in service.spec.task.named_containers().enumerate() {
+        let new = wanted.and_then(|spec| spec.task.named_containers().find(|(own, ..)| *own == name));
+        let on_disk = new.map_or_else(CopiedFiles::new, |(_, new, _)| {
+            files_of(
+                new,
+                |file| project.secrets.iter().find(|own| own.name == file.name),
+                |file| project.configs.iter().find(|own| own.name == file.name),
+            )
+        });
+        let deployed = files_of(
+            old,
+            |file| Some(&*state.secret(file.id)?.spec),
+            |file| Some(&*state.config(file.id)?.spec),
+        );
+        for (at, file) in deployed {
+            // Clients of level 6 do not record the path of `file:`. Only unchanged compose files prove it.
+            let unrecorded = on_disk.get(&at).and_then(|(_, content)| content.path());
+            let unrecorded = unrecorded.map(|path| if has_same_texts { path } else { file.1.parts().1 });
+            if let Some(path) = file.1.path().or(unrecorded) {
+                let (source, target) = mount_of(old, path, &at);
+                mounts
+                    .entry((place, source, target))
+                    .or_default()
+                    .deployed
+                    .insert(at, file);
+            }
+        }
+        for (at, file) in on_disk {
+            let (kind, name, ..) = file.1.parts();
+            if let Some((path, (_, new, _))) = file.1.path().zip(new)
+                && state.named(kind, name).is_none_or(is_own)
+                && let (source, target) = mount_of(new, path, &at)
+                && let Some(mount) = mounts.get_mut(&(place, source, target))
+            {
+                mount.on_disk.insert(at, file);
+            }
+        }
+    }
+    mounts
+}
+
+/// The sources of some mounts, for a message; absent: there are none.
+fn listed(mounts: &CopiedMounts<'_>, is_chosen: impl Fn(&CopiedMount<'_>) -> bool) -> Option<String> {
+    let chosen = mounts.iter().filter(|(_, mount)| is_chosen(mount));
+    let paths = BTreeSet::from_iter(
+        chosen.map(|((_, source, _), _)| Path::new(".").join(source).display().to_string()),
+    );
+    (!paths.is_empty()).then(|| format!("{:.500}", Vec::from_iter(paths).join(", ")))
+}
+
+/// Whether the caller has read the folder from which the service was deployed. Hosts may share that folder.
+fn is_at_origin(state: &State, service: &Service, project: &StackSpec) -> bool {
+    source_of(state, service)
+        .zip(project.source.as_deref())
+        .is_some_and(|(known, here)| {
+            known.has_place_of(here) || (!known.folder_id.is_empty() && known.folder_id == here.folder_id)
+        })
+}
+
+/// A warning if a service has a copy that differs from its file in `project`.
+pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) -> Option<String> {
+    let paths = listed(&compare(state, service, project), |mount| mount.is_outdated())?;
+    let name = &service.spec.name;
+    if is_at_origin(state, service, project) {
+        return Some(format!(
+            "service {name} has an earlier copy of {paths}: `rswarm compose restart` or `rswarm up` renews it"
+        ));
+    }
+    let origin = source_of(state, service).map_or_else(|| "an unknown folder".to_owned(), StackSource::place);
+    Some(format!(
+        "service {name} keeps its copy of {paths} from {origin}, which differs from this folder: `rswarm up` deploys this folder"
+    ))
+}
+
+/// As [`super::switch_services`]. The services that get new tasks also get new copies from `project`, or a warning. A caller that cannot
+/// read the project gives an empty one.
+///
+/// # Errors
+/// Also a [`Refusal`] if a file is not valid. Then no service changes.
+pub fn switch_with_copies(
+    state: &State,
+    references: &[String],
+    switch: Switch,
+    project: &StackSpec,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<Admitted, Refusal> {
+    let mut switched = decide(state, references, switch, now)?;
+    let SwitchedServices {
+        scratch,
+        named,
+        warnings,
+    } = &mut switched;
+    for old in state.services() {
+        let Some(new) = scratch.service(old.id).filter(|new| !new.is_stopped) else {
+            continue;
+        };
+        // A dependent in another stack has other files.
+        let is_dependent = new != old && owner::belongs(state, Key::Service(old.id), &project.namespace);
+        if !named.contains(&old.id) && !is_dependent {
+            continue;
+        }
+        let rests = !state.tasks_of_service(old.id).any(|task| task.is_live());
+        let starts = new.spec_version != old.spec_version || (new != old && rests);
+        let mounts = compare(state, old, project);
+        if !starts || !is_at_origin(state, old, project) {
+            warnings.extend(outdated_copies(state, old, project));
+        } else if mounts.values().any(CopiedMount::is_outdated) {
+            renew(scratch, old, &mounts, now, ids)?;
+        }
+        // Nobody edits the files of a commit or of the console in a folder.
+        if let Some(source) = source_of(state, old).filter(|_| starts)
+            && matches!(
+                source.origin,
+                StackOrigin::Node { .. } | StackOrigin::Outside { .. }
+            )
+            && let Some(paths) = listed(&mounts, |mount| mount.on_disk.is_empty())
+        {
+            warnings.push(format!(
+                "service {} keeps its copy of {paths}, because this command could not renew it: after an edit, run `rswarm up` in {} with the role deploy",
+                old.spec.name,
+                source.place()
+            ));
+        }
+    }
+    Ok(switched.admitted())
+}
+
+/// Stores the changed files, and gives them to the next tasks of a service. `old` is the service before the switch.
+fn renew(
+    scratch: &mut Scratch,
+    old: &Service,
+    mounts: &CopiedMounts<'_>,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<(), Refusal> {
+    let Some(new) = scratch.service(old.id).cloned() else {
+        return Ok(());
+    };
+    let mut spec = (*new.spec).clone();
+    for (place, container) in spec.task.containers_mut().enumerate() {
+        for (_, mount) in mounts
+            .iter()
+            .filter(|((own, ..), mount)| *own == place && mount.is_outdated())
+        {
+            replace_files(scratch, container, mount, now, ids)?;
+        }
+    }
+    validate::service(&spec)?;
+    if new.spec_version != old.spec_version {
+        // The restart has made a revision, which no task has yet.
+        scratch.edit_service(old.id, |s| s.spec = Arc::new(spec));
+    } else if spec.mode.is_job() {
+        scratch.edit_service(old.id, |s| {
+            (s.spec, s.spec_version) = (Arc::new(spec), s.spec_version + 1)
+        });
+    } else {
+        let has_container =
+            only_restarts(old) || scratch.tasks_of_service(old.id).any(|task| old.is_current(task));
+        revision::replace(scratch, old.id, spec, now);
+        scratch.edit_service(old.id, |s| {
+            s.restart_version = has_container.then_some(s.spec_version)
+        });
+    }
+    Ok(())
+}
+
+fn replace_files(
+    scratch: &mut Scratch,
+    container: &mut ContainerSpec,
+    mount: &CopiedMount<'_>,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<(), Refusal> {
+    container
+        .secrets
+        .retain(|file| !mount.deployed.contains_key(&secret_path(file)));
+    container
+        .configs
+        .retain(|file| !mount.deployed.contains_key(&config_path(file)));
+    for &(target, content) in mount.on_disk.values() {
+        let (key, _) = match content {
+            CopyContent::Secret(file) => {
+                secrets_and_configs::deploy::<SecretId, true>(scratch, file.clone(), now, ids)?
+            }
+            CopyContent::Config(file) => {
+                secrets_and_configs::deploy::<ConfigId, false>(scratch, file.clone(), now, ids)?
+            }
+        };
+        let (name, target) = (content.parts().1.to_owned(), target.clone());
+        if let Key::Secret(id) = key {
+            container.secrets.push(SecretRef {
+                id,
+                name,
+                target,
+                variable: String::new(),
+            });
+        } else if let Key::Config(id) = key {
+            container.configs.push(ConfigRef { id, name, target });
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Level;
+    use model::spec::{Mount, Reading, STACK_LABEL, TmpfsMount};
+
+    use super::*;
+    use crate::admit::deploy_stack;
+    use crate::orchestrate::tests::{Sim, spec};
+
+    /// A project in `folder` that mounts `source` at `/conf`. Each word of `files` is `NAME=CONTENT`.
+    fn project(folder: &str, image: &str, source: &str, files: &str) -> StackSpec {
+        let (mut web, mut configs) = (spec(image, 1), Vec::new());
+        web.task.available_at_start = true;
+        web.task.container.mounts.push(Mount {
+            kind: MountKind::Tmpfs(TmpfsMount::default()),
+            target: "/conf".into(),
+            read_only: true,
+        });
+        for (file, data) in files.split(' ').filter_map(|word| word.split_once('=')) {
+            let name = format!("st_{source}-{file}");
+            let target = FileTarget {
+                name: format!("/conf/{file}"),
+                uid: 0,
+                gid: 0,
+                mode: 0o444,
+            };
+            web.task.container.configs.push(ConfigRef {
+                id: ConfigId::NIL,
+                name: name.clone(),
+                target,
+            });
+            let labels = Labels::from([
+                (STACK_LABEL.into(), "st".into()),
+                (PROJECT_FILE_LABEL.into(), format!("{source}/{file}")),
+            ]);
+            configs.push(ConfigSpec {
+                name,
+                labels,
+                data: data.into(),
+                ..ConfigSpec::default()
+            });
+        }
+        let source = StackSource {
+            origin: StackOrigin::Outside {
+                host: "laptop".into(),
+            },
+            folder: folder.into(),
+            ..StackSource::default()
+        };
+        StackSpec {
+            namespace: "st".into(),
+            reading: Reading::Compose,
+            source: Some(Arc::new(source)),
+            services: vec![web],
+            configs,
+            ..StackSpec::default()
+        }
+    }
+
+    #[test]
+    fn a_start_renews_only_the_copies_and_only_from_their_origin() {
+        use Switch::{DropFiles, Restart, Start, Stop};
+        let edited = |folder, source| project(folder, "v2", source, "a=3 c=4");
+        for (switches, sent, content, continues, warning) in [
+            (vec![Restart], edited("/st", "conf"), "34", true, ""),
+            (vec![Stop, Start], edited("/st", "conf"), "34", true, ""),
+            (
+                vec![Stop, DropFiles, Start],
+                edited("/st", "conf"),
+                "34",
+                false,
+                "",
+            ),
+            (
+                vec![Start],
+                edited("/st", "conf"),
+                "12",
+                false,
+                "earlier copy of ./conf",
+            ),
+            (
+                vec![Restart],
+                edited("/clone", "conf"),
+                "12",
+                true,
+                "from laptop:/st",
+            ),
+            (
+                vec![Restart],
+                project("/clone", "v1", "conf", "a=1 b=2"),
+                "12",
+                true,
+                "",
+            ),
+            (
+                vec![Restart],
+                edited("/st", "other"),
+                "12",
+                true,
+                "could not renew",
+            ),
+            (vec![Restart], StackSpec::default(), "12", true, "could not renew"),
+        ] {
+            let (mut sim, mut said) = (Sim::new(2), String::new());
+            sim.write_at(Level::STOPPED);
+            let made = deploy_stack(
+                &sim.state,
+                project("/st", "v1", "conf", "a=1 b=2"),
+                false,
+                sim.now,
+                &mut sim.ids,
+            );
+            sim.admit(made);
+            sim.run(30);
+            for switch in &switches {
+                let made = switch_with_copies(
+                    &sim.state,
+                    &["web".to_owned()],
+                    *switch,
+                    &sent,
+                    sim.now,
+                    &mut sim.ids,
+                );
+                said = sim.admit(made).warnings.concat();
+                sim.run(30);
+            }
+            let (task, row) = (
+                sim.running()[0].clone(),
+                format!("{switches:?} {warning}: {said}"),
+            );
+            let found = task
+                .spec
+                .configs()
+                .flat_map(|file| sim.state.config(file.id).unwrap().spec.data.clone());
+            assert_eq!(Vec::from_iter(found), content.as_bytes(), "{row}");
+            assert_eq!(task.spec.container.image, "v1", "{row}");
+            assert_eq!(task.files_from.is_some(), continues, "{row}");
+            assert!(
+                said.contains(warning) && said.is_empty() == warning.is_empty(),
+                "{row}"
+            );
+        }
+    }
+}
