@@ -48,6 +48,8 @@ pub(crate) fn without_own(mut labels: BTreeMap<String, String>) -> BTreeMap<Stri
 
 /// Number of hexadecimal digits in the ID of a container that belongs to no service. IDs of tasks are shorter.
 pub(crate) const ID_DIGITS: usize = 64;
+/// Number of digits of an ID in the lists of commands.
+pub(crate) const SHORT_ID: usize = 12;
 
 /// ID of a container for clients. The runtime knows the container of a task by the ID of the task.
 pub(crate) fn shown_id(id: &str) -> String {

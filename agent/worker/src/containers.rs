@@ -8,6 +8,7 @@ mod change;
 mod cluster;
 mod create;
 mod details;
+mod empty_volumes;
 mod entry;
 mod error;
 mod files;

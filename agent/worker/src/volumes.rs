@@ -126,7 +126,7 @@ impl VolumeRecord {
     }
 
     /// Whether the files are elsewhere, and are mounted at the folder of the volume.
-    fn is_mount(&self) -> bool {
+    pub(crate) fn is_mount(&self) -> bool {
         !self.driver.is_empty() || (self.mounts && !self.options.is_empty())
     }
 

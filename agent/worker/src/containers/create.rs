@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use agent_core::single::{Phase, Record, RestartPolicy};
 use image::StoreError;
-use model::spec::{Mount, MountKind};
+use model::compose_names::{HASH_LABEL, KEY_LABEL, PROJECT_LABEL, ProjectContainer};
+use model::spec::{Labels, Mount, MountKind};
 use parking_lot::MutexGuard;
 use proto::host as w;
 
@@ -16,7 +17,7 @@ use super::{
     random_name, worker,
 };
 use crate::clock::now;
-use crate::container_labels::ID_DIGITS;
+use crate::container_labels::{ID_DIGITS, SHORT_ID};
 use crate::records;
 use causes::chain;
 
@@ -60,8 +61,6 @@ pub(super) fn random() -> Result<u128, ContainerError> {
 const MEMORY_MIN: u64 = 6 << 20;
 /// Minimum interval and time limit of a health check, in nanoseconds.
 const HEALTH_TIME_MIN: u64 = 1_000_000;
-/// Number of digits of an ID in the lists of commands.
-const SHORT_ID: usize = 12;
 
 /// Refuses a memory limit with which no program can start.
 pub(crate) fn check_memory(config: &w::ContainerConfig) -> Result<(), ContainerError> {
@@ -229,12 +228,17 @@ impl HostContainers {
             ));
         }
         self.pin_namespaces(&mut config);
-        let warnings = links::check(self, &config)?;
+        let mut warnings = links::check(self, &config)?;
         place::mac(&config)?;
         place::interfaces(&place::memberships(&config))?;
         add_volumes_of_others(self, &mut config)?;
         check_mount_points(&config)?;
-        check_needs_no_task(&config.spec()?)?;
+        let spec = config.spec()?;
+        check_needs_no_task(&spec)?;
+        self.check_no_twin(&spec.container.labels)?;
+        if !std::mem::take(&mut config.starts_empty) {
+            warnings.extend(super::empty_volumes::check(&self.tasks, &spec).await?);
+        }
         super::image_mounts::pin(self, &mut config)?;
         self.add_volumes_of_image(&mut config);
         let id = format!("{:032x}{:032x}", random()?, random()?);
@@ -279,6 +283,29 @@ impl HostContainers {
         }
         drop(turn);
         made.map(|of_host| (entry, [warnings, of_host].concat()))
+    }
+
+    /// Refuses a container of Docker Compose for a service that runs here as a task. Compose sees no task, so both would write to one volume.
+    fn check_no_twin(&self, labels: &Labels) -> Result<(), ContainerError> {
+        let [Some(_), Some(project), Some(key)] =
+            [HASH_LABEL, PROJECT_LABEL, KEY_LABEL].map(|label| labels.get(label))
+        else {
+            return Ok(());
+        };
+        let set = self.tasks.cache.last_known();
+        let live = set
+            .iter()
+            .flat_map(|set| set.tasks.values())
+            .filter(|task| task.is_live());
+        if live
+            .flat_map(|task| ProjectContainer::of_task(task))
+            .any(|own| own.project == project && own.key == key)
+        {
+            return Err(ContainerError::Conflict(format!(
+                "service {key} of project {project} already runs in the cluster: use `rswarm compose`, or run `rswarm down` first"
+            )));
+        }
+        Ok(())
     }
 
     /// Replaces the IDs of networks of this host by their names. An inspection still shows the ID.

@@ -40,6 +40,9 @@ pub(super) struct NewContainer {
     /// Write the ID of the container to a file, which must not exist yet
     #[arg(long, value_name = "FILE")]
     cidfile: Option<PathBuf>,
+    /// Create a missing volume although its name has data on another node or in Docker
+    #[arg(long)]
+    start_empty: bool,
     /// Create the container on another node, by hostname or ID [default: this node]
     #[arg(long, value_name = "NODE")]
     pub(super) node: Option<String>,
@@ -48,7 +51,8 @@ pub(super) struct NewContainer {
 impl NewContainer {
     /// Returns the configuration, and prints a warning if the log driver does less than its name promises.
     pub(super) fn config(&self, detached: bool) -> Result<ContainerConfig, Fail> {
-        let config = self.flags.config(detached, &Caller::this())?;
+        let mut config = self.flags.config(detached, &Caller::this())?;
+        config.starts_empty = self.start_empty;
         self.flags
             .log_warning()
             .iter()
