@@ -79,6 +79,9 @@ impl EventSubject for Task {
             ("name", self.runtime_name()),
         ];
         let mut attributes = self.spec.container.labels.clone();
+        if let Some(of_project) = model::compose_names::ProjectContainer::of_view(self) {
+            of_project.add_labels(self.slot, &mut attributes);
+        }
         attributes.extend(own.map(|(key, value)| (key.to_owned(), value)));
         (self.container_number().container_id(), attributes)
     }

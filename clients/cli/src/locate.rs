@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use client::project_containers::NamedService;
 use futures::StreamExt;
 
 use model::object::{Node, Object, Service, Task};
@@ -32,6 +33,18 @@ pub(crate) struct Located {
     pub(crate) node_label: String,
 }
 
+impl Located {
+    /// The container, as its host describes it.
+    pub(crate) async fn describe(&mut self) -> Result<Container, Fail> {
+        let container = self.container.clone();
+        Ok(self
+            .host
+            .find_container(ContainerRequest { container })
+            .await?
+            .into_inner())
+    }
+}
+
 // The flag `--container`. A doc comment here would replace the help of the commands.
 #[derive(clap::Args, Clone, Default)]
 pub(crate) struct ContainerChoice {
@@ -48,16 +61,7 @@ impl ContainerChoice {
         };
         let mut task = located.container.parse::<TaskId>();
         if task.is_err() {
-            let request = ContainerRequest {
-                container: located.container.clone(),
-            };
-            task = located
-                .host
-                .find_container(request)
-                .await?
-                .into_inner()
-                .task
-                .parse();
+            task = located.describe().await?.task.parse();
         }
         let task =
             task.map_err(|_| Fail::new("a single container has no companions: leave out --container"))?;
@@ -66,7 +70,8 @@ impl ContainerChoice {
     }
 }
 
-/// Finds a container by its id, the beginning of its id, its name, or its task, such as `web.1`.
+/// Finds a container by its id, the beginning of its id, its name, its name in Compose, or its task, such as `web.1`. The name of a
+/// service counts if the service has one task.
 ///
 /// With `node`, only that node is searched. Otherwise this node is searched first. If it has no such container, or only one
 /// of a task that has ended, and this node is a manager, all tasks of the cluster are searched. Among several tasks of one
@@ -90,6 +95,15 @@ pub(crate) async fn locate(client: &Client, reference: &str, node: Option<&str>)
     let stopped_or_missing = match local {
         Ok(found) => {
             let found = found.into_inner();
+            if found.service == reference && found.compose_name != reference {
+                match NamedService::of(&client.with_errors(), reference, Some(&found)).await? {
+                    Some(named) => named.check_one()?,
+                    None => crate::render::warn(&format!(
+                        "this command reaches only {}, and only a manager knows whether service {reference} has more tasks",
+                        found.name
+                    )),
+                }
+            }
             // A task can have a newer container on another node.
             let has_ended = matches!(found.state.as_str(), "created" | "exited" | "dead");
             if !has_ended || found.task.is_empty() {
@@ -100,21 +114,22 @@ pub(crate) async fn locate(client: &Client, reference: &str, node: Option<&str>)
         Err(status) if status.code() == Code::NotFound => Err(status),
         Err(status) => return Err(status.into()),
     };
-    match candidates(client, reference).await? {
-        Some(found) => {
-            let task = choose_task(&found, reference)?;
-            let node = task.node.ok_or_else(|| {
-                Fail::new(format!(
-                    "{} has no node yet: `rswarm service ps {}` says why",
-                    task.name(),
-                    task.service_name
-                ))
-            })?;
-            let Object::Node(node) = client.get(Kind::Node, &node.to_string()).await? else {
-                return Err(Fail::new("the daemon answered another kind of object"));
-            };
-            remote(client, &node, task.id.to_string()).await
+    if reference.parse::<TaskId>().is_err()
+        && let Some(named) = NamedService::of(&client.with_errors(), reference, None).await?
+    {
+        named.check_one()?;
+        if let Some(own) = named.in_project() {
+            if let Some(task) = named.task() {
+                return of_task(client, task, &named.companion).await;
+            }
+            return Err(Fail::new(format!(
+                "container {reference} has not started yet: `{}` starts it, and `rswarm compose cp` reaches its volumes",
+                own.command("start")
+            )));
         }
+    }
+    match candidates(client, reference).await? {
+        Some(found) => of_task(client, &*choose_task(&found, reference)?, "").await,
         None => match stopped_or_missing {
             Ok(id) => Ok(on_this_node(host, id)),
             Err(status) => match search_nodes(client, reference).await? {
@@ -125,7 +140,26 @@ pub(crate) async fn locate(client: &Client, reference: &str, node: Option<&str>)
     }
 }
 
-/// As [`locate`]. If no container has the name, finds the running task of a project to which Compose would give it.
+async fn of_task(client: &Client, task: &Task, companion: &str) -> Result<Located, Fail> {
+    let node = task.node.ok_or_else(|| {
+        Fail::new(format!(
+            "{} has no node yet: `rswarm service ps {}` says why",
+            task.name(),
+            task.service_name
+        ))
+    })?;
+    let node = find_node(client, &node.to_string()).await?;
+    remote(client, &node, task.id.runtime_id(companion)).await
+}
+
+/// The Compose service whose container has this name, if it is only created. No node knows such a container.
+pub(crate) async fn only_created(client: &Client, name: &str) -> Option<NamedService> {
+    let named = NamedService::find(&client.with_errors(), name).await.ok()??;
+    (named.has_compose_name && named.task().is_none()).then_some(named)
+}
+
+/// As [`locate`]. If no container has the name, finds the running task that has it in a network. That is too loose for a command that
+/// stops or removes: `rm -f db` must not reach the service `db` of some project.
 pub(crate) async fn locate_in_projects(
     client: &Client,
     reference: &str,

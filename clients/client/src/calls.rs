@@ -212,6 +212,9 @@ pub trait CallError: From<Status> + From<WireError> + Send + 'static {
     }
 }
 
+/// For callers that decide by the code of an error.
+impl CallError for Status {}
+
 /// Receives the warning that a reply was made from the last known state.
 type Warn = Box<dyn Fn(&str) + Send + Sync>;
 

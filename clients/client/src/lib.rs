@@ -36,6 +36,7 @@ pub mod logs;
 pub mod nodes;
 pub mod problems;
 pub mod process_table;
+pub mod project_containers;
 pub mod routes;
 pub mod stack;
 pub mod tokens;

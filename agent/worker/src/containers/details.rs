@@ -9,6 +9,7 @@ use agent_core::single::{LOST_EXIT, Phase};
 use image::Image;
 use ipnet::IpNet;
 use model::TaskId;
+use model::compose_names::ProjectContainer;
 use model::spec::{ContainerSpec, Mount, MountKind};
 use proto::host as w;
 use runtime::{ContainerInfo, ContainerState};
@@ -95,6 +96,7 @@ impl HostContainers {
                 .collect(),
             endpoints: self.endpoints(entry),
             network_mode: config.network_mode.clone(),
+            compose_name: String::new(),
         }
     }
 
@@ -167,6 +169,13 @@ impl HostContainers {
             ..w::Container::default()
         };
         let image = self.tasks.images.store.without_layers(&container.image_id).ok();
+        if let Some(task) = self.last_known_task(&info.id)
+            && let Some(own) = ProjectContainer::of_view(&task)
+            && self.stands_for_slot(&task, own.companion)
+        {
+            container.compose_name = own.name(task.slot).unwrap_or_default();
+            own.add_labels(task.slot, &mut container.labels);
+        }
         if let Some(task) = self.task(&info.id) {
             if let Some(image) = &image {
                 container.mounts = self.mounts(&Described::of_task(&task), image);

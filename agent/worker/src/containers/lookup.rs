@@ -6,11 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use agent_core::single::{Found, Phase};
+use model::compose_names::ProjectContainer;
 use model::object::Task;
 use model::spec::ContainerSpec;
-use runtime::ContainerState;
+use runtime::{ContainerInfo, ContainerState};
 
 use super::{ContainerError, Entry, HostContainers};
+use crate::container_labels::SHORT_ID;
 use crate::tasks::StopOptions;
 
 /// A task as one of its containers sees it.
@@ -53,6 +55,64 @@ impl HostContainers {
         let set = self.tasks.cache.last_known()?;
         let (task, companion) = model::TaskId::of_runtime_id(container)?;
         set.tasks.get(&task).map(|task| seen_by(task, companion))
+    }
+
+    /// Whether a container has the name and labels of Compose, which knows one container for a slot: it runs, or was the last to run.
+    pub(super) fn stands_for_slot(&self, task: &Task, companion: &str) -> bool {
+        let state = |task: &Task| {
+            self.tasks
+                .runtime
+                .inspect(&task.id.runtime_id(companion))
+                .map(|info| info.state)
+        };
+        let is_successor = |other: &Arc<Task>| {
+            (other.service, other.slot) == (task.service, task.slot)
+                && other.fence > task.fence
+                && !matches!(state(other), None | Some(ContainerState::Created))
+        };
+        match state(task) {
+            Some(ContainerState::Running { .. }) => true,
+            Some(ContainerState::Exited(_)) => self
+                .tasks
+                .cache
+                .last_known()
+                .is_some_and(|set| !set.tasks.values().any(is_successor)),
+            Some(ContainerState::Created) | None => false,
+        }
+    }
+
+    /// The containers of tasks to which Compose would give this name. No project takes the ID or the name of another task in this way.
+    pub(crate) fn with_compose_name(&self, name: &str) -> Vec<ContainerInfo> {
+        let Some(set) = self.tasks.cache.last_known() else {
+            return Vec::new();
+        };
+        let (mut found, mut services) = (Vec::new(), BTreeSet::new());
+        for task in set.tasks.values() {
+            for own in ProjectContainer::of_task(task) {
+                if own.is_called(task.slot, name) && self.stands_for_slot(task, own.companion) {
+                    found.extend(self.tasks.runtime.inspect(&task.id.runtime_id(own.companion)));
+                    services.insert(task.service);
+                }
+            }
+        }
+        let has_name = |task: &Task| {
+            [
+                task.service_name.clone(),
+                task.name(),
+                task.container_name(),
+                task.id.to_string(),
+            ]
+            .iter()
+            .any(|own| own == name)
+                || task.companion_called(name).is_some()
+                || (name.len() >= SHORT_ID && task.id.container_id().starts_with(name))
+        };
+        found.retain(|_| {
+            !set.tasks
+                .values()
+                .any(|task| !services.contains(&task.service) && has_name(task))
+        });
+        found
     }
 
     /// The spec of a container, also of one that belongs to a task.

@@ -43,13 +43,38 @@ impl HostService {
         }
     }
 
+    /// Finds the container of a task by its name in Compose.
+    fn of_project(&self, name: &str) -> Result<Option<ContainerInfo>, Status> {
+        let found = self.containers.with_compose_name(name);
+        let slots = found
+            .iter()
+            .filter_map(|info| Some(info.labels.get(NAME_LABEL)?.rsplit_once('.')?.0));
+        let slots = std::collections::BTreeSet::from_iter(slots);
+        if slots.len() > 1 {
+            return Err(Status::invalid_argument(format!(
+                "container {name} is ambiguous: name one of the tasks {}",
+                Vec::from_iter(slots).join(", ")
+            )));
+        }
+        Ok(found.into_iter().max_by_key(|info| info.created_ms))
+    }
+
     /// Finds a container by its ID, its name, its slot such as `web.1`, the ID of its service, or a unique beginning of
     /// its ID or name.
     ///
     /// # Errors
     /// NOT_FOUND if no container matches, and INVALID_ARGUMENT if several containers match.
     pub(super) fn named(&self, reference: &str) -> Result<Named, Status> {
-        let missing = match self.containers.find(reference) {
+        let (single, name) = (self.containers.find(reference), reference.trim_start_matches('/'));
+        // A name such as `db` wins over the beginning of an ID.
+        if !single
+            .as_ref()
+            .is_ok_and(|entry| entry.id == name || entry.config().name == name)
+            && let Some(info) = self.of_project(name)?
+        {
+            return Ok(Named::OfTask(info));
+        }
+        let missing = match single {
             Ok(entry) => return Ok(Named::Single(entry)),
             Err(missing) => missing,
         };

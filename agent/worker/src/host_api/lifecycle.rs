@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use agent_core::single::{Input, LOST_EXIT, Phase, Record, Refusal};
 use libc::SIGKILL;
+use model::compose_names::ProjectContainer;
+use model::object::Task;
+use model::spec::RestartCondition;
 use proto::host as w;
 use proto::host::change_container_request::Change;
 use proto::host::wait_container_request::Until;
@@ -124,6 +127,32 @@ pub(super) fn belongs_to_service(info: &ContainerInfo, what: &str) -> Status {
     ))
 }
 
+/// Refuses a change of a Compose service that a host alone cannot bring about, because the restart policy decides what follows a stop.
+fn check_effect(view: &Task, change: &Change, is_running: bool) -> Result<(), Status> {
+    let Some(service) = ProjectContainer::of_task(view)
+        .first()
+        .copied()
+        .filter(|_| view.iteration == 0)
+    else {
+        return Ok(());
+    };
+    let restarts = view
+        .viewed()
+        .and_then(|own| own.own_restart)
+        .unwrap_or(view.spec.restart.condition);
+    let verb = match change {
+        Change::Start(_) if !is_running => "start",
+        Change::Stop(_) if is_running && view.is_live() && restarts != RestartCondition::None => "stop",
+        Change::Restart(_) if !is_running || restarts != RestartCondition::Any => "restart",
+        _ => return Ok(()),
+    };
+    Err(Status::failed_precondition(format!(
+        "cannot {verb} this container of {} alone, because the managers decide whether it runs: use `{}` on a manager",
+        view.service_name,
+        service.command(verb)
+    )))
+}
+
 /// Stops the container of a task, or sends it a signal. The managers start another one if the service wants it.
 async fn change_task(
     host: &HostService,
@@ -132,6 +161,9 @@ async fn change_task(
     change: Change,
 ) -> Result<bool, Status> {
     let is_running = matches!(info.state, ContainerState::Running { .. });
+    if let Some(task) = host.containers.last_known_task(&info.id) {
+        check_effect(&task, &change, is_running)?;
+    }
     let refused = |what| Err(belongs_to_service(info, what));
     let done = match change {
         Change::Stop(_) | Change::Restart(_) if !is_running => return Ok(false),

@@ -123,7 +123,15 @@ impl Which {
 pub(crate) async fn logs(client: &Client, args: LogsArgs) -> Result<u8, Fail> {
     let mut request = args.which.request();
     let has_pattern = !request.grep.is_empty();
-    let located = locate_in_projects(client, &args.container, args.node.as_deref()).await?;
+    let located = match locate_in_projects(client, &args.container, args.node.as_deref()).await {
+        Ok(located) => located,
+        Err(error) => {
+            return locate::only_created(client, &args.container)
+                .await
+                .map(|_| 0)
+                .ok_or(error);
+        }
+    };
     let mut located = args.which.choice.apply(located).await?;
     request.containers = vec![located.container.clone()];
     let details = if args.which.details {

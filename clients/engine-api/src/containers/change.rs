@@ -7,7 +7,7 @@ use proto::host::{
     ChangeContainerReply, ChangeContainerRequest, PauseContainer, StartContainer, StopContainer,
 };
 
-use super::find;
+use super::find::{find, service_of};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{Params, Path};
@@ -21,8 +21,14 @@ pub(super) async fn change(
     change: Change,
 ) -> Result<ChangeContainerReply, ApiError> {
     uninterrupted(async move {
+        let found = find(&daemon, &id).await;
+        if let Some(named) = service_of(&daemon, &id, &found).await?
+            && let Some(reply) = named.change(&daemon.with_errors(), &change, None).await?
+        {
+            return Ok(reply);
+        }
         let request = ChangeContainerRequest {
-            container: find(&daemon, &id).await?.id,
+            container: found?.id,
             change: Some(change),
         };
         Ok(daemon.host().change_container(request).await?.into_inner())

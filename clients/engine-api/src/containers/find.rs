@@ -1,5 +1,7 @@
 //! Finds the container that a client names.
 
+use axum::http::StatusCode;
+use client::project_containers::NamedService;
 use proto::host::{Container, ContainerDetails, ContainerRequest, ListContainersRequest};
 
 use crate::daemon::Daemon;
@@ -36,18 +38,54 @@ pub(crate) async fn find(daemon: &Daemon, reference: &str) -> Result<Container, 
     }
 }
 
+/// The service of a container that [`find`] has `found`. If this host has none, the name may be that of a stopped or distant Compose service.
+pub(super) async fn service_of(
+    daemon: &Daemon,
+    reference: &str,
+    found: &Result<Container, ApiError>,
+) -> Result<Option<NamedService>, ApiError> {
+    if found
+        .as_ref()
+        .is_err_and(|error| error.status != StatusCode::NOT_FOUND)
+    {
+        return Ok(None);
+    }
+    let named = NamedService::of(
+        &daemon.with_errors(),
+        reference.trim_start_matches('/'),
+        found.as_ref().ok(),
+    )
+    .await?;
+    Ok(named.filter(|named| found.is_ok() || named.has_compose_name))
+}
+
 /// Returns everything about the container that [`find`] finds.
 pub(super) async fn find_details(daemon: &Daemon, reference: &str) -> Result<ContainerDetails, ApiError> {
     let name = reference.trim_start_matches('/');
     let is_wanted =
         |details: &ContainerDetails| details.container.as_ref().is_some_and(|c| is_exact(c, name));
-    match daemon.container(name).await {
-        Ok(details) if is_wanted(&details) => Ok(details),
-        Ok(_) | Err(_) => daemon.container(&find(daemon, name).await?.id).await,
+    if let Ok(details) = daemon.container(name).await
+        && is_wanted(&details)
+    {
+        return Ok(details);
     }
+    let found = find(daemon, name).await;
+    if found.is_err()
+        && let Some(named) = service_of(daemon, name, &found).await?
+    {
+        let Some(task) = named.task() else {
+            return Ok(named.as_created(name));
+        };
+        let text = format!(
+            "No such container: {name} is the task {}, which has no container on this host: use the same command of `rswarm`",
+            task.name()
+        );
+        return Err(ApiError::new(StatusCode::NOT_FOUND, text));
+    }
+    daemon.container(&found?.id).await
 }
 
 /// Whether a text is the whole name or ID of a container.
 fn is_exact(container: &Container, name: &str) -> bool {
-    container.id == name || container.name == name
+    container.id == name || select::containers::names(container).any(|own| own == name)
 }

@@ -36,7 +36,13 @@ fn last_known(task: &Task, node: NodeId) -> Option<Container> {
     } else {
         "running"
     };
+    let mut labels = spec.labels.clone().into_iter().chain(own).collect();
+    let of_project = model::compose_names::ProjectContainer::of_view(task).filter(|_| task.is_live());
+    if let Some(own) = of_project {
+        own.add_labels(task.slot, &mut labels);
+    }
     Some(Container {
+        compose_name: of_project.and_then(|own| own.name(task.slot)).unwrap_or_default(),
         id: task.id.container_id(),
         name: task.container_name(),
         image: spec.image.clone(),
@@ -48,7 +54,7 @@ fn last_known(task: &Task, node: NodeId) -> Option<Container> {
         exit_code: reported.exit_code,
         health: "node does not answer".into(),
         task: task.id.to_string(),
-        labels: spec.labels.clone().into_iter().chain(own).collect(),
+        labels,
         ..Container::default()
     })
 }

@@ -4,7 +4,7 @@ use axum::Extension;
 use axum::http::StatusCode;
 use proto::host::RemoveContainerRequest;
 
-use super::find;
+use super::find::{find, service_of};
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 use crate::http::request::{Params, Path};
@@ -23,9 +23,18 @@ pub(super) async fn remove(
         ));
     }
     uninterrupted(async move {
+        let (found, force) = (find(&daemon, &id).await, params.is_set("force"));
+        if let Some(named) = service_of(&daemon, &id, &found).await?
+            && named
+                .remove(&daemon.with_errors(), found.as_ref().ok(), force)
+                .await?
+                .is_some()
+        {
+            return Ok(StatusCode::NO_CONTENT);
+        }
         let request = RemoveContainerRequest {
-            container: find(&daemon, &id).await?.id,
-            force: params.is_set("force"),
+            container: found?.id,
+            force,
             volumes: params.is_set("v"),
         };
         daemon.host().remove_container(request).await?;

@@ -1,12 +1,14 @@
 //! `stop`, `restart`, `kill`, `pause`, `unpause`, `rename` and `rm`.
 
+use client::stack::{ProjectOptions, read_copies};
+use model::spec::Reading;
 use proto::host::change_container_request::Change;
 use proto::host::{ChangeContainerRequest, PauseContainer, RemoveContainerRequest, StopContainer};
 use tonic::Code;
 
 use super::targets::{AT_ONCE, Targets, each};
 use crate::client::{Client, Fail, RemoteHost};
-use crate::locate::locate;
+use crate::locate::{Located, locate};
 use crate::render;
 
 /// Options for stopping a container.
@@ -125,11 +127,40 @@ pub(crate) async fn change(host: &mut RemoteHost, container: &str, change: Chang
     Ok(())
 }
 
+/// Changes the Compose service for which a container stands. For any other container, returns its place: its host makes the change.
+pub(super) async fn change_service(
+    client: &Client,
+    targets: &Targets,
+    name: &str,
+    wanted: &Change,
+) -> Result<Option<Located>, Fail> {
+    let target = targets.with_service(client, name).await?;
+    if let Some(named) = target.service {
+        let mut copies = None;
+        if matches!(wanted, Change::Start(_) | Change::Restart(_)) {
+            let here = ProjectOptions {
+                reading: Reading::Compose,
+                ..ProjectOptions::default()
+            };
+            copies = read_copies(client, &here, std::slice::from_ref(&named.service)).await;
+        }
+        if let Some(reply) = named
+            .change(&client.with_errors(), wanted, copies.as_ref())
+            .await?
+        {
+            reply.warnings.iter().for_each(|text| render::warn(text));
+            return Ok(None);
+        }
+    }
+    target.located.map(Some)
+}
+
 /// Makes the same change to each container, and prints its name.
 async fn change_each(client: &Client, targets: &Targets, wanted: &Change) -> Result<u8, Fail> {
     let call = async |name: &str| {
-        let mut located = targets.locate(client, name).await?;
-        change(&mut located.host, &located.container, wanted.clone()).await?;
+        if let Some(mut located) = change_service(client, targets, name, wanted).await? {
+            change(&mut located.host, &located.container, wanted.clone()).await?;
+        }
         Ok(Some(name.to_owned()))
     };
     each(&targets.containers, AT_ONCE, call).await
@@ -163,7 +194,16 @@ pub(crate) async fn remove(client: &Client, args: RemoveArgs) -> Result<u8, Fail
     }
     let call = async |name: &str| {
         let removed = async {
-            let mut located = args.targets.locate(client, name).await?;
+            let target = args.targets.with_service(client, name).await?;
+            if let Some(named) = target.service
+                && let Some(warnings) = named
+                    .remove(&client.with_errors(), target.container.as_ref(), args.force)
+                    .await?
+            {
+                warnings.iter().for_each(|text| render::warn(text));
+                return Ok(());
+            }
+            let mut located = target.located?;
             let request = RemoveContainerRequest {
                 container: located.container,
                 force: args.force,

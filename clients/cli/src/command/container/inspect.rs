@@ -4,7 +4,7 @@ use proto::host::{ContainerRequest, DiskUseRequest, ImageRequest};
 use serde_json::Value;
 
 use crate::client::{Client, Fail};
-use crate::locate::{Located, locate};
+use crate::locate::{Located, locate, only_created};
 use crate::render::{self, InspectArgs};
 
 /// Display detailed information on one or more containers
@@ -27,10 +27,11 @@ pub(crate) struct InspectContainerArgs {
 pub(super) async fn run(client: &Client, args: InspectContainerArgs) -> Result<u8, Fail> {
     let mut results = Vec::new();
     for name in &args.containers {
-        results.push(match locate(client, name, args.node.as_deref()).await {
-            Ok(located) => value(located, args.size).await.map(Into::into),
-            Err(fail) => Err(fail),
-        });
+        results.push(
+            by_name(client, name, args.node.as_deref(), args.size)
+                .await
+                .map(Into::into),
+        );
     }
     render::inspect_found(results, &args.how)?;
     Ok(0)
@@ -38,7 +39,19 @@ pub(super) async fn run(client: &Client, args: InspectContainerArgs) -> Result<u
 
 /// Returns the JSON about a container on any node, as `docker inspect` has it.
 pub(crate) async fn inspect_one(client: &Client, name: &str) -> Result<Value, Fail> {
-    value(locate(client, name, None).await?, false).await
+    by_name(client, name, None, false).await
+}
+
+async fn by_name(client: &Client, name: &str, node: Option<&str>, with_size: bool) -> Result<Value, Fail> {
+    match locate(client, name, node).await {
+        Ok(located) => value(located, with_size).await,
+        Err(error) => json(&only_created(client, name).await.ok_or(error)?.as_created(name)),
+    }
+}
+
+fn json(details: &proto::host::ContainerDetails) -> Result<Value, Fail> {
+    client::container_json::inspection(details, client::api_version::Version::MAX)
+        .map_err(|e| Fail::new(e.to_string()))
 }
 
 async fn value(mut located: Located, with_size: bool) -> Result<Value, Fail> {
@@ -46,8 +59,7 @@ async fn value(mut located: Located, with_size: bool) -> Result<Value, Fail> {
         container: located.container,
     };
     let details = located.host.inspect_container(request).await?.into_inner();
-    let mut value = client::container_json::inspection(&details, client::api_version::Version::MAX)
-        .map_err(|e| Fail::new(e.to_string()))?;
+    let mut value = json(&details)?;
     if with_size {
         let request = ImageRequest {
             reference: details.image_id.clone(),

@@ -1,10 +1,12 @@
 //! `start` and `attach`: start a container again, and connect this terminal to one that runs.
 
 use client::wait::Waiter;
+use proto::host::change_container_request::Change;
 use proto::host::wait_container_request::Until;
-use proto::host::{ContainerDetails, ContainerRequest};
+use proto::host::{ContainerDetails, ContainerRequest, StartContainer};
 
 use super::attached::{self, Attachment, StreamFlags};
+use super::change::change_service;
 use super::targets::{Targets, each};
 use crate::client::{Client, Fail};
 use crate::locate::{Located, locate};
@@ -44,8 +46,10 @@ pub(crate) struct AttachArgs {
 pub(crate) async fn start(client: &Client, args: StartArgs) -> Result<u8, Fail> {
     if !args.attach && !args.interactive {
         let start = async |name: &str| {
-            let mut located = args.targets.locate(client, name).await?;
-            attached::start(&mut located.host, &located.container).await?;
+            let wanted = Change::Start(StartContainer {});
+            if let Some(mut located) = change_service(client, &args.targets, name, &wanted).await? {
+                attached::start(&mut located.host, &located.container).await?;
+            }
             Ok(Some(name.to_owned()))
         };
         // One after the other, because later containers may need earlier ones.

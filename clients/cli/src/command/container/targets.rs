@@ -1,6 +1,8 @@
 //! Commands for several containers: each container has its own result.
 
+use client::project_containers::NamedService;
 use futures::StreamExt;
+use proto::host::Container;
 
 use crate::client::{Client, Fail};
 use crate::locate::{Located, locate};
@@ -24,6 +26,34 @@ impl Targets {
     pub(super) async fn locate(&self, client: &Client, name: &str) -> Result<Located, Fail> {
         locate(client, name, self.node.as_deref()).await
     }
+
+    /// Finds a container together with its service.
+    pub(super) async fn with_service(&self, client: &Client, name: &str) -> Result<ChangeTarget, Fail> {
+        let mut located = self.locate(client, name).await;
+        let container = match &mut located {
+            // The node of a task may no longer have its container.
+            Ok(located) => located.describe().await.ok(),
+            Err(_) => None,
+        };
+        let service = match (&self.node, &container) {
+            (Some(_), None) => None,
+            // With a node, the name of a service means its task there.
+            (Some(_), Some(own)) => NamedService::of(&client.with_errors(), &own.id, Some(own)).await?,
+            (None, own) => NamedService::of(&client.with_errors(), name, own.as_ref()).await?,
+        };
+        Ok(ChangeTarget {
+            located,
+            container,
+            service,
+        })
+    }
+}
+
+/// The object of a change. A service can start or stop although no node has its container.
+pub(super) struct ChangeTarget {
+    pub(super) located: Result<Located, Fail>,
+    pub(super) container: Option<Container>,
+    pub(super) service: Option<NamedService>,
 }
 
 /// Calls a function for each container, for at most `at_once` of them at the same time, and prints the lines that it returns.
