@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::access::{Rights, Role};
-use model::object::{Follow, Key, Object, Service, Upkeep, Volume};
+use model::object::{Follow, Key, Object, Service, Upkeep, Volume, VolumeRole};
 use model::policy::PolicySetting as S;
 use model::spec::{STACK_LABEL, ServiceMode, ServiceSpec};
 
@@ -172,6 +172,10 @@ fn role_for(change: &Change) -> Role {
         (Some(Object::Task(_)), Some(_)) | (_, Some(Object::Stack(_))) => Role::Operate,
         (Some(Object::Volume(old)), Some(Object::Volume(new))) => role_for_volume(old, new),
         (None, Some(Object::Volume(new))) if new.upkeep.handover.is_some() || new.is_removed() => {
+            Role::Deploy
+        }
+        // A deploy chooses the first home of a volume that no node has.
+        (None, Some(Object::Volume(new))) if new.role == VolumeRole::Create && new.home.is_some() => {
             Role::Deploy
         }
         // The user chooses no folder of a node as the contents of a volume.

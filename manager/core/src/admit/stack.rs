@@ -8,7 +8,7 @@ use model::ids::IdSource;
 use model::object::{Key, Network, Object, ObjectKind, STACK_HISTORY_BYTES, Service, Task};
 use model::spec::{
     Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading, STACK_SOURCE_BYTES,
-    ServiceSpec, StackSpec, Starts, check_name,
+    ServiceSpec, StackSource, StackSpec, Starts, check_name,
 };
 use model::task_state::TaskState;
 use model::{ConfigId, Level, SecretId, ServiceId, Timestamp};
@@ -26,6 +26,8 @@ use crate::{allocate, stacks};
 /// Maximum number of services in one stack. With this limit, the transaction that deploys a stack fits into one Raft
 /// entry.
 const SERVICES_MAX: usize = 500;
+/// The same for the services of all profiles, which the planner compares while other writes wait.
+const DECLARED_MAX: usize = 10 * SERVICES_MAX;
 /// Maximum number of objects that the text of a refusal names.
 const NAMED_MAX: usize = 10;
 
@@ -45,7 +47,8 @@ pub fn deploy_stack(
     ids: &mut dyn IdSource,
 ) -> Result<Admitted, Refusal> {
     check_name("stack", &stack.namespace)?;
-    if stack.services.len() > SERVICES_MAX {
+    let declared = stack.facts.as_ref().map_or(0, |facts| facts.services.len());
+    if stack.services.len() > SERVICES_MAX || declared > DECLARED_MAX {
         return Err(Refusal::invalid(format!(
             "stack {} has more than {SERVICES_MAX} services",
             stack.namespace
@@ -54,9 +57,7 @@ pub fn deploy_stack(
     let what = format!("stack {}", stack.namespace);
     level::require_all(state, &what, model::level_needs::of_reading(stack.reading))?;
     externals(state, &stack)?;
-    super::stack_origin::check_deploy(state, &stack)?;
-    super::kept_volumes::check(state, &stack)?;
-    super::stack_origin::keep_data_origin(state, &mut stack);
+    super::planner::admit_deploy(state, &mut stack, prune)?;
     let mut change = StackUpdate::new(state, "deploy");
     change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;
     let skipped = super::hook_jobs::choose(state, &mut change.scratch, &mut stack);
@@ -108,6 +109,15 @@ fn bypasses_source(state: &State, stack: &StackSpec) -> bool {
     };
     (is_partial && record.source().is_none_or(|old| !old.has_texts_of(new)))
         || ((is_partial || new.is_edited) && stacks::differs_from_source(state, record, u64::MAX))
+}
+
+/// The warning for a deploy whose files differ from those that the console has edited.
+fn replaced_edit(state: &State, name: &str, new: Option<&StackSource>) -> Option<String> {
+    let (record, new) = (state.stack(name)?, new?);
+    let old = record.source()?;
+    let number = record.history.iter().rfind(|r| r.source.is_some())?.number;
+    (old.is_edited && !new.is_edited && !old.has_texts_of(new)).then(|| format!(
+"stack {name} was edited in the console, and these files replace the edit: `rswarm stack source --revision {number} {name}` shows the edited files"))
 }
 
 /// As [`deploy_stack`], for a user who did not ask for another reading.
@@ -303,7 +313,9 @@ impl<'a> StackUpdate<'a> {
         for spec in services {
             let ports = spec.endpoint.ports.clone();
             let deployed = self.deploy_service(spec, now, ids);
-            deployed.map_err(|refusal| self.with_orphan(refusal, &namespace, &given, &ports))?;
+            deployed.map_err(|refusal| {
+                self.with_port_holder(refusal, &namespace, (&given, &starts.kept), &ports)
+            })?;
         }
         let interrupted = super::moved_names::follow(self.state, &mut self.scratch, &namespace)?;
         self.warnings.extend(interrupted);
@@ -337,16 +349,15 @@ impl<'a> StackUpdate<'a> {
             )?;
             self.warnings.extend(lost);
         }
-        super::renamed_service::check(self.state, &self.scratch, &namespace, &starts, &sent)?;
+        if let Some(facts) = &stack.facts {
+            super::first_home::choose(&mut self.scratch, &facts.services);
+        }
         if self.state.level() >= Level::PROJECTS {
             self.prune_objects(&namespace, &external, prune);
         }
         if self.state.level() >= Level::SOURCES && !keeps_source {
-            self.warnings.extend(super::stack_origin::replaced_edit(
-                self.state,
-                &namespace,
-                stack.source.as_deref(),
-            ));
+            self.warnings
+                .extend(replaced_edit(self.state, &namespace, stack.source.as_deref()));
             self.scratch.occasion.source = stack.source.filter(|source| source.bytes() <= STACK_SOURCE_BYTES);
             self.scratch.occasion.changes_origin = stack.changes_origin;
         }
@@ -406,27 +417,33 @@ impl<'a> StackUpdate<'a> {
     }
 
     /// Adds the way out to the refusal of a service if one of its `ports` belongs to a service of the stack that is not `given`.
-    fn with_orphan(
+    fn with_port_holder(
         &self,
         refusal: Refusal,
         namespace: &str,
-        given: &BTreeSet<String>,
+        (given, kept): (&BTreeSet<String>, &[String]),
         ports: &[PortSpec],
     ) -> Refusal {
         let is_wanted = |held: &PortSpec| {
             (ports.iter())
                 .any(|p| p.published != 0 && (p.published, p.protocol) == (held.published, held.protocol))
         };
-        let orphan = self.scratch.services().find(|s| {
+        let holder = self.scratch.services().find(|s| {
             !given.contains(&s.spec.name)
                 && owner::belongs(self.state, Key::Service(s.id), namespace)
                 && s.endpoint.ports.iter().any(is_wanted)
         });
-        let Some(orphan) = orphan else { return refusal };
-        let text = format!(
-            "{refusal}. Service {} is not in the files any more: --remove-orphans (or --prune) removes it, and frees its ports",
-            orphan.spec.name
-        );
+        let Some(holder) = holder else { return refusal };
+        let name = &holder.spec.name;
+        let text = if kept.contains(name) {
+            format!(
+                "{refusal}. Service {name} keeps its ports also while it is stopped: `rswarm compose down SERVICE` frees them, and keeps its volumes"
+            )
+        } else {
+            format!(
+                "{refusal}. Service {name} is not in the files any more: --remove-orphans (or --prune) removes it, and frees its ports"
+            )
+        };
         Refusal::new(refusal.kind(), text)
     }
 

@@ -14,10 +14,22 @@ use crate::txn::Action;
 /// # Errors
 /// [`Refusal`] if a stack has no objects, or if a service outside the stack uses one of its objects.
 pub fn remove_stacks(state: &State, namespaces: &[String]) -> Result<Admitted, Refusal> {
-    take_down_stacks(state, namespaces, false, &[])
+    let mut admitted = take_down_stacks(state, namespaces, false, &[])?;
+    for action in admitted.txn.actions.iter().rev() {
+        if let Action::Put(Object::Stack(stack)) = action
+            && stack.history.last().is_some_and(|r| r.number > stack.oldest)
+        {
+            let (name, days) = (&stack.name, REMOVED_STACK_AGE.as_secs() / (24 * 3600));
+            admitted.warnings.push(format!(
+                "Stack {name} and its secrets are kept for {days} days: `rswarm stack rollback {name}` brings it back, `rswarm stack rm --purge {name}` forgets it"
+            ));
+        }
+    }
+    Ok(admitted)
 }
 
-/// As [`remove_stacks`] or [`purge_stacks`], for a client that goes on to remove the volumes `leaving`. They change only the warnings.
+/// As [`remove_stacks`] or [`purge_stacks`], without the warning about histories. The client goes on to remove the volumes `leaving`,
+/// which change only the warnings.
 ///
 /// # Errors
 /// As for [`remove_stacks`].
@@ -29,17 +41,6 @@ pub fn take_down_stacks(
 ) -> Result<Admitted, Refusal> {
     let mut admitted = remove(state, namespaces, purge, leaving)?;
     admitted.leaving_volumes = leaving.to_vec();
-    for action in admitted.txn.actions.iter().rev() {
-        if let Action::Put(Object::Stack(stack)) = action
-            && !purge
-            && stack.history.last().is_some_and(|r| r.number > stack.oldest)
-        {
-            let (name, days) = (&stack.name, REMOVED_STACK_AGE.as_secs() / (24 * 3600));
-            admitted.warnings.push(format!(
-                "Stack {name} and its secrets are kept for {days} days: `rswarm stack rollback {name}` brings it back, `rswarm stack rm --purge {name}` forgets it"
-            ));
-        }
-    }
     Ok(admitted)
 }
 

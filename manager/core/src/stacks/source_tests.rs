@@ -5,10 +5,11 @@ use std::sync::Arc;
 use model::NodeId;
 use model::object::{STACK_REVISIONS_MAX, Stack};
 use model::spec::{
-    Labels, Mount, MountKind, Reading, STACK_LABEL, STACK_SOURCE_BYTES, StackOrigin, StackSource, StackSpec,
+    DeclaredService, Labels, Mount, MountKind, ProjectFacts, Reading, STACK_LABEL, STACK_SOURCE_BYTES,
+    StackOrigin, StackSource, StackSpec,
 };
 
-use crate::admit::{self, Refusal, RemovedProject};
+use crate::admit::{self, ProjectCommand, ProjectRequest, Refusal};
 use crate::orchestrate::tests::{Sim, spec};
 use crate::stacks;
 
@@ -73,20 +74,34 @@ fn up(sim: &mut Sim, stack: StackSpec) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Runs `up`, `down` or a variant of them. `old` deploys without a source.
+/// Runs `up`, `down` or a variant of them. As with earlier releases, `up` has no facts without `-p`, and `old` has no source.
 fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
     let (command, words) = line.split_once(' ').unwrap();
     let mut stack = project(words);
+    let declared = stack.services.iter().map(|spec| DeclaredService {
+        name: spec.name.clone(),
+        image: spec.task.container.image.clone(),
+        is_active: true,
+        ..DeclaredService::default()
+    });
+    let facts = ProjectFacts {
+        is_named: command.contains("-p"),
+        services: declared.collect(),
+        ..ProjectFacts::default()
+    };
+    stack.facts = facts.is_named.then(|| facts.clone());
     if command.starts_with("down") {
-        let removed = RemovedProject {
-            source: Arc::unwrap_or_clone(stack.source.unwrap()),
-            images: (stack.services.into_iter())
-                .map(|s| (s.name, s.task.container.image))
-                .collect(),
-            removes_volumes: command == "down-v",
+        let request = ProjectRequest {
+            name: &stack.namespace,
+            source: stack.source.as_deref(),
+            facts: &facts,
+            command: ProjectCommand::Operate {
+                removes_volumes: command.contains("-v"),
+                purge: false,
+            },
         };
         sim.run(2);
-        admit::check_down(&sim.state, &stack.namespace, &removed, false)?;
+        admit::judge_project(&sim.state, request)?;
         let decision = admit::remove_stacks(&sim.state, &[stack.namespace]);
         sim.admit(decision);
         return Ok(());
@@ -133,6 +148,13 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg=./d; up 1 /a/renamed x db=pg=./d", "`name: shop`"),
         ("up 1 /a/shop x db=pg=rows; up 2 /b/shop y db=pg:2=rows web=w", ""),
         ("up 1 /a/shop x db=pg web=w; up 1 /b/shop y db=pg web=toy", namesake),
+        ("up 1 /a/shop x db=pg web=w; up 1 /b/shop y db=pg toy=toy", namesake),
+        ("up 1 /a/shop x db=pg c=c web=w; down 1 /b/shop y db=pg c=c web=toy", namesake),
+        ("up 1 /a/shop x db=pg web=w; down 1 /b/shop y db= web=", namesake),
+        ("up 1 /a/shop x db=pg web=w; up 1 /b/shop y db=pg site=other.test/w:2", ""),
+        ("up 1 /a/shop x db=pg web=w; up-p 1 /b/shop y db=pg web=toy", ""),
+        ("up 1 /a/shop x db=pg=rows; down-v-p 1 /b/shop y db=pg", volumes),
+        ("up 1 /a/shop x db=pg=./d web=w; up 1 /b/shop y pg=pg=./d web=w", data),
         ("up 1 /a/shop x db=pg; up 1 /a/shop x toy=toy", ""),
         ("up 1 /a/shop x db=pg; down 1 /a/shop x db=pg; up 1 /b/shop y toy=toy", ""),
         ("up 1 /a/shop x db=pg; down 1 /b/shop y toy=pg", namesake),
@@ -147,8 +169,8 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg=rows; up 2 /b/shop y db=pg:2=rows; up 1 /a/renamed x db=pg=rows", "`name: shop`"),
         ("up 1 /a/shop x db=pg=rows; down 1 /b/shop y db=pg; up 1 /b/shop y db=pg=rows; down-v 1 /b/shop y db=pg", volumes),
         ("old 1 /a/shop x db=pg=rows web=w=./d; down-v 1 /b/shop y db=pg", volumes),
-        ("old 1 /a/shop x db=pg=rows; down-v 1 /b/shop y db=toy", namesake),
-        ("old 1 /a/shop x db=pg=rows; down-v 1 /b/shop y db=pg", "does not know the folder"),
+        ("old 1 /a/shop x db=pg=rows; down-v 1 /b/shop y db=toy", volumes),
+        ("old 1 /a/shop x db=pg=rows; down-v 1 /b/shop y db=pg", "an unknown folder"),
         ("old 1 /a/shop x db=pg=rows; up 1 /a/shop x db=pg=rows; down-v 1 /a/shop x db=pg:2", ""),
         ("old 1 /a/shop x db=pg=rows web=w=./d; down-v 1 /a/shop x db=pg web=w", ""),
         ("up 1 /a/shop x db=pg=./d; linked 1 /b/shop y db=pg=./d", ""),
@@ -250,24 +272,6 @@ fn a_renewed_anonymous_volume_stays_until_the_next_renewal_or_a_rollback() {
         let services = stacks::last_services(&sim.state, "shop");
         let name = services[0].task.container.mounts[0].disk_volume().unwrap().name;
         assert_eq!(name, ANONYMOUS.replace("ab-", &format!("ab-{mark}")), "{command}");
-    }
-}
-
-#[test]
-fn only_other_images_in_another_folder_are_another_project() {
-    let mut sim = Sim::new(2);
-    run(&mut sim, "up 1 /a/shop x db=pg").unwrap();
-    for (line, wanted) in [
-        ("1 /a/shop x db=toy", false),
-        ("1 /b/shop y db=pg:2", false),
-        ("1 /b/shop y db=toy", true),
-    ] {
-        let stack = project(line);
-        let images = (stack.services.into_iter())
-            .map(|s| (s.name, s.task.container.image))
-            .collect();
-        let seen = admit::is_other_project(&sim.state, "shop", &stack.source.unwrap(), &images);
-        assert_eq!(seen, wanted, "{line}");
     }
 }
 

@@ -7,7 +7,7 @@ use manager_core::admit::{self, Pinning, ResolveImage, StackVerdict};
 use manager_core::{Change, Refusal, State, preview, stacks};
 use model::access::{Rights, Role};
 use model::object::{Key, Object, REMOVED_STACK_AGE, SourceRole, Stack, StackPoint, StackRevision};
-use model::spec::StackSpec;
+use model::spec::{ProjectFacts, StackSource, StackSpec};
 use proto::control as wire;
 use proto::secrets::Classified;
 use proto::types;
@@ -105,18 +105,42 @@ impl ControlRpc {
     }
 }
 
-pub(super) fn removal_decision(mut request: wire::RemoveStacksRequest, rights: Rights) -> Decision {
-    let project = request.project.take().map(|project| admit::RemovedProject {
-        source: project.source.unwrap_or_default().into(),
-        images: project.images,
-        removes_volumes: project.removes_volumes,
+/// Asks the planner about a command that deploys nothing.
+fn judge(state: &State, name: &str, project: &wire::RemovedProject, purge: bool) -> Result<(), Refusal> {
+    // An earlier release tells only the images.
+    let declared = project.images.iter().map(|(name, image)| types::DeclaredService {
+        name: name.clone(),
+        image: image.clone(),
+        is_active: true,
+        ..Default::default()
     });
+    let facts = project.facts.clone().unwrap_or_else(|| types::ProjectFacts {
+        services: declared.collect(),
+        ..Default::default()
+    });
+    let facts = ProjectFacts::try_from(facts).map_err(|error| Refusal::invalid(error.to_string()))?;
+    let source = StackSource::from(project.source.clone().unwrap_or_default());
+    let request = admit::ProjectRequest {
+        name,
+        source: Some(&source),
+        facts: &facts,
+        command: admit::ProjectCommand::Operate {
+            removes_volumes: project.removes_volumes,
+            purge,
+        },
+    };
+    admit::judge_project(state, request)
+}
+
+pub(super) fn removal_decision(request: wire::RemoveStacksRequest, rights: Rights) -> Decision {
     Box::new(move |state, _, _| {
         let sight = Sight::new(state, &rights);
         (request.namespaces.iter()).try_for_each(|name| sight.require(Role::Deploy, Some(name)))?;
-        if let Some(project) = &project {
-            (request.namespaces.iter())
-                .try_for_each(|name| admit::check_down(state, name, project, request.purge))?;
+        if let Some(project) = &request.project {
+            (request.namespaces.iter()).try_for_each(|name| judge(state, name, project, request.purge))?;
+        }
+        if !request.is_down && !request.purge && request.leaving_volumes.is_empty() {
+            return admit::remove_stacks(state, &request.namespaces);
         }
         admit::take_down_stacks(
             state,
@@ -220,20 +244,18 @@ pub(super) fn history(
     })
 }
 
-/// The source of a revision.
+/// The source of a revision, or the verdict about the command of a project.
 pub(super) fn source(
     sight: Sight<'_>,
     request: &wire::GetStackSourceRequest,
 ) -> Result<wire::GetStackSourceReply, Status> {
     (sight.require(Role::Deploy, Some(&request.namespace))).map_err(refused)?;
     if let Some(project) = &request.project {
-        let here: model::spec::StackSource = project.source.clone().unwrap_or_default().into();
-        let name = &request.namespace;
-        if admit::is_other_project(sight.state, name, &here, &project.images) {
-            return Err(Status::already_exists(format!(
-                "stack {name} was left alone: these files have other services or images, so they seem to be another project with the same name. Add -p {name} if you mean that stack"
-            )));
-        }
+        judge(sight.state, &request.namespace, project, false).map_err(refused)?;
+        return Ok(wire::GetStackSourceReply {
+            is_admitted: true,
+            ..Default::default()
+        });
     }
     admit::require_stack_sources(sight.state).map_err(refused)?;
     let stack = record(sight, &request.namespace)?;

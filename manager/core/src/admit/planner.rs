@@ -1,0 +1,90 @@
+//! Judges each command of a project by three guards: no empty start, no second writer, and only what is named.
+
+mod case;
+mod empty_start;
+mod origin;
+mod places;
+mod second_writer;
+
+use model::spec::{DeclaredService, ProjectFacts, StackSpec};
+
+use self::case::ProjectCase;
+pub use self::case::{ProjectCommand, ProjectRequest};
+use super::{Refusal, RefusalKind};
+use crate::state::State;
+
+/// Maximum number of reasons in one refusal, which must fit into the trailer of a call.
+const REASONS_MAX: usize = 8;
+
+/// A guard returns one sentence for each harm that the command would do, with the way on.
+type Guard = fn(&ProjectCase<'_>) -> Vec<String>;
+
+const GUARDS: [(Guard, RefusalKind); 3] = [
+    (origin::check, RefusalKind::AlreadyExists),
+    (empty_start::check, RefusalKind::Invalid),
+    (second_writer::check, RefusalKind::InUse),
+];
+
+/// Decides whether a command of a project may go on.
+///
+/// # Errors
+/// One [`Refusal`] with the reasons of all guards.
+pub fn judge_project(state: &State, request: ProjectRequest<'_>) -> Result<(), Refusal> {
+    judge(&ProjectCase::new(state, request), &GUARDS)
+}
+
+fn judge(case: &ProjectCase<'_>, guards: &[(Guard, RefusalKind)]) -> Result<(), Refusal> {
+    let mut reasons = Vec::new();
+    for (guard, kind) in guards {
+        reasons.extend(guard(case).into_iter().map(|reason| (*kind, reason)));
+    }
+    let Some((kind, _)) = reasons.first() else {
+        return Ok(());
+    };
+    let mut text = format!("stack {} was not changed:", case.request.name);
+    for (_, reason) in reasons.iter().take(REASONS_MAX) {
+        text += if reasons.len() == 1 { " " } else { "\n- " };
+        text += reason;
+    }
+    if reasons.len() > REASONS_MAX {
+        text += &format!("\n- and {} more", reasons.len() - REASONS_MAX);
+    }
+    Err(Refusal::new(*kind, text))
+}
+
+/// Judges a deploy, and writes the origin of the stack's data into its source.
+pub(super) fn admit_deploy(state: &State, stack: &mut StackSpec, prune: bool) -> Result<(), Refusal> {
+    let facts = stack.facts.clone().unwrap_or_else(|| implied_facts(state, stack));
+    let request = ProjectRequest {
+        name: &stack.namespace,
+        source: stack.source.as_deref(),
+        facts: &facts,
+        command: ProjectCommand::Deploy { stack, prune },
+    };
+    let case = ProjectCase::new(state, request);
+    judge(&case, &GUARDS)?;
+    let data_origin = origin::of_data_after(&case, stack);
+    if let Some(source) = &mut stack.source {
+        std::sync::Arc::make_mut(source).data_origin = data_origin;
+    }
+    Ok(())
+}
+
+/// The project of a request without facts: the services that it sends, and those that it keeps.
+fn implied_facts(state: &State, stack: &StackSpec) -> ProjectFacts {
+    let kept = state.services().map(|service| &*service.spec);
+    let kept = kept.filter(|spec| case::is_kept(stack, &spec.name));
+    let services = stack.services.iter().chain(kept).map(|spec| DeclaredService {
+        name: spec.one_off_of().unwrap_or(&spec.name).to_owned(),
+        image: spec.task.container.image.clone(),
+        is_active: true,
+        ..DeclaredService::default()
+    });
+    ProjectFacts {
+        services: services.collect(),
+        ..ProjectFacts::default()
+    }
+}
+
+#[cfg(test)]
+mod tests;

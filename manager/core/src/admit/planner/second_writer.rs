@@ -1,0 +1,53 @@
+//! The guard "no second writer": no service begins to write where an orphan still does.
+//!
+//! The lock file of a database does not prevent that, because each container has its own process IDs.
+
+use model::spec::Reading;
+
+use super::case::{ProjectCase, ProjectCommand};
+use super::places;
+
+pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
+    let ProjectCommand::Deploy { stack, prune: false } = case.request.command else {
+        return Vec::new();
+    };
+    let state = case.state;
+    let running = case
+        .deployed
+        .iter()
+        .filter(|s| state.tasks_of_service(s.id).any(|task| task.is_live()));
+    let orphans = Vec::from_iter(running.filter(|service| case.is_orphan(&service.spec.name)));
+    if stack.reading != Reading::Compose || orphans.is_empty() {
+        return Vec::new();
+    }
+    // `--no-recreate` starts a service without sending it.
+    let started = case.deployed.iter().map(|service| &*service.spec).filter(|spec| {
+        let mut starts = stack.starts.iter();
+        starts.any(|starts| starts.started.contains(&spec.name) && starts.kept.contains(&spec.name))
+    });
+    let sent = stack.services.iter().filter(|spec| spec.one_off_of().is_none());
+    let mut reasons = Vec::new();
+    for new in sent.chain(started) {
+        let old = case
+            .deployed
+            .iter()
+            .find(|old| old.spec.name == new.name && !old.is_stopped);
+        let had = old.map_or(Vec::new(), |old| places::written(state, stack, &old.spec));
+        let mut begun = places::written(state, stack, new);
+        begun.retain(|is| !had.iter().any(|was| was.is_kept_by(is)));
+        for orphan in &orphans {
+            let mut theirs = places::written(state, stack, &orphan.spec).into_iter();
+            if let Some(place) =
+                theirs.find(|was| begun.iter().any(|is| was.is_kept_by(is) || is.is_kept_by(was)))
+            {
+                reasons.push(format!(
+                    "service {} would write to {} beside service {}, which runs and is not in these files. Two writers can destroy the data. If the service was renamed, add --remove-orphans; if both are meant to run, deploy their files together",
+                    new.name,
+                    place.describe(state),
+                    orphan.spec.name
+                ));
+            }
+        }
+    }
+    reasons
+}

@@ -1,0 +1,386 @@
+//! Gives the planner two random edits at once. A model of the disks, which knows nothing of the guards, says what the command would do.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::NodeId;
+use model::spec::{Mount, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrigin, StackSource, Starts};
+
+use super::*;
+use crate::admit::{deploy_stack, remove_stacks};
+use crate::orchestrate::restart_tests::Rng;
+use crate::orchestrate::tests::{Sim, spec};
+
+/// Numbers of drawn projects, and of pairs of edits for each.
+const PROJECTS: u64 = 200;
+const PAIRS: usize = 500;
+
+fn draw(rng: &mut Rng, choices: usize) -> usize {
+    usize::try_from(rng.below(choices as u64)).unwrap()
+}
+
+/// A service in the files. Only the model knows that a renamed service has the same `role`.
+#[derive(Debug, Clone)]
+struct WrittenService {
+    role: usize,
+    key: String,
+    args: Vec<String>,
+    target: &'static str,
+    is_active: bool,
+    /// Volumes, and paths that begin with a dot, each with whether it is read-only. The first one is for its data.
+    sources: Vec<(String, bool)>,
+}
+
+/// A folder with a project, and all disks.
+#[derive(Debug, Clone)]
+struct ProjectWorld {
+    node: u128,
+    folder: &'static str,
+    is_copy: bool,
+    services: Vec<WrittenService>,
+    /// Where the data of each role is.
+    data: Vec<String>,
+}
+
+impl ProjectWorld {
+    fn drawn(rng: &mut Rng) -> Self {
+        let mut world = Self {
+            node: 1,
+            folder: "/a/shop",
+            is_copy: false,
+            services: Vec::new(),
+            data: Vec::new(),
+        };
+        for role in 0..1 + draw(rng, 4) {
+            let own = format!("{}{role}", ["shop_v", "./d"][draw(rng, 2)]);
+            world.data.push(world.locate(&own));
+            let read = world
+                .services
+                .get(draw(rng, 4))
+                .map(|other| (other.sources[0].0.clone(), true));
+            world.services.push(WrittenService {
+                role,
+                key: format!("shop_s{role}"),
+                args: Vec::new(),
+                target: "/data",
+                is_active: true,
+                sources: [(own, false)].into_iter().chain(read).collect(),
+            });
+        }
+        world
+    }
+
+    fn locate(&self, source: &str) -> String {
+        source.strip_prefix('.').map_or(source.into(), |inside| {
+            format!("{}:{}{inside}", self.node, self.folder)
+        })
+    }
+
+    fn edit(&mut self, rng: &mut Rng, turn: usize) {
+        let (at, count) = (draw(rng, self.services.len()), self.services.len());
+        let (was, moved) = (
+            self.locate(&self.services[at].sources[0].0),
+            format!("./moved{turn}"),
+        );
+        let is = self.locate(&moved);
+        let service = &mut self.services[at];
+        match draw(rng, 14) {
+            0 | 1 => service.key.push('x'),
+            2 => service.sources[0].0 = format!("shop_new{turn}"),
+            3 => service.sources[0].0 = format!("./new{turn}"),
+            4 => service.args.push("--option".into()),
+            5 => service.target = "/other",
+            6 => service.sources.push((format!("./more{turn}"), false)),
+            7 => service.is_active = false,
+            // A missing file had a service, or the mount that replaces the volume of an image.
+            8 if count > 1 => drop(self.services.remove(at)),
+            8 | 9 => service.sources[0].0 = format!("{}-0123456789ab-{{{{.Task.Slot}}}}", service.key),
+            // The user moves the data to its new path.
+            10 if was.contains(':') && self.data[service.role] == was => {
+                (service.sources[0].0, self.data[service.role]) = (moved, is);
+            }
+            10 | 11 => (self.folder, self.is_copy) = ("/b/shop", true),
+            12 if !self.is_copy => {
+                self.folder = "/moved/shop";
+                self.data
+                    .iter_mut()
+                    .for_each(|place| *place = place.replace("/a/", "/moved/"));
+            }
+            _ => (self.node, self.is_copy) = (2, true),
+        }
+    }
+
+    fn spec(&self, service: &WrittenService) -> ServiceSpec {
+        let mut made = spec(&format!("image{}", service.role), 1);
+        (made.name, made.task.container.args) = (service.key.clone(), service.args.clone());
+        for (number, (source, read_only)) in service.sources.iter().enumerate() {
+            let kind = if let Some(inside) = source.strip_prefix('.') {
+                made.task.placement.constraints = vec![format!("node.id=={}", NodeId(self.node))];
+                MountKind::Bind {
+                    source: format!("{}{inside}", self.folder),
+                    propagation: String::new(),
+                    non_recursive: false,
+                    create_source: true,
+                }
+            } else {
+                MountKind::Volume {
+                    name: source.clone(),
+                    no_copy: false,
+                    subpath: String::new(),
+                    driver: String::new(),
+                    options: [].into(),
+                    labels: [(STACK_LABEL.into(), "shop".into())].into(),
+                }
+            };
+            let target = format!("{}{number}", service.target);
+            made.task.container.mounts.push(Mount {
+                kind,
+                target,
+                read_only: *read_only,
+            });
+        }
+        made
+    }
+
+    /// The request of `up` with the facts that a client sees, after the project was deployed as `first`.
+    fn request(&self, first: &Self, is_selected: impl Fn(&WrittenService) -> bool) -> StackSpec {
+        let mut stack = StackSpec {
+            namespace: "shop".into(),
+            reading: Reading::Compose,
+            ..StackSpec::default()
+        };
+        let (mut facts, mut starts) = (ProjectFacts::default(), Starts::default());
+        for service in &self.services {
+            let spec = self.spec(service);
+            facts.services.push(DeclaredService {
+                name: spec.name.clone(),
+                image: spec.task.container.image.clone(),
+                is_active: service.is_active,
+                volumes: service
+                    .sources
+                    .iter()
+                    .map(|(name, _)| name.clone())
+                    .filter(|name| !name.starts_with('.'))
+                    .collect(),
+                constraints: spec.task.placement.constraints.clone(),
+            });
+            let paths = spec.task.host_paths().into_iter();
+            facts
+                .empty
+                .extend(paths.filter(|path| !self.data.contains(&format!("{}:{path}", self.node))));
+            if is_selected(service) {
+                starts.started.push(spec.name.clone());
+                stack.services.push(spec);
+            } else {
+                starts.kept.push(spec.name);
+            }
+        }
+        for old in first.services.iter().filter(|_| !self.is_copy) {
+            let Some(inside) = old.sources[0].0.strip_prefix('.') else {
+                continue;
+            };
+            let path = format!("{}{inside}", first.folder);
+            facts
+                .empty
+                .extend((!self.data.contains(&self.locate(&old.sources[0].0))).then(|| path.clone()));
+            stack.real_paths.insert(path, format!("{}{inside}", self.folder));
+        }
+        stack.source = Some(Arc::new(StackSource {
+            origin: StackOrigin::Node {
+                id: NodeId(self.node),
+                host: String::new(),
+            },
+            folder: self.folder.into(),
+            folder_id: self.is_copy.to_string(),
+            ..StackSource::default()
+        }));
+        (stack.facts, stack.starts) = (Some(facts), Some(starts));
+        stack
+    }
+}
+
+fn deploy(sim: &mut Sim, stack: StackSpec) {
+    let admitted = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+    sim.admit(admitted);
+    sim.run(5);
+}
+
+/// The harm of an `up` that nothing refuses. A container keeps its data wherever that is moved.
+fn harm_of_up(
+    running: &[WrittenService],
+    world: &ProjectWorld,
+    sent: &[ServiceSpec],
+    prune: bool,
+) -> Option<&'static str> {
+    let is_sent = |service: &&WrittenService| sent.iter().any(|spec| spec.name == service.key);
+    let mut staying = Vec::from_iter(running.iter().filter(|old| !is_sent(old)));
+    staying.retain(|old| !prune || world.services.iter().any(|new| new.key == old.key));
+    world.services.iter().filter(is_sent).find_map(|new| {
+        let has_data = world.locate(&new.sources[0].0) == world.data[new.role];
+        match (has_data, staying.iter().any(|old| old.role == new.role)) {
+            (false, false) => Some("an empty start"),
+            (true, true) => Some("a second writer"),
+            _ => None,
+        }
+    })
+}
+
+/// Counts the outcomes, or describes the first command that does harm or is refused without need.
+fn try_edits(guards: &[(Guard, RefusalKind)]) -> Result<BTreeMap<&'static str, usize>, String> {
+    let mut counts = BTreeMap::new();
+    for seed in 1..=PROJECTS {
+        let rng = &mut Rng(seed);
+        let (first, mut sim) = (ProjectWorld::drawn(rng), Sim::new(2));
+        deploy(&mut sim, first.request(&first, |_| true));
+        let mut running = &first.services[..];
+        if seed % 3 == 0 {
+            sim.admit(remove_stacks(&sim.state, &["shop".into()]));
+            sim.run(15);
+            running = &[];
+        }
+        for _ in 0..PAIRS {
+            let mut world = first.clone();
+            (0..2).for_each(|turn| world.edit(rng, turn));
+            // Data is moved while its service is stopped, so an orphan of that time is removed.
+            let has_moved_data = world.data.iter().any(|place| place.contains("shop/moved"));
+            let (named, prune) = (draw(rng, 12), draw(rng, 2) == 0 || has_moved_data);
+            let stack = world.request(&first, |service| {
+                service.role == named || (service.is_active && named > 3)
+            });
+            let has_volumes = first.data.iter().any(|place| !place.contains(':'));
+            let down = ProjectCommand::Operate {
+                removes_volumes: true,
+                purge: false,
+            };
+            for (command, harm) in [
+                (
+                    ProjectCommand::Deploy { stack: &stack, prune },
+                    harm_of_up(running, &world, &stack.services, prune),
+                ),
+                (
+                    down,
+                    (world.is_copy && has_volumes).then_some("the deletion of foreign data"),
+                ),
+            ] {
+                let request = ProjectRequest {
+                    name: "shop",
+                    source: stack.source.as_deref(),
+                    facts: stack.facts.as_ref().unwrap(),
+                    command,
+                };
+                let verdict = judge(&ProjectCase::new(&sim.state, request), guards);
+                // A clone that only changes options is a second laptop.
+                let keeps_names = first
+                    .services
+                    .iter()
+                    .all(|old| world.services.iter().any(|new| new.key == old.key));
+                let wrong = match (harm, &verdict) {
+                    (Some(harm), Ok(())) => harm,
+                    (None, Err(_)) if !world.is_copy || keeps_names => "a needless refusal",
+                    _ => {
+                        let other = if verdict.is_ok() {
+                            "admitted"
+                        } else {
+                            "refused in doubt"
+                        };
+                        *counts.entry(harm.unwrap_or(other)).or_default() += 1;
+                        continue;
+                    }
+                };
+                return Err(format!(
+                    "{wrong}: seed {seed}, service {named}, prune {prune}, {verdict:?}\n{first:?}\n{world:?}"
+                ));
+            }
+        }
+    }
+    Ok(counts)
+}
+
+#[test]
+fn after_two_edits_data_stays_mounted_with_one_writer_or_the_command_is_refused() {
+    let counts = try_edits(&GUARDS).unwrap_or_else(|failure| panic!("{failure}"));
+    println!("{counts:?}");
+    assert!(
+        counts["admitted"] > counts.values().sum::<usize>() / 2,
+        "{counts:?}"
+    );
+}
+
+#[test]
+fn the_edits_find_the_harm_of_each_guard_that_is_turned_off() {
+    for (off, harm) in [
+        "the deletion of foreign data",
+        "an empty start",
+        "a second writer",
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let mut guards = GUARDS.to_vec();
+        guards.remove(off);
+        let failure = try_edits(&guards).unwrap_err();
+        assert!(failure.starts_with(harm), "{failure}");
+    }
+}
+
+/// A database with a volume, and a service that saves this volume to a folder on `node`.
+fn with_backup(node: u128) -> ProjectWorld {
+    let sources = [
+        vec![("shop_v".into(), false)],
+        vec![("./saved".into(), false), ("shop_v".into(), true)],
+    ];
+    let services = sources
+        .into_iter()
+        .enumerate()
+        .map(|(role, sources)| WrittenService {
+            role,
+            key: format!("shop_s{role}"),
+            args: Vec::new(),
+            target: "/data",
+            is_active: true,
+            sources,
+        });
+    ProjectWorld {
+        node,
+        folder: "/a/shop",
+        is_copy: false,
+        services: services.collect(),
+        data: vec![format!("{node}:/a/shop/saved")],
+    }
+}
+
+#[test]
+fn a_new_volume_begins_where_the_rest_of_the_project_can_use_it() {
+    for node in [1, 2] {
+        let (world, mut sim) = (with_backup(node), Sim::new(2));
+        deploy(&mut sim, world.request(&world, |service| service.role == 0));
+        deploy(&mut sim, world.request(&world, |_| true));
+        assert!(sim.tasks("shop_s1")[0].is_running(), "{node}");
+    }
+}
+
+#[test]
+fn one_refusal_has_all_reasons_and_each_option_takes_its_own_away() {
+    let (first, mut sim) = (with_backup(1), Sim::new(2));
+    deploy(&mut sim, first.request(&first, |_| true));
+    let mut world = first.clone();
+    world.services[0].key.push('x');
+    world.services[1].sources[0].0.push('x');
+    for (starts_empty, prune) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut stack = world.request(&first, |_| true);
+        stack.starts_empty = starts_empty;
+        stack
+            .facts
+            .as_mut()
+            .unwrap()
+            .elsewhere
+            .push(model::spec::DataElsewhere {
+                holder: model::spec::DataHolder::Docker,
+                description: "Docker has data".into(),
+            });
+        let refusal = deploy_stack(&sim.state, stack, prune, sim.now, &mut sim.ids).err();
+        let said = refusal.map(|why| why.to_string()).unwrap_or_default();
+        let found = ["Docker has", "/a/shop/saved on n1", "--remove-orphans"].map(|part| said.contains(part));
+        assert_eq!(found, [!starts_empty, !starts_empty, !prune], "{said}");
+    }
+}
