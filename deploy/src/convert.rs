@@ -13,6 +13,7 @@ mod literal;
 mod mount;
 mod mounted;
 mod network;
+mod outline;
 mod placement;
 mod ports;
 mod project_paths;
@@ -31,10 +32,12 @@ pub use context::{ProjectNode, StackEnvironment, service_name};
 pub use dependencies::parse_dependency;
 pub use literal::quote as quote_templates;
 pub use mount::{OWN_SLOT, slot_volume};
+pub use outline::ServiceOutline;
 pub use project_volumes::{ImageMounts, ProjectVolumes};
 pub use service::IMAGE_LABEL;
 
 pub(crate) use context::{derived_name, object_name};
+pub(crate) use project_paths::OtherWriters;
 pub(crate) use validate::validate;
 
 use std::collections::BTreeMap;
@@ -63,6 +66,7 @@ pub(crate) fn convert(
     file: &ComposeFile,
     namespace: &str,
     environment: &StackEnvironment<'_>,
+    others: &OtherWriters,
     report: &mut Report,
 ) -> Converted {
     let reading = report.reading;
@@ -115,7 +119,7 @@ pub(crate) fn convert(
             .extend(services.map(|(service, spec)| ImageMounts::of_service(namespace, service, spec)));
         aliases::add(&mut spec.services, &mut stack);
         data::replace_empty_secrets(&mut spec, &stack);
-        path_nodes = project_paths::settle(&mut spec, &mut stack);
+        path_nodes = project_paths::settle(&mut spec, others, &mut stack);
         (spec.services.iter_mut())
             .flat_map(|service| service.task.containers_mut())
             .for_each(literal::protect);

@@ -49,7 +49,7 @@ mod convert;
 mod print;
 pub use convert::{Build, BuildContext, BuildWhen, DOCKERFILE_MAX, PullPolicy, ServiceBuild, ServiceImage};
 pub use convert::{Converted, IMAGE_LABEL, ProjectNode, StackEnvironment, parse_dependency};
-pub use convert::{ImageMounts, ProjectVolumes};
+pub use convert::{ImageMounts, ProjectVolumes, ServiceOutline};
 pub use convert::{OWN_SLOT, slot_volume};
 pub use convert::{quote_templates, service_name};
 pub use print::to_yaml;

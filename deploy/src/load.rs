@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::spec::Reading;
 
 use crate::compose::{ComposeFile, DataSource};
-use crate::convert::{Converted, StackEnvironment, convert, validate};
+use crate::convert::{Converted, OtherWriters, ServiceOutline, StackEnvironment, convert, validate};
 use crate::files::{Files, ReadError, Source, read_source};
 use crate::interpolate::{Vars, interpolate};
 use crate::kubernetes::ManifestFile;
@@ -66,6 +66,9 @@ pub struct Project<'a> {
 #[derive(Debug)]
 pub struct Compose {
     tree: YamlNode,
+    /// The tree with the services of all profiles; absent: all are active.
+    whole: Option<YamlNode>,
+    keeps_copies: bool,
     name: Option<String>,
     reading: Reading,
     files: Vec<String>,
@@ -139,10 +142,13 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
     );
     let profiles = profiles::ServiceProfiles::of(&tree);
     let inactive = profiles.inactive(project.profiles);
+    let whole = (!inactive.is_empty()).then(|| tree.clone());
     profiles::select(&mut tree, &inactive, &loader.bases, &mut loader.report);
     without_effect(&tree, &mut loader.report);
     Ok(Compose {
         tree,
+        whole,
+        keeps_copies: false,
         name,
         reading: project.reading,
         files: loader.report.files.clone(),
@@ -338,6 +344,24 @@ impl Compose {
         self.profiles.inactive(profiles)
     }
 
+    /// The services of all profiles, of which these `profiles` are active.
+    pub fn outline(&self, namespace: &str, profiles: &[String]) -> Vec<ServiceOutline> {
+        let tree = self.whole.as_ref().unwrap_or(&self.tree);
+        let (file, inactive) = (ComposeFile::read(tree), self.inactive_services(profiles));
+        let services = file.services.iter().zip(tree.entries_of(FILE.services));
+        let outlines = services.map(|(service, entry)| ServiceOutline {
+            host: sidecars::joined(&entry.node, "network_mode").map(str::to_owned),
+            is_active: !inactive.contains(&service.key),
+            ..ServiceOutline::of(&file, service, namespace)
+        });
+        outlines.collect()
+    }
+
+    /// Lets a conversion keep the deployed copies of paths to which only inactive services write, so that it replaces no task.
+    pub fn keep_copies(&mut self) {
+        self.keeps_copies = true;
+    }
+
     /// Whether a file has the value of a secret in its text. Neither the files nor their variables may be stored then.
     pub fn has_inline_secrets(&self) -> bool {
         self.has_inline_secrets
@@ -453,7 +477,12 @@ impl Compose {
                 declared.sources = vec![DataSource::Content(value.data.clone())];
             }
         }
-        let stack = convert(&file, namespace, &from, &mut report);
+        let all = self.whole.iter().flat_map(|_| self.outline(namespace, &[]));
+        let others = OtherWriters {
+            paths: all.flat_map(|service| service.written_paths).collect(),
+            keeps_copies: self.keeps_copies,
+        };
+        let stack = convert(&file, namespace, &from, &others, &mut report);
         validate(&tree, &stack.stack, &mut report);
         self.warnings.append(&mut report.warnings);
         self.unset_variables.extend(report.unset_variables());

@@ -379,13 +379,11 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("manager/core/src/notify/deploys.rs", "container.image"),
     // The first container tells which program and stack a service belongs to.
     ("clients/client/src/stack/edit.rs", "container.image"),
-    ("clients/client/src/stack/project.rs", "container.image"),
-    ("manager/core/src/admit/stack_origin.rs", "container.image"),
+    ("manager/core/src/admit/planner", "container.image"),
     ("manager/core/src/access/visible.rs", "container.labels"),
-    ("manager/core/src/admit/renamed_service.rs", ""),
     ("manager/core/src/volumes/admission/mounts.rs", "container;"),
     // Companions get the cautious answer.
-    ("clients/client/src/stack/renamed_folder.rs", "container.mounts"),
+    ("clients/client/src/stack/folder_facts.rs", "container.mounts"),
     ("manager/core/src/state/volumes.rs", "container.pre_start"),
     // It writes a task for each container.
     ("manager/core/src/volumes/replication/assignments.rs", "container.mounts.clone_from container.options.clone_from"),

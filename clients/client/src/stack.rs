@@ -14,6 +14,8 @@ mod chart_inputs;
 mod docker_data;
 mod edit;
 mod external_networks;
+mod facts;
+mod folder_facts;
 mod generated;
 mod host_paths;
 mod image_commands;
@@ -26,8 +28,6 @@ mod per_container;
 mod prepare;
 mod project;
 mod recorder;
-mod renamed_folder;
-mod renamed_volume;
 mod selection;
 mod takeover;
 pub use docker_data::{VolumePair, docker_restart_warning, volume_pairs};
@@ -44,13 +44,17 @@ pub use selection::{ServiceSelection, Start};
 // Before and after a deploy.
 mod copies;
 pub mod diff;
+mod down;
 mod outcome;
 mod remove;
 mod shown_plan;
 mod switch;
 pub use copies::{outdated_copies, read_copies};
+pub use down::{DownPlan, DownSelection};
 pub use outcome::{ServiceAddress, TaskLogTail, addresses, last_lines};
-pub use remove::{StackVolumes, declared_volumes, remove_from_cluster, remove_volumes, wait_until_gone};
+pub use remove::{
+    StackVolumes, declared_volumes, preview_volumes, remove_from_cluster, remove_volumes, wait_until_gone,
+};
 pub use shown_plan::ShownPlan;
 pub use switch::{drop_files, is_kill, kill, restart, start, stop, stop_with, switch_with_copies};
 
@@ -58,6 +62,8 @@ use std::sync::Arc;
 
 use model::object::Service;
 use model::spec::{STACK_LABEL, ServiceSpec};
+use proto::control::{GetStackSourceRequest, RemovedProject};
+use tonic::Code;
 
 use crate::calls::{CallError, Client};
 
@@ -91,6 +97,39 @@ where
         .into()),
         _ => Err(error),
     }
+}
+
+/// Asks whether a command of `project` may act on the services of a stack.
+///
+/// # Errors
+/// The planner refuses, or the command removes volumes and the daemon is too old to judge that.
+pub async fn ask_planner<E>(client: &Client<E>, stack: &str, project: RemovedProject) -> Result<(), E>
+where
+    E: CallError + From<StackError>,
+{
+    let removes_volumes = project.removes_volumes;
+    let request = GetStackSourceRequest {
+        namespace: stack.to_owned(),
+        point: None,
+        project: Some(project),
+    };
+    // An earlier release that has no objection goes on to look for the source, which it or its level may lack.
+    let lacks_source = [
+        Code::NotFound,
+        Code::InvalidArgument,
+        Code::FailedPrecondition,
+        Code::Unimplemented,
+    ];
+    let is_admitted = match client.control().get_stack_source(request).await {
+        Err(status) if lacks_source.contains(&status.code()) => false,
+        reply => client.reply(reply).await?.is_admitted,
+    };
+    if removes_volumes && !is_admitted {
+        return Err(StackError::Refused(format!(
+            "nothing was removed: this daemon is too old to check whether the volumes of stack {stack} belong to this folder. Upgrade it, leave out -v, or add --change-origin"
+        )).into());
+    }
+    Ok(())
 }
 
 /// The platform of a service's image; absent if the service names none.

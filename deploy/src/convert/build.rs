@@ -116,9 +116,9 @@ pub enum BuildContext {
     Image(String),
 }
 
-fn name(service: &ComposeService, stack: &StackContext<'_>) -> String {
+pub(super) fn name(service: &ComposeService, namespace: &str) -> String {
     if service.image.is_empty() && service.source.build.is_some() {
-        format!("{}-{}", stack.namespace, service.key).to_lowercase()
+        format!("{namespace}-{}", service.key).to_lowercase()
     } else {
         service.image.clone()
     }
@@ -126,7 +126,7 @@ fn name(service: &ComposeService, stack: &StackContext<'_>) -> String {
 
 /// The image of a service: its `image`, else `STACK-SERVICE`.
 pub(super) fn image_name(service: &ComposeService, stack: &mut StackContext<'_>) -> String {
-    let name = name(service, stack);
+    let name = name(service, stack.namespace);
     if name.is_empty() {
         let path = format!("services.{}", service.key);
         let message = "image is missing: a service needs image or build";
@@ -326,7 +326,7 @@ impl BuildReader<'_, '_> {
                     let message = format!("undefined service \"{other}\": add it, or enable its profile");
                     self.problem(entry.at, &key, message);
                 }
-                service.map(|service| BuildContext::Image(name(service, self.stack)))
+                service.map(|service| BuildContext::Image(name(service, self.stack.namespace)))
             } else if is_address(source) {
                 let message = "is not supported: write a folder, docker-image://IMAGE or service:NAME";
                 self.problem(entry.at, &key, message.to_owned());

@@ -16,14 +16,52 @@ use super::travel::{Luggage, Parcel};
 use crate::ReadError;
 use crate::compose::{ComposeMountKind, ComposeService};
 
+/// The services of inactive profiles, as far as they keep a path from being copied.
+#[derive(Debug, Default)]
+pub(crate) struct OtherWriters {
+    /// The paths to which they can write, as the files have them.
+    pub paths: Vec<String>,
+    /// Whether the stack keeps the copies that it has.
+    pub keeps_copies: bool,
+}
+
+impl OtherWriters {
+    fn written(&self, stack: &StackContext<'_>) -> Vec<String> {
+        // Only on a node can a service ever write to a path of the project.
+        if matches!(
+            stack.environment.node,
+            ProjectNode::Remote | ProjectNode::Repository
+        ) {
+            return Vec::new();
+        }
+        let read = stack.environment.stored.iter().filter(|mount| mount.read_only);
+        let read = Vec::from_iter(read.filter_map(Mount::node_path));
+        let mut paths = Vec::from_iter(self.paths.iter().map(|path| stack.path(path)));
+        if self.keeps_copies {
+            let is_written = |own: &String| {
+                paths
+                    .iter()
+                    .any(|path| Path::new(own).starts_with(path) || Path::new(path).starts_with(own))
+            };
+            paths = read.into_iter().filter(is_written).collect();
+        }
+        paths
+    }
+}
+
 /// Replaces the mounts that travel, and binds the other users of the project's paths to its node. Returns
 /// [`super::Converted::path_nodes`].
-pub(super) fn settle(spec: &mut StackSpec, stack: &mut StackContext<'_>) -> BTreeMap<String, Option<NodeId>> {
+pub(super) fn settle(
+    spec: &mut StackSpec,
+    others: &OtherWriters,
+    stack: &mut StackContext<'_>,
+) -> BTreeMap<String, Option<NodeId>> {
     let mounts = spec.services.iter().flat_map(|service| service.task.mounts());
     let mut paths = ProjectPaths {
         written: mounts
             .filter(|mount| !mount.read_only)
             .filter_map(Mount::node_path)
+            .chain(others.written(stack))
             .collect(),
         luggage: Luggage::default(),
         has_named_socket: false,

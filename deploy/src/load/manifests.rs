@@ -86,6 +86,8 @@ impl Compose {
         Self {
             profiles: ServiceProfiles::of(&tree),
             tree,
+            whole: None,
+            keeps_copies: false,
             name: None,
             reading: Reading::Compose,
             files: Vec::new(),

@@ -126,15 +126,18 @@ pub(crate) fn goes_up_and_down(bed: &Bed) -> Outcome {
     equal("the task of web", &bed.running(1, "site_web")?[0].id, &web)?;
 
     let volumes = || Ok::<_, Failed>(bed.ok(2, "volume ls -q")?.lines().count());
-    contains(
-        &run("compose --profile broken down", 0)?,
-        "stays for service store",
-    )?;
+    contains(&run("compose --profile broken down", 0)?, "stays for site_store")?;
     bed.runs(1, "site_store", 1)?;
     run("down --profile store", 0)?;
     equal("containers after down", bed.all_containers("site_")?.len(), 0)?;
     equal("volumes after down", volumes()?, 3)?;
-    contains(&run("down -v", 0)?, "Removing volume site_data")?;
+    contains(&run("down -v", 0)?, "Volume site_data stays")?;
+    contains(
+        &run("down -v --dry-run store", 0)?,
+        "Would remove volume site_data",
+    )?;
+    equal("volumes of another profile", volumes()?, 3)?;
+    contains(&run("down -v --profile store", 0)?, "Removing volume site_data")?;
     equal(
         "volumes after down -v",
         bed.ok(2, "volume ls -q")?.as_str(),
@@ -206,12 +209,14 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     contains(&typed(bed, 1, &other, "down -v", 1)?, "another project")?;
     contains(
         &typed(bed, 1, &other, "down -v --change-origin", 0)?,
-        "these files do not declare it",
+        "The stack stays for",
     )?;
+    contains(&run("down -p app -f missing.yaml", 1)?, "nothing was removed")?;
+    contains(&run("down db", 0)?, "Removing service app_db")?;
+    run("service inspect app_once", 0)?;
     run("up", 0)?;
     bed.ok(1, "exec app_db.1 cat /db/rows")?;
     let said = run("down -v", 0)?;
-    contains(&said, "does not bring back the data")?;
     contains(&said, "Removing volume app_db-db-")?;
     equal(
         "volumes after down -v",

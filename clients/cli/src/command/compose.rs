@@ -14,7 +14,8 @@ use client::stack::ProjectOptions;
 use self::deployed::Deployed;
 use self::lifecycle::ComposeStopArgs;
 use crate::client::{Client, Fail};
-use crate::command::up::{self, DownOptions, ProjectArgs, UpOptions};
+use crate::command::down::{self, DownOptions};
+use crate::command::up::{self, ProjectArgs, UpOptions};
 use crate::render::{self, ListArgs};
 
 /// Manage the Compose project of this folder on the cluster, with the commands of Docker Compose
@@ -41,7 +42,7 @@ enum ComposeCommand {
     Up(Box<UpOptions>),
     /// Create the services, and leave them stopped
     Create(Box<UpOptions>),
-    /// Remove the project, as `rswarm down` does; with keys of services, act as `rm --stop`
+    /// Remove the services, as `rswarm down` does
     Down {
         #[command(flatten)]
         options: DownOptions,
@@ -153,7 +154,6 @@ async fn preview(
     command: &mut ComposeCommand,
 ) -> Result<bool, Fail> {
     use ComposeCommand as C;
-    let removes = matches!(&*command, C::Down { stop, .. } if stop.services.is_empty());
     let (verb, keys) = match command {
         C::Up(options) | C::Create(options) => {
             options.deploy.preview.dry_run = true;
@@ -167,67 +167,25 @@ async fn preview(
         | C::Config(_)
         | C::Ls { .. }
         | C::Version { .. } => return Ok(false),
-        C::Down { options, stop, .. } if !options.volumes => ("stop", &stop.services),
+        C::Down { options, .. } => {
+            options.dry_run = true;
+            return Ok(false);
+        }
         C::Stop(stop) => ("stop", &stop.services),
         C::Start(start) => ("start", &start.services),
         C::Restart { stop, .. } => ("restart", &stop.services),
         C::Kill { services, .. } => ("signal", &*services),
-        C::Down { .. } | C::Exec(_) | C::Run(_) | C::Rm { .. } | C::Pull(_) | C::Build(_) | C::Cp(_) => {
+        C::Exec(_) | C::Run(_) | C::Rm { .. } | C::Pull(_) | C::Build(_) | C::Cp(_) => {
             return Err(Fail::new(
-                "nothing was done: --dry-run is for up, create, start, stop, restart, kill, and down without -v",
+                "nothing was done: --dry-run is for up, create, start, stop, restart, kill and down",
             ));
         }
     };
     let deployed = Deployed::read(client, project, true).await?;
-    let (verb, members) = if removes && deployed.of_other_profile(project)?.is_none() {
-        ("remove", deployed.choose(keys, true)?)
-    } else {
-        (verb, deployed.active(keys, false)?)
-    };
-    for member in members {
+    for member in deployed.active(keys, false)? {
         render::line(format!("Would {verb} service {}", member.service.spec.name));
     }
     Ok(true)
-}
-
-/// Runs `down`: removes the stack, unless services of other profiles need it.
-pub(super) async fn down(client: &Client, project: ProjectOptions, options: DownOptions) -> Result<u8, Fail> {
-    if !project.profiles.is_empty()
-        && let Some(code) = down_in_part(client, &project, &options).await?
-    {
-        return Ok(code);
-    }
-    up::down(client, project, options).await
-}
-
-/// Stops the services of the given profiles and those without one, if the stack must stay for other profiles. Else returns `None`.
-async fn down_in_part(
-    client: &Client,
-    project: &ProjectOptions,
-    options: &DownOptions,
-) -> Result<Option<u8>, Fail> {
-    let deployed = Deployed::read(client, project, !options.change_origin).await?;
-    let Some(other) = deployed.of_other_profile(project)? else {
-        return Ok(None);
-    };
-    if options.volumes {
-        return Err(Fail::new(format!(
-            "nothing was removed, because service {other} of another profile may need the volumes: run `rswarm compose stop {other}` first, or remove all with `rswarm down -v`"
-        )));
-    }
-    render::progress(&format!(
-        "The stack stays for service {other} of another profile: `rswarm down` removes all"
-    ));
-    let keys = Vec::from_iter(
-        deployed
-            .active(&[], true)?
-            .iter()
-            .map(|member| member.key.clone()),
-    );
-    if keys.is_empty() {
-        return Ok(Some(0));
-    }
-    lifecycle::remove(client, &deployed, &keys, true).await.map(Some)
 }
 
 pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fail> {
@@ -257,13 +215,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
             if rmi.is_some() {
                 render::warn("--rmi has no effect: `rswarm image prune` removes unused images");
             }
-            match stop.into_keys().as_slice() {
-                [] => down(client, project, options).await,
-                _ if options.volumes => Err(Fail::new(
-                    "down -v is only for a whole project, and nothing was removed: `rswarm volume rm` removes one volume",
-                )),
-                keys => lifecycle::remove(client, &deployed.await?, keys, true).await,
-            }
+            down::run(client, project, &stop.into_keys(), options).await
         }
         C::Ps(args) => list::ps(client, &deployed.await?, args).await,
         C::Logs(args) => containers::logs(client, &deployed.await?, args).await,

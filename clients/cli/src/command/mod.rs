@@ -10,6 +10,7 @@ pub(crate) mod container;
 mod container_options;
 mod context;
 pub(crate) mod cp;
+mod down;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod file;
@@ -56,7 +57,7 @@ use crate::client::{Client, Fail};
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
     Up(Box<up::UpArgs>),
-    Down(up::DownArgs),
+    Down(down::DownArgs),
     Compose(Box<compose::ComposeArgs>),
     Status(status::Args),
     Console(console::Args),
@@ -173,7 +174,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     let client = lenient.as_ref().unwrap_or(client);
     match command {
         Command::Up(a) => up::up(client, a.project.options()?, a.options).await,
-        Command::Down(a) => compose::down(client, a.project.options()?, a.options).await,
+        Command::Down(a) => down::run(client, a.project.options()?, &a.services, a.options).await,
         Command::Compose(a) => Box::pin(compose::run(client, *a)).await,
         Command::Status(a) => status::run(client, a).await,
         Command::PortForward(a) => Box::pin(port_forward::run(client, a)).await,

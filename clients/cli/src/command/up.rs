@@ -1,13 +1,11 @@
-//! `up` and `down`: run and remove the Compose project of the working folder.
+//! `up`: runs the Compose project of the working folder.
 
-use client::stack::{FoundProject, Machine, ProjectOptions, StackVolumes, UnreadProject};
+use client::stack::ProjectOptions;
 use model::spec::Reading;
 
 use crate::client::{Client, Fail};
 use crate::command::stack::apply::{self, DeployArgs};
 use crate::command::stack::args::VariableArgs;
-use crate::command::stack::removal::{self, PurgeArgs};
-use crate::command::stack::terminal::Terminal;
 use crate::command::up_flags::UpFlags;
 
 /// Options that say which project is meant.
@@ -66,34 +64,6 @@ pub(super) struct UpOptions {
     pub(super) flags: UpFlags,
 }
 
-/// Remove the Compose project of this folder from the cluster
-#[derive(clap::Args)]
-#[command(
-    after_help = "The command removes all services, networks, secrets and configs of the stack, and ends when its tasks are gone. With --profile, services of other profiles keep running. Images stay. With --project-name and without --file, it needs no files."
-)]
-pub(crate) struct DownArgs {
-    #[command(flatten)]
-    pub(super) project: ProjectArgs,
-    #[command(flatten)]
-    pub(super) options: DownOptions,
-}
-
-/// The options that `down` and `compose down` share.
-#[derive(clap::Args)]
-pub(super) struct DownOptions {
-    /// Also remove the volumes of the files (without files: all that the stack has made), with their data, on all nodes. External volumes and folders of the project stay
-    #[arg(long, short)]
-    pub(super) volumes: bool,
-    #[command(flatten)]
-    purge: PurgeArgs,
-    /// Remove the stack although it seems to be another project, and its volumes although it was deployed from another folder
-    #[arg(long)]
-    pub(super) change_origin: bool,
-    /// Has no effect: all services of the stack are removed
-    #[arg(long, hide = true)]
-    remove_orphans: bool,
-}
-
 pub(super) async fn up(client: &Client, mut project: ProjectOptions, args: UpOptions) -> Result<u8, Fail> {
     let mut deploy = args.deploy;
     let limit = args.flags.wait_timeout.filter(|seconds| *seconds > 0);
@@ -103,64 +73,4 @@ pub(super) async fn up(client: &Client, mut project: ProjectOptions, args: UpOpt
         .or(limit.map(std::time::Duration::from_secs));
     (project.selection, deploy.change.start) = args.flags.choices()?;
     apply::deploy(client, project, deploy).await
-}
-
-/// Removes the whole stack.
-pub(super) async fn down(client: &Client, options: ProjectOptions, args: DownOptions) -> Result<u8, Fail> {
-    let machine = Machine::of_process()?;
-    let has_profiles = !options.profiles.is_empty();
-    let loaded = FoundProject::load_whole(&machine, &options, &Terminal::default());
-    let mut volumes = StackVolumes::default();
-    let mut removed = None;
-    let name = match loaded {
-        Ok(mut project) => {
-            if !args.change_origin {
-                removed = Some(project.for_removal(client, args.volumes).await?);
-            }
-            volumes.external.extend(project.compose.external_volumes());
-            if has_profiles && args.volumes {
-                // The volumes of other profiles stay.
-                project = FoundProject::find(&machine, &options, &Terminal::default())?.load()?;
-            }
-            volumes.of_files = Some(project.compose.own_volumes(&project.name));
-            // Files that declare a volume of the stack still guard its data.
-            let is_unrelated =
-                project.may_be_unrelated() && (!args.volumes || volumes.known(client).await?.is_empty());
-            if args.volumes && project.depends_on_options() {
-                let services = client::stack::services_on_manager(client, &project.name).await?;
-                for service in &services {
-                    volumes.add_deployed(&project.name, &service.spec);
-                }
-            }
-            if is_unrelated {
-                (removed, volumes.of_files) = (None, None);
-            }
-            project.name
-        }
-        // Files with a mistake must not keep a stack alive. But only they know which volumes are external.
-        Err(UnreadProject {
-            name: Some(name),
-            has_files,
-            ..
-        }) if !(args.volumes && has_files) => name,
-        Err(UnreadProject { error, has_files, .. }) => {
-            let place = if args.volumes && has_files {
-                " in another folder"
-            } else {
-                ""
-            };
-            return Err(Fail::new(format!(
-                "{error}\nnothing was removed: `rswarm down -p NAME`{place} removes a stack without its files"
-            )));
-        }
-    };
-    removal::down(
-        client,
-        &name,
-        removed,
-        args.volumes.then_some(volumes),
-        &args.purge,
-    )
-    .await?;
-    Ok(0)
 }

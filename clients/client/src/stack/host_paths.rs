@@ -6,11 +6,48 @@ use std::sync::Arc;
 
 use deploy::Converted;
 use model::NodeId;
-use model::spec::ServiceSpec;
+use model::object::Availability;
+use model::spec::{MountKind, ServiceSpec};
+use proto::control::Info;
 
 use super::frontend::Messages;
 use super::images::removed_services;
 use crate::calls::{CallError, Client};
+
+/// Finds the nodes that have the paths of a commit, whose conversion sees no host. The leader takes the place of the node where `up` runs.
+pub(super) async fn find_for_commit<E: CallError>(
+    client: &Client<E>,
+    leader: &Info,
+    converted: &mut Converted,
+) -> Result<(), E> {
+    if converted.path_nodes.is_empty() {
+        return Ok(());
+    }
+    let nodes = client.nodes(&[]).await?;
+    let active = nodes
+        .iter()
+        .filter(|(node, _)| node.spec.availability == Availability::Active);
+    let here = active
+        .map(|(node, _)| node.id)
+        .find(|id| id.to_string() == leader.node_id);
+    for spec in &converted.stack.services {
+        let Some(node) = converted.path_nodes.get_mut(&spec.name) else {
+            continue;
+        };
+        let is_made = spec.task.mounts().any(|m| {
+            matches!(
+                m.kind,
+                MountKind::Bind {
+                    create_source: true,
+                    ..
+                }
+            )
+        });
+        *node =
+            here.filter(|_| is_made || spec.task.host_paths().iter().any(|path| Path::new(path).exists()));
+    }
+    Ok(())
+}
 
 /// Gives a constraint to each service that only its paths place. `stored` has the specs that the stack has already.
 pub(super) async fn place<E: CallError>(

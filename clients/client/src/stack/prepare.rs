@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use deploy::{BuildWhen, Converted, ImageMounts, Problem, ProjectNode, PullPolicy};
+use futures::future::OptionFuture;
 use model::object::Object;
-use model::spec::{ImageId, ImageRef, Mount, Reading, ServiceSpec, StackSpec};
+use model::spec::{ImageId, ImageRef, Mount, Reading, ServiceSpec, StackSource, StackSpec};
 use model::{Level, level_needs};
 use prost::Message;
 use proto::control::plan_stack_request::Subject;
@@ -16,11 +17,11 @@ use super::builds::{self, BuildJob};
 use super::frontend::{Frontend, Messages, StackError};
 use super::image_volumes::ImageVolumes;
 use super::images::{ImageOptions, look_up};
-use super::left_out;
 use super::node_volumes::check_external;
 use super::per_container;
 use super::project::LoadedProject;
-use super::selection::Start;
+use super::selection::{self, Start};
+use super::{facts, host_paths, left_out};
 use crate::calls::{CallError, Client};
 use crate::images;
 
@@ -106,15 +107,24 @@ pub async fn prepare<F: Frontend>(
         let text = "--force-recreate is for Compose projects: `rswarm service update --force SERVICE` replaces the tasks of a service";
         return Err(StackError::Refused(text.into()).into());
     }
-    let info = client.info().await;
-    let existing = super::services_on_manager(client, &project.name).await;
+    let is_commit = project.is_commit();
+    let has_folder = reading == Reading::Compose && !is_commit;
+    let (info, existing, known) = tokio::join!(
+        client.info(),
+        super::services_on_manager(client, &project.name),
+        OptionFuture::from(has_folder.then(|| facts::last_source(client, &project.name)))
+    );
+    let has_sources = existing.is_ok()
+        && info
+            .as_ref()
+            .is_ok_and(|info| info.level >= Level::SOURCES.number());
+    let known = known.filter(|_| has_sources).transpose()?.flatten();
     let stored: Vec<_> = existing
         .iter()
         .flatten()
         .map(|service| service.spec.clone())
         .collect();
     let mounts = Vec::from_iter(stored.iter().flat_map(|spec| spec.task.mounts().cloned()));
-    let is_commit = project.is_commit();
     let node = |id: &str| match id.parse() {
         _ if is_commit => ProjectNode::Repository,
         _ if client.is_remote() => ProjectNode::Remote,
@@ -126,18 +136,26 @@ pub async fn prepare<F: Frontend>(
     if existing.is_ok() {
         find_certificates(client, project, &stored).await?;
     }
+    if is_deployed_as_it_is(project, &stored, known.as_ref()) {
+        project.compose.keep_copies();
+    }
     let mut converted = check(project, (here, &mounts), &options.images, frontend)?;
     let mut info = info?;
-    if reading == Reading::Compose && !info.active && !info.locked && info.error.is_empty() {
+    let deployed = if reading == Reading::Compose && !info.active && !info.locked && info.error.is_empty() {
         if options.is_dry_run {
             return Ok(None);
         }
         make_cluster(client, frontend).await?;
         info = client.info().await?;
         converted = (project.convert(node(&info.node_id), &[])).map_err(StackError::Problems)?;
+        Vec::new()
     } else {
-        existing?;
+        existing?
+    };
+    if is_commit {
+        host_paths::find_for_commit(client, &info, &mut converted).await?;
     }
+    host_paths::place(client, frontend, &mut converted, &stored).await?;
     let job = project.options().selection.job.as_ref().and_then(|key| {
         let at = project
             .compose
@@ -148,6 +166,12 @@ pub async fn prepare<F: Frontend>(
     });
     let mut only_scaled = Vec::new();
     if reading == Reading::Compose {
+        let local = info
+            .node_id
+            .parse()
+            .ok()
+            .filter(|_| !is_commit && !client.is_remote());
+        converted.stack.facts = Some(project.facts(&converted.stack.services, local));
         let (keys, how) = (
             project.compose.service_names(),
             (options.start, options.force_recreate),
@@ -156,6 +180,14 @@ pub async fn prepare<F: Frontend>(
             .options()
             .selection
             .apply(&mut converted, &keys, &stored, how)?;
+        project
+            .options()
+            .selection
+            .skip_dependencies(&mut converted.stack, &deployed);
+        // A followed stack has only the profiles of its record, so `--prune` removes the others.
+        if !is_commit {
+            selection::keep_inactive(&mut converted.stack, &stored);
+        }
     }
     let reached = left_out::reached(&stored, &converted.stack, job.as_ref());
     check_left_out(
@@ -168,25 +200,23 @@ pub async fn prepare<F: Frontend>(
     check_level(&info, &converted.stack, options)?;
     converted.stack.source = Some(Arc::new(project.source(node(&info.node_id), &info.hostname)));
     if reading == Reading::Compose && stored.is_empty() {
-        check_link(client, frontend, &info, &converted.stack, project.link_advice()).await?;
+        check_link(frontend, &info, known.as_ref(), project.link_advice())?;
         super::takeover::check(client, frontend, &converted.stack, options.start_empty).await?;
-        if !options.change_origin {
-            super::renamed_folder::check(client, &converted.stack).await?;
-        }
-    }
-    if reading == Reading::Compose {
-        let stack = &mut converted.stack;
-        let compared =
-            super::renamed_folder::compare_data(client, &info, stack, &stored, options.change_origin);
-        compared.await?.iter().for_each(|text| frontend.warn(text));
     }
     super::external_networks::check(client, &converted.stack.external_networks).await?;
-    super::host_paths::place(client, frontend, &mut converted, &stored).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;
     if reading == Reading::Compose {
-        let services = &mut converted.stack.services;
-        check_external(client, frontend, services, &project.compose.external_volumes()).await?;
-        super::renamed_volume::warn(client, frontend, services, &stored).await?;
+        facts::add_data(client, frontend, &mut converted.stack, &stored, known.as_ref()).await?;
+        // The advice to create a missing external volume would hide its data in Docker.
+        if !has_data_elsewhere(&info, &converted.stack, options)? {
+            check_external(
+                client,
+                frontend,
+                &converted.stack.services,
+                &project.compose.external_volumes(),
+            )
+            .await?;
+        }
     }
     let deploy = Deploy {
         image_mounts: &converted.image_mounts,
@@ -203,6 +233,38 @@ pub async fn prepare<F: Frontend>(
             .extend(only_scaled.iter().map(proto::types::ServiceSpec::from));
     }
     Ok(Some(request))
+}
+
+/// Whether all active services are deployed, and the files are those of the `known` source, as far as it has them.
+fn is_deployed_as_it_is(
+    project: &LoadedProject<'_>,
+    stored: &[Arc<ServiceSpec>],
+    known: Option<&StackSource>,
+) -> bool {
+    let here = project.source(ProjectNode::Unknown, "");
+    let mut texts = known.iter().flat_map(|known| &known.files);
+    let mut names = project
+        .compose
+        .service_names()
+        .into_iter()
+        .map(|key| deploy::service_name(&project.name, &key));
+    texts.all(|(path, was)| here.files.get(path).is_none_or(|is| is == was))
+        && names.all(|name| stored.iter().any(|old| old.name == name))
+}
+
+/// Whether the planner will refuse a deploy for data that lies elsewhere. An older leader would drop that fact, so the refusal comes here.
+fn has_data_elsewhere(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Result<bool, StackError> {
+    let elsewhere = stack.facts.iter().flat_map(|facts| &facts.elsewhere);
+    let reasons =
+        Vec::from_iter(elsewhere.filter_map(|data| data.refusal(options.start_empty, options.change_origin)));
+    if reasons.is_empty() || info.level >= Level::PROJECT_FACTS.number() {
+        return Ok(!reasons.is_empty());
+    }
+    Err(StackError::Refused(format!(
+        "stack {} was not changed: {}",
+        stack.namespace,
+        reasons.join("\n")
+    )))
 }
 
 /// Gives the routes of manifests the certificates that the user keeps in the cluster.
@@ -265,20 +327,15 @@ fn check_left_out(
 }
 
 /// Refuses a new stack that is named after the target of a link. A removed stack may return under such a name.
-async fn check_link<F: Frontend>(
-    client: &Client<F::Error>,
-    out: &F,
+fn check_link(
+    out: &impl Messages,
     info: &Info,
-    stack: &StackSpec,
+    known: Option<&StackSource>,
     advice: Option<String>,
-) -> Result<(), F::Error> {
+) -> Result<(), StackError> {
     let Some(advice) = advice else { return Ok(()) };
-    if info.level >= Level::SOURCES.number()
-        && super::renamed_folder::last_source(client, &stack.namespace)
-            .await?
-            .is_none()
-    {
-        return Err(StackError::Refused(format!("nothing was deployed: {advice}")).into());
+    if info.level >= Level::SOURCES.number() && known.is_none() {
+        return Err(StackError::Refused(format!("nothing was deployed: {advice}")));
     }
     out.warn(&advice);
     Ok(())

@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use deploy::{Compose, Converted, Files, Problem, ProjectNode, Source, StackEnvironment};
-use model::spec::{Mount, Reading, StackOrigin, StackSource, check_name};
+use deploy::{Compose, Converted, Files, Problem, ProjectNode, ServiceOutline, Source, StackEnvironment};
+use model::NodeId;
+use model::spec::{Mount, ProjectFacts, Reading, ServiceSpec, StackOrigin, StackSource, check_name};
 use proto::control::RemovedProject;
 
 use super::frontend::{Messages, StackError};
 use super::machine::Machine;
 use super::manifests::{self, ManifestChoices, ProjectTexts, problem_of};
 use super::recorder::SourceRecorder;
+use super::remove::StackVolumes;
 use super::selection::ServiceSelection;
 use crate::calls::{CallError, Client};
 
@@ -57,6 +59,13 @@ pub struct ProjectOptions {
     pub strict: bool,
     /// The options for Kubernetes files.
     pub manifests: ManifestChoices,
+}
+
+impl ProjectOptions {
+    /// The name of the stack, if the user has given it and no files. As in Compose, that means all services of the stack.
+    pub fn stack_as_a_whole(&self) -> Option<&String> {
+        self.name.as_ref().filter(|_| self.files.is_empty())
+    }
 }
 
 /// A project whose files are found, but not yet loaded.
@@ -427,8 +436,7 @@ impl LoadedProject<'_> {
     pub fn may_be_unrelated(&self) -> bool {
         let found = &self.found;
         found.texts.are_manifests
-            && found.options.name.is_some()
-            && found.options.files.is_empty()
+            && found.options.stack_as_a_whole().is_some()
             && found.variable("COMPOSE_FILE").is_none()
     }
 
@@ -437,7 +445,38 @@ impl LoadedProject<'_> {
         self.compose.inactive_services(&self.found.profiles())
     }
 
-    pub(super) fn has_manifests(&self) -> bool {
+    /// The services of all profiles.
+    pub fn outline(&self) -> Vec<ServiceOutline> {
+        self.compose.outline(&self.name, &self.found.profiles())
+    }
+
+    /// The volumes that the files declare.
+    pub fn volumes(&self) -> StackVolumes {
+        StackVolumes {
+            external: self.compose.external_volumes().into_iter().collect(),
+            of_files: Some(self.compose.own_volumes(&self.name)),
+            ..StackVolumes::default()
+        }
+    }
+
+    /// What the files and the command tell the planner. `specs` are the converted services, and `node` has the paths of the project.
+    pub(super) fn facts(&self, specs: &[ServiceSpec], node: Option<NodeId>) -> ProjectFacts {
+        // A name in the files or in `.env` comes along with a foreign project.
+        let name = self
+            .found
+            .options
+            .name
+            .as_ref()
+            .or(self.found.machine.vars.get(NAME_VARIABLE));
+        ProjectFacts {
+            is_named: name == Some(&self.name) && !self.is_commit(),
+            services: super::facts::declared(&self.name, &self.outline(), specs, node),
+            ..ProjectFacts::default()
+        }
+    }
+
+    /// Whether the files are for Kubernetes.
+    pub fn has_manifests(&self) -> bool {
         self.found.texts.are_manifests
     }
 
@@ -551,7 +590,7 @@ impl LoadedProject<'_> {
         source
     }
 
-    /// Describes the project for a `down`, so that the managers remove no other stack with its name.
+    /// Describes the project to the planner, for a command that deploys nothing.
     ///
     /// # Errors
     /// The daemon does not answer.
@@ -561,15 +600,12 @@ impl LoadedProject<'_> {
         removes_volumes: bool,
     ) -> Result<RemovedProject, E> {
         let info = client.info().await?;
-        let images = match self.convert(ProjectNode::Unknown, &[]) {
-            Ok(converted) => (converted.stack.services.into_iter())
-                .map(|spec| (spec.name, spec.task.container.image))
-                .collect(),
-            // A missing secret must not keep a stack alive.
-            Err(_) => (self.compose.service_names().into_iter())
-                .map(|key| (format!("{}_{key}", self.name), String::new()))
-                .collect(),
-        };
+        let facts = self.facts(&[], None);
+        let images = facts
+            .services
+            .iter()
+            .map(|own| (own.name.clone(), own.image.clone()))
+            .collect();
         let node = info.node_id.parse().ok().filter(|_| !client.is_remote());
         let source = self.source(
             node.map_or(ProjectNode::Remote, ProjectNode::Local),
@@ -579,7 +615,7 @@ impl LoadedProject<'_> {
             source: Some((&source).into()),
             images,
             removes_volumes,
-            facts: None,
+            facts: Some((&facts).into()),
         })
     }
 

@@ -87,15 +87,15 @@ struct VolumePlan {
 
 fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[ClusterVolume]) -> VolumePlan {
     let mut plan = VolumePlan::default();
-    let (mut foreign, mut others) = (BTreeSet::new(), BTreeSet::new());
-    let is_meant =
-        |name: &str, labels: &Labels| names.of_files.as_ref().is_none_or(|own| own.has(name, labels));
+    let (mut foreign, mut others, mut used) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (number, node) in nodes.iter().enumerate() {
         for volume in node.volumes.iter().flatten() {
             let labels = Labels::from_iter(volume.labels.clone());
             let is_own = labels.get(STACK_LABEL).is_some_and(|owner| owner == stack);
-            if is_own && is_meant(&volume.name, &labels) {
+            if is_own && names.includes(&volume.name, &labels) {
                 plan.remove.entry(volume.name.clone()).or_default().push(number);
+            } else if names.in_use.has(&volume.name, &labels) {
+                used.extend(names.declared.get(&volume.name).cloned());
             } else if is_own {
                 others.insert(&volume.name);
             } else if names.declared.contains(&volume.name) {
@@ -104,14 +104,12 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
         }
     }
     // The managers may know a volume that has no folder yet.
-    for volume in known
-        .iter()
-        .filter(|volume| names.declared.contains(&volume.name) && is_meant(&volume.name, &Labels::new()))
-    {
+    for volume in known.iter().filter(|volume| {
+        names.declared.contains(&volume.name) && names.includes(&volume.name, &Labels::new())
+    }) {
         plan.remove.entry(volume.name.clone()).or_default();
     }
-    plan.remove
-        .retain(|name, _| !names.external.contains(name) && !foreign.contains(name));
+    plan.remove.retain(|name, _| !foreign.contains(name));
     let mut given_away = BTreeSet::new();
     for volume in known.iter().filter(|volume| volume.is_reassigned) {
         let owner = volume.owner.parse::<VolumeOwner>();
@@ -123,19 +121,22 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
     for (kept, why) in [
         (&given_away, "it has another owner now"),
         (&foreign, "the stack did not make it"),
-        (&others, "these files do not declare it"),
+        (&others, "no service of this command mounts it"),
     ] {
         let kept = kept.iter().filter(|name| !names.external.contains(**name));
         plan.notes.extend(kept.map(|name| {
             format!("Volume {name} stays, because {why}: `rswarm volume rm --cluster {name}` removes it")
         }));
     }
+    plan.notes.extend(
+        used.iter()
+            .map(|name| format!("Volume {name} stays, because another service uses it")),
+    );
     for ClusterVolume {
         name, home, copies, ..
-    } in known
-        .iter()
-        .filter(|volume| !names.external.contains(&volume.name))
-    {
+    } in known.iter().filter(|volume| {
+        !names.external.contains(&volume.name) && !names.in_use.has(&volume.name, &Labels::new())
+    }) {
         let may_be_own = plan.remove.contains_key(name) || name.starts_with(&format!("{stack}_"));
         let silent = nodes.iter().filter(|node| node.volumes.is_none() && may_be_own);
         for NodeVolumeList { host, .. } in
@@ -162,9 +163,17 @@ pub struct StackVolumes {
     pub external: BTreeSet<String>,
     /// The volumes of the files: no others go, because another project may have had the same name. Absent: there are no files.
     pub of_files: Option<ProjectVolumes>,
+    /// The volumes of the services that stay.
+    pub in_use: ProjectVolumes,
 }
 
 impl StackVolumes {
+    /// Whether a volume of the stack is to be removed.
+    pub(super) fn includes(&self, name: &str, labels: &Labels) -> bool {
+        let is_named = self.of_files.as_ref().is_none_or(|own| own.has(name, labels));
+        is_named && !self.external.contains(name) && !self.in_use.has(name, labels)
+    }
+
     /// The volumes that the managers know, and that the files do not exclude.
     ///
     /// # Errors
@@ -172,13 +181,7 @@ impl StackVolumes {
     pub async fn known<E: CallError>(&self, client: &Client<E>) -> Result<Vec<String>, E> {
         let all = cluster_volumes(client).await?.into_iter();
         let mut names = Vec::from_iter(all.map(|volume| volume.name));
-        names.retain(|name| {
-            !self.external.contains(name)
-                && self
-                    .of_files
-                    .as_ref()
-                    .is_none_or(|own| own.has(name, &Labels::new()))
-        });
+        names.retain(|name| self.includes(name, &Labels::new()));
         Ok(names)
     }
 
@@ -203,6 +206,25 @@ impl StackVolumes {
         }
         self.of_files.get_or_insert_default().names.extend(own);
     }
+}
+
+/// Returns the volumes that [`remove_volumes`] would remove, and tells why others would stay.
+///
+/// # Errors
+/// The manager does not answer.
+pub async fn preview_volumes<E: CallError>(
+    client: &Client<E>,
+    stack: &str,
+    names: &StackVolumes,
+    out: &impl Messages,
+) -> Result<Vec<String>, E> {
+    let (nodes, known) = tokio::try_join!(node_volumes(client), cluster_volumes(client))?;
+    let plan = plan(stack, names, &nodes, &known);
+    plan.notes
+        .iter()
+        .chain(&plan.stay)
+        .for_each(|text| out.note(text));
+    Ok(plan.remove.into_keys().collect())
 }
 
 /// Removes the volumes that a stack has made, on all nodes. Calls `removed` with the name of each. Returns a sentence for each volume that
@@ -425,6 +447,7 @@ mod tests {
         ];
         let names = StackVolumes {
             declared: ["shop_old".into(), "shop_new".into()].into(),
+            in_use: ProjectVolumes::default(),
             external: ["kept".into()].into(),
             of_files: Some(ProjectVolumes {
                 names: ["shop_cache", "shop_far", "shop_old", "shop_new", "shop_given"]

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use deploy::Converted;
-use model::spec::{RouteAuth, ServiceMode, ServiceSpec, Starts};
+use model::object::Service;
+use model::spec::{RouteAuth, ServiceMode, ServiceSpec, StackSpec, Starts};
 
 use super::frontend::StackError;
 
@@ -162,6 +163,20 @@ impl ServiceSelection {
         Ok(only_scaled)
     }
 
+    /// With `--no-deps`, lets no service wait for a dependency that is missing or stopped, and that this deploy does not start.
+    pub(super) fn skip_dependencies(&self, stack: &mut StackSpec, deployed: &[Arc<Service>]) {
+        let Some(starts) = stack.starts.as_ref().filter(|_| self.no_deps) else {
+            return;
+        };
+        let is_left = |name: &String| starts.kept.contains(name) && !starts.started.contains(name);
+        let runs = |name: &String| deployed.iter().any(|s| s.spec.name == *name && !s.is_stopped);
+        for spec in &mut stack.services {
+            spec.task
+                .depends_on
+                .retain(|d| !is_left(&d.service) || runs(&d.service));
+        }
+    }
+
     /// The paths of those containers of a service that the command names. The name of the service includes its companions,
     /// except the joined services.
     fn named_paths(&self, spec: &ServiceSpec, names_service: bool, keys: &[String]) -> Vec<String> {
@@ -206,6 +221,15 @@ impl ServiceSelection {
             }
         }
         chosen
+    }
+}
+
+/// Leaves the deployed services of inactive profiles as they are. As in Compose, they are no orphans.
+pub(super) fn keep_inactive(stack: &mut StackSpec, stored: &[Arc<ServiceSpec>]) {
+    if let (Some(starts), Some(facts)) = (&mut stack.starts, &stack.facts) {
+        let inactive = facts.services.iter().filter(|service| !service.is_active);
+        let deployed = inactive.filter(|service| stored.iter().any(|old| old.name == service.name));
+        starts.kept.extend(deployed.map(|service| service.name.clone()));
     }
 }
 
@@ -266,7 +290,7 @@ fn keep<T>(list: &mut Vec<T>, is_kept: &[bool]) {
 
 #[cfg(test)]
 mod tests {
-    use model::spec::{Companion, Dependency, Route, StackSpec};
+    use model::spec::{Companion, Dependency, Route};
 
     use super::*;
 

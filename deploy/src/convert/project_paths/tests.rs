@@ -419,3 +419,20 @@ fn volumes_from_has_a_bound() {
         assert_eq!(convert(&text, Reading::Compose, "/p", HERE).is_ok(), is_accepted);
     }
 }
+
+#[test]
+fn a_path_to_which_an_inactive_profile_writes_is_not_copied_on_a_node() {
+    let text = file(
+        "volumes: ['./conf:/conf:ro']",
+        "profiles: [tools], volumes: ['./conf/sub:/out']",
+        "",
+    );
+    for (node, is_copied) in [(HERE, false), (ProjectNode::Remote, true)] {
+        let (stack, _) = convert(&text, Reading::Compose, "/p", node).unwrap();
+        assert_eq!(
+            stack.services[0].task.host_paths().is_empty(),
+            is_copied,
+            "{node:?}"
+        );
+    }
+}

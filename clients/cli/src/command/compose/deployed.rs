@@ -7,7 +7,7 @@ use client::stack::{self, FoundProject, Machine, Messages, ProjectOptions, Stack
 use model::access::{Rights, Role};
 use model::object::{Service, SlotKey, Task};
 use model::spec::StackSource;
-use proto::control::{GetStackSourceRequest, RemovedProject};
+use proto::control::GetStackSourceRequest;
 use tonic::Code;
 
 use crate::client::{Client, Fail};
@@ -47,14 +47,9 @@ pub(super) async fn known_rights(client: &Client) -> Result<Rights, Fail> {
     }
 }
 
-/// The source of a stack, if it has one. The manager refuses a `project` that only has the same name.
-pub(super) async fn stored_source(
-    client: &Client,
-    stack: &str,
-    project: Option<RemovedProject>,
-) -> Result<Option<StackSource>, Fail> {
+/// The source of a stack, if it has one.
+pub(super) async fn stored_source(client: &Client, stack: &str) -> Result<Option<StackSource>, Fail> {
     let request = GetStackSourceRequest {
-        project,
         namespace: stack.to_owned(),
         ..GetStackSourceRequest::default()
     };
@@ -155,8 +150,8 @@ impl Deployed {
             let role = if acts { Role::Deploy } else { Role::Read };
             return Err(Fail::new(rights.refusal(role, Some(&name))));
         }
-        if here.is_some() && rights.has(Role::Deploy, Some(&name)) {
-            stored_source(client, &name, here).await?;
+        if let Some(project) = here.filter(|_| rights.has(Role::Deploy, Some(&name))) {
+            stack::ask_planner(client, &name, project).await?;
         }
         let by_name = BTreeMap::from_iter(
             keys.iter()
@@ -195,21 +190,6 @@ impl Deployed {
             members.retain(|member| !inactive.contains(&member.key));
         }
         Ok(members)
-    }
-
-    /// The key of a service that `down --profile` must leave running.
-    pub(super) fn of_other_profile(&self, options: &ProjectOptions) -> Result<Option<&str>, Fail> {
-        if options.profiles.is_empty() {
-            return Ok(None);
-        }
-        let inactive = self.inactive()?;
-        let mut started = self
-            .members
-            .iter()
-            .filter(|m| !m.is_one_off() && !m.service.is_stopped);
-        Ok(started
-            .find(|m| inactive.contains(&m.key))
-            .map(|m| m.key.as_str()))
     }
 
     fn is_known(&self, key: &str) -> bool {
@@ -399,10 +379,6 @@ mod tests {
         };
         assert!(project.active(&[], false).is_err());
         assert!(project.active(&project.keys, false).is_ok());
-        let mut options = ProjectOptions::default();
-        assert!(project.of_other_profile(&options).is_ok());
-        options.profiles.push("debug".into());
-        assert!(project.of_other_profile(&options).is_err());
     }
 
     #[test]
@@ -423,6 +399,6 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let client = Client::new(folder.path().join("absent"));
         assert!(known_rights(&client).await.is_err());
-        assert!(stored_source(&client, "shop", None).await.is_err());
+        assert!(stored_source(&client, "shop").await.is_err());
     }
 }

@@ -1,0 +1,167 @@
+//! Gathers the facts for the planner that the leader cannot see: the whole project, the folders of this node, and the data of Docker.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use deploy::ServiceOutline;
+use model::spec::{
+    DataElsewhere, DataHolder, DeclaredService, Mount, ServiceMode, ServiceSpec, StackSource, StackSpec,
+};
+use model::{NodeId, ServiceId, template};
+use proto::control::GetStackSourceRequest;
+
+use super::docker_data::{DockerData, left_in_docker};
+use super::frontend::{Frontend, StackError};
+use super::images::removed_services;
+use super::node_volumes::{cluster_volumes, node_volumes, wait_until_known};
+use crate::calls::{CallError, Client};
+
+/// The services of all profiles. Those without one of the `specs` would follow their written paths to the node `here`.
+pub(super) fn declared(
+    stack: &str,
+    outline: &[ServiceOutline],
+    specs: &[ServiceSpec],
+    here: Option<NodeId>,
+) -> Vec<DeclaredService> {
+    let describe = |service: &ServiceOutline| {
+        let name = deploy::service_name(stack, &service.key);
+        let constraints = match (specs.iter().find(|spec| spec.name == name), here) {
+            (Some(spec), _) => spec.task.placement.constraints.clone(),
+            (None, Some(node)) if service.constraints.is_empty() && !service.written_paths.is_empty() => {
+                vec![format!("node.id=={node}")]
+            }
+            (None, _) => service.constraints.clone(),
+        };
+        let containers = outline
+            .iter()
+            .filter(|own| *own.host.as_ref().unwrap_or(&own.key) == service.key);
+        DeclaredService {
+            name,
+            image: service.image.clone(),
+            is_active: service.is_active,
+            volumes: containers.flat_map(|own| own.volumes.clone()).collect(),
+            constraints,
+        }
+    };
+    outline
+        .iter()
+        .filter(|service| service.host.is_none())
+        .map(describe)
+        .collect()
+}
+
+/// The source of a stack, also of a removed one. It is empty if the last revision has none, and absent if the stack has no history.
+pub(super) async fn last_source<E: CallError>(
+    client: &Client<E>,
+    name: &str,
+) -> Result<Option<StackSource>, E> {
+    let request = GetStackSourceRequest {
+        namespace: name.to_owned(),
+        ..GetStackSourceRequest::default()
+    };
+    match client.control().get_stack_source(request).await {
+        Err(status) if status.code() == tonic::Code::NotFound => Ok(None),
+        reply => Ok(Some(client.reply(reply).await?.source.unwrap_or_default().into())),
+    }
+}
+
+/// Adds to a deploy what is known about the data in its old and new places. A deploy that changes no mount asks no node.
+pub(super) async fn add_data<F: Frontend>(
+    client: &Client<F::Error>,
+    out: &F,
+    stack: &mut StackSpec,
+    stored: &[Arc<ServiceSpec>],
+    known: Option<&StackSource>,
+) -> Result<(), F::Error> {
+    let mut earlier = removed_services(client, stack, stored).await?;
+    earlier.extend_from_slice(stored);
+    let (empty, elsewhere) = tokio::try_join!(
+        empty_volumes(client, stack, &earlier),
+        in_docker(client, stack, stored)
+    )?;
+    let facts = stack.facts.get_or_insert_default();
+    (facts.empty, facts.elsewhere) = (empty, elsewhere);
+    super::folder_facts::add(client, out, stack, (stored, &earlier), known).await
+}
+
+/// The names of those volumes of a service that all its tasks share.
+fn volume_names(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    let is_single = spec.mode == ServiceMode::Replicated { replicas: 1 };
+    let volumes = spec.task.mounts().filter_map(Mount::disk_volume);
+    volumes
+        .filter(move |volume| is_single || !volume.is_named_by_slot())
+        .filter_map(|volume| template::volume_name_in(volume.name, ServiceId::NIL, spec, 1))
+}
+
+/// The volumes that the services of a deploy mount, and did not mount with the `earlier` specs.
+fn new_volumes(stack: &StackSpec, earlier: &[Arc<ServiceSpec>]) -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for new in &stack.services {
+        let old = earlier.iter().filter(|old| old.name == new.name);
+        let had = Vec::from_iter(old.flat_map(|old| volume_names(old)));
+        names.extend(volume_names(new).filter(|name| !had.contains(name)));
+    }
+    names
+}
+
+/// The old and new volumes that have no files on any node. Waits until the managers know a new volume that the user has just filled.
+async fn empty_volumes<E: CallError + From<StackError>>(
+    client: &Client<E>,
+    stack: &StackSpec,
+    earlier: &[Arc<ServiceSpec>],
+) -> Result<Vec<String>, E> {
+    let new = new_volumes(stack, earlier);
+    if new.is_empty() || earlier.is_empty() {
+        return Ok(Vec::new());
+    }
+    let nodes = node_volumes(client).await?;
+    let has_files = |name: &str| {
+        let all = nodes.iter().flat_map(|node| node.volumes.iter().flatten());
+        all.filter(|volume| volume.name == name)
+            .map(|volume| volume.is_reported)
+            .max()
+    };
+    let filled = new
+        .iter()
+        .map(String::as_str)
+        .filter(|name| has_files(name) == Some(true));
+    wait_until_known(client, filled.collect()).await?;
+    let have_all_answered = nodes.iter().all(|node| node.volumes.is_some());
+    let names = earlier.iter().flat_map(|old| volume_names(old)).chain(new);
+    Ok(names
+        .filter(|name| have_all_answered && has_files(name) == Some(false))
+        .collect())
+}
+
+/// The data that Docker has for volumes which the cluster does not know.
+async fn in_docker<E: CallError>(
+    client: &Client<E>,
+    stack: &StackSpec,
+    stored: &[Arc<ServiceSpec>],
+) -> Result<Vec<DataElsewhere>, E> {
+    let mut added = Vec::from_iter(stack.services.iter());
+    added.retain(|new| stored.iter().all(|old| old.name != new.name));
+    let mut names = Vec::from_iter(new_volumes(stack, stored));
+    if added.is_empty() && names.is_empty() {
+        return Ok(Vec::new());
+    }
+    let known = cluster_volumes(client).await?;
+    let is_unknown = |name: &String| known.iter().all(|volume| volume.name != *name);
+    names.retain(is_unknown);
+    let mut left = left_in_docker(client, &stack.namespace, &names).await?;
+    left.retain(|data| match data {
+        DockerData::Anonymous { name, service, .. } => {
+            let own = deploy::service_name(&stack.namespace, service);
+            let runs_it = |new: &&ServiceSpec| {
+                new.name == own || new.task.joined_services().any(|joined| joined.name == *service)
+            };
+            is_unknown(name) && added.iter().any(runs_it)
+        }
+        DockerData::Named { .. } | DockerData::Unreadable { .. } => true,
+    });
+    let fact = |data: &DockerData| DataElsewhere {
+        holder: DataHolder::Docker,
+        description: data.to_string(),
+    };
+    Ok(left.iter().map(fact).collect())
+}
