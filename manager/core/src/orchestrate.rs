@@ -11,7 +11,7 @@ mod node;
 mod pace;
 mod reap;
 pub(crate) mod rebalance_on_join;
-mod restart;
+pub(crate) mod restart;
 pub(crate) mod revision;
 mod rollout_failures;
 mod route_handover;

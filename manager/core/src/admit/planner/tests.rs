@@ -8,7 +8,7 @@ use model::spec::{Mount, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrig
 
 use super::*;
 use crate::admit::{deploy_stack, remove_stacks};
-use crate::orchestrate::restart_tests::Rng;
+use crate::orchestrate::restart::tests::Rng;
 use crate::orchestrate::tests::{Sim, spec};
 
 /// Numbers of drawn projects, and of pairs of edits for each.
