@@ -221,7 +221,7 @@ pub(crate) struct ChangeArgs {
     /// Deploy a Compose project from this folder although its data is in another folder or on another node, or another project has its name
     #[arg(long)]
     change_origin: bool,
-    /// Start a renamed claim or StatefulSet with empty volumes; the old volumes stay
+    /// Start services with empty volumes or folders although their data is in another place, where it stays
     #[arg(long)]
     start_empty: bool,
     /// Take the routes and logins of the files from other services that have them, and change the tls of a shared host for all stacks
