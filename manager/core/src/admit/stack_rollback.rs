@@ -48,12 +48,49 @@ pub fn stack_record<'a>(state: &'a State, name: &str) -> Result<&'a Arc<Stack>, 
     })
 }
 
+/// The objects of a revision, whose services refer to the others by name. A stack that is made again has new IDs.
+fn named_objects(state: &State, stack: &Stack, number: u64) -> Vec<Object> {
+    let all = stacks::objects_at(state, stack, number);
+    let mut named = Vec::from_iter(all.values().cloned());
+    for object in &mut named {
+        if let Object::Service(service) = object {
+            let mut spec = with_files_by_name(&service.spec, |key| {
+                !all.get(&key).is_some_and(Object::is_earlier)
+            });
+            for attachment in &mut spec.task.networks {
+                attachment.network = NetworkId::NIL;
+            }
+            Arc::make_mut(service).spec = Arc::new(spec);
+        }
+    }
+    named
+}
+
+/// The revision before the last change by a user. A removal after which the same objects came back is no change.
+fn before_last_change<'a>(state: &State, stack: &'a Stack) -> Option<&'a Arc<StackRevision>> {
+    let objects = |number| named_objects(state, stack, number);
+    let mut past = stack.clone();
+    // Each round shortens the history.
+    loop {
+        let (target, last) = (past.previous()?.number, past.history.last()?.number);
+        let was_removed = past.history.iter().any(|r| r.number > target && r.is_removed);
+        if !was_removed || !stacks::differences(objects(target), objects(last)).is_empty() {
+            return stack.revision(StackPoint::Revision(target));
+        }
+        past.history.retain(|r| r.number <= target);
+    }
+}
+
 /// The revision of a stack at a moment; without one, the revision to which a rollback returns.
 ///
 /// # Errors
 /// [`Refusal`] if the history has no such revision.
-pub fn find_revision(stack: &Stack, point: Option<StackPoint>) -> Result<&Arc<StackRevision>, Refusal> {
-    let found = point.map_or_else(|| stack.previous(), |point| stack.revision(point));
+pub fn find_revision<'a>(
+    state: &State,
+    stack: &'a Stack,
+    point: Option<StackPoint>,
+) -> Result<&'a Arc<StackRevision>, Refusal> {
+    let found = point.map_or_else(|| before_last_change(state, stack), |point| stack.revision(point));
     found.ok_or_else(|| {
         let lacks = match point {
             None => "has no earlier revision to go back to".to_owned(),
@@ -91,7 +128,7 @@ pub fn rollback_stack(
     ids: &mut dyn IdSource,
 ) -> Result<Admitted, Refusal> {
     let record = stack_record(state, name)?;
-    let revision = find_revision(record, to)?;
+    let revision = find_revision(state, record, to)?;
     let number = revision.number;
     if revision.is_removed {
         return Err(Refusal::invalid(format!(

@@ -545,6 +545,23 @@ fn a_removed_stack_comes_back_with_equal_specs() {
 }
 
 #[test]
+fn a_removal_and_a_deploy_of_the_same_objects_are_no_change() {
+    let mut sim = running();
+    let down_and_up = |sim: &mut Sim, site: &str| {
+        sim.removes_shop();
+        sim.run(15);
+        sim.deploys(shop(site, "first"), false);
+    };
+    down_and_up(&mut sim, "one");
+    assert!(refusal(sim.tries_back(None)).contains("no earlier revision"));
+    for _ in 0..3 {
+        down_and_up(&mut sim, "two");
+    }
+    assert_eq!(sim.goes_back(None), "~site ~web");
+    assert_eq!(sim.files_of("shop_web").1, "one");
+}
+
+#[test]
 fn a_stack_that_was_removed_object_by_object_comes_back_whole() {
     let mut sim = running();
     sim.finishes(admit::remove_services(&sim.state, &["shop_web".into()]));

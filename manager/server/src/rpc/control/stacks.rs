@@ -229,8 +229,8 @@ pub(super) fn history(
     }
     let stack = record(sight, &request.namespace)?;
     let target = match request.to.map(StackPoint::try_from).transpose()? {
-        None => stack.previous(),
-        to => Some(admit::find_revision(stack, to).map_err(refused)?),
+        None => admit::find_revision(state, stack, None).ok(),
+        to => Some(admit::find_revision(state, stack, to).map_err(refused)?),
     };
     let all = stack
         .history
@@ -261,7 +261,7 @@ pub(super) fn source(
     let stack = record(sight, &request.namespace)?;
     let point = request.point.map(StackPoint::try_from).transpose()?;
     let last = stack.history.last().map(|r| StackPoint::Revision(r.number));
-    let revision = admit::find_revision(stack, point.or(last)).map_err(refused)?;
+    let revision = admit::find_revision(sight.state, stack, point.or(last)).map_err(refused)?;
     Ok(wire::GetStackSourceReply {
         source: stack.source_at(revision.number).map(|source| (&**source).into()),
         reading: types::Reading::from(revision.reading).into(),
@@ -307,7 +307,7 @@ pub(super) fn compare(
                 .collect(),
         });
     }
-    let revision = admit::find_revision(stack, point).map_err(refused)?;
+    let revision = admit::find_revision(state, stack, point).map_err(refused)?;
     let changes = if request.with_present {
         stacks::differences(at(revision.number), at(u64::MAX))
     } else if revision.number == stack.oldest {
