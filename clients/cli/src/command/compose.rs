@@ -6,6 +6,7 @@ mod files;
 mod lifecycle;
 mod list;
 mod one_off;
+mod replicas;
 mod run;
 mod terminal;
 

@@ -13,6 +13,7 @@ use proto::host::{Container, ContainerRequest};
 use serde_json::{Value, json};
 
 use super::deployed::{Deployed, Member};
+use super::replicas::{self, ReplicaState};
 use crate::client::{Client, Fail};
 use crate::command::container;
 use crate::locate::has_process;
@@ -40,7 +41,7 @@ fn known_container(task: &Task) -> Container {
     let (spec, status) = (&task.spec.container, &task.status);
     let state = match status.state {
         TaskState::Starting | TaskState::Running => "running",
-        state if state > TaskState::Running => "exited",
+        state if state > TaskState::Running && task.has_started() => "exited",
         _ => "created",
     };
     Container {
@@ -78,10 +79,26 @@ pub(super) async fn ask_node(client: &Client, task: &Task) -> Option<Container> 
     }
 }
 
-async fn row(client: &Client, member: &Member, name: String, task: &Task, whole: bool) -> Value {
-    let mut found = ask_node(client, task)
-        .await
-        .unwrap_or_else(|| known_container(task));
+async fn row(
+    client: &Client,
+    member: &Member,
+    name: String,
+    task: &Task,
+    state: ReplicaState,
+    whole: bool,
+) -> Value {
+    let answer = match state {
+        ReplicaState::OfContainer | ReplicaState::Restarting => ask_node(client, task).await,
+        ReplicaState::Created | ReplicaState::Unknown => None,
+    };
+    let is_unconfirmed = answer.is_none();
+    let mut found = answer.unwrap_or_else(|| known_container(task));
+    match state {
+        ReplicaState::OfContainer => {}
+        ReplicaState::Created => found.id.clear(),
+        ReplicaState::Restarting => found.state = "restarting".into(),
+        ReplicaState::Unknown => found.state = "unknown".into(),
+    }
     let ports = || published(&member.service, task);
     found.name = name;
     found.ports = ports().map(proto::types::PortSpec::from).collect();
@@ -92,7 +109,10 @@ async fn row(client: &Client, member: &Member, name: String, task: &Task, whole:
     let mut row = container::row(&found, time::now(), whole);
     // The node describes only one container, and not the readiness of the task.
     let why = client::status::not_ready(task).or_else(|| client::status::step_of_pod(task));
-    if let Some(why) = why.filter(|_| has_process(task)) {
+    let why = is_unconfirmed.then(|| "its node does not answer".into()).or(why);
+    if state == ReplicaState::Unknown {
+        row["Status"] = "Unknown (its node is down)".into();
+    } else if let Some(why) = why.filter(|_| has_process(task)) {
         row["Status"] = format!("{} ({why})", row["Status"].as_str().unwrap_or_default()).into();
     }
     row["Publishers"] = publishers.collect();
@@ -112,12 +132,13 @@ async fn rows(
 ) -> Result<Vec<Value>, Fail> {
     let mut all = Vec::new();
     for member in members {
-        for task in member.tasks(client, None).await? {
+        let tasks = client.tasks(&[format!("service={}", member.service.id)]).await?;
+        for (task, state) in replicas::of(&member.service, tasks) {
             if task.is_live() && task.check_standing().is_missing() {
                 render::warn(&client::status::missing_check(&task.name()));
             }
             for (name, view) in member.shown(&task, keys) {
-                all.push(async move { row(client, member, name, &view, whole).await });
+                all.push(async move { row(client, member, name, &view, state, whole).await });
             }
         }
     }
@@ -158,7 +179,7 @@ pub(super) struct ComposePsArgs {
     #[arg(long, short)]
     all: bool,
     /// Show only containers in this state (repeatable), as --filter status=STATE does
-    #[arg(long, value_name = "STATE", value_parser = ["paused", "restarting", "removing", "running", "dead", "created", "exited"])]
+    #[arg(long, value_name = "STATE", value_parser = ["paused", "restarting", "removing", "running", "dead", "created", "exited", "unknown"])]
     status: Vec<String>,
     /// Print only the keys of the services
     #[arg(long)]
@@ -177,7 +198,7 @@ pub(super) async fn ps(client: &Client, project: &Deployed, args: ComposePsArgs)
     let mut states = filter_values(&args.list, "status")?;
     states.extend(args.status.iter().map(String::as_str));
     if states.is_empty() && !args.all {
-        states = vec!["running", "paused", "restarting"];
+        states = vec!["running", "paused", "restarting", "unknown"];
     }
     let mut members = project.with_hosts(&args.keys, args.all)?;
     members.retain(|member| args.orphans != Some(false) || project.keys.contains(&member.key));
@@ -189,6 +210,7 @@ pub(super) async fn ps(client: &Client, project: &Deployed, args: ComposePsArgs)
     )
     .await?;
     rows.retain(|row| states.is_empty() || states.iter().any(|state| row["State"] == *state));
+    rows.retain(|row| !args.list.quiet || row["ID"] != "");
     let columns = [
         ("NAME", "Name"),
         ("IMAGE", "Image"),
