@@ -16,6 +16,7 @@ use self::deployed::Deployed;
 use self::lifecycle::ComposeStopArgs;
 use crate::client::{Client, Fail};
 use crate::command::down::{self, DownOptions};
+use crate::command::help_headings;
 use crate::command::up::{self, ProjectArgs, UpOptions};
 use crate::render::{self, ListArgs};
 
@@ -40,8 +41,10 @@ pub(crate) struct ComposeArgs {
 #[derive(clap::Subcommand)]
 enum ComposeCommand {
     /// Create and start the services, as `rswarm up` does
+    #[command(mut_args(help_headings::under_heading))]
     Up(Box<UpOptions>),
     /// Create the services, and leave them stopped
+    #[command(mut_args(help_headings::under_heading))]
     Create(Box<UpOptions>),
     /// Remove the services, as `rswarm down` does
     Down {

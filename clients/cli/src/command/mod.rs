@@ -16,6 +16,7 @@ pub(crate) mod exec;
 pub(crate) mod file;
 mod file_versions;
 mod given;
+mod help_headings;
 pub(crate) mod image;
 pub(crate) mod inspect;
 mod issuer;
@@ -56,6 +57,7 @@ use crate::client::{Client, Fail};
 /// Every command of this crate.
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
+    #[command(mut_args(help_headings::under_heading))]
     Up(Box<up::UpArgs>),
     Down(down::DownArgs),
     Compose(Box<compose::ComposeArgs>),

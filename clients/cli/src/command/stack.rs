@@ -22,6 +22,7 @@ use proto::types::Kind;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
+use crate::command::help_headings;
 use crate::command::service_list::{self, SERVICE_FILTERS, TASK_FILTERS};
 use crate::render::{self, ListArgs};
 use args::{ChangeArgs, FileArgs};
@@ -32,6 +33,7 @@ pub(crate) enum Command {
     /// Deploy a new stack or update an existing stack
     #[command(
         alias = "up",
+        mut_args(help_headings::under_heading),
         mut_arg("files", args::required_for_stacks),
         mut_arg("stack", args::required_for_stacks),
         after_help = "All files are checked before anything is applied: after an error, nothing has changed. Unlike Docker, the command waits until all services have converged, unless --detach is given. With --compose, it is the same as `rswarm up`."
@@ -44,6 +46,7 @@ pub(crate) enum Command {
     },
     /// Check the compose files as a deploy does, and print them as one, with variables replaced and all values in long form
     #[command(mut_arg("files", args::required_for_stacks))]
+    #[command(mut_args(help_headings::without_deploy))]
     Config(config::ConfigArgs),
     /// Show what a deploy would change, or what has changed since an earlier time
     #[command(after_help = "The command changes nothing. Exit code 0: no difference; 5: changes.")]

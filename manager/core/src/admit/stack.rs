@@ -158,7 +158,7 @@ pub fn deploy_stack_in_its_reading(
     Err(Refusal::new(
         RefusalKind::InUse,
         format!(
-            "stack {name} has the {was} dialect, and a deploy with the {is} dialect {effect}: `rswarm stack diff{flag}` shows each field. Deploy with {keep} to keep the dialect, or add --change-reading"
+            "stack {name} has the {was} dialect, and a deploy with the {is} dialect {effect}: `rswarm stack diff{flag}` shows each field. Deploy with {keep} to keep the dialect, or add --change-dialect"
         ),
     ))
 }

@@ -129,7 +129,7 @@ pub(crate) struct FileArgs {
         value_delimiter = ','
     )]
     files: Vec<String>,
-    /// Read the files as Compose and `rswarm up` do, and not as Docker's stacks do
+    /// Read the files in Compose's dialect, as `rswarm up` does, and not in Swarm's
     #[arg(long)]
     compose: bool,
     #[command(flatten)]
@@ -215,8 +215,8 @@ pub(crate) struct ChangeArgs {
     /// Treat warnings about the files and their images as errors
     #[arg(long)]
     strict: bool,
-    /// Let a stack that `stack deploy` made be read as a Compose project, or the other way round; some values may change
-    #[arg(long)]
+    /// Let a stack change between Swarm's dialect, which `stack deploy` uses, and Compose's; some values may change
+    #[arg(long = "change-dialect", alias = "change-reading")]
     change_reading: bool,
     /// Deploy a Compose project from this folder although its data is in another folder or on another node, or another project has its name
     #[arg(long)]

@@ -117,7 +117,7 @@ pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), F
             ("CREATED", "Created"),
             ("BY", "By"),
             ("CAUSE", "Cause"),
-            ("DIALECT", "Reading"),
+            ("DIALECT", "Dialect"),
             ("CHANGES", "Changes"),
             ("ORIGIN", "Origin"),
             ("COMMIT", "Commit"),
@@ -133,6 +133,7 @@ pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), F
 
 fn row(revision: &StackRevisionSummary, is_whole: bool) -> Value {
     let made = revision.made.clone().unwrap_or_default();
+    let dialect = Reading::from(revision.reading()).as_str();
     let changes = client::status::stack_changes(revision);
     json!({
         "Name": revision.namespace,
@@ -143,7 +144,9 @@ fn row(revision: &StackRevisionSummary, is_whole: bool) -> Value {
         "Cause": made.cause,
         "Origin": revision.origin,
         "Commit": render::short(&revision.commit, is_whole),
-        "Reading": Reading::from(revision.reading()).as_str(),
+        "Dialect": dialect,
+        // Templates for earlier releases use this name.
+        "Reading": dialect,
         "Changes": if is_whole { changes } else { render::shorten(&changes, CHANGES_MAX) },
         "KeptUntil": revision.kept_until_ms.map(|ms| Timestamp(ms).rfc3339()),
     })

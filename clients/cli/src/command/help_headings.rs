@@ -1,0 +1,66 @@
+//! Sorts the many options of a deploy under headings. Several structs declare them, and other commands share those.
+
+use clap::Arg;
+
+/// Each heading with the long names of its options.
+#[rustfmt::skip]
+const HEADINGS: &[(&str, &str)] = &[
+    ("Project", "file compose-file compose project-name project-directory env-file profile strict"),
+    ("Kubernetes and Helm", "values set skip host keep-secrets new-secrets"),
+    ("Images", "build no-build pull resolve-image with-registry-auth"),
+    ("Services", "prune force-recreate no-deps always-recreate-deps no-recreate no-start renew-anon-volumes scale"),
+    ("After a refusal", "change-dialect change-origin start-empty take-routes"),
+    ("Preview", "dry-run check-index format"),
+    ("Waiting", "detach quiet timeout wait wait-timeout exit-code-from"),
+];
+
+/// Gives an option of a deploy its heading.
+pub(super) fn under_heading(option: Arg) -> Arg {
+    let has_it = |names: &str| names.split(' ').any(|name| option.get_long() == Some(name));
+    match HEADINGS.iter().find(|(_, names)| has_it(names)) {
+        Some((heading, _)) => option.help_heading(*heading),
+        None => option,
+    }
+}
+
+/// Hides the options of a project that have an effect only in a deploy. Scripts may still give them.
+pub(super) fn without_deploy(option: Arg) -> Arg {
+    match option.get_long() {
+        Some("keep-secrets" | "new-secrets") => option.hide(true),
+        _ => option,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{Command, Subcommand};
+
+    fn command(line: &str) -> Command {
+        let all = crate::Command::augment_subcommands(Command::new("rswarm"));
+        line.split(' ')
+            .fold(&all, |above, name| above.find_subcommand(name).unwrap())
+            .clone()
+    }
+
+    #[test]
+    fn each_option_of_a_deploy_has_a_heading() {
+        for line in ["up", "compose up", "compose create", "stack deploy"] {
+            for option in command(line).get_arguments() {
+                let is_listed = !option.is_positional() && !option.is_hide_set();
+                assert!(
+                    !is_listed || option.get_help_heading().is_some(),
+                    "{line}: add {} to HEADINGS",
+                    option.get_id()
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn the_options_of_releases_stay_without_being_offered() {
+        for (name, option) in [("down", "--new-secrets"), ("up", "--change-reading")] {
+            assert!(!command(name).render_help().to_string().contains(option));
+            assert!(command(name).try_get_matches_from([name, option]).is_ok());
+        }
+    }
+}
