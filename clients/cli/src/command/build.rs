@@ -22,7 +22,8 @@ use crate::command::network::pairs;
 use crate::command::registry::{TransferOutput, login_for, push_image};
 use crate::progress::INTERRUPTED;
 use crate::render;
-use display::{Display, Progress};
+use display::Display;
+pub(crate) use display::Progress;
 use limits::StepLimits;
 use output::{Output, Target};
 use ssh::SshAgents;
@@ -295,7 +296,7 @@ pub(crate) async fn for_service(
     client: &Client,
     build: &deploy::Build,
     mut options: BuildOptions,
-    quiet: bool,
+    progress: Progress,
 ) -> Result<String, Fail> {
     let agents = SshAgents::read(&build.ssh)?;
     options.ssh_agents = agents.ids();
@@ -310,7 +311,7 @@ pub(crate) async fn for_service(
         ),
         None => source::find(context, file, &mut options).await?,
     };
-    let mut display = Display::new(if quiet { Progress::Quiet } else { Progress::Auto });
+    let mut display = Display::new(progress);
     for (name, context) in &build.additional_contexts {
         if let deploy::BuildContext::Folder(folder) = context {
             let image = image_of_folder(client, name, Path::new(folder), &mut display).await?;

@@ -1,23 +1,32 @@
 //! `compose`: the commands of Docker Compose, translated to those for stacks, services and containers.
 
+mod config;
 mod containers;
 mod deployed;
+mod events;
 mod files;
 mod lifecycle;
 mod list;
+mod observe;
 mod one_off;
 mod replicas;
 mod run;
 mod terminal;
+mod unsupported;
 
+use clap::ValueEnum;
 use client::stack::ProjectOptions;
 
 use self::deployed::Deployed;
 use self::lifecycle::ComposeStopArgs;
 use crate::client::{Client, Fail};
+use crate::command::build::Progress;
 use crate::command::down::{self, DownOptions};
 use crate::command::help_headings;
+use crate::command::stack::apply::DeployArgs;
+use crate::command::stats::StatsOptions;
 use crate::command::up::{self, ProjectArgs, UpOptions};
+use crate::command::up_flags::{UpFlags, parse_scale};
 use crate::render::{self, ListArgs};
 
 /// Manage the Compose project of this folder on the cluster, with the commands of Docker Compose
@@ -26,10 +35,13 @@ pub(crate) struct ComposeArgs {
     #[command(flatten)]
     project: ProjectArgs,
     /// Show what the command would change, and change nothing
-    #[arg(long)]
+    #[arg(long, global = true)]
     dry_run: bool,
     /// Has no effect: the output follows the terminal (repeatable)
-    #[arg(long, hide = true, aliases = ["ansi", "parallel"], allow_negative_numbers = true)]
+    #[arg(long, hide = true, alias = "parallel", allow_negative_numbers = true)]
+    ansi: Vec<String>,
+    /// Set the type of progress output of `build` (repeatable)
+    #[arg(long, hide = true)]
     progress: Vec<String>,
     /// Has no effect: the keys of deploy always count
     #[arg(long, hide = true, aliases = ["no-ansi", "all-resources"], action = clap::ArgAction::Count)]
@@ -107,6 +119,38 @@ enum ComposeCommand {
     Pull(files::ComposePullArgs),
     /// Build the images of the services
     Build(files::ComposeBuildArgs),
+    /// Push the images of the services that have `build`, from this node
+    Push(files::ComposePushArgs),
+    /// Set the numbers of replicas until the next `up`, as `up -d --no-build --scale` does for these services
+    Scale {
+        /// Leave the dependencies of the services alone
+        #[arg(long)]
+        no_deps: bool,
+        /// Keys of services, each with its number of replicas
+        #[arg(required = true, value_name = "SERVICE=NUMBER", value_parser = parse_scale)]
+        replicas: Vec<(String, u32)>,
+    },
+    /// Connect this terminal to the main process of a service, and exit with its exit code
+    Attach(observe::ComposeAttachArgs),
+    /// Wait until the running containers of services have ended, and exit with the code of the last one
+    Wait {
+        /// Remove the project afterwards, with all profiles and orphans, but without its volumes
+        #[arg(long)]
+        down_project: bool,
+        /// Keys of services
+        #[arg(required = true, value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// Display a live stream of the resource usage of the running containers
+    Stats {
+        #[command(flatten)]
+        options: StatsOptions,
+        /// Keys of services [default: all]
+        #[arg(value_name = "SERVICE")]
+        services: Vec<String>,
+    },
+    /// Show the events of the containers on all nodes, as they happen
+    Events(events::ComposeEventsArgs),
     /// Copy files or folders between the containers of a service and this host
     #[command(
         override_usage = "rswarm compose cp [OPTIONS] SERVICE:SRC DST|-\n       rswarm compose cp [OPTIONS] SRC|- SERVICE:DST",
@@ -131,7 +175,7 @@ enum ComposeCommand {
         services: Vec<String>,
     },
     /// Check the files, and print them as one
-    Config(files::ComposeConfigArgs),
+    Config(config::ComposeConfigArgs),
     /// List the projects and other stacks that run
     Ls {
         /// Also show those without a running container
@@ -149,6 +193,8 @@ enum ComposeCommand {
         #[arg(long)]
         short: bool,
     },
+    #[command(flatten)]
+    Unsupported(unsupported::UnsupportedCommand),
 }
 
 /// Shows what a command would change. Returns false if the command must still run, and then changes nothing.
@@ -169,6 +215,10 @@ async fn preview(
         | C::Top { .. }
         | C::Images { .. }
         | C::Config(_)
+        | C::Scale { .. }
+        | C::Stats { .. }
+        | C::Events(_)
+        | C::Unsupported(_)
         | C::Ls { .. }
         | C::Version { .. } => return Ok(false),
         C::Down { options, .. } => {
@@ -179,9 +229,17 @@ async fn preview(
         C::Start(start) => ("start", &start.services),
         C::Restart { stop, .. } => ("restart", &stop.services),
         C::Kill { services, .. } => ("signal", &*services),
-        C::Exec(_) | C::Run(_) | C::Rm { .. } | C::Pull(_) | C::Build(_) | C::Cp(_) => {
+        C::Exec(_)
+        | C::Run(_)
+        | C::Rm { .. }
+        | C::Pull(_)
+        | C::Build(_)
+        | C::Cp(_)
+        | C::Push(_)
+        | C::Attach(_)
+        | C::Wait { .. } => {
             return Err(Fail::new(
-                "nothing was done: --dry-run is for up, create, start, stop, restart, kill and down",
+                "nothing was done: --dry-run is for up, create, scale, start, stop, restart, kill and down",
             ));
         }
     };
@@ -201,7 +259,14 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
     let named = project.clone();
     let only_reads = matches!(
         args.command,
-        C::Ps(_) | C::Logs(_) | C::Port(_) | C::Top { .. } | C::Images { .. }
+        C::Ps(_)
+            | C::Logs(_)
+            | C::Port(_)
+            | C::Top { .. }
+            | C::Images { .. }
+            | C::Stats { .. }
+            | C::Events(_)
+            | C::Wait { .. }
     );
     let deployed = Deployed::read(client, &named, !only_reads);
     match args.command {
@@ -252,12 +317,42 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
             lifecycle::remove(client, &deployed.await?, &services, stop).await
         }
         C::Pull(args) => files::pull(client, project, args).await,
-        C::Build(args) => files::build(client, project, args).await,
+        C::Build(mut build) => {
+            let general = args
+                .progress
+                .last()
+                .and_then(|text| Progress::from_str(text, false).ok());
+            build.progress = build.progress.or(general);
+            files::build(client, project, build).await
+        }
+        C::Push(args) => files::push(client, project, args).await,
+        C::Scale { no_deps, replicas } => {
+            let (mut deploy, flags) = (DeployArgs::default(), UpFlags::scaling(replicas, no_deps));
+            deploy.preview.dry_run = args.dry_run;
+            (deploy.waiting.detach, deploy.change.no_build) = (true, true);
+            up::up(client, project, UpOptions { deploy, flags }).await
+        }
+        C::Attach(args) => observe::attach(client, &deployed.await?, args).await,
+        C::Wait {
+            down_project,
+            services,
+        } => {
+            let code = observe::wait(client, &deployed.await?, &services).await?;
+            if down_project {
+                let profiles = vec!["*".to_owned()];
+                let whole = ProjectOptions { profiles, ..project };
+                down::run(client, whole, &[], DownOptions::with_orphans()).await?;
+            }
+            Ok(code)
+        }
+        C::Stats { options, services } => observe::stats(client, &deployed.await?, &services, &options).await,
+        C::Events(args) => events::run(client, &deployed.await?, args).await,
+        C::Unsupported(command) => Err(command.refusal()),
         C::Cp(args) => containers::cp(client, &deployed.await?, project, args).await,
         C::Port(args) => containers::port(client, &deployed.await?, args).await,
         C::Top { services } => containers::top(client, &deployed.await?, &services).await,
         C::Images { list, services } => list::images(client, &deployed.await?, &services, &list).await,
-        C::Config(args) => files::config(project, args),
+        C::Config(args) => config::config(project, args),
         C::Ls { all, list } => list::ls(client, all, &list).await,
         C::Version { format, short } => {
             let version = env!("CARGO_PKG_VERSION");
@@ -299,8 +394,50 @@ mod tests {
             "up -t 5 --abort-on-container-exit --exit-code-from test",
             "kill --remove-orphans",
             "config --hash *",
+            "--progress plain --parallel 1 build --progress json --parallel",
         ] {
             parsed(line);
+        }
+    }
+
+    #[test]
+    fn each_command_and_option_of_compose_is_known() {
+        let mut all = ComposeArgs::augment_args(clap::Command::new("compose"));
+        all.build();
+        for line in include_str!("compose/options_of_compose.txt").lines().skip(1) {
+            let (words, options) = line.split_once(": ").unwrap();
+            let command = words
+                .strip_prefix("compose ")
+                .map_or(&all, |name| all.find_subcommand(name).expect(name));
+            let known = Vec::from_iter(command.get_arguments().flat_map(|arg| {
+                let long = arg.get_all_aliases().into_iter().flatten().chain(arg.get_long());
+                long.map(|name| format!("--{name}"))
+                    .chain(arg.get_short().map(|letter| format!("-{letter}")))
+            }));
+            for option in options.split(' ') {
+                if command.is_hide_set() {
+                    parsed(&format!("{} {option} web", command.get_name()));
+                } else {
+                    assert!(known.iter().any(|name| name == option), "{words} {option}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_dry_run_may_stand_before_or_after_the_command() {
+        for (line, wanted) in [
+            ("--dry-run up", true),
+            ("up --dry-run", true),
+            ("--dry-run down", true),
+            ("stop web --dry-run", true),
+            ("cp --dry-run web:/a .", true),
+            ("run certbot renew --dry-run", false),
+            ("exec certbot certbot --dry-run", false),
+        ] {
+            let command = ComposeArgs::augment_args(clap::Command::new("compose").no_binary_name(true));
+            let matches = command.try_get_matches_from(line.split(' ')).expect(line);
+            assert_eq!(matches.get_flag("dry_run"), wanted, "{line}");
         }
     }
 

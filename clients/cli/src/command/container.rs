@@ -21,6 +21,7 @@ pub(crate) use self::files::{ExportArgs, export};
 pub(crate) use self::flags::{ResourceFlags, volume};
 pub(crate) use self::inspect::inspect_one;
 pub(crate) use self::list::{PsArgs, ps, row};
+pub(crate) use self::start::{AttachArgs, attach};
 use crate::client::{Client, Fail};
 use crate::command::{cp, exec, logs, prune, stats, top};
 

@@ -46,6 +46,15 @@ pub(super) struct DownOptions {
     change_origin: bool,
 }
 
+impl DownOptions {
+    pub(super) fn with_orphans() -> Self {
+        Self {
+            remove_orphans: true,
+            ..Self::default()
+        }
+    }
+}
+
 /// Removes the services with these `keys`, or all of the active profiles.
 pub(super) async fn run(
     client: &Client,

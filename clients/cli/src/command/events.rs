@@ -19,13 +19,8 @@ use crate::template::Template;
     after_help = format!("Keys of --filter: {}", select::events::KEYS)
 )]
 pub(crate) struct Args {
-    /// Show also past events since a time: 2024-05-01T12:00:00Z (a time without a zone is UTC), 10m (ten minutes ago), or seconds since
-    /// 1970 [default: only new events]
-    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
-    since: Option<u64>,
-    /// Show events until a time, written as for --since: a time without a zone is UTC, and -10m is in ten minutes [default: without end]
-    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
-    until: Option<u64>,
+    #[command(flatten)]
+    period: EventPeriod,
     /// Show only events that match a condition, such as type=container or event=die (repeatable)
     #[arg(long, short, value_name = "KEY=VALUE", value_parser = condition)]
     filter: Vec<Filter>,
@@ -35,6 +30,31 @@ pub(crate) struct Args {
     /// Show the events of this node, by hostname or ID [default: this node]
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
+}
+
+// The options that `compose events` shares. A doc comment here would replace the help of the commands.
+#[derive(clap::Args)]
+pub(super) struct EventPeriod {
+    /// Show also past events since a time: 2024-05-01T12:00:00Z (a time without a zone is UTC), 10m (ten minutes ago), or seconds since
+    /// 1970 [default: only new events]
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
+    since: Option<u64>,
+    /// Show events until a time, written as for --since: a time without a zone is UTC, and -10m is in ten minutes [default: without end]
+    #[arg(long, value_name = "TIME", value_parser = time, allow_hyphen_values = true)]
+    until: Option<u64>,
+}
+
+impl EventPeriod {
+    pub(super) fn request(&self, filters: Vec<Filter>) -> EventsRequest {
+        EventsRequest {
+            since_ns: self.since.unwrap_or(0),
+            // The daemon takes 0 for no end.
+            until_ns: self
+                .until
+                .map_or(0, |until| if until == 0 { time::now_ns() } else { until }),
+            filters,
+        }
+    }
 }
 
 /// Parses a time and returns it in nanoseconds since 1970.
@@ -93,14 +113,7 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
         Some(text) => Some(Template::parse(&text.replace("\\t", "\t").replace("\\n", "\n"))?),
     };
     let node = node_id(client, args.node.as_deref()).await?;
-    let request = EventsRequest {
-        since_ns: args.since.unwrap_or(0),
-        // The daemon takes 0 for no end.
-        until_ns: args
-            .until
-            .map_or(0, |until| if until == 0 { client::time::now_ns() } else { until }),
-        filters: args.filter.clone(),
-    };
+    let request = args.period.request(args.filter.clone());
     let reply = client.host_of(node).events(request).await?;
     let ignored = if filters::were_ignored(&reply) {
         &args.filter[..]

@@ -59,6 +59,7 @@ use crate::client::{Client, Fail};
 pub(crate) enum Command {
     #[command(mut_args(help_headings::under_heading))]
     Up(Box<up::UpArgs>),
+    #[command(mut_args(help_headings::without_deploy))]
     Down(down::DownArgs),
     Compose(Box<compose::ComposeArgs>),
     Status(status::Args),

@@ -9,7 +9,7 @@ use proto::host::{ContainerStats, StatsReply, StatsRequest};
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
-use crate::locate::{self, locate};
+use crate::locate::{self, Located, locate};
 use crate::render::{self, ListArgs};
 
 /// Time between two samples.
@@ -23,6 +23,22 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
     after_help = "On a manager, the containers can be on any node. If a node cannot be reached, the command prints a warning and leaves out its containers."
 )]
 pub(crate) struct Args {
+    #[command(flatten)]
+    options: StatsOptions,
+    /// Show the containers of all nodes
+    #[arg(long, conflicts_with = "containers")]
+    cluster: bool,
+    /// Show only containers on this node, by hostname or ID
+    #[arg(long, value_name = "NODE", conflicts_with = "cluster")]
+    node: Option<String>,
+    /// Containers or tasks by name or ID, or services, whose running tasks are shown [default: all containers of this node]
+    #[arg(value_name = "CONTAINER")]
+    containers: Vec<String>,
+}
+
+// The options that `compose stats` shares. A doc comment here would replace the help of the commands.
+#[derive(clap::Args)]
+pub(super) struct StatsOptions {
     /// Show the usage over one second, then exit
     #[arg(long)]
     no_stream: bool,
@@ -32,32 +48,55 @@ pub(crate) struct Args {
     /// Format output: table, json, yaml, a Go template, or `table TEMPLATE` with column headers
     #[arg(long, value_name = "FORMAT")]
     format: Option<String>,
-    /// Show the containers of all nodes
-    #[arg(long, conflicts_with = "containers")]
-    cluster: bool,
-    /// Show only containers on this node, by hostname or ID
-    #[arg(long, value_name = "NODE", conflicts_with = "cluster")]
-    node: Option<String>,
     /// Has no effect: containers that do not run use no resources
     #[arg(long, short, hide = true)]
     all: bool,
-    /// Containers or tasks by name or ID, or services, whose running tasks are shown [default: all containers of this node]
-    #[arg(value_name = "CONTAINER")]
-    containers: Vec<String>,
 }
 
 /// Id and host name of a node. The id is absent for this node.
 type SampledNode = (Option<NodeId>, String);
 
 pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
-    let targets = targets(client, &args).await?;
-    let named: usize = targets.values().map(Vec::len).sum();
+    show(client, targets(client, &args).await?, &args.options).await
+}
+
+/// Shows the usage of these containers, until all have ended.
+pub(super) async fn of_containers(
+    client: &Client,
+    containers: Vec<Located>,
+    options: &StatsOptions,
+) -> Result<u8, Fail> {
+    let this_host = client.info().await?.hostname;
+    let mut targets = BTreeMap::new();
+    for located in containers {
+        add_target(&mut targets, located, &this_host);
+    }
+    show(client, targets, options).await
+}
+
+fn add_target(targets: &mut BTreeMap<SampledNode, Vec<String>>, located: Located, this_host: &str) {
+    let name = match located.node {
+        Some(_) => located.node_label.trim_start_matches("node "),
+        None => this_host,
+    };
+    targets
+        .entry((located.node, name.to_owned()))
+        .or_default()
+        .push(located.container);
+}
+
+async fn show(
+    client: &Client,
+    targets: BTreeMap<SampledNode, Vec<String>>,
+    args: &StatsOptions,
+) -> Result<u8, Fail> {
+    let are_named = targets.values().all(|containers| !containers.is_empty());
     let list = ListArgs {
         format: args.format.clone(),
         no_trunc: args.no_trunc,
         ..ListArgs::default()
     };
-    let several = args.cluster || targets.keys().any(|(node, _)| node.is_some());
+    let several = targets.keys().any(|(node, _)| node.is_some());
     let terminal = rustix::termios::isatty(rustix::stdio::stdout()) && !args.no_stream;
     let mut warned = BTreeSet::new();
     let mut before = take_sample(client, &targets, args.no_stream, &mut warned).await;
@@ -73,7 +112,7 @@ pub(crate) async fn run(client: &Client, args: Args) -> Result<u8, Fail> {
             render::text("\u{1b}[H\u{1b}[J");
         }
         render::list(&rows, columns(several), &list)?;
-        if args.no_stream || (named > 0 && rows.is_empty()) {
+        if args.no_stream || (are_named && rows.is_empty()) {
             return Ok(0);
         }
         before = now;
@@ -126,18 +165,7 @@ async fn targets(client: &Client, args: &Args) -> Result<BTreeMap<SampledNode, V
         };
         for reference in found {
             match locate(client, &reference, args.node.as_deref()).await {
-                Ok(located) => {
-                    let name = located.node_label.trim_start_matches("node ").to_owned();
-                    let name = if located.node.is_some() {
-                        name
-                    } else {
-                        this_host.clone()
-                    };
-                    targets
-                        .entry((located.node, name))
-                        .or_default()
-                        .push(located.container);
-                }
+                Ok(located) => add_target(&mut targets, located, &this_host),
                 // If the user named a service, its other tasks are still shown.
                 Err(error) if args.containers.contains(&reference) => return Err(error),
                 Err(error) => render::warn(&error.message),

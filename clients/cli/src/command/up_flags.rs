@@ -5,7 +5,7 @@ use client::stack::{ServiceSelection, Start};
 use crate::client::Fail;
 
 /// Options that choose the services of `up`, and what happens to them.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct UpFlags {
     /// Deploy only these services and their dependencies, by their keys in the files [default: all]
     #[arg(value_name = "SERVICE")]
@@ -68,7 +68,7 @@ pub(super) fn warn_of_stop_timeout(seconds: Option<u64>) {
     }
 }
 
-fn parse_scale(text: &str) -> Result<(String, u32), String> {
+pub(super) fn parse_scale(text: &str) -> Result<(String, u32), String> {
     let parsed = text
         .split_once('=')
         .and_then(|(key, number)| Some((key.to_owned(), number.parse().ok()?)));
@@ -76,6 +76,16 @@ fn parse_scale(text: &str) -> Result<(String, u32), String> {
 }
 
 impl UpFlags {
+    /// The options that deploy only these services, with these numbers of replicas.
+    pub(super) fn scaling(scale: Vec<(String, u32)>, no_deps: bool) -> Self {
+        Self {
+            services: scale.iter().map(|(key, _)| key.clone()).collect(),
+            no_deps,
+            scale,
+            ..Self::default()
+        }
+    }
+
     /// Returns the chosen services and what the deploy starts. Refuses the options that cannot have their effect.
     pub(crate) fn choices(self) -> Result<(ServiceSelection, Start), Fail> {
         let refused = [

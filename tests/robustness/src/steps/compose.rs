@@ -42,6 +42,40 @@ pub(crate) const STEPS: &[Action] = &[
         ..ANYWHERE
     },
     Action {
+        name: "compose-scale",
+        place: Place::First,
+        needs: "compose scale",
+        commands: &["compose scale"],
+        run: scale,
+        ..ANYWHERE
+    },
+    Action {
+        name: "compose-observe",
+        variants: &["wait", "attach"],
+        needs: "compose wait",
+        commands: &[
+            "compose wait",
+            "compose attach",
+            "compose stats",
+            "compose events",
+        ],
+        run: observe,
+        ..ANYWHERE
+    },
+    Action {
+        name: "compose-down-service",
+        needs: "down --dry-run",
+        run: down_service,
+        ..ANYWHERE
+    },
+    Action {
+        name: "compose-read-volume",
+        harm: Harm::None,
+        needs: "run --start-empty",
+        run: read_volume,
+        ..ANYWHERE
+    },
+    Action {
         name: "compose-write",
         variants: &["exec", "run", "cp"],
         harm: Harm::None,
@@ -121,6 +155,53 @@ fn create(turn: &Turn) -> Outcome {
     let stopped = turn.wait_until(|| is_stopped(turn, "notes_app"));
     up_at_home(turn)?;
     stopped
+}
+
+fn scale(turn: &Turn) -> Outcome {
+    let service = "notes_front";
+    for wanted in [3, 2] {
+        turn.insist(&format!("{COMPOSE} scale --no-deps front={wanted}"))?;
+        turn.wait_until(|| match processes(turn, service) {
+            found if found.len() == wanted => Ok(()),
+            found => Err(Check::SuccessHasItsEffect.broken("not-scaled", service, format!("{found:?}"))),
+        })?;
+    }
+    Ok(())
+}
+
+/// The command lasts as long as a server on any node, whose usage and end show as well.
+fn observe(turn: &Turn) -> Outcome {
+    let waits = format!("timeout 30 rswarm compose {} app &", turn.variant);
+    let is_measured = "rswarm compose stats --no-stream app | grep notes_app";
+    let quits = format!("curl -s -m 5 {}:8007/quit", turn.host.address());
+    let has_event = "rswarm compose events --since 1m --until 0s app | grep 'container die'";
+    let observed = turn.insist(&format!(
+        "{COMPOSE} start app && {{ {waits} {is_measured} && sleep 1 && kill -0 $! && {{ {quits}; wait $!; }}; }} && {has_event}"
+    ));
+    up_at_home(turn)?;
+    observed.map(drop)
+}
+
+/// A preview removes nothing, and `down` removes only the named service. That comes back with its rows.
+fn down_service(turn: &Turn) -> Outcome {
+    turn.attempt(&format!("{COMPOSE} down --dry-run"))?;
+    turn.insist(&format!("{COMPOSE} down store"))?;
+    let removed = turn.insist(&format!(
+        "rswarm service inspect notes_db && ! rswarm service inspect {STORE}"
+    ));
+    up_at_home(turn)?;
+    removed.map(drop)
+}
+
+/// A single container gets the files of a volume, or is refused on another node. It never gets an empty volume.
+fn read_volume(turn: &Turn) -> Outcome {
+    let output = turn.attempt(&format!(
+        "rswarm run --rm --network none -v {STORE}:/data:ro {IMAGE}:1 copy /data/table /table"
+    ))?;
+    if !output.all().contains("--start-empty") {
+        turn.expect_code(&output, 0, STORE);
+    }
+    Ok(())
 }
 
 /// Writes a file into the volume of a service, whose clients then get it.

@@ -14,10 +14,11 @@ use crate::render;
 const UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The type of progress output.
-#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Progress {
+#[derive(Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
+pub(crate) enum Progress {
+    #[default]
     Auto,
-    #[value(alias = "rawjson")]
+    #[value(aliases = ["json", "rawjson"])]
     Plain,
     Tty,
     Quiet,

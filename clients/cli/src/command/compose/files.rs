@@ -1,13 +1,15 @@
-//! `compose config`, `pull` and `build`, which read the files and change no service.
+//! `compose pull`, `build` and `push`, which read the files and change no service.
 
 use std::collections::BTreeSet;
+use std::iter::once;
 
 use client::stack::{self, FoundProject, Machine, ProjectOptions, PullOptions};
 use deploy::Converted;
-use serde_json::Value;
 
+use super::unsupported::refuse_options;
 use crate::caller::Caller;
 use crate::client::{Client, Fail};
+use crate::command::build::Progress;
 use crate::command::registry::{self, TransferOutput};
 use crate::command::stack::terminal::Terminal;
 use crate::contexts::Contexts;
@@ -57,7 +59,7 @@ pub(super) async fn pull(
         skips_buildable: args.ignore_buildable,
         ignores_failures: args.ignore_pull_failures,
     };
-    let newer = stack::pull(client, &Terminal { quiet: args.quiet }, &project, how).await?;
+    let newer = stack::pull(client, &Terminal::new(args.quiet), &project, how).await?;
     if !newer.is_empty() {
         let url = client
             .port_url()
@@ -100,6 +102,24 @@ pub(super) struct ComposeBuildArgs {
     /// Has no effect: a build leaves no containers
     #[arg(long, hide = true)]
     force_rm: bool,
+    /// Type of progress output [default: auto, which is tty on a terminal, else plain]
+    #[arg(long, value_enum, value_name = "TYPE")]
+    pub(super) progress: Option<Progress>,
+    /// Has no effect, as in Compose
+    #[arg(long, hide = true, aliases = ["compress", "no-rm"], action = clap::ArgAction::Count)]
+    parallel: u8,
+    /// Has no effect: the daemon of this node builds, and an image has no attestations (repeatable)
+    #[arg(long, hide = true, aliases = ["provenance", "sbom"], value_name = "VALUE")]
+    builder: Vec<String>,
+    /// Has no effect, as with BuildKit
+    #[arg(long, short, hide = true, value_name = "BYTES")]
+    memory: Option<String>,
+    /// Refused: `compose config` checks the files
+    #[arg(long, hide = true)]
+    check: bool,
+    /// Refused: `compose config` prints the builds
+    #[arg(long, hide = true)]
+    print: bool,
     /// Keys of services [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -110,6 +130,31 @@ pub(super) async fn build(
     options: ProjectOptions,
     args: ComposeBuildArgs,
 ) -> Result<u8, Fail> {
+    refuse_options(&[
+        (
+            args.check,
+            "--check",
+            "`rswarm compose config -q` checks the compose files, and a build checks its Dockerfile",
+        ),
+        (
+            args.print,
+            "--print",
+            "`rswarm compose config --format json` prints the settings of the builds",
+        ),
+    ])?;
+    if !args.builder.is_empty() {
+        render::warn(
+            "--builder, --provenance and --sbom have no effect: the daemon of this node builds, without attestations",
+        );
+    }
+    if args.memory.is_some() {
+        render::warn("--memory has no effect: `rswarm build --memory` limits a build");
+    }
+    let progress = if args.quiet {
+        Progress::Quiet
+    } else {
+        args.progress.unwrap_or_default()
+    };
     let project = convert(options, &args.services, args.with_dependencies)?;
     let values = Caller::this().env(&[], &args.build_arg)?;
     let edit = |build: &mut deploy::Build| {
@@ -121,155 +166,78 @@ pub(super) async fn build(
         build.no_cache |= args.no_cache;
         build.pull |= args.pull;
     };
-    let names = stack::build(client, &Terminal { quiet: args.quiet }, project, edit).await?;
+    let names = stack::build(client, &Terminal { progress }, project, edit).await?;
     if names.is_empty() {
         render::warn("no service has an image to build");
     }
     for name in names.iter().filter(|_| args.push) {
-        if name.contains('/') {
-            let output = if args.quiet {
-                TransferOutput::None
-            } else {
-                TransferOutput::Stderr
-            };
-            registry::push_image(client, name, output).await?;
-        } else {
-            render::warn(&format!(
-                "{name} is not pushed: give its service an `image` with a registry or an account"
-            ));
-        }
+        push_built(client, name, progress == Progress::Quiet).await?;
     }
     Ok(0)
 }
 
 #[derive(clap::Args)]
-pub(super) struct ComposeConfigArgs {
-    /// Format the output
-    #[arg(long, default_value = "yaml", value_parser = ["yaml", "json"])]
-    format: String,
-    /// Do not replace variables by their values
-    #[arg(long, conflicts_with_all = ["images", "keys"])]
-    no_interpolate: bool,
-    /// Write to this file [default: standard output]
-    #[arg(long, short, value_name = "FILE")]
-    output: Option<String>,
-    /// Only check the files
+pub(super) struct ComposePushArgs {
+    /// Go on if an image cannot be pushed
+    #[arg(long)]
+    ignore_push_failures: bool,
+    /// Also push the images of the dependencies
+    #[arg(long)]
+    include_deps: bool,
+    /// Show no progress
     #[arg(long, short)]
     quiet: bool,
-    /// Print only the keys of the services
-    #[arg(long)]
-    services: bool,
-    /// Print only the keys of the volumes
-    #[arg(long)]
-    volumes: bool,
-    /// Print only the keys of the networks that the files declare
-    #[arg(long)]
-    networks: bool,
-    /// Print only the names of the images
-    #[arg(long)]
-    images: bool,
-    /// Print only the names of the profiles
-    #[arg(long)]
-    profiles: bool,
-    /// Print only a hash of the settings of these services, or with * of all (repeatable)
-    #[arg(long, value_name = "SERVICE,...", value_delimiter = ',')]
-    hash: Vec<String>,
-    /// Print only these services and their dependencies [default: all]
+    /// Keys of services [default: all]
     #[arg(value_name = "SERVICE")]
-    keys: Vec<String>,
+    services: Vec<String>,
 }
 
-/// Returns a line with the key and the hash of each service that is `asked` for.
-fn hashes(services: &Value, asked: &[String]) -> String {
-    let all = services.as_object().into_iter().flatten();
-    let chosen = all.filter(|(key, _)| asked.iter().any(|name| name == "*" || name == *key));
-    let lines = chosen.map(|(key, service)| {
-        let digest = ring::digest::digest(&ring::digest::SHA256, service.to_string().as_bytes());
-        let digits = Vec::from_iter(digest.as_ref().iter().map(|byte| format!("{byte:02x}")));
-        format!("{key} {}\n", digits.concat())
-    });
-    Vec::from_iter(lines).concat()
-}
-
-pub(super) fn config(mut options: ProjectOptions, args: ComposeConfigArgs) -> Result<u8, Fail> {
-    (options.skip_interpolation, options.selection.keys) = (args.no_interpolate, args.keys);
-    options
-        .selection
-        .keys
-        .extend(args.hash.iter().filter(|key| *key != "*").cloned());
-    options.profiles.extend(args.profiles.then(|| "*".to_owned()));
-    let converts = !args.no_interpolate && !args.profiles;
-    let (machine, out) = (Machine::of_process()?, Terminal::default());
-    let mut project = FoundProject::find(&machine, &options, &out)?.load()?;
-    let mut specs = Vec::new();
-    if converts {
-        specs = stack::chosen_services(&mut project, &out)?.stack.services;
+async fn push_built(client: &Client, name: &str, quiet: bool) -> Result<(), Fail> {
+    if !name.contains('/') {
+        render::warn(&format!(
+            "{name} is not pushed: give its service an `image` with a registry or an account"
+        ));
+        return Ok(());
     }
-    let name = project.name.clone();
-    let mut file = project.into_json();
-    if let Some(services) = file["services"].as_object_mut().filter(|_| converts) {
-        services.retain(|key, _| {
-            specs.iter().any(|spec| {
-                spec.name == deploy::service_name(&name, key)
-                    || spec.task.joined_services().any(|own| own.name == *key)
-            })
-        });
-    }
-    file["name"] = name.into();
-    let kinds = [
-        (args.services, "services"),
-        (args.volumes, "volumes"),
-        (args.networks, "networks"),
-    ];
-    let text: String = if let Some((_, kind)) = kinds.into_iter().find(|(is_asked, _)| *is_asked) {
-        (file[kind].as_object().into_iter().flatten())
-            .map(|(key, _)| key.clone() + "\n")
-            .collect()
-    } else if args.profiles {
-        let services = file["services"].as_object().into_iter().flatten();
-        let lists = services.filter_map(|(_, service)| service["profiles"].as_array());
-        let names = BTreeSet::from_iter(lists.flatten().filter_map(Value::as_str));
-        names.into_iter().flat_map(|name| [name, "\n"]).collect()
-    } else if !args.hash.is_empty() {
-        hashes(&file["services"], &args.hash)
-    } else if args.images {
-        specs
-            .iter()
-            .flat_map(|spec| spec.task.images())
-            .flat_map(|image| [image, "\n"])
-            .collect()
-    } else if args.format == "json" {
-        format!("{file:#}\n")
+    let output = if quiet {
+        TransferOutput::None
     } else {
-        deploy::to_yaml(&file)
+        TransferOutput::Stderr
     };
-    match args.output {
-        _ if args.quiet => {}
-        Some(path) => std::fs::write(&path, text).map_err(|e| Fail::new(format!("write {path}: {e}")))?,
-        None => render::text(&text),
+    registry::push_image(client, name, output).await
+}
+
+pub(super) async fn push(
+    client: &Client,
+    options: ProjectOptions,
+    args: ComposePushArgs,
+) -> Result<u8, Fail> {
+    let project = convert(options, &args.services, args.include_deps)?;
+    let containers = project
+        .stack
+        .services
+        .iter()
+        .flat_map(|spec| spec.task.containers());
+    let images = project
+        .images
+        .iter()
+        .flat_map(|first| once(first).chain(&first.companions));
+    let mut names = BTreeSet::new();
+    for (container, image) in containers.zip(images) {
+        if let Some(build) = &image.build {
+            names.extend(once(&container.image).chain(&build.inputs.tags));
+        }
+    }
+    if names.is_empty() {
+        render::warn("nothing is pushed, because no service has `build`");
+    }
+    for name in names {
+        match push_built(client, name, args.quiet).await {
+            Err(error) if args.ignore_push_failures => {
+                render::warn(&format!("{name} is not pushed: {}", error.message))
+            }
+            pushed => pushed?,
+        }
     }
     Ok(0)
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::{Args, FromArgMatches};
-
-    use super::*;
-
-    #[test]
-    fn the_config_has_joined_services() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("keys");
-        let words = ["config", "--services", "-o", path.to_str().unwrap()];
-        let matches = ComposeConfigArgs::augment_args(clap::Command::new("config")).get_matches_from(words);
-        let options = ProjectOptions {
-            files: vec![stack::STANDARD_INPUT.into()],
-            standard_input: b"services: {app: {image: x, network_mode: 'service:vpn'}, vpn: {image: x}}"
-                .to_vec(),
-            ..ProjectOptions::default()
-        };
-        assert!(config(options, ComposeConfigArgs::from_arg_matches(&matches).unwrap()).is_ok());
-        assert_eq!(std::fs::read_to_string(path).unwrap(), "app\nvpn\n");
-    }
 }

@@ -40,7 +40,7 @@ pub(crate) struct AttachArgs {
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
     /// Select a container or task, such as web.1, by name or ID
-    container: String,
+    pub(crate) container: String,
 }
 
 pub(crate) async fn start(client: &Client, args: StartArgs) -> Result<u8, Fail> {

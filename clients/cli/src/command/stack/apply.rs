@@ -11,7 +11,7 @@ use crate::command::service_flags::Wait;
 use crate::render;
 
 /// The options that `stack deploy` and `up` share.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct DeployArgs {
     #[command(flatten)]
     pub(crate) change: ChangeArgs,

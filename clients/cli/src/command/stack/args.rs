@@ -274,7 +274,7 @@ impl ChangeArgs {
             check_index: mode.check_index,
             is_dry_run: mode.is_dry_run,
         };
-        let (machine, terminal) = (Machine::of_process()?, Terminal { quiet: mode.quiet });
+        let (machine, terminal) = (Machine::of_process()?, Terminal::new(mode.quiet));
         let mut project = FoundProject::find(&machine, &project, &terminal)?.load()?;
         stack::prepare(client, &terminal, &mut project, &options).await
     }

@@ -15,7 +15,7 @@ use crate::render;
 pub(crate) const CHANGES: u8 = 5;
 
 /// Options of the commands that change a stack, to see the change first.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct PreviewArgs {
     /// Show what would change, and change nothing. Exit code 0: nothing to do; 5: changes
     #[arg(long)]

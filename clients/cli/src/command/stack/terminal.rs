@@ -5,7 +5,7 @@ use model::spec::ImageId;
 use proto::host::{BuildOptions, ImageEvent, RegistryAuth};
 
 use crate::client::{Client, Fail};
-use crate::command::build;
+use crate::command::build::{self, Progress};
 use crate::command::registry::{self, TransferOutput};
 use crate::contexts::Contexts;
 use crate::render;
@@ -13,8 +13,15 @@ use crate::render;
 /// Writes to standard error, because standard output may be YAML or JSON.
 #[derive(Default)]
 pub(crate) struct Terminal {
-    /// Whether builds and pulls show no progress.
-    pub(crate) quiet: bool,
+    /// How builds show their progress. Pulls show theirs unless it is quiet.
+    pub(crate) progress: Progress,
+}
+
+impl Terminal {
+    pub(crate) fn new(quiet: bool) -> Self {
+        let progress = if quiet { Progress::Quiet } else { Progress::Auto };
+        Self { progress }
+    }
 }
 
 impl Messages for Terminal {
@@ -45,13 +52,13 @@ impl Frontend for Terminal {
         build: &deploy::Build,
         options: BuildOptions,
     ) -> Result<ImageId, Fail> {
-        if !self.quiet {
+        if self.progress != Progress::Quiet {
             self.note(&format!(
                 "Building {} for service {service}",
                 options.tags.join(", ")
             ));
         }
-        let built = build::for_service(client, build, options, self.quiet).await;
+        let built = build::for_service(client, build, options, self.progress).await;
         let id = built.map_err(|error| {
             Fail::new(format!(
                 "the build of service {service} failed, so nothing was deployed: {}",
@@ -69,7 +76,7 @@ impl Frontend for Terminal {
     }
 
     async fn follow_pull(&self, events: tonic::Streaming<ImageEvent>) -> Result<(), Fail> {
-        let output = if self.quiet {
+        let output = if self.progress == Progress::Quiet {
             TransferOutput::None
         } else {
             TransferOutput::Stderr
