@@ -4,8 +4,8 @@ use std::mem::discriminant;
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Key, Object, ObjectKind, Service, Stack, StackPoint, StackRevision};
-use model::spec::StackSpec;
+use model::object::{Key, Object, ObjectKind, Service, SourceRole, Stack, StackPoint, StackRevision};
+use model::spec::{Reading, StackSpec};
 use model::{Level, NetworkId, Timestamp};
 
 use super::secrets_and_configs::has_same_content;
@@ -66,18 +66,36 @@ fn named_objects(state: &State, stack: &Stack, number: u64) -> Vec<Object> {
     named
 }
 
-/// The revision before the last change by a user. A removal after which the same objects came back is no change.
+/// Whether a revision is the removal of a stack, or a `down` of some services that are in `later` again.
+fn is_down(state: &State, stack: &Stack, revision: &StackRevision, later: &[Object]) -> bool {
+    let left = stacks::objects_at(state, stack, revision.number);
+    let is_back = |was: &Object| later.iter().any(|is| is.name() == was.name());
+    revision.is_removed
+        || ((revision.reading, revision.source_role) == (Reading::Compose, SourceRole::Bypassed)
+            && revision.changed.iter().all(|key| !left.contains_key(key))
+            && revision.before.iter().any(is_back))
+}
+
+/// The revision before the last change by a user. A `down` is no target, and no change if the same objects came back.
 fn before_last_change<'a>(state: &State, stack: &'a Stack) -> Option<&'a Arc<StackRevision>> {
-    let objects = |number| named_objects(state, stack, number);
     let mut past = stack.clone();
     // Each round shortens the history.
     loop {
-        let (target, last) = (past.previous()?.number, past.history.last()?.number);
-        let was_removed = past.history.iter().any(|r| r.number > target && r.is_removed);
-        if !was_removed || !stacks::differences(objects(target), objects(last)).is_empty() {
-            return stack.revision(StackPoint::Revision(target));
+        let (previous, last) = (past.previous()?.number, past.history.last()?.number);
+        let later = named_objects(state, stack, last);
+        let is_down = |revision: &StackRevision| is_down(state, stack, revision, &later);
+        let target = stack
+            .history
+            .iter()
+            .rfind(|r| r.number <= previous && !is_down(r))?;
+        let was_down = past
+            .history
+            .iter()
+            .any(|r| r.number > target.number && is_down(r));
+        if !was_down || !stacks::differences(named_objects(state, stack, target.number), later).is_empty() {
+            return Some(target);
         }
-        past.history.retain(|r| r.number <= target);
+        past.history.retain(|r| r.number <= target.number);
     }
 }
 

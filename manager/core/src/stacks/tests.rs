@@ -562,6 +562,21 @@ fn a_removal_and_a_deploy_of_the_same_objects_are_no_change() {
 }
 
 #[test]
+fn a_rollback_does_not_repeat_the_down_of_a_service() {
+    let mut sim = Sim::new(2);
+    let project = |site| StackSpec {
+        reading: Reading::Compose,
+        ..shop(site, "first")
+    };
+    sim.deploys(project("one"), false);
+    for _ in 0..2 {
+        sim.finishes(admit::remove_services(&sim.state, &["shop_web".into()]));
+        sim.deploys(project("two"), false);
+    }
+    assert_eq!(sim.goes_back(None), "~site ~web");
+}
+
+#[test]
 fn a_stack_that_was_removed_object_by_object_comes_back_whole() {
     let mut sim = running();
     sim.finishes(admit::remove_services(&sim.state, &["shop_web".into()]));
