@@ -111,6 +111,8 @@ impl Level {
     pub const COMPANIONS: Self = Self(6);
     /// Lowest level at which each leader reads the facts of a project. An older leader would drop them.
     pub const PROJECT_FACTS: Self = Self(7);
+    /// Lowest level whose clients give a Compose service no restart policy that its file lacks.
+    pub const UNWRITTEN_RESTART: Self = Self(7);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(7);
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::quoted_text::{QuotedText, StatusOutput};
 use super::{Meta, VolumeClaim};
-use crate::spec::{Labels, Names, PortSpec, TaskPort, TaskSpec};
+use crate::spec::{Labels, Life, Names, PortSpec, TaskPort, TaskSpec};
 use crate::task_state::{DesiredState, TaskState};
 use crate::{NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 
@@ -19,8 +19,8 @@ pub enum SlotKey {
     Node(NodeId),
 }
 
-/// One attempt to run one container of a service. The spec of a task never changes, and an assigned task never gets
-/// another node.
+/// One attempt to run one container of a service. Its spec never changes, apart from [`TaskSpec::start_rules`]. An assigned
+/// task never gets another node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Task {
     /// Id of the task.
@@ -80,7 +80,7 @@ pub struct Task {
     pub must_pass_check: bool,
     /// Whether the files of the container stay after its stop, for the next task of the slot.
     pub keeps_files: bool,
-    /// The task whose files this one takes over, after a user's start or restart.
+    /// The task whose files this one takes over, with its host name.
     pub files_from: Option<TaskId>,
 }
 
@@ -231,6 +231,37 @@ impl Task {
         self.is_running() && !self.status.unready
     }
 
+    /// Whether the task is live, has the life of Compose, and its program runs.
+    fn runs_as_in_compose(&self) -> bool {
+        self.spec.life() == Life::Compose
+            && self.is_live()
+            && self.status.container.as_ref().is_some_and(|c| c.pid != 0)
+    }
+
+    /// Whether a container of a Compose service fails its health check, and goes on.
+    pub fn is_unhealthy(&self) -> bool {
+        let status = &self.status;
+        // A task that has served is also unready for its readiness check, and while one of its containers restarts.
+        let has_other_cause = || {
+            status.state == TaskState::Running
+                && (self.spec.containers().any(|own| own.readiness.is_some())
+                    || (self.crashed_at.is_some() && self.crashed_at >= self.unready_at))
+        };
+        self.runs_as_in_compose()
+            && if status.unready {
+                !has_other_cause()
+            } else {
+                self.broken_companion().is_some() && status.activity == Activity::NotReady
+            }
+    }
+
+    /// Whether the program of a Compose service runs, and has never been healthy. It may be importing data, so no deadline ends it.
+    pub fn awaits_first_health(&self) -> bool {
+        self.runs_as_in_compose()
+            && self.status.state == TaskState::Starting
+            && self.check_standing() != CheckStanding::Passed
+    }
+
     /// What the node has reported about the health check.
     pub fn check_standing(&self) -> CheckStanding {
         self.status
@@ -267,7 +298,7 @@ pub struct TaskStatus {
     pub error: String,
     /// The container of the task; absent: it does not exist yet.
     pub container: Option<ContainerStatus>,
-    /// Whether the task was ready, but its readiness check fails now. `message` contains the reason.
+    /// Whether the task was ready and is not now, or is unhealthy and goes on. `message` contains the reason.
     pub unready: bool,
     /// The subject of `message`, for code that must not depend on its words.
     pub activity: Activity,

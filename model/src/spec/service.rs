@@ -197,8 +197,8 @@ pub struct TaskSpec {
     pub host_network: bool,
     /// Whether the task has only the loopback interface.
     pub no_network: bool,
-    /// Whether other services can use the task before it is healthy, as in Compose: `service_started` holds once its process
-    /// runs, and its networks reach it while no task of the service is healthy. Published ports wait for health.
+    /// The stored form of [`TaskSpec::life`]: whether it is that of Compose. Then `service_started` holds once the process runs, and
+    /// clients reach the task while no task of the service is healthy.
     pub available_at_start: bool,
     /// The log driver of the container.
     pub log: LogDriver,
@@ -221,16 +221,23 @@ impl TaskSpec {
         host.into_iter().chain(self.no_network.then_some(NO_NETWORK))
     }
 
-    /// Whether two specs give the same containers. The standbys and backups of volumes have no effect on a container.
+    /// Whether two specs give the same containers. The standbys and backups of volumes have no effect on a container, and neither
+    /// have the [`Self::start_rules`] of a Compose service.
     pub fn runs_like(&self, other: &Self) -> bool {
         let is_protected = |spec: &Self| spec.mounts().any(super::Mount::has_protection);
+        let has_other_rules =
+            self.life() == super::Life::Compose && self.start_rules() != other.start_rules();
         let bare = |spec: &Self| {
             let mut spec = spec.clone();
+            if has_other_rules {
+                spec.take_start_rules(self);
+            }
             spec.containers_mut()
                 .flat_map(|container| &mut container.mounts)
                 .for_each(super::Mount::remove_protection);
             spec
         };
-        self == other || ((is_protected(self) || is_protected(other)) && bare(self) == bare(other))
+        self == other
+            || ((has_other_rules || is_protected(self) || is_protected(other)) && bare(self) == bare(other))
     }
 }
