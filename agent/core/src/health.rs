@@ -32,7 +32,7 @@ impl Health {
 /// Maximum number of bytes that are stored of a probe's output.
 pub const OUTPUT_MAX: usize = 4096;
 
-/// The error of a task that is stopped because its health check fails. `probe` is the last result, and `has_passed` tells
+/// The text about a task whose health check fails. `probe` is the last result, and `has_passed` tells
 /// whether the check ever succeeded.
 pub fn failure(probe: QuotedText, has_passed: bool) -> QuotedText {
     // The advice comes first, because tables cut long texts.

@@ -793,14 +793,16 @@ fn add_service(
         .map(|t| (t.id, t.name(), t.addresses.as_slice()))
         .chain(others.map(|b| (b.task, b.name.clone(), b.addresses.as_slice())))
         .collect();
-    // Without a healthy task, the names lead to tasks that are starting. Published ports never do.
+    // Without a healthy task, the names and ports of a Compose service lead to its other tasks.
     let early = service.others.iter().filter(|b| b.is_early && tasks.is_empty());
-    let reached = early.map(|b| b.addresses.as_slice());
-    let reached: Vec<_> = reached.chain(tasks.iter().map(|(.., list)| *list)).collect();
+    let early = early.map(|b| (b.task, b.addresses.as_slice()));
+    let reached: Vec<_> = early
+        .chain(tasks.iter().map(|(id, _, list)| (*id, *list)))
+        .collect();
     for network in &service.networks {
         let here = number(&network.network);
         let in_it = |(n, _): &(NetworkId, IpAddr)| *n == network.network;
-        let behind: Vec<IpAddr> = (reached.iter().copied().flatten().filter(|t| in_it(t)))
+        let behind: Vec<IpAddr> = (reached.iter().flat_map(|(_, list)| *list).filter(|t| in_it(t)))
             .map(|(_, address)| *address)
             .collect();
         let vips: &[IpAddr] = match service.mode {
@@ -860,7 +862,7 @@ fn add_service(
             .extend(addresses);
     }
     for port in &service.ports {
-        let led = (tasks.iter()).flat_map(|(id, _, list)| {
+        let led = reached.iter().flat_map(|(id, list)| {
             let target = target(&earlier, *id, port);
             published_addresses(list).map(move |address| (address, target))
         });

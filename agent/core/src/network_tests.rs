@@ -676,7 +676,7 @@ fn named_ports_have_srv_records() {
 }
 
 #[test]
-fn a_starting_task_gets_clients_of_its_network_only_while_no_task_is_healthy() {
+fn a_starting_task_gets_clients_only_while_no_task_is_healthy() {
     let network = Arc::new(Network {
         owner: None,
         id: NEAR,
@@ -697,7 +697,7 @@ fn a_starting_task_gets_clients_of_its_network_only_while_no_task_is_healthy() {
     let (vip, new, old) = (ip("10.0.0.9"), ip("10.0.0.1"), ip("10.0.0.2"));
     // The number of healthy tasks, the tasks behind the names and behind the port, and whether `db.1` is known.
     for (name, is_early, healthy, by_name, by_port, is_aliased) in [
-        ("it starts", true, 0, vec![new], vec![], true),
+        ("it starts", true, 0, vec![new], vec![new], true),
         ("Swarm's reading", false, 0, vec![], vec![], true),
         ("its predecessor is healthy", true, 1, vec![old], vec![old], true),
         ("a large service", true, 16, vec![old; 16], vec![old; 16], false),

@@ -24,6 +24,8 @@ const RETURN_DELAY_MAX: Duration = Duration::from_secs(60);
 pub struct Readiness {
     /// Whether the last result of the readiness check was a failure.
     fails: bool,
+    /// Whether the health check fails, and the container goes on as in Compose.
+    is_unhealthy: bool,
     /// Whether the container has yet to accept a connection at a port of its routes.
     awaits_port: bool,
     /// When the container lost its readiness within [`WINDOW`], the oldest time first. The growing delays keep this
@@ -51,12 +53,27 @@ impl Readiness {
 
     /// Adds a result of the readiness check at `now`.
     pub fn observe(&mut self, passes: bool, now: Timestamp) {
+        self.count_loss(passes, now);
+        self.fails = !passes;
+    }
+
+    /// Adds a result of a health check that never stops its container.
+    pub fn observe_health(&mut self, passes: bool, now: Timestamp) {
+        self.count_loss(passes, now);
+        self.is_unhealthy = !passes;
+    }
+
+    /// Whether the last result for [`Self::observe_health`] was a failure.
+    pub fn is_unhealthy(&self) -> bool {
+        self.is_unhealthy
+    }
+
+    fn count_loss(&mut self, passes: bool, now: Timestamp) {
         if self.is_ready(now) && !passes {
             self.losses.retain(|at| now.since(*at) < WINDOW);
             self.losses.push(now);
             self.back_at = now + delay_after(self.losses.len());
         }
-        self.fails = !passes;
     }
 
     /// Stores whether the container has yet to accept a connection at a port of its routes.
@@ -64,9 +81,9 @@ impl Readiness {
         self.awaits_port = awaits_port;
     }
 
-    /// When the container is ready. `None` while its readiness check fails, or while it lacks a port.
+    /// When the container is ready. `None` while a check fails, or while it lacks a port.
     pub fn ready_at(&self) -> Option<Timestamp> {
-        (!self.fails && !self.awaits_port).then_some(self.back_at)
+        (!self.fails && !self.is_unhealthy && !self.awaits_port).then_some(self.back_at)
     }
 
     /// The number of losses of readiness within [`WINDOW`], and the delay before the container becomes ready again.

@@ -30,7 +30,7 @@ pub enum Seen {
     Ended {
         /// Exit code of the program. `None` if it is unknown, because the host was restarted or the shim was killed.
         code: Option<i32>,
-        /// Why the task counts as failed, even with exit code 0: the container was unhealthy, or it ran out of memory.
+        /// Why the task has failed, if its exit code does not tell it. A task with a reason has failed even with exit code 0.
         reason: Option<String>,
     },
     /// The container could not be created or started.
@@ -290,12 +290,13 @@ pub fn state_of(task: &LocalTask) -> TaskState {
 }
 
 /// Whether the agent reports to the managers that a running task is not ready for connections. An unhealthy task is
-/// reported as not ready until it has ended.
+/// reported as not ready until it has ended or recovered.
 pub fn is_unready(task: &LocalTask, now: Timestamp) -> bool {
     let fails = matches!(task.seen, Seen::Running(Health::Unhealthy) | Seen::Stopping);
     // The managers already know the end of a task that they ended themselves.
     let is_news = fails && task.desired.is_some_and(DesiredState::is_live);
-    state_of(task) == TaskState::Running && (is_news || !task.readiness.is_ready(now))
+    let goes_on_unhealthy = matches!(task.seen, Seen::Running(_)) && task.readiness.is_unhealthy();
+    goes_on_unhealthy || (state_of(task) == TaskState::Running && (is_news || !task.readiness.is_ready(now)))
 }
 
 /// Whether the files that an ended task has written stay until the managers remove the task. They stay if the program
@@ -308,6 +309,15 @@ pub fn keeps_files(task: &LocalTask) -> bool {
     };
     matches!(over.seen, Seen::Ended { .. })
         && matches!(state_of(&over), TaskState::Complete | TaskState::Failed)
+}
+
+/// The error and the message of a program in whose container the kernel has killed a process. Only the exit code makes it a failure.
+pub fn out_of_memory(code: Option<i32>, limit: model::Bytes) -> (Option<String>, String) {
+    let note = format!("a process was killed by the kernel: out of memory (limit {limit})");
+    let error = code
+        .filter(|code| *code != 0)
+        .map(|code| format!("task: non-zero exit ({code}); {note}"));
+    (error, format!("finished; {note}"))
 }
 
 /// Pause before the agent repeats a step that failed for a temporary reason.

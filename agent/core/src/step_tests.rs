@@ -585,3 +585,38 @@ fn a_task_that_must_not_restart_fails_if_its_host_has_lost_the_container() {
         assert_eq!(next_step(&local, NOW), wanted, "{state:?}");
     }
 }
+
+#[test]
+fn the_exit_code_decides_after_a_kill_for_memory() {
+    for (code, state) in [(0, TaskState::Complete), (7, TaskState::Failed)] {
+        let (reason, note) = out_of_memory(Some(code), model::Bytes(1 << 20));
+        assert!(note.contains("out of memory") && reason.iter().all(|text| text.contains("(7)")));
+        let seen = Seen::Ended {
+            code: Some(code),
+            reason,
+        };
+        assert_eq!(
+            state_of(&task(Some(DesiredState::Running), seen, false, true)),
+            state
+        );
+    }
+}
+
+#[test]
+fn an_unhealthy_container_of_compose_goes_on_and_serves_when_it_recovers() {
+    let now = Timestamp(0);
+    for health in [Health::Starting, Health::Healthy] {
+        let mut task = task(Some(DesiredState::Running), Seen::Running(health), false, false);
+        task.readiness.observe_health(false, now);
+        assert_eq!(
+            (next_step(&task, now), is_unready(&task, now)),
+            (Step::Wait(None), true)
+        );
+        task.seen = Seen::Running(Health::Healthy);
+        task.readiness.observe_health(true, now);
+        assert_eq!(
+            (next_step(&task, now), is_unready(&task, now)),
+            (Step::AddEndpoint, false)
+        );
+    }
+}

@@ -20,6 +20,8 @@ pub(crate) const NODE_LABEL: &str = "com.docker.swarm.node.id";
 pub(crate) const IMAGE_LABEL: &str = "rswarm.image";
 /// ID of the container's image.
 pub(crate) const IMAGE_ID_LABEL: &str = "rswarm.image.id";
+/// Host name of a container that continues an earlier one.
+pub(crate) const HOSTNAME_LABEL: &str = "rswarm.hostname";
 /// IDs of the images that the container mounts, with commas between them.
 pub(crate) const MOUNTED_IMAGES_LABEL: &str = "rswarm.image.mounted";
 /// Whether only the agent sets a label: on the containers of tasks.
@@ -37,6 +39,7 @@ pub(crate) fn without_own(mut labels: BTreeMap<String, String>) -> BTreeMap<Stri
     for own in [
         IMAGE_LABEL,
         IMAGE_ID_LABEL,
+        HOSTNAME_LABEL,
         MOUNTED_IMAGES_LABEL,
         LOG_DRIVER_LABEL,
         STOP_AFTER_LABEL,

@@ -14,6 +14,7 @@ mod host_facts;
 mod host_paths;
 mod host_resolver_copies;
 mod host_shutdown;
+mod own_image;
 pub(crate) mod probes;
 mod resolvers;
 mod scratch;

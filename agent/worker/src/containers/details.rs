@@ -16,7 +16,7 @@ use runtime::{ContainerInfo, ContainerState};
 
 use super::{ContainerError, Entry, HostContainers, LiveNetwork};
 use crate::container_labels::{
-    IMAGE_ID_LABEL, IMAGE_LABEL, NAME_LABEL, SERVICE_LABEL, TASK_LABEL, shown_id, without_own,
+    HOSTNAME_LABEL, IMAGE_ID_LABEL, IMAGE_LABEL, NAME_LABEL, SERVICE_LABEL, TASK_LABEL, shown_id, without_own,
 };
 use crate::exposed_ports::add_exposed;
 use crate::tasks::{Described, container_config};
@@ -35,21 +35,32 @@ pub(crate) fn state_word(phase: Phase) -> &'static str {
 }
 
 impl HostContainers {
+    /// The settings of a container's image. A container with an unreadable image is still shown, so that a user can remove it.
+    fn shown_image(&self, id: &str) -> Option<Image> {
+        match self.tasks.images.store.without_layers(id) {
+            Ok(image) => Some(image),
+            Err(image::StoreError::NotFound(_)) => None,
+            Err(error) => {
+                tracing::warn!(
+                    image = id,
+                    error = causes::chain(error),
+                    "cannot read an image: its container is shown without its settings"
+                );
+                None
+            }
+        }
+    }
+
     fn image_and_description(&self, entry: &Entry) -> (Option<Image>, Option<Described>) {
         let addresses = self.networks.addresses(&entry.id);
-        let image = self
-            .tasks
-            .images
-            .store
-            .without_layers(&entry.config().image_id)
-            .ok();
+        let image = self.shown_image(&entry.config().image_id);
         (image, entry.described(&addresses).ok())
     }
 
     /// A container, as lists show it.
     pub(crate) fn summary(&self, entry: &Entry) -> w::Container {
         let config = entry.config();
-        let image = self.tasks.images.store.without_layers(&config.image_id).ok();
+        let image = self.shown_image(&config.image_id);
         // Only mounts need the description, which converts the whole spec.
         let has_mounts = spec_of(&config).is_some_and(|spec| !spec.mounts.is_empty())
             || image.as_ref().is_some_and(|image| image.config.volumes.is_some());
@@ -168,7 +179,7 @@ impl HostContainers {
             labels: without_own(info.labels),
             ..w::Container::default()
         };
-        let image = self.tasks.images.store.without_layers(&container.image_id).ok();
+        let image = self.shown_image(&container.image_id);
         if let Some(task) = self.last_known_task(&info.id)
             && let Some(own) = ProjectContainer::of_view(&task)
             && self.stands_for_slot(&task, own.companion)
@@ -267,7 +278,7 @@ impl HostContainers {
         let (id, task) = (info.id.clone(), self.task(&info.id));
         let oom_killed = matches!(info.state, ContainerState::Exited(exit) if exit.oom_killed);
         let container = self.summary_of_task(info);
-        let image = self.tasks.images.store.without_layers(&container.image_id).ok();
+        let image = self.shown_image(&container.image_id);
         let mut spec = task
             .as_ref()
             .map(|t| t.spec.container.clone())
@@ -275,7 +286,9 @@ impl HostContainers {
         if let (Some(task), Some(image)) = (&task, &image) {
             // A task with a malformed template never ran.
             let (of, facts) = (Described::of_task(task), self.tasks.facts());
-            spec.hostname = container_config::hostname(&of, &facts).unwrap_or_default();
+            let kept = self.tasks.label_of(&id, HOSTNAME_LABEL);
+            spec.hostname =
+                kept.unwrap_or_else(|| container_config::hostname(&of, &facts).unwrap_or_default());
             spec.env = container_config::environment(&of, image, &facts).unwrap_or_default();
         }
         let mut config = w::ContainerConfig {

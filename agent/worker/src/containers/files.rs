@@ -128,11 +128,7 @@ impl HostContainers {
         write: bool,
     ) -> Result<(Vec<MountConfig>, LentVolumes), String> {
         let context = &self.tasks;
-        let image = context
-            .images
-            .store
-            .resolve(&of.spec.container.image)
-            .map_err(chain)?;
+        let image = context.image_of(id, &of.spec.container).map_err(chain)?;
         let facts = context.facts();
         let is_new = context
             .runtime

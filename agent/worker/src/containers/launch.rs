@@ -319,8 +319,9 @@ async fn choose_ports(
     };
     let mut ports: Vec<PortSpec> = config.ports.iter().map(read).collect::<Result<_, _>>()?;
     if config.publish_all {
-        let image = host.tasks.images.store.resolve(&config.image_id).ok();
-        for (protocol, target) in exposed_ports(image.as_ref(), &config.exposed_ports) {
+        let image = host.tasks.images.store.resolve(&config.image_id);
+        let image = image.map_err(|error| ContainerError::Internal(chain(error)))?;
+        for (protocol, target) in exposed_ports(Some(&image), &config.exposed_ports) {
             if !ports.iter().any(|p| (p.protocol, p.target) == (protocol, target)) {
                 ports.push(PortSpec {
                     name: String::new(),

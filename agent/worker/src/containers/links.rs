@@ -85,9 +85,20 @@ pub(super) fn add(
     if links.is_empty() {
         return Ok(());
     }
-    let own_image = host.tasks.images.store.image(&config.image_id).ok();
-    let of_own_image: BTreeSet<String> = (own_image.iter())
-        .flat_map(|image| &image.config.env)
+    let image_of = |config: &w::ContainerConfig| {
+        let image = host.tasks.images.store.without_layers(&config.image_id);
+        image.map_err(|error| {
+            ContainerError::Internal(format!(
+                "cannot read the image of {} for a link: {}",
+                config.name,
+                causes::chain(error)
+            ))
+        })
+    };
+    let of_own_image: BTreeSet<String> = image_of(config)?
+        .config
+        .env
+        .iter()
         .filter_map(|variable| Some(variable.split_once('=')?.0.to_owned()))
         .collect();
     let spec = Arc::make_mut(&mut own.spec);
@@ -115,13 +126,10 @@ pub(super) fn add(
         spec.container.hosts.push((alias.to_owned(), address.to_string()));
         if is_in_default_network(config) {
             let linked = other.config();
-            let image = host.tasks.images.store.image(&linked.image_id).ok();
-            let of_image = image
-                .as_ref()
-                .map_or(&[][..], |image| image.config.env.as_slice());
+            let image = image_of(&linked)?;
             let own = linked.task.as_ref().and_then(|t| t.container.as_ref());
-            let environment = env(own.map_or(&[], |c| c.env.as_slice()), of_image);
-            let ports = all_ports(image.as_ref(), &linked);
+            let environment = env(own.map_or(&[], |c| c.env.as_slice()), &image.config.env);
+            let ports = all_ports(Some(&image), &linked);
             let mut variables = variables(&config.name, alias, address, &ports, &environment);
             let name = |variable: &str| variable.split('=').next().unwrap_or_default().to_owned();
             variables.retain(|variable| !of_own_image.contains(&name(variable)));

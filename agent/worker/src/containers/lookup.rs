@@ -126,7 +126,7 @@ impl HostContainers {
 
     /// The signal and the grace period for the stop of a container, also of one that belongs to a task.
     pub(crate) fn stop_options(&self, container: &str, asked: StopOptions) -> (i32, Duration) {
-        asked.or_those_of(&self.spec(container), &self.tasks.images.store)
+        asked.or_those_of(&self.tasks, container, &self.spec(container))
     }
 
     /// The IDs and specs of the containers whose program runs.

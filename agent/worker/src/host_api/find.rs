@@ -8,7 +8,7 @@ use runtime::{ContainerInfo, ContainerState};
 use tonic::Status;
 
 use super::HostService;
-use crate::container_labels::{NAME_LABEL, SERVICE_ID_LABEL, is_host_container, shown_id};
+use crate::container_labels::{HOSTNAME_LABEL, NAME_LABEL, SERVICE_ID_LABEL, is_host_container, shown_id};
 use crate::containers::{ContainerError, Entry};
 
 /// A container that a client has named.
@@ -122,6 +122,8 @@ impl HostService {
         let begin = |c: &&ContainerInfo| {
             !reference.is_empty()
                 && (label(c, SERVICE_ID_LABEL) == reference
+                    // Programs take their host name for the ID of their container.
+                    || label(c, HOSTNAME_LABEL) == reference
                     || c.id.starts_with(reference)
                     || shown_id(&c.id).starts_with(reference)
                     || label(c, NAME_LABEL).starts_with(&format!("{reference}.")))

@@ -95,11 +95,15 @@ async fn stop_pod(context: Arc<TaskContext>, task: Arc<Task>) {
     }
     stops.join_all().await;
     let holder = format!("{}{HOLDER_SUFFIX}", task.id);
-    stop(context, holder, ContainerSpec::default(), None).await;
+    let spec = ContainerSpec {
+        stop_signal: "SIGTERM".into(),
+        ..ContainerSpec::default()
+    };
+    stop(context, holder, spec, None).await;
 }
 
 async fn stop(context: Arc<TaskContext>, id: String, spec: ContainerSpec, task: Option<Arc<Task>>) {
-    let (signal, grace) = StopOptions::default().or_those_of(&spec, &context.images.store);
+    let (signal, grace) = StopOptions::default().or_those_of(&context, &id, &spec);
     let mut grace = grace.min(GRACE_MAX);
     if let Some(task) = task {
         (grace, _) = pre_stop(&context, &task, grace).await;

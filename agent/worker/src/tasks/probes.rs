@@ -89,14 +89,9 @@ fn completed(
 }
 
 /// The settings of a container's image. They are empty if the image cannot be read, so that the checks of the spec still run.
-fn image_config(context: &TaskContext, spec: &ContainerSpec) -> ImageConfig {
-    match context.images.store.resolve(&spec.image) {
-        Ok(found) => found.config,
-        Err(error) => {
-            tracing::warn!(image = %spec.image, error = chain(error), "cannot read the image of a container: only the checks of its spec run");
-            ImageConfig::default()
-        }
-    }
+fn image_config(context: &TaskContext, target: &ProbeTarget, spec: &ContainerSpec) -> ImageConfig {
+    let image = context.image_or_warning(&target.container, spec, "only the checks of its spec run");
+    image.map(|image| image.config).unwrap_or_default()
 }
 
 impl Check {
@@ -108,7 +103,7 @@ impl Check {
         spec: &ContainerSpec,
         well: bool,
     ) -> Option<Self> {
-        let image = image_config(context, spec);
+        let image = image_config(context, &target, spec);
         let complete = |check| {
             completed(
                 context,
@@ -152,7 +147,8 @@ impl Check {
         well: bool,
         health: Option<&Self>,
     ) -> Option<Self> {
-        let check = container_config::with_shell(spec.readiness.clone()?, &image_config(context, spec));
+        let check =
+            container_config::with_shell(spec.readiness.clone()?, &image_config(context, &target, spec));
         let counter = ProbeCounter::for_readiness(completed(context, &target, spec, check), boottime());
         let counter = if well { counter.already_healthy() } else { counter };
         let (sender, verdict) = watch::channel(ProbeVerdict::default());

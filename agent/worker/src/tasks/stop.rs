@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use image::ImageStore;
 use model::spec::ContainerSpec;
 
 use super::container_config;
+use super::context::TaskContext;
 
 /// Stands for a grace period without an end.
 const NO_LIMIT: Duration = Duration::from_secs(10 * 365 * 86_400);
@@ -21,8 +21,16 @@ pub(crate) struct StopOptions {
 
 impl StopOptions {
     /// The signal and the grace period for a stop: those of the request, or else those of the spec or its image.
-    pub(crate) fn or_those_of(self, spec: &ContainerSpec, images: &ImageStore) -> (i32, Duration) {
-        let own = || container_config::stop_signal(spec, images.resolve(&spec.image).ok().as_ref());
+    pub(crate) fn or_those_of(
+        self,
+        context: &TaskContext,
+        container: &str,
+        spec: &ContainerSpec,
+    ) -> (i32, Duration) {
+        let own = || {
+            let image = || context.image_or_warning(container, spec, "its STOPSIGNAL is not used");
+            container_config::stop_signal(spec, spec.stop_signal.is_empty().then(image).flatten().as_ref())
+        };
         let grace = self.grace.unwrap_or_else(|| spec.stop_grace_or_default());
         (self.signal.unwrap_or_else(own), grace.min(NO_LIMIT))
     }

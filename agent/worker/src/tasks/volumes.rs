@@ -52,10 +52,10 @@ impl TaskContext {
         container: &str,
         progress: &StartProgress,
     ) -> Result<WriterGate, String> {
-        let (context, described) = (self.clone(), of.clone());
+        let (context, described, id) = (self.clone(), of.clone(), container.to_owned());
         let arrive = move || {
             context.prepare_scratch(&described)?;
-            let image = (context.images.store.resolve(&described.spec.container.image)).map_err(chain)?;
+            let image = context.image_of(&id, &described.spec.container).map_err(chain)?;
             let all = container_config::volumes_of(&described, &image, &context.facts())?;
             let arrival = context.arrive_at(&Vec::from_iter(all.iter().map(|v| v.record.name.clone())))?;
             Ok::<_, String>((all, arrival))
@@ -194,7 +194,7 @@ impl TaskContext {
 
     /// Adds an event for each volume of a container: `mount` before its program starts, `unmount` after its end.
     pub(crate) fn report_volumes(&self, of: &Described, container: &str, action: &str) {
-        let Ok(image) = self.images.store.resolve(&of.spec.container.image) else {
+        let Ok(image) = self.image_of(container, &of.spec.container) else {
             return;
         };
         for used in container_config::volumes_of(of, &image, &self.facts()).unwrap_or_default() {

@@ -27,11 +27,11 @@ use agent_core::outbox::{has_lost_changes, is_end_unconfirmed, status_time};
 use agent_core::port_plan::PortPlan;
 use agent_core::readiness::{Readiness, was_unready};
 use agent_core::single::{Event, LOST_EXIT};
-use agent_core::step::{RETRY, restart_at, without_container};
+use agent_core::step::{RETRY, out_of_memory, restart_at, without_container};
 use agent_core::{LocalTask, Seen, Step, is_unready, keeps_files, next_step, state_of};
 use model::assignment::AssignmentSet;
 use model::object::{Activity, ContainerStatus, QuotedText, StatusOutput, Task, TaskStatus};
-use model::spec::{OnDisconnect, RestartPolicy, SecretRef};
+use model::spec::{Life, OnDisconnect, RestartPolicy, SecretRef};
 use model::task_state::{DesiredState, TaskState};
 use model::{TaskId, Timestamp};
 use runtime::{ContainerState, ExitStatus, NetworkNamespace};
@@ -44,6 +44,7 @@ use super::host_paths::StartProgress;
 use super::stop::StopOptions;
 use crate::blocking::{blocking, with_permit};
 use crate::clock::{boottime, now};
+use crate::container_labels::HOSTNAME_LABEL;
 use crate::exposed_ports::exposed_ports;
 use crate::file_servers::{self, LONG_PATIENCE};
 use crate::manager_contact::ManagerAbsence;
@@ -328,6 +329,9 @@ impl Worker {
                 self.watch_end();
                 self.set_activity(Activity::Other, "started");
                 self.not_ready = self.reported_not_ready();
+                if self.seat.is_none() && self.task.is_unhealthy() {
+                    self.local.readiness.observe_health(false, boottime());
+                }
                 if !healthy && needs_post_start(self.task.status.state) {
                     self.begin_post_start();
                 } else {
@@ -517,15 +521,28 @@ impl Worker {
         let (context, task) = (self.context.clone(), self.task.clone());
         let set = self.files();
         let holder = self.seat.as_ref().map(|seat| seat.holder);
+        let hostname = self.earlier_hostname();
         let create = blocking(move || {
-            let of = Described::of_task(&task);
+            let mut of = Described::of_task(&task);
+            if let Some(name) = &hostname {
+                Arc::make_mut(&mut of.spec).container.hostname.clone_from(name);
+            }
             file_servers::check(&context.host_paths(&of), LONG_PATIENCE).map_err(chain)?;
-            let config =
+            let mut config =
                 container_config::container(&of, &image, &set, &context.volumes, &context.facts(), namespace)
                     .map_err(chain)?;
+            config.labels.remove(HOSTNAME_LABEL);
+            config
+                .labels
+                .extend(hostname.map(|name| (HOSTNAME_LABEL.to_owned(), name)));
             let has_mounts = !config.mounts.is_empty();
             let created = match holder {
                 Some(holder) => holder.create(&context.runtime, config),
+                None if task.spec.life() == Life::Compose
+                    && context.runtime.inspect(&config.id).is_some() =>
+                {
+                    context.runtime.renew(config)
+                }
                 None => context.runtime.create(config),
             };
             created.map_err(chain)?;
@@ -623,8 +640,11 @@ impl Worker {
         let OnDisconnect::StopAfter(after) = self.task.spec.on_disconnect else {
             return Ok(());
         };
-        let (signal, _) =
-            StopOptions::default().or_those_of(&self.task.spec.container, &self.context.images.store);
+        let (signal, _) = StopOptions::default().or_those_of(
+            &self.context,
+            &self.task.runtime_id(),
+            &self.task.spec.container,
+        );
         self.context
             .leases
             .grant(self.task.runtime_id(), after, signal)
@@ -650,8 +670,11 @@ impl Worker {
         }
         self.checks = Checks::default();
         self.end_post_start();
-        let (signal, grace) =
-            StopOptions::default().or_those_of(&self.task.spec.container, &self.context.images.store);
+        let (signal, grace) = StopOptions::default().or_those_of(
+            &self.context,
+            &self.task.runtime_id(),
+            &self.task.spec.container,
+        );
         let grace = self.local.stop_grace(grace, now);
         self.local.killed_by = Some(now + grace);
         if self.is_pod() {
@@ -722,18 +745,16 @@ impl Worker {
         } else {
             Activity::Other
         };
+        let (of_memory, finished) = if oom {
+            out_of_memory(code, self.task.spec.resources.limits.memory)
+        } else {
+            (None, "finished".to_owned())
+        };
         let reason = self
             .unhealthy
             .take()
             .map(|why| self.keep_output(why))
-            .or_else(|| {
-                oom.then(|| {
-                    format!(
-                        "killed by the kernel: out of memory (limit {})",
-                        self.task.spec.resources.limits.memory
-                    )
-                })
-            });
+            .or(of_memory);
         if let Some(container) = &mut self.container {
             container.pid = 0;
             container.exit_code = code;
@@ -743,7 +764,7 @@ impl Worker {
         self.local.offline.ended_at = Some(boottime());
         let finished = match self.pre_stop_error.take() {
             Some(problem) => problem.about("finished; pre_stop"),
-            None => "finished".into(),
+            None => finished.into(),
         };
         self.set_activity(activity, finished);
     }
@@ -757,6 +778,8 @@ impl Worker {
             tracing::warn!(%error, task = %self.id, "cannot remove the network of a task");
         }
         crash::point("agent.mid_release");
+        // The managers do not know of this end yet, as after the end of a lease.
+        let may_continue = self.task.spec.life() == Life::Compose && self.task.desired.is_live();
         for view in self.views() {
             let (context, name) = (self.context.clone(), view.runtime_id());
             context.release_volumes(&Described::of_task(&view), &name).await;
@@ -767,7 +790,7 @@ impl Worker {
             };
             if is_unstarted {
                 self.remove_unstarted(&view).await;
-            } else if !self.task.keeps_files && !keeps_files(&self.local) {
+            } else if !self.task.keeps_files && !keeps_files(&self.local) && !may_continue {
                 let _ = blocking(move || context.runtime.trim(&name)).await;
             }
         }
@@ -777,7 +800,12 @@ impl Worker {
 
     /// Restarts the task on this host, because no manager can be reached to replace it.
     async fn restart(&mut self) {
-        for view in self.views() {
+        let replaced = if self.restarts_in_place() {
+            Vec::new()
+        } else {
+            self.views()
+        };
+        for view in replaced {
             let name = view.runtime_id();
             self.context.kept_logs.keep(&self.context.runtime, &name).await;
             if let Err(error) = self.context.runtime.remove(&name).await {

@@ -4,7 +4,7 @@ use agent_core::Seen;
 use agent_core::health::{Health, excuse, failure};
 use agent_core::readiness::WINDOW;
 use model::object::{CheckStanding, QuotedText};
-use model::spec::RestartCondition;
+use model::spec::{Life, RestartCondition};
 use model::units::format_duration;
 
 use super::{Worker, disk_limit, secrets};
@@ -55,6 +55,7 @@ impl Worker {
         let health = Check::of_health(context, target.clone(), spec, well);
         if health.is_none() {
             self.local.seen = Seen::Running(Health::Healthy);
+            self.local.readiness.observe_health(true, boottime());
         }
         let readiness = Check::of_readiness(context, target, spec, well, health.as_ref());
         self.checks = Checks {
@@ -76,37 +77,9 @@ impl Worker {
                     &context.events,
                     &self.task,
                 );
-                let ProbeVerdict {
-                    mut health,
-                    output,
-                    lacks_program,
-                    is_success,
-                    ..
-                } = verdict;
-                if self.task.spec.available_at_start
-                    && let Some(container) = &mut self.container
-                {
-                    if is_success {
-                        container.check = CheckStanding::Passed;
-                    } else if !self.task.must_pass_check {
-                        health = excuse(&mut container.check, health, lacks_program);
-                    }
-                }
-                if let Seen::Running(seen) = &mut self.local.seen {
-                    let has_passed = std::mem::replace(seen, health) == Health::Healthy;
-                    if health == Health::Unhealthy {
-                        // The task stops in any case, so a later success must not give it connections again.
-                        self.checks.health = None;
-                        let why = if lacks_program && self.task.must_pass_check {
-                            output.about(&format!(
-                                "unhealthy container: {}. Last probe",
-                                CheckStanding::ADVICE
-                            ))
-                        } else {
-                            failure(output, has_passed)
-                        };
-                        self.unhealthy = Some(why);
-                    }
+                match self.task.spec.life() {
+                    Life::Swarm => self.stop_if_unhealthy(verdict),
+                    Life::Compose => self.note_health(verdict),
                 }
             }
             CheckVerdict::Readiness(health, output) => {
@@ -124,6 +97,47 @@ impl Worker {
                 }
             }
         }
+    }
+
+    fn stop_if_unhealthy(&mut self, verdict: ProbeVerdict) {
+        let Seen::Running(seen) = &mut self.local.seen else {
+            return;
+        };
+        let has_passed = std::mem::replace(seen, verdict.health) == Health::Healthy;
+        if verdict.health == Health::Unhealthy {
+            // The task stops in any case, so a later success must not give it connections again.
+            self.checks.health = None;
+            self.unhealthy = Some(failure(verdict.output, has_passed));
+        }
+    }
+
+    /// As in Compose, an unhealthy container goes on. It is not ready until its check passes again.
+    fn note_health(&mut self, verdict: ProbeVerdict) {
+        let (Seen::Running(seen), Some(container)) = (&mut self.local.seen, &mut self.container) else {
+            return;
+        };
+        let mut health = verdict.health;
+        if verdict.is_success {
+            container.check = CheckStanding::Passed;
+        } else if !self.task.must_pass_check {
+            health = excuse(&mut container.check, health, verdict.lacks_program);
+        }
+        match health {
+            Health::Starting => return,
+            Health::Healthy => *seen = health,
+            // Every new text causes a report, so that of the first failure stays.
+            Health::Unhealthy if self.local.readiness.is_unhealthy() => {}
+            Health::Unhealthy if verdict.lacks_program => {
+                let what = format!("unhealthy container: {}. Last probe", CheckStanding::ADVICE);
+                self.not_ready = Some(verdict.output.about(&what));
+            }
+            Health::Unhealthy => {
+                self.not_ready = Some(failure(verdict.output, container.check == CheckStanding::Passed))
+            }
+        }
+        self.local
+            .readiness
+            .observe_health(health == Health::Healthy, boottime());
     }
 
     /// Keeps the output of the probe or hook that has ended the container, and returns the text that every role may read.
@@ -160,6 +174,7 @@ impl Worker {
             .ports
             .fault
             .as_ref()
+            .filter(|_| !self.local.readiness.is_unhealthy())
             .map(|fault| QuotedText::from(format!("not ready: {fault}")));
         of_port.or_else(|| self.not_ready.clone()).filter(|_| runs)
     }

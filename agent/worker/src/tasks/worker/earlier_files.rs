@@ -1,11 +1,13 @@
-//! Takes over the files of the task that this one continues. They return to that task if the program does not start.
+//! Takes over the host name, the image and the files of the task that this one continues. The files return to that task if the program does not start.
 
 use std::time::{Duration, Instant};
 
-use model::object::Task;
+use model::object::{Activity, Task};
+use model::spec::Life;
 use runtime::ContainerState;
 
 use super::Worker;
+use crate::container_labels::{HOSTNAME_LABEL, IMAGE_ID_LABEL};
 
 /// Longest wait for the earlier container beyond its grace period. After a node was cut off, it learns of both tasks at once.
 const STOP_MARGIN: Duration = Duration::from_secs(30);
@@ -13,6 +15,35 @@ const STOP_MARGIN: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(200);
 
 impl Worker {
+    /// Whether a restart within this task keeps the ended container. One that was stopped for its disk limit would be stopped again.
+    pub(super) fn restarts_in_place(&self) -> bool {
+        self.task.spec.life() == Life::Compose && self.activity.0 != Activity::NotReady
+    }
+
+    /// The host name of the earlier container, if this node has it and the spec leaves the name open.
+    pub(super) fn earlier_hostname(&self) -> Option<String> {
+        let (earlier, spec) = (self.task.files_from?, &self.task.spec);
+        if spec.host_network || spec.container.options.uts_of_host || !spec.container.hostname.is_empty() {
+            return None;
+        }
+        let kept = |task: model::TaskId| self.context.label_of(&task.to_string(), HOSTNAME_LABEL);
+        let is_here = self.context.runtime.has_folder(&earlier.to_string());
+        kept(self.id)
+            .or_else(|| kept(earlier))
+            .or_else(|| is_here.then(|| earlier.hostname()))
+    }
+
+    /// The ID of the image that a container of Compose had before its restart.
+    pub(super) fn earlier_image(&self) -> Option<String> {
+        let tasks = [Some(self.id), self.task.files_from].into_iter().flatten();
+        tasks
+            .filter(|_| self.task.spec.life() == Life::Compose)
+            .find_map(|task| {
+                self.context
+                    .label_of(&task.runtime_id(self.task.viewed_name()), IMAGE_ID_LABEL)
+            })
+    }
+
     /// Moves the earlier files into the prepared container. Returns whether this node had them.
     pub(super) async fn take_earlier_files(&self) -> Result<bool, String> {
         let Some(earlier) = self.task.files_from else {
@@ -36,6 +67,10 @@ impl Worker {
     /// Removes a container whose program never ran.
     pub(super) async fn remove_unstarted(&self, view: &Task) {
         let (runtime, name) = (&self.context.runtime, view.runtime_id());
+        // The container is between two runs, and the managers look for the files of the slot in it.
+        if self.task.spec.life() == Life::Compose && self.task.has_started() {
+            return;
+        }
         if let Some(earlier) = self.task.files_from
             && let Err(error) = runtime
                 .move_changes(&name, &earlier.runtime_id(view.viewed_name()))

@@ -19,7 +19,12 @@ impl Worker {
         let _permit = self.context.start_limits.look.acquire().await;
         let images = self.context.images.store.clone();
         let reference = self.task.spec.container.image.clone();
-        blocking(move || images.resolve(&reference)).await
+        let earlier = self.earlier_image();
+        blocking(move || match earlier.map(|id| images.resolve(&id)) {
+            None | Some(Err(StoreError::NotFound(_))) => images.resolve(&reference),
+            Some(found) => found,
+        })
+        .await
     }
 
     /// Waits until this host has the image of the task, and reports the progress.

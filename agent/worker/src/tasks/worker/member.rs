@@ -8,6 +8,7 @@ use agent_core::health::Health;
 use agent_core::pod::{MemberRestarts, PodMember};
 use agent_core::{Seen, Step, next_step};
 use model::object::{Activity, ContainerStatus, QuotedText};
+use model::spec::Life;
 use model::task_state::DesiredState;
 use model::units::format_duration;
 use runtime::{ContainerConfig, CreateError, NamespaceOf, NetworkNamespace, Runtime};
@@ -28,6 +29,8 @@ pub(super) struct MemberReport {
     pub(super) problem: Option<String>,
     pub(super) error_output: String,
     pub(super) container: Option<ContainerStatus>,
+    /// Whether the container fails its health check, and goes on.
+    pub(super) is_unhealthy: bool,
     /// Whether no program runs, and the worker will start none.
     pub(super) is_over: bool,
 }
@@ -90,6 +93,7 @@ impl Worker {
                 self.take_order();
             }
             self.note_absence();
+            self.follow_restart_policy();
             // The pod has waited for its clients before it stops a container.
             self.local.drain = ConnectionDrain::default();
             let now = boottime();
@@ -155,9 +159,24 @@ impl Worker {
         }
     }
 
-    /// Lets the container begin again with the files of its image.
+    /// Takes the present restart condition of the task, which can change while a container of Compose runs.
+    fn follow_restart_policy(&mut self) {
+        let whole = self.order.borrow().set.tasks.get(&self.id).cloned();
+        if let (Some(seat), Some(whole)) = (&mut self.seat, whole)
+            && matches!(self.local.seen, Seen::Running(Health::Starting | Health::Healthy))
+        {
+            let own = whole
+                .spec
+                .companions
+                .iter()
+                .find(|own| own.name == self.task.viewed_name());
+            seat.state.restarts = PodMember::new(&whole, own).restarts;
+        }
+    }
+
+    /// Lets the container begin again. Only a container of Compose keeps its files.
     async fn reset_member(&mut self) {
-        if matches!(self.local.seen, Seen::Ended { .. }) {
+        if matches!(self.local.seen, Seen::Ended { .. }) && self.task.spec.life() == Life::Swarm {
             let (context, name) = (self.context.clone(), self.task.runtime_id());
             let _ = blocking(move || context.runtime.trim(&name)).await;
         }
@@ -183,6 +202,7 @@ impl Worker {
             problem: self.secrets.problem.clone(),
             error_output: self.error_output.clone(),
             container: self.container.clone(),
+            is_unhealthy: matches!(local.seen, Seen::Running(_)) && local.readiness.is_unhealthy(),
             is_over: seat.is_over,
         };
         let index = seat.index;

@@ -326,7 +326,11 @@ impl Worker {
         let order = self.order.borrow().clone();
         pod.steer(&board, &order);
         if pod.phase <= PodPhase::Running {
-            let all = awaits_all(self.local.served, board.crashes.0);
+            let has_unhealthy = board
+                .reports
+                .iter()
+                .any(|report| report.is_unhealthy && report.state.is_independent);
+            let all = awaits_all(self.local.served, board.crashes.0) && !has_unhealthy;
             let waits_for = awaited(&states, pod.phase, all);
             self.show_progress(&pod, &board, waits_for);
             let (broken, ended) = broken_and_ended(&states, all);
@@ -338,10 +342,12 @@ impl Worker {
             let shown = broken.or(ended.first().copied());
             if let Some(index) = shown.filter(|_| waits_for.is_none()) {
                 let why = trouble(&board.reports[index]);
-                self.set_activity(
-                    Activity::Other,
-                    why.about(&format!("container {}", pod.name(index))),
-                );
+                let activity = if board.reports[index].is_unhealthy {
+                    Activity::NotReady
+                } else {
+                    Activity::Other
+                };
+                self.set_activity(activity, why.about(&format!("container {}", pod.name(index))));
             }
         } else if board.reports.iter().all(|report| report.is_over) {
             self.pod_ended(&pod, &board.reports[first]);
@@ -362,6 +368,8 @@ impl Worker {
             "ready to start"
         } else {
             self.local.readiness.observe(awaited.is_none(), boottime());
+            let is_unhealthy = awaited.is_some_and(|index| board.reports[index].is_unhealthy);
+            self.local.readiness.observe_health(!is_unhealthy, boottime());
             if awaited.is_none() || self.local.served {
                 self.local.seen = Seen::Running(Health::Healthy);
             }

@@ -111,8 +111,8 @@ impl Worker {
             return false;
         }
         let created = async {
-            // One of several containers is renewed, and keeps its log.
-            if self.seat.is_none() {
+            // One of several containers is renewed, and keeps its log. So is a container of Compose.
+            if self.seat.is_none() && self.task.spec.life() == model::spec::Life::Swarm {
                 let removed = self.context.runtime.remove(&self.task.runtime_id()).await;
                 removed.map_err(causes::chain)?;
             }
