@@ -126,8 +126,6 @@ pub(crate) struct ComposeService {
     pub options: ContainerOptions,
     pub resources: ComposeOwnResources,
     pub scale: Option<Positioned<u32>>,
-    /// Whether the key `deploy` is written.
-    pub has_deploy: bool,
     /// `scale` takes the place of a missing `replicas`.
     pub deploy: ComposeDeploy,
     pub depends_on: Vec<ComposeDependency>,
@@ -251,7 +249,6 @@ impl ComposeService {
             options: options::read(node),
             resources: ComposeOwnResources::read(node),
             scale,
-            has_deploy: node.get(SERVICE.deploy).is_some(),
             deploy,
             depends_on: entries(node, SERVICE.depends_on, ComposeDependency::read),
             storage_size: (node.get(SERVICE.storage_opt)).and_then(|options| parsed(options, STORAGE.size)),

@@ -11,9 +11,6 @@ use crate::compose::{ComposeDeploy, ComposeMode, ComposeSchedule, ComposeService
 use crate::node::Position;
 use crate::problem::Report;
 
-/// Restarts of a failing service whose end another one awaits. Compose makes none, but a node may be the cause of a failure.
-const AWAITED_RESTARTS: u64 = 2;
-
 /// The mode of a service. Reports settings that do not fit it.
 pub(super) fn mode(deploy: &ComposeDeploy, path: &str, report: &mut Report) -> ServiceMode {
     let replicas = deploy.replicas.map_or(1, |n| n.value);
@@ -75,9 +72,7 @@ pub(super) fn schedule(schedule: &ComposeSchedule) -> Schedule {
     }
 }
 
-/// In Compose's reading, lets a service end unless the file asks for restarts. The specs have the order of the services.
-///
-/// Compose restarts nothing by default, but a cluster must replace failed tasks. A service with `deploy` keeps the `any` of Swarm.
+/// In Compose's reading, lets a service end if another one waits for that. The specs have the order of the services.
 pub(super) fn let_end(services: &[ComposeService], specs: &mut [ServiceSpec], report: &mut Report) {
     if report.reading == Reading::Swarm {
         return;
@@ -92,24 +87,21 @@ pub(super) fn let_end(services: &[ComposeService], specs: &mut [ServiceSpec], re
         if spec.task.restart.condition != RestartCondition::Any || spec.mode.is_job() {
             continue;
         }
-        let condition = service.deploy.restart_policy.as_ref().and_then(|p| p.condition);
-        let is_written = service.restart.is_some() || condition.is_some();
-        let waiter = awaited.get(&service.key);
-        if let Some(other) = waiter.filter(|_| is_written) {
+        if let Some(other) = awaited.get(&service.key) {
             let message = format!("is restarted only after a failure, because \"{other}\" waits for its end");
             report.warn(service.at, &format!("services.{}", service.key), message);
-        }
-        if waiter.is_some() || (!is_written && !service.has_deploy) {
             spec.task.restart.condition = RestartCondition::OnFailure;
-        }
-        if waiter.is_some() && !is_written && service.deploy.restart_policy.is_none() {
-            spec.task.restart.max_attempts = AWAITED_RESTARTS;
         }
     }
 }
 
-/// The restart policy as written: `deploy.restart_policy`, otherwise `restart`. The default of a job is on-failure.
-pub(super) fn restart_policy(service: &ComposeService, mode: &ServiceMode) -> RestartPolicy {
+/// The restart policy as written: `deploy.restart_policy`, otherwise `restart`. Without both, Swarm restarts a service and
+/// Compose does not. The default of a job is on-failure.
+pub(super) fn restart_policy(
+    service: &ComposeService,
+    mode: &ServiceMode,
+    as_compose: bool,
+) -> RestartPolicy {
     let default = RestartPolicy {
         condition: if mode.is_job() {
             RestartCondition::OnFailure
@@ -119,7 +111,12 @@ pub(super) fn restart_policy(service: &ComposeService, mode: &ServiceMode) -> Re
         ..RestartPolicy::default()
     };
     let Some(policy) = &service.deploy.restart_policy else {
-        return service.restart.clone().unwrap_or(default);
+        let unwritten = if as_compose && !mode.is_job() {
+            RestartPolicy::UNWRITTEN
+        } else {
+            default
+        };
+        return service.restart.clone().unwrap_or(unwritten);
     };
     RestartPolicy {
         condition: policy.condition.unwrap_or(default.condition),

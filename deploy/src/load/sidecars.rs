@@ -224,7 +224,7 @@ fn own_restart(guest: &YamlEntry, report: &mut Report) -> &'static str {
         .or(guest.node.text_of(SERVICE.restart))
         .and_then(parse_restart)
     else {
-        return guest.node.get(SERVICE.deploy).map_or("on-failure", |_| "any");
+        return policy.map_or("none", |_| "any");
     };
     if policy.max_attempts > 0 {
         let message = format!(

@@ -490,12 +490,14 @@ fn backend(task: &Task) -> Backend {
     }
 }
 
-/// Whether the networks of a task may reach it before it is healthy. This begins before its process starts, so that other nodes
+/// Whether clients may reach a task although it is not healthy. This begins before its process starts, so that other nodes
 /// know it when a service that has waited for the start connects. A readiness check forbids it.
 fn is_early(task: &Task) -> bool {
     let starts = matches!(task.status.state, TaskState::Ready | TaskState::Starting);
-    let may = task.spec.available_at_start && task.spec.containers().all(|own| own.readiness.is_none());
-    may && starts && task.desired == model::task_state::DesiredState::Running
+    let may = task.spec.life() == model::spec::Life::Compose
+        && task.spec.containers().all(|own| own.readiness.is_none());
+    may && (starts || (task.is_running() && task.status.unready))
+        && task.desired == model::task_state::DesiredState::Running
 }
 
 /// The host name of a task's container, by which other tasks can find it. Empty if the spec has none, or if its template is malformed:

@@ -19,6 +19,7 @@ pub mod shortfall;
 pub(crate) mod sleep;
 mod slot_order;
 mod slots;
+mod start_rules;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,15 +27,17 @@ use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{Meta, Object, Service, SlotKey, Task, TaskLoss, TaskStatus};
-use model::spec::{ServiceMode, ServiceSpec, SlotOrder, TaskSpec};
+use model::spec::{Life, ServiceMode, ServiceSpec, SlotOrder, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 use model::{ServiceId, TaskId, Timestamp, template};
 
+pub(crate) use begun::has_reached_all_slots;
 pub(crate) use kept_files::only_restarts;
 pub(crate) use lost::{give_up, has_run, holds_slot};
 pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use route_handover::RouteTakers;
+pub(crate) use start_rules::{lost_restart, names_other_restart};
 pub(crate) use update::{drop_prepared, is_paused_by_failure};
 
 use crate::state::volumes;
@@ -65,6 +68,7 @@ pub(crate) fn reconcile(
         Some(at) => wake.at(at),
         None => {}
     }
+    start_rules::hand_down(scratch, &service);
     if service.is_stopped {
         return stop_all(scratch, id, now).into_iter().chain(wake.at).min();
     }
@@ -330,7 +334,7 @@ pub(crate) fn make_task(
             .secrets()
             .any(|s| scratch.secret(s.id).is_some_and(|secret| secret.spec.is_template));
     let service_labels = uses_labels.then(|| scratch.parts_of(&service.spec).1);
-    let must_pass_check = spec.available_at_start
+    let must_pass_check = spec.life() == Life::Compose
         && spec_version == service.spec_version
         && update::replaces_healthy(scratch, service, slot);
     // Two containers that run side by side cannot share files.
@@ -527,6 +531,8 @@ fn refill_for_routes(
     }
 }
 
+#[cfg(test)]
+mod life_tests;
 #[cfg(test)]
 mod readiness_tests;
 #[cfg(test)]

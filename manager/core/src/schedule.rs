@@ -237,9 +237,18 @@ fn place(
     }
 }
 
-/// The node with the files that a task takes over.
+/// Number of tasks that could not start with the files of their slot, after which the node with these files is one among others.
+const STARTS_AT_FILES_MAX: usize = 3;
+
+/// The node with the files that a task takes over, unless the task cannot start there.
 fn node_with_files(state: &State, task: &Task) -> Option<NodeId> {
-    state.task(task.files_from?)?.node
+    let node = state.task(task.files_from?)?.node;
+    let failed = state.tasks_of_slot(task.service, task.slot).filter(|t| {
+        (t.files_from, t.node) == (task.files_from, node)
+            && matches!(t.status.state, TaskState::Rejected | TaskState::Failed)
+            && !t.has_started()
+    });
+    node.filter(|_| task.spec.life() == model::spec::Life::Swarm || failed.count() < STARTS_AT_FILES_MAX)
 }
 
 /// Nodes that get no new tasks at the moment.

@@ -63,6 +63,19 @@ volumes: {data: {}}
 secrets:
   word: {file: word}
 "#;
+/// Releases up to level 6 give each of these services a restart policy that the file does not have.
+const BLOG: &str = r#"
+x-app: &app
+  image: shop:v1
+  command: [sh, -c, "until [ -e /crash ]; do sleep 0.2; done; rm /crash; echo >>/crashes; exit 1"]
+  stop_grace_period: 0s
+services:
+  plain: *app
+  scaled: {<<: *app, deploy: {replicas: 1}}
+  kept: {<<: *app, restart: always}
+  vpn: *app
+  guest: {<<: *app, network_mode: "service:vpn"}
+"#;
 const JOB: &str = "--mode replicated-job --schedule @yearly shop:v1 sleep 0";
 const NEW: &str = env!("CARGO_BIN_EXE_rswarm");
 
@@ -168,6 +181,33 @@ impl Upgrade<'_> {
 
     fn running(&self) -> Result<BTreeMap<String, u64>, Failed> {
         self.bed.all_containers("shop")
+    }
+
+    /// The first `up` of a project of the old release restarts nothing, and its containers then live as in Compose.
+    fn project_gets_the_life_of_compose(&self, name: &str) -> Outcome {
+        let bed = self.bed;
+        let before = bed.all_containers(name)?;
+        equal("containers of the project", before.len(), 5)?;
+        for program in [Path::new(NEW), self.old] {
+            self.type_with(program);
+            bed.ok(1, &format!("up -f blog.yml -p {name}"))?;
+            equal("containers after up", bed.all_containers(name)?, before.clone())?;
+        }
+        self.type_with(Path::new(NEW));
+        let hostname = bed.ok(1, &format!("exec {name}_kept.1 hostname"))?;
+        for key in ["plain", "scaled", "guest", "kept"] {
+            // The container may end before the command does.
+            bed.types(
+                1,
+                &format!("compose -f blog.yml -p {name} exec -T {key} touch /crash"),
+            )?;
+        }
+        let after_crash = |key| format!("exec {name}_{key}.1 sh -c 'test -e /crashes && hostname'");
+        prints(bed, 1, &after_crash("kept"), hostname.trim())?;
+        equal("containers after the crashes", bed.all_containers(name)?.len(), 2)?;
+        bed.ok(1, &format!("up -d -f blog.yml -p {name} plain"))?;
+        bed.ok(1, &after_crash("plain"))?;
+        bed.ok(1, &format!("stack rm {name}")).map(drop)
     }
 
     /// While h1 is old and h2 is new, the new command says what is too new.
@@ -286,6 +326,12 @@ fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
     bed.runs(1, "shop_db", 1)?;
     prints(bed, 1, "exec shop_db.1 cat /data/rows", "fresh")?;
     bed.ok(1, "exec shop_db.1 sh -c 'echo precious >/data/rows'")?;
+    if release.level == 6 {
+        fs::write(bed.host(1).dir().join("blog.yml"), BLOG)?;
+        for name in ["blog", "wiki"] {
+            bed.ok(1, &format!("up -d -f blog.yml -p {name}"))?;
+        }
+    }
     let upgrade = Upgrade {
         bed,
         old,
@@ -299,6 +345,9 @@ fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
     upgrade.tells_what_is_too_new()?;
     upgrade.install(&[1], new)?;
     upgrade.works("upgraded")?;
+    if release.level == 6 {
+        upgrade.project_gets_the_life_of_compose("blog")?;
+    }
     if release.level < 5 {
         bed.refused(1, "stack plan --survive 1-node shop", "E_LEVEL")?;
     }
@@ -312,6 +361,9 @@ fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
     let newest = format!("level {} now", model::Level::OURS);
     contains(&bed.ok(2, "swarm update --level newest")?, &newest)?;
     upgrade.works("raised")?;
+    if release.level == 6 {
+        upgrade.project_gets_the_life_of_compose("wiki")?;
+    }
     upgrade.old_command_loses_nothing()?;
     // Tasks that the old release has stored are replaced by tasks in the new format.
     bed.ok(1, "service update -q --force shop_web")?;

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use manager_core::{Kind, State};
 use model::job::RunState;
 use model::object::{Key, Object, Task};
-use model::spec::{Dependency, DependencyCondition, RestartCondition, ServiceMode};
+use model::spec::{Dependency, DependencyCondition, Life, RestartCondition, ServiceMode};
 use model::task_state::{DesiredState, TaskState};
 
 use super::Seen;
@@ -27,7 +27,19 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
             continue;
         }
         let has_run = |t: &Task| {
-            t.running_at.is_some() && t.desired != DesiredState::Remove && t.spec.runs_like(&after.spec)
+            let mut spec = (*after.spec).clone();
+            let is_of_compose = spec.life() == Life::Compose;
+            if is_of_compose
+                && seen
+                    .after
+                    .service(after.service)
+                    .is_some_and(|s| s.restart_version == Some(s.spec_version))
+            {
+                spec.force_update = t.spec.force_update;
+            }
+            (t.running_at.is_some() || (is_of_compose && t.has_started()))
+                && t.desired != DesiredState::Remove
+                && t.spec.runs_like(&spec)
         };
         if after.iteration == 0 && (seen.before.tasks_of_service(after.service)).any(|t| has_run(t)) {
             continue;
@@ -68,6 +80,18 @@ fn holds(state: &State, dependency: &Dependency) -> bool {
             && t.desired == DesiredState::Running
     };
     let ended = |t: &Task| t.status.state == TaskState::Complete;
+    let has_failed = |t: &Task| {
+        matches!(t.status.state, TaskState::Failed | TaskState::Rejected)
+            || t.is_unhealthy()
+            || (t.iteration > 0 && t.status.state.is_terminal() && !ended(t))
+    };
+    if service.spec.task.life() == Life::Compose {
+        let has_crashed = slots(&|t| has_failed(t) && t.has_started()) > 0;
+        let is_skipped = dependency.optional && (service.is_stopped || slots(&has_failed) > 0);
+        if is_skipped || (dependency.condition == DependencyCondition::Started && has_crashed) {
+            return true;
+        }
+    }
     match dependency.condition {
         DependencyCondition::Started => slots(&|t| runs(t) || starts(t) || (ends && ended(t))) > 0,
         DependencyCondition::Healthy => wanted > 0 && slots(&|t| runs(t) && !t.status.unready) >= wanted,

@@ -313,6 +313,8 @@ impl Cluster {
         if spec.name.ends_with(['1', '4', '7']) {
             give_to_companions(&mut spec.task);
         }
+        // One name in six has the life of Compose.
+        spec.task.available_at_start = number == 5 && self.state.level() >= model::Level::STOPPED;
         let waits = !spec.task.depends_on.is_empty();
         let kind = match (spec.mode.is_job(), spec.schedule.is_some()) {
             (false, _) if waits => "dependents created",

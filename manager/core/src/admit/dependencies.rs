@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use model::object::Key;
-use model::spec::{RUNS_AT_INSTALL, RUNS_LABEL};
-use model::{ServiceId, Timestamp};
+use model::spec::{Life, RUNS_AT_INSTALL, RUNS_LABEL};
+use model::{Level, ServiceId, Timestamp};
 
 use super::{Refusal, RefusalKind, job};
 use crate::orchestrate::revision;
@@ -106,6 +106,9 @@ pub(super) fn restart_dependents(
                 job::change(scratch, &service, spec, service.endpoint.clone(), now)?;
             } else {
                 revision::begin(scratch, id, spec, now);
+            }
+            if service.spec.task.life() == Life::Compose && scratch.level() >= Level::STOPPED {
+                scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
             }
             let cause = format!("restart after {name}");
             scratch.edit_service(id, |s| {

@@ -5,6 +5,7 @@
 //! in a field of level 5 that has no effect. A client of level 5 sends the mark back, and a client of level 4 drops it.
 
 mod pods;
+mod restart;
 mod route_keys;
 mod service_keys;
 
@@ -156,6 +157,7 @@ fn replace(spec: &mut ServiceSpec, whole: ServiceSpec) -> String {
 /// [`Refusal`] with the fields. They are not kept, because the files may have changed or removed them.
 pub fn complete_deploy(state: &State, client: Option<Level>, stack: &mut StackSpec) -> Result<(), Refusal> {
     route_keys::check_deploy(state, client, stack)?;
+    restart::keep(state, client, stack)?;
     let is_newer = |spec: &ServiceSpec| {
         spec.update.monitor.is_none() || spec.rollback.monitor.is_none() || has_newer_fields(spec)
     };

@@ -17,7 +17,7 @@ use super::{
     Admitted, Refusal, RefusalKind, dependencies, level, network, owner, secrets_and_configs, service, switch,
 };
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
-use crate::orchestrate::{is_paused_by_failure, revision};
+use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision};
 use crate::state::{Kind, Scratch, State, is_used_by_handover, references, refers_to, user_of_object};
 use crate::txn::{Action, StackChange, StackVerdict};
 use crate::volumes::admission::{mounts, protection};
@@ -84,6 +84,13 @@ pub fn deploy_stack(
             let is_forced = std::mem::take(&mut spec.task.force_update) != 0;
             let old =
                 (state.named(Kind::Service, &spec.name)).and_then(|key| Service::of(state.object(key)?));
+            let is_forced = is_forced
+                || old
+                    .as_ref()
+                    .is_some_and(|old| names_other_restart(&old.spec.task, &spec.task));
+            change
+                .warnings
+                .extend(old.as_ref().and_then(|old| lost_restart(&old.spec, spec)));
             let may_start = stack
                 .starts
                 .as_ref()
@@ -504,25 +511,25 @@ impl<'a> StackUpdate<'a> {
         if let Some(Key::Service(id)) = self.scratch.named(Kind::Service, &name) {
             let before = self.scratch.service(id).cloned();
             // A stack file does not know how often `service update --force` replaced the tasks.
-            spec.task.force_update = before.as_ref().map_or(0, |s| s.spec.task.force_update);
+            let forced = before.as_ref().map_or(0, |s| s.spec.task.force_update);
+            spec.task.force_update = forced.wrapping_add(u64::from(self.again.get(&name) == Some(&true)));
             service::change(&mut self.scratch, id, spec, now, &mut self.warnings)?;
             let same = (self.scratch.service(id)).filter(|is| {
                 before
                     .as_ref()
                     .is_some_and(|was| was.spec_version == is.spec_version)
             });
-            if let Some((same, is_forced)) = same.zip(self.again.get(&name)) {
+            if let Some(same) = same.filter(|_| self.again.contains_key(&name)) {
                 let mut spec = (*same.spec).clone();
                 spec.task.force_update = spec.task.force_update.wrapping_add(1);
                 service::change(&mut self.scratch, id, spec, now, &mut Vec::new())?;
                 let rests = !self.state.tasks_of_service(id).any(|t| t.is_live());
-                if !is_forced && rests && self.state.level() >= Level::STOPPED {
+                if rests && self.state.level() >= Level::STOPPED {
                     self.scratch
                         .edit_service(id, |s| s.restart_version = Some(s.spec_version));
                 }
-                self.warnings.extend(
-                    (!is_forced).then(|| format!("service {name} has failed earlier, so it runs again")),
-                );
+                self.warnings
+                    .push(format!("service {name} has failed earlier, so it runs again"));
             }
             let verdict = StackVerdict::of_existing(before == self.scratch.service(id).cloned());
             self.note(Key::Service(id), name, verdict);

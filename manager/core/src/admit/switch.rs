@@ -1,13 +1,13 @@
 //! Stops, starts and restarts services. Their specs, replicas and volumes stay.
 
 use model::object::{Key, Service, Task, UpdateState};
-use model::spec::DependencyCondition;
+use model::spec::{DependencyCondition, Life};
 use model::{Level, ServiceId, Timestamp};
 
 use super::{Admitted, Refusal, RefusalKind, dependencies, hook_jobs, level, service};
-use crate::orchestrate::dependencies::serves_upgrade_job;
+use crate::orchestrate::dependencies::{has_run, is_unhealthy, serves_upgrade_job};
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
-use crate::orchestrate::{is_paused_by_failure, job, only_restarts, revision};
+use crate::orchestrate::{has_reached_all_slots, is_paused_by_failure, job, only_restarts, revision};
 use crate::state::{Kind, Scratch, State};
 
 /// What a user does with a service.
@@ -62,12 +62,12 @@ pub(super) fn decide(
 ) -> Result<SwitchedServices, Refusal> {
     require_level(state)?;
     let (mut scratch, mut ids, mut warnings) = (Scratch::new(state), Vec::new(), Vec::new());
-    let mut restarted = Vec::new();
     for reference in references {
         let found = service::named(state, reference, None)?;
         let id = found.id;
-        let is_failed_restart = only_restarts(found) && is_paused_by_failure(found);
-        let waits_for_user = found.rollout_waits() && !is_failed_restart;
+        let may_try_again =
+            is_paused_by_failure(found) && (only_restarts(found) || has_reached_all_slots(state, found));
+        let waits_for_user = found.rollout_waits() && !may_try_again;
         match switch {
             Switch::DropFiles if !can_drop_files(state, found) => {}
             Switch::DropFiles if waits_for_user => warnings.push(format!(
@@ -95,10 +95,10 @@ pub(super) fn decide(
                     return Err(Refusal::new(RefusalKind::InUse, text));
                 }
                 force_update(&mut scratch, found, now)?;
-                restarted.push(id);
+                scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
             }
             Switch::Start | Switch::Restart | Switch::RestartAlone => {
-                if is_failed_restart {
+                if may_try_again {
                     scratch.edit_service(id, |s| s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now)));
                 }
                 warnings.extend(start_companion(&mut scratch, found, &has_failed, now)?);
@@ -109,13 +109,13 @@ pub(super) fn decide(
     }
     ids.iter()
         .try_for_each(|id| check_dependencies(state, &scratch, *id))?;
+    ids.iter().try_for_each(|id| check_health(state, &scratch, *id))?;
     if !matches!(switch, Switch::RestartAlone | Switch::DropFiles) {
         let dependents =
             dependencies::restart_dependents(state, &mut scratch, ids.clone(), now, &mut warnings)?;
-        restarted.extend(dependents);
-    }
-    for id in restarted {
-        scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
+        for id in dependents {
+            scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
+        }
     }
     Ok(SwitchedServices {
         scratch,
@@ -242,6 +242,27 @@ pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Res
     Ok(())
 }
 
+/// Refuses the start of a service that would wait for an unhealthy one.
+fn check_health(before: &State, after: &State, id: ServiceId) -> Result<(), Refusal> {
+    let was_started = before.service(id).and_then(|s| s.started_at);
+    let Some(found) = after.service(id).filter(|s| s.started_at != was_started) else {
+        return Ok(());
+    };
+    for dependency in &found.spec.task.depends_on {
+        let (name, other) = (&found.spec.name, &dependency.service);
+        if dependency.condition == DependencyCondition::Healthy
+            && !dependency.optional
+            && service::named(after, other, None).is_ok_and(|s| is_unhealthy(after, s))
+        {
+            let text = format!(
+                "service {name} would wait for {other}, which is unhealthy: `rswarm service ps {other}` shows its last probe"
+            );
+            return Err(Refusal::new(RefusalKind::InUse, text));
+        }
+    }
+    Ok(())
+}
+
 /// Refuses a request after which new tasks of a service would wait for a stopped service, or for the completion of a failed one.
 pub(super) fn check_dependencies(before: &State, after: &State, id: ServiceId) -> Result<(), Refusal> {
     let Some(found) = after
@@ -250,16 +271,16 @@ pub(super) fn check_dependencies(before: &State, after: &State, id: ServiceId) -
     else {
         return Ok(());
     };
-    let has_run = after
-        .tasks_of_service(id)
-        .any(|t| t.running_at.is_some() && found.is_current(t));
-    if has_run && !found.spec.mode.is_job() {
+    if has_run(after, found, &found.spec.task) && !found.spec.mode.is_job() {
         return Ok(());
     }
     for dependency in &found.spec.task.depends_on {
         let Some(Key::Service(other)) = after.named(Kind::Service, &dependency.service) else {
             continue;
         };
+        if dependency.optional && found.spec.task.life() == Life::Compose {
+            continue;
+        }
         let is_done = |s: &Service| {
             let completion = s.completion(after.tasks_of_service(other).map(|t| &**t));
             dependency.condition != DependencyCondition::Healthy

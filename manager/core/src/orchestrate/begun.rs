@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use model::object::{Service, SlotKey, Task, UpdateStatus};
+use model::spec::{FailureAction, Life};
 
-use super::SlotTasks;
 use super::restart::ended_by_itself;
+use super::{SlotTasks, by_slot};
 use crate::state::{State, volumes};
 
 /// Whether a task has the spec of this rollout. Tasks from before a pause count, too.
@@ -41,4 +42,18 @@ pub(super) fn begun(service: &Service, slots: &BTreeMap<SlotKey, SlotTasks>) -> 
             || (tasks.last().is_some_and(new) && !old_lives())
     };
     slots.values().filter(has_new).count()
+}
+
+/// Whether each slot of a Compose service has started the present spec, and has no older task left. Its rollout then has nothing
+/// more to change, so nothing waits for it.
+pub(crate) fn has_reached_all_slots(state: &State, service: &Service) -> bool {
+    let is_reached = |tasks: &SlotTasks| {
+        tasks.iter().any(|t| of_rollout(service, t) && t.has_started())
+            && tasks
+                .iter()
+                .all(|t| service.is_current(t) || t.status.state.is_terminal())
+    };
+    service.spec.task.life() == Life::Compose
+        && service.spec.update.failure_action != FailureAction::Rollback
+        && by_slot(state, service.id).values().all(is_reached)
 }

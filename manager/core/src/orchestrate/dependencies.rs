@@ -11,10 +11,12 @@ use model::ServiceId;
 use model::job::RunState;
 use model::object::{Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::spec::{
-    Dependency, DependencyCondition, RUNS_AT_UPGRADE, RUNS_LABEL, RestartCondition, ServiceMode, TaskSpec,
+    Dependency, DependencyCondition, Life, RUNS_AT_UPGRADE, RUNS_LABEL, RestartCondition, ServiceMode,
+    TaskSpec,
 };
 use model::task_state::{DesiredState, TaskState};
 
+use super::kept_files::{has_same_container, only_restarts};
 use super::restart::{Restart, ended_by_itself, restart_after};
 use super::{begun, by_slot, may_have_process, node};
 use crate::state::{Kind, Scratch, State};
@@ -51,17 +53,58 @@ fn check_start(state: &State, id: ServiceId, spec: &TaskSpec) -> Result<Vec<Key>
             .filter(|t| t.status.state.is_terminal());
         s.started_at.is_some() && ended.all(|t| s.is_of_earlier_start(t))
     };
-    if state.service(id).is_some_and(is_started_again) {
+    let started_at = state
+        .service(id)
+        .filter(|s| is_started_again(s))
+        .and_then(|s| s.started_at);
+    if started_at.is_some() {
         check_not_changing(state, spec, is_rolling)?;
     }
-    let has_run = (state.tasks_of_service(id))
-        .any(|t| t.running_at.is_some() && t.desired != DesiredState::Remove && t.spec.runs_like(spec));
+    // In Compose, the conditions hold among the services that a command starts, and an unhealthy dependency fails the command.
+    let binds_command = |other: &Arc<Service>| {
+        spec.life() == Life::Compose
+            && started_at.is_some()
+            && (other.started_at >= started_at || is_unhealthy(state, other))
+    };
+    let has_run = state.service(id).is_some_and(|s| has_run(state, s, spec));
     let serves_jobs = state.service(id).is_some_and(|s| serves_upgrade_job(state, s));
     let is_awaited = |dependency: &&Dependency| {
         let is_served = serves_jobs && dependency.condition == DependencyCondition::Completed;
-        !has_run || (!is_served && is_on_its_way(state, dependency))
+        let is_binding = || named(state, &dependency.service).is_some_and(binds_command);
+        !has_run || (!is_served && (is_on_its_way(state, dependency) || is_binding()))
     };
     check_all(state, spec.depends_on.iter().filter(is_awaited))
+}
+
+/// Whether a service has run the containers of this spec, so that their next start is a restart.
+pub(crate) fn has_run(state: &State, service: &Service, spec: &TaskSpec) -> bool {
+    let mut tasks = state
+        .tasks_of_service(service.id)
+        .filter(|t| t.desired != DesiredState::Remove);
+    tasks.any(|t| match spec.life() {
+        Life::Swarm => t.running_at.is_some() && t.spec.runs_like(spec),
+        Life::Compose => {
+            t.has_started()
+                && (t.spec.runs_like(spec) || (only_restarts(service) && has_same_container(&t.spec, spec)))
+        }
+    })
+}
+
+/// Whether a task of a service is unhealthy, and no rollout is about to replace it.
+pub(crate) fn is_unhealthy(state: &State, service: &Service) -> bool {
+    state
+        .tasks_of_service(service.id)
+        .any(|t| t.is_unhealthy() && service.is_current(t))
+}
+
+/// Whether a task of the present spec has failed since the last start of its service.
+fn has_failed(state: &State, service: &Service) -> bool {
+    state.tasks_of_service(service.id).any(|t| {
+        ended_by_itself(t)
+            && t.status.state != TaskState::Complete
+            && service.is_current(t)
+            && !service.is_of_earlier_start(t)
+    })
 }
 
 /// Whether this is a job for upgrades that the last deploy has not skipped.
@@ -94,14 +137,12 @@ fn is_on_its_way(state: &State, dependency: &Dependency) -> bool {
         return false;
     };
     let must_complete = dependency.condition == DependencyCondition::Completed;
-    let has_failed = |t: &Arc<Task>| {
-        ended_by_itself(t)
-            && t.status.state != TaskState::Complete
-            && service.is_current(t)
-            && !service.is_of_earlier_start(t)
-    };
     // A migration that has failed may be repeated for ever.
-    let is_failing = must_complete && state.tasks_of_service(service.id).any(has_failed);
+    let is_failing = if must_complete {
+        has_failed(state, service)
+    } else {
+        is_unhealthy(state, service)
+    };
     if is_failing || service.is_stopped || dependency.condition.never(&service.spec).is_some() {
         return false;
     }
@@ -138,7 +179,7 @@ pub(super) fn rollout_is_blocked(
 ) -> bool {
     let spec = &service.spec.task;
     if status.state == UpdateState::Updating && begun == 0 {
-        let why = check_rollout(scratch, spec);
+        let why = check_rollout(scratch, service);
         return is_blocked(scratch, why);
     }
     task_is_blocked(scratch, service.id, spec)
@@ -208,7 +249,7 @@ pub fn rollout_waits(state: &State, service: &Service) -> Option<String> {
     if !may_wait || begun() {
         return None;
     }
-    check_rollout(state, &service.spec.task).err()
+    check_rollout(state, service).err()
 }
 
 fn running(state: &State, id: ServiceId) -> Option<&Arc<Task>> {
@@ -232,7 +273,12 @@ fn check_all<'a>(
 
 /// Checks that all dependencies of a spec are satisfied and none of them is being changed. Returns the objects that
 /// prove it.
-fn check_rollout(state: &State, spec: &TaskSpec) -> Result<Vec<Key>, String> {
+fn check_rollout(state: &State, service: &Service) -> Result<Vec<Key>, String> {
+    let spec = &service.spec.task;
+    if spec.life() == Life::Compose && only_restarts(service) {
+        check_not_changing(state, spec, is_rolling)?;
+        return check_start(state, service.id, spec);
+    }
     check_not_changing(state, spec, Service::is_between_specs)?;
     check_all(state, &spec.depends_on)
 }
@@ -247,7 +293,8 @@ fn check_not_changing(
     changes: impl Fn(&Service) -> bool,
 ) -> Result<(), String> {
     for dependency in &spec.depends_on {
-        let Some(service) = named(state, &dependency.service).filter(|s| changes(s)) else {
+        let is_changing = |s: &&Arc<Service>| changes(s) && !begun::has_reached_all_slots(state, s);
+        let Some(service) = named(state, &dependency.service).filter(is_changing) else {
             continue;
         };
         if let Some(update) = &service.update {
@@ -283,6 +330,10 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
     if let Some(why) = dependency.condition.never(&service.spec) {
         return Err(format!("it {why}"));
     }
+    let may_fail = dependency.optional && service.spec.task.life() == Life::Compose;
+    if may_fail && (service.is_stopped || is_unhealthy(state, service) || has_failed(state, service)) {
+        return Ok(vec![Key::Service(service.id)]);
+    }
     let by = match dependency.condition {
         DependencyCondition::Started => started(state, service),
         DependencyCondition::Healthy => in_each_slot(state, service, "ready", |t| {
@@ -316,7 +367,8 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
     })
 }
 
-/// Checks that at least one task of a service runs. For services whose tasks end, a completed task counts, too.
+/// Checks that at least one task of a service runs. For services whose tasks end, a completed task counts, too,
+/// and in Compose a failed one.
 fn started(state: &State, service: &Service) -> Result<Vec<Key>, String> {
     let ends = service.spec.mode.is_job() || service.spec.task.restart.condition != RestartCondition::Any;
     let runs = |t: &Task| {
@@ -324,7 +376,12 @@ fn started(state: &State, service: &Service) -> Result<Vec<Key>, String> {
         is_enough && t.desired == DesiredState::Running
     };
     let ran = |t: &&Arc<Task>| {
-        runs(t) || (ends && t.status.state == TaskState::Complete && !service.is_of_earlier_start(t))
+        let has_crashed =
+            t.spec.life() == Life::Compose && t.status.state == TaskState::Failed && t.has_started();
+        runs(t)
+            || (ends
+                && (t.status.state == TaskState::Complete || has_crashed)
+                && !service.is_of_earlier_start(t))
     };
     match state.tasks_of_service(service.id).find(ran) {
         Some(task) => Ok(vec![Key::Task(task.id)]),
@@ -339,7 +396,7 @@ fn started(state: &State, service: &Service) -> Result<Vec<Key>, String> {
 fn is_started_early(task: &Task) -> bool {
     // A task that could not start is also Starting, until its node has cleaned up.
     let has_process = task.status.container.as_ref().is_some_and(|c| c.pid != 0);
-    task.spec.available_at_start && task.status.state == TaskState::Starting && has_process
+    task.spec.life() == Life::Compose && task.status.state == TaskState::Starting && has_process
 }
 
 /// Checks that every wanted slot of a service has a task for which `is_so` returns true.

@@ -1,9 +1,10 @@
-//! After a user's start or restart, the next task of a slot takes over the files that the last container wrote outside its volumes.
+//! Decides whether the next task of a slot continues the last container: with its host name, and the files that it wrote outside volumes.
+//! A Compose service does so at each restart, and other services after a user's start or restart.
 
 use std::sync::Arc;
 
-use model::object::{Service, SlotKey, Task};
-use model::spec::TaskSpec;
+use model::object::{Activity, Service, SlotKey, Task};
+use model::spec::{Life, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 
 use super::restart::ran_well;
@@ -17,7 +18,7 @@ pub(super) fn holder<'a>(tasks: impl IntoIterator<Item = &'a Arc<Task>>) -> Opti
     started.max_by_key(|t| (t.meta.created_at, t.fence))
 }
 
-fn has_same_container(old: &TaskSpec, new: &TaskSpec) -> bool {
+pub(super) fn has_same_container(old: &TaskSpec, new: &TaskSpec) -> bool {
     let mut new = new.clone();
     new.force_update = old.force_update;
     // A restart renews the copies of files.
@@ -43,10 +44,19 @@ pub(super) fn source(
     spec: &TaskSpec,
     version: u64,
 ) -> Option<Arc<Task>> {
-    if service.spec.mode.is_job() || (service.started_at.is_none() && service.restart_version.is_none()) {
+    let is_of_compose = spec.life() == Life::Compose;
+    let was_switched = service.started_at.is_some() || service.restart_version.is_some();
+    if service.spec.mode.is_job() || !(is_of_compose || was_switched) {
         return None;
     }
     let old = holder(state.tasks_of_slot(service.id, slot))?;
+    if is_of_compose {
+        // A container that its node has stopped for its disk limit would be stopped again.
+        let was_evicted = old.status.state == TaskState::Failed && old.status.activity == Activity::NotReady;
+        let is_restart = service.restart_version == Some(version) || version <= old.spec_version;
+        let is_same = old.spec.runs_like(spec) || (is_restart && has_same_container(&old.spec, spec));
+        return (is_same && old.moving == 0 && !was_evicted).then(|| old.clone());
+    }
     // A program may crash at its start, as while its database is not there yet. A paused restart goes on with the earlier spec.
     let is_retried = old.files_from.is_some()
         && old.status.state == TaskState::Failed
@@ -62,11 +72,13 @@ pub(super) fn source(
     is_continued.then(|| old.clone())
 }
 
-/// Tells the nodes to keep the files of the live tasks in the slot of `source`. Each of them may still start, and then has the files.
+/// Tells the nodes to keep the files of the unfinished tasks in the slot of `source`. Each of them may still start, and then has the files.
 /// An orphaned `source` stops only when its node returns.
 pub(super) fn keep(scratch: &mut Scratch, source: &Task) {
     let of_slot = scratch.tasks_of_slot(source.service, source.slot);
-    let may_run = |t: &Task| t.is_live() || (t.id == source.id && t.status.state == TaskState::Orphaned);
+    let may_run = |t: &Task| {
+        !t.status.state.is_terminal() || (t.id == source.id && t.status.state == TaskState::Orphaned)
+    };
     let live = Vec::from_iter(of_slot.filter(|t| may_run(t) && !t.keeps_files).map(|t| t.id));
     for id in live {
         scratch.edit_task(id, |t| t.keeps_files = true);

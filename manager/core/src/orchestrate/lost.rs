@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use model::object::{ContainerStatus, Key, Task, TaskLoss};
-use model::spec::{OnDisconnect, RestartCondition};
+use model::spec::{Life, OnDisconnect, RestartCondition};
 use model::task_state::{DesiredState, TaskState};
 use model::{Level, NodeId, ServiceId, TaskId};
 
@@ -94,7 +94,9 @@ pub(crate) fn give_up(scratch: &mut Scratch, id: TaskId, why: &str) {
 pub(super) fn has_died_with_its_host(task: &Task) -> bool {
     let has_vanished = match &task.status.container {
         Some(container) => {
-            let has_run = task.running_at.is_some() && !container.oom_killed;
+            // A container of Compose may run for months without being healthy.
+            let has_run =
+                task.running_at.is_some() || (task.spec.life() == Life::Compose && !task.spec.is_pod());
             container.exit_code.is_none() && (task.was_lost || has_run)
         }
         None => task.was_lost,

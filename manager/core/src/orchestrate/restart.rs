@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Service, Task, UpdateState};
-use model::spec::RestartCondition;
+use model::spec::{Life, RestartCondition};
 use model::task_state::TaskState;
 use model::{TaskId, Timestamp};
 
@@ -82,11 +82,13 @@ pub fn restart_after(service: &Service, tasks: &[Arc<Task>]) -> Restart {
 
 /// The tasks of a slot that should have replaced a task that died with its host, but whose program never started, as on a
 /// full disk. Each comes after the ID of the dead task. The program has not failed, so the restart policy does not count them.
-/// A job counts them, because its run must end.
+/// A job counts them, because its run must end. For a Compose service, a task that had to leave its node counts as dead too.
 pub(super) fn failed_revivals(tasks: &[Arc<Task>]) -> impl Iterator<Item = (TaskId, &Arc<Task>)> {
     let mut dead: Option<&Arc<Task>> = None;
     tasks.iter().filter_map(move |task| {
-        if has_died_with_its_host(task) && task.iteration == 0 {
+        let has_left = task.spec.life() == Life::Compose
+            && matches!(task.status.state, TaskState::Shutdown | TaskState::Orphaned);
+        if (has_died_with_its_host(task) || has_left) && task.iteration == 0 {
             dead = Some(task);
             return None;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::{QuotedText, Service, Task, UpdateState, UpdateStatus};
-use model::spec::UpdateConfig;
+use model::spec::{FailureAction, UpdateConfig};
 
 use super::begun::of_rollout;
 use super::restart::ended_by_itself;
@@ -107,6 +107,11 @@ pub(super) fn crashed_inside(
             .is_some_and(|ran| ran < at && is_watched(status, config, at.since(ran)))
 }
 
+/// Whether a new task counts as failed because it is unhealthy. A pause waits for the deadline, because the task may still recover.
+pub(super) fn is_unhealthy_in_rollout(service: &Service, config: &UpdateConfig, task: &Task) -> bool {
+    config.failure_action == FailureAction::Rollback && of_rollout(service, task) && task.is_unhealthy()
+}
+
 /// Whether an independent sidecar is broken. After the watch, only its end for good or repeated crashes count.
 fn has_failed_sidecar(status: &UpdateStatus, config: &UpdateConfig, task: &Task) -> bool {
     let watched = |ran| is_watched(status, config, task.meta.updated_at.since(ran));
@@ -130,7 +135,7 @@ pub(super) fn last_error(scratch: &Scratch, service: &Service) -> QuotedText {
                 ended_by_itself(t)
                     .then(|| t.over_at())
                     .or(t.crashed_at.filter(|_| t.is_live()))
-                    .or(t.broken_companion().map(|_| t.status.at))?,
+                    .or((t.broken_companion().is_some() || t.is_unhealthy()).then_some(t.status.at))?,
             ))
         })
         .max_by_key(|(t, at)| (*at, t.id));

@@ -22,8 +22,8 @@ use super::pace::{SlotProgress, pace};
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::revision::roll_back;
 use super::rollout_failures::{
-    canaries, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window, is_patient, last_error,
-    monitor_now, watched_since,
+    canaries, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window, is_patient,
+    is_unhealthy_in_rollout, last_error, monitor_now, watched_since,
 };
 use super::route_handover::{has_failed_all_routes, keeps_only_task};
 use super::slot_order::{self, is_available};
@@ -265,6 +265,7 @@ fn count_failures(
             || tasks
                 .iter()
                 .any(|t| crashed_inside(service, &status, deadlines_from, config, t))
+            || tasks.iter().any(|t| is_unhealthy_in_rollout(service, config, t))
             || (is_overdue(service, deadlines_from, config, tasks, now) && !had_no_place(service, tasks));
         if failed && !status.failed_slots.contains(slot) {
             status.failed_slots.push(*slot);
@@ -525,7 +526,8 @@ fn deadline_failure(
     Some(why.about(&format!("because {} {what} {within}", task.name())))
 }
 
-/// Ends the new tasks of a rollout in all slots where the old task still runs. The old tasks continue.
+/// Ends the new tasks of a rollout in all slots where the old task still runs. The old tasks continue, and so does a
+/// task that [awaits its first health](Task::awaits_first_health).
 pub(crate) fn drop_prepared(scratch: &mut Scratch, service: &Service) {
     for tasks in by_slot(scratch, service.id).into_values() {
         drop_prepared_of(scratch, service, &tasks);
@@ -540,7 +542,7 @@ fn drop_prepared_of(scratch: &mut Scratch, service: &Service, tasks: &SlotTasks)
     }
     for task in tasks
         .iter()
-        .filter(|t| old_lives && t.is_live() && service.is_current(t))
+        .filter(|t| old_lives && t.is_live() && service.is_current(t) && !t.awaits_first_health())
     {
         scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
     }

@@ -319,7 +319,9 @@ fn ending(task: &Task) -> String {
         None => name,
     };
     match container.and_then(|c| c.exit_code) {
-        _ if container.is_some_and(|c| c.oom_killed) => format!("{name} ran out of memory"),
+        Some(code @ 1..) if container.is_some_and(|c| c.oom_killed) => {
+            format!("{name} ran out of memory, and ended with exit code {code}")
+        }
         Some(_) if task.status.activity == Activity::NotReady => format!("{name} was stopped as unhealthy"),
         Some(code) => format!("{name} ended with exit code {code}"),
         None if task.status.state == TaskState::Rejected => match task.status.activity {

@@ -1,0 +1,255 @@
+//! The life of a Compose service: what restarts it, what makes a new container, and what an unhealthy task may do.
+
+use std::time::Duration;
+
+use model::Level;
+use model::object::{Availability, TaskStatus, UpdateState};
+use model::spec::DependencyCondition::{Completed, Healthy, Started};
+use model::spec::{
+    Dependency, DependencyCondition, FailureAction, Reading, RestartCondition, RestartPolicy, ServiceSpec,
+    StackSpec, Starts, UpdateOrder,
+};
+use model::task_state::TaskState;
+
+use super::tests::{Sim, spec};
+use crate::admit::{Switch, deploy_stack, older_client, switch_services};
+use crate::txn::{Action, Txn};
+
+fn service(name: &str, image: &str) -> ServiceSpec {
+    let mut spec = spec(image, 1);
+    spec.name = name.into();
+    (spec.task.available_at_start, spec.task.restart) = (true, RestartPolicy::UNWRITTEN);
+    spec
+}
+
+fn web_with(condition: RestartCondition) -> ServiceSpec {
+    let mut web = service("web", "v1");
+    web.task.restart = RestartPolicy {
+        condition,
+        ..RestartPolicy::default()
+    };
+    web
+}
+
+fn web_after_db(condition: DependencyCondition) -> ServiceSpec {
+    let mut web = service("web", "v1");
+    web.task.depends_on.push(Dependency {
+        service: "db".into(),
+        condition,
+        ..Dependency::default()
+    });
+    web
+}
+
+fn stack(services: &[ServiceSpec]) -> StackSpec {
+    StackSpec {
+        namespace: "st".into(),
+        reading: Reading::Compose,
+        services: services.to_vec(),
+        starts: Some(Starts {
+            started: services.iter().map(|s| s.name.clone()).collect(),
+            ..Starts::default()
+        }),
+        ..StackSpec::default()
+    }
+}
+
+fn up(sim: &mut Sim, services: &[ServiceSpec]) {
+    let made = deploy_stack(&sim.state, stack(services), true, sim.now, &mut sim.ids);
+    sim.admit(made);
+    sim.run(15);
+}
+
+fn project(services: &[ServiceSpec]) -> Sim {
+    let mut sim = Sim::new(2);
+    sim.write_at(Level::STOPPED);
+    up(&mut sim, services);
+    sim
+}
+
+fn switch(sim: &mut Sim, name: &str, switch: Switch) {
+    let made = switch_services(&sim.state, &[name.to_owned()], switch, sim.now);
+    sim.admit(made);
+    sim.run(15);
+}
+
+/// Changes the status of the newest task of a service.
+fn report(sim: &mut Sim, name: &str, edit: fn(&mut TaskStatus)) {
+    let task = sim.tasks(name).into_iter().max_by_key(|t| t.id).unwrap().clone();
+    let mut status = TaskStatus {
+        at: sim.now,
+        ..task.status
+    };
+    edit(&mut status);
+    let actions = vec![Action::TaskStatus {
+        node: task.node.unwrap(),
+        task: task.id,
+        status,
+    }];
+    sim.commit(Txn {
+        expect: Vec::new(),
+        actions,
+    });
+}
+
+fn crash(status: &mut TaskStatus) {
+    status.state = TaskState::Failed;
+    status.container.get_or_insert_default().exit_code = Some(1);
+}
+
+fn reboot(status: &mut TaskStatus) {
+    status.state = TaskState::Failed;
+    status.container.get_or_insert_default();
+}
+
+fn unhealthy(status: &mut TaskStatus) {
+    status.unready = true;
+    status.container.get_or_insert_default().pid = 7;
+}
+
+#[test]
+fn only_a_written_restart_policy_replaces_a_container() {
+    use RestartCondition::{Any, None as Never, OnFailure};
+    for (before, after, stays) in [
+        (web_with(OnFailure), service("web", "v1"), true),
+        (web_with(Any), service("web", "v1"), true),
+        (service("web", "v1"), web_after_db(Started), true),
+        (web_with(Any), web_with(Never), false),
+    ] {
+        let mut sim = project(&[service("db", "db"), before]);
+        let first = sim.running()[0].id;
+        up(&mut sim, &[service("db", "db"), after]);
+        assert_eq!(sim.running()[0].id == first, stays);
+        report(&mut sim, "web", crash);
+        sim.run(15);
+        assert!(sim.running().is_empty());
+    }
+}
+
+#[test]
+fn an_older_client_does_not_bring_its_default_restart_back() {
+    let mut sim = project(&[service("web", "v1")]);
+    sim.write_at(Level::OURS);
+    for (client, is_accepted) in [(Level::STOPPED, false), (Level::OURS, true)] {
+        let mut sent = stack(&[web_with(RestartCondition::OnFailure)]);
+        let done = older_client::complete_deploy(&sim.state, Some(client), &mut sent);
+        assert_eq!(done.is_ok(), is_accepted);
+    }
+}
+
+#[test]
+fn a_restart_after_a_crash_or_a_reboot_is_the_same_container() {
+    for (web, end, is_same) in [
+        (
+            web_with(RestartCondition::Any),
+            crash as fn(&mut TaskStatus),
+            true,
+        ),
+        (service("web", "v1"), reboot, true),
+        (spec("v1", 1), crash, false),
+    ] {
+        let mut sim = project(&[web]);
+        for _ in 0..7 {
+            let last = sim.running()[0].clone();
+            report(&mut sim, "web", end);
+            sim.run(15);
+            let next = sim.running()[0].clone();
+            assert_eq!(
+                (next.files_from, next.node) == (Some(last.id), last.node),
+                is_same
+            );
+        }
+    }
+}
+
+#[test]
+fn a_service_without_restart_leaves_a_drained_node_although_its_first_attempt_is_rejected() {
+    let mut web = service("web", "v1");
+    web.update.is_stop_first_explicit = true;
+    let mut sim = project(&[web]);
+    let node = sim.running()[0].node.unwrap();
+    sim.node_spec(node.0, |spec| spec.availability = Availability::Drain);
+    sim.settle();
+    report(&mut sim, "web", |status| status.state = TaskState::Rejected);
+    sim.run(30);
+    assert_ne!(sim.running()[0].node, Some(node));
+}
+
+#[test]
+fn only_a_written_rollback_ends_a_task_that_has_never_been_healthy() {
+    for (order, action, rollout, image) in [
+        (
+            UpdateOrder::StopFirst,
+            FailureAction::Pause,
+            UpdateState::Paused,
+            "unready",
+        ),
+        (
+            UpdateOrder::StartFirst,
+            FailureAction::Pause,
+            UpdateState::Paused,
+            "unready",
+        ),
+        (
+            UpdateOrder::StopFirst,
+            FailureAction::Rollback,
+            UpdateState::RollbackCompleted,
+            "v1",
+        ),
+    ] {
+        let mut web = [service("web", "v1")];
+        (web[0].update.order, web[0].update.failure_action) = (order, action);
+        web[0].update.progress_deadline = Duration::from_secs(30);
+        let mut sim = project(&web);
+        web[0].task.container.image = "unready".into();
+        up(&mut sim, &web);
+        report(&mut sim, "web", unhealthy);
+        sim.run(60);
+        assert_eq!(sim.rollout(), Some(rollout));
+        report(&mut sim, "web", |status| {
+            (status.state, status.unready) = (TaskState::Running, false)
+        });
+        sim.run(5);
+        assert_eq!(sim.images(), [image], "{order:?} {action:?}");
+    }
+}
+
+#[test]
+fn a_dependency_that_fails_holds_back_only_services_that_require_its_success() {
+    for (image, condition, optional, runs) in [
+        ("unready", Healthy, false, 0),
+        ("unready", Healthy, true, 1),
+        ("crash", Completed, false, 0),
+        ("crash", Completed, true, 1),
+        ("crash", Started, false, 1),
+    ] {
+        let mut sim = project(&[service("db", image)]);
+        report(&mut sim, "db", unhealthy);
+        let mut web = web_after_db(condition);
+        web.task.depends_on[0].optional = optional;
+        sim.create(web);
+        assert_eq!(sim.running().len(), runs, "{image} {condition:?} {optional}");
+    }
+}
+
+#[test]
+fn a_restart_waits_neither_for_an_unhealthy_nor_for_a_stopped_dependency() {
+    let mut sim = project(&[service("db", "db"), web_after_db(Healthy)]);
+    report(&mut sim, "db", unhealthy);
+    for _ in 0..2 {
+        let last = sim.running()[0].id;
+        switch(&mut sim, "web", Switch::Restart);
+        assert_eq!(sim.running()[0].files_from, Some(last));
+        switch(&mut sim, "db", Switch::Stop);
+    }
+}
+
+#[test]
+fn the_restart_after_an_update_of_a_dependency_keeps_the_container() {
+    let mut web = web_after_db(Started);
+    web.task.depends_on[0].restart = true;
+    let mut sim = project(&[service("db", "a"), web.clone()]);
+    let first = sim.running()[0].id;
+    up(&mut sim, &[service("db", "b"), web]);
+    assert_eq!(sim.running()[0].files_from, Some(first));
+}

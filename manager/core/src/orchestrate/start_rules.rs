@@ -1,0 +1,43 @@
+//! Gives the tasks of a Compose service its present restart policy and dependencies, without replacing their containers.
+
+use std::sync::Arc;
+
+use model::object::Service;
+use model::spec::{Life, RestartCondition, RestartPolicy, ServiceSpec, TaskSpec};
+
+use crate::state::Scratch;
+
+/// Updates the tasks that run the containers of the present spec. Nodes restart containers too, so the rules must be in the task.
+pub(super) fn hand_down(scratch: &mut Scratch, service: &Service) {
+    let wanted = &service.spec.task;
+    if wanted.life() == Life::Swarm {
+        return;
+    }
+    let tasks = scratch.tasks_of_service(service.id);
+    let behind = tasks.filter(|t| t.spec.start_rules() != wanted.start_rules() && t.spec.runs_like(wanted));
+    for id in Vec::from_iter(behind.map(|t| t.id)) {
+        if scratch.has_room(service.id) {
+            scratch.edit_task(id, |t| Arc::make_mut(&mut t.spec).take_start_rules(wanted));
+        }
+    }
+}
+
+/// Whether a file names another restart policy, for which Compose makes a new container. A file that names
+/// none never does so: the stored policy may be the default of an earlier release.
+pub(crate) fn names_other_restart(old: &TaskSpec, new: &TaskSpec) -> bool {
+    let of_sidecar = new.companions.iter().zip(&old.companions).any(|(new, old)| {
+        new.own_restart != old.own_restart && new.own_restart != Some(RestartCondition::None)
+    });
+    new.life() == Life::Compose
+        && (of_sidecar || (new.restart != old.restart && new.restart != RestartPolicy::UNWRITTEN))
+}
+
+/// The warning for a service that loses its restart policy. Its containers stay, so nothing else shows the change.
+pub(crate) fn lost_restart(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
+    let is_lost =
+        new.task.restart == RestartPolicy::UNWRITTEN && old.task.restart.condition != RestartCondition::None;
+    is_lost.then(|| format!(
+        "service {} is no longer restarted when its program ends, because its file has no restart policy: if it should be, write `restart: unless-stopped`",
+        new.name
+    ))
+}
