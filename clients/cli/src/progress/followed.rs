@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::object::{Activity, CheckStanding, Service, SlotKey, Task, UpdateState};
 use model::route_ports::{PortStanding, checked_ports};
-use model::spec::RestartCondition;
+use model::spec::{FailureAction, Life, RestartCondition};
 use model::task_state::TaskState;
 use model::{NodeId, TaskId, Timestamp};
 
@@ -298,13 +298,20 @@ impl Followed {
                     let next = format!("`rswarm service promote {name}` or `rswarm service abort {name}`");
                     return ended(0, format!("{}: {next}", update.message));
                 }
-                UpdateState::Updating | UpdateState::RollbackStarted => return Standing::Busy,
+                UpdateState::Updating if service.spec.update.failure_action == FailureAction::Rollback => {
+                    return Standing::Busy;
+                }
+                UpdateState::Updating | UpdateState::RollbackStarted => return self.busy_or_unhealthy(),
                 UpdateState::Completed | UpdateState::RollbackCompleted => {}
             }
         }
         if let Some(task) = self.failed_for_good() {
+            let command = match service.spec.task.life() {
+                Life::Swarm => format!("service update --force {name}"),
+                Life::Compose => "up".to_owned(),
+            };
             let text = format!(
-                "service {name} has failed and is not restarted ({}: {}): `rswarm service update --force {name}` starts it again",
+                "service {name} has failed and is not restarted ({}: {}): `rswarm {command}` starts it again",
                 task.name(),
                 crate::render::one_line(&task.status.error)
             );
@@ -339,7 +346,7 @@ impl Followed {
         }
         let (running, wanted) = self.count();
         if running != wanted {
-            return Standing::Busy;
+            return self.busy_or_unhealthy();
         }
         if let Some(standing) = self.standing_of_routes() {
             return standing;
@@ -371,6 +378,26 @@ impl Followed {
             return Standing::Ended(self.converged());
         }
         Standing::Running
+    }
+
+    /// The standing of a service that lacks ready tasks. Nothing replaces an unhealthy task of Compose, so the wait ends with it.
+    fn busy_or_unhealthy(&self) -> Standing {
+        let Some(task) = self
+            .tasks
+            .values()
+            .find(|t| t.is_unhealthy() && self.service.is_current(t))
+        else {
+            return Standing::Busy;
+        };
+        let why = crate::render::one_line(&task.status.quoted_message().whole());
+        Standing::Ended(Outcome {
+            text: format!(
+                "service {} keeps running, but is not healthy ({}: {why})",
+                self.name(),
+                task.name()
+            ),
+            code: FAILED,
+        })
     }
 
     /// How far the routes are, once all tasks run; `None` if they serve. A change of routes alone has no rollout that could fail.
@@ -411,8 +438,19 @@ impl Followed {
             |t: &Task| t.running_at.is_some() || t.status.container.as_ref().is_some_and(|c| c.pid != 0);
         let run = service.job.as_ref().map_or(0, |job| job.iteration);
         let mut started = service.newest_tasks(self.tasks.values());
-        started.retain(|t| t.iteration == run && (t.is_done() || (t.is_live() && has_process(t))));
+        let has_exited =
+            |t: &Task| t.spec.life() == Life::Compose && run == 0 && has_failed(t) && t.has_started();
+        started.retain(|t| {
+            t.iteration == run && (t.is_done() || has_exited(t) || (t.is_live() && has_process(t)))
+        });
         self.rollback.is_none() && !started.is_empty() && started.len() >= self.count().1
+    }
+
+    /// Whether the program of a Compose service has failed or is unhealthy.
+    pub(super) fn has_failing_program(&self) -> bool {
+        let newest = self.service.newest_tasks(self.tasks.values());
+        self.service.spec.task.life() == Life::Compose
+            && newest.into_iter().any(|t| has_failed(t) || t.is_unhealthy())
     }
 
     /// Whether a service that runs once has a task that has not ended.

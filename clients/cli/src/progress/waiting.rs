@@ -182,19 +182,22 @@ impl<'a> Waiting<'a> {
         }
     }
 
-    /// Whether another service needs the successful end of this one.
-    fn is_awaited(&self, id: ServiceId) -> bool {
+    /// Whether another service cannot start unless this one reaches `condition`.
+    fn is_awaited(&self, id: ServiceId, condition: DependencyCondition) -> bool {
         let name = self.entries.get(&id).map(|e| e.followed.name());
         let mut all = self
             .entries
             .values()
             .flat_map(|e| &e.followed.service.spec.task.depends_on);
-        all.any(|d| d.condition == DependencyCondition::Completed && Some(d.service.as_str()) == name)
+        all.any(|d| d.condition == condition && !d.optional && Some(d.service.as_str()) == name)
     }
 
     /// Shows the progress of a service after a change, and notes its result.
     fn review(&mut self, id: ServiceId) {
-        let must_complete = self.on_crashes != OnCrashes::KeepWaiting && self.is_awaited(id);
+        let must_complete =
+            self.on_crashes != OnCrashes::KeepWaiting && self.is_awaited(id, DependencyCondition::Completed);
+        let needs_only_start = self.on_crashes == OnCrashes::GiveUpUnlessStarted && !must_complete;
+        let may_fail = needs_only_start && !self.is_awaited(id, DependencyCondition::Healthy);
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };
@@ -215,11 +218,17 @@ impl<'a> Waiting<'a> {
             {
                 Standing::Busy
             }
-            Standing::Busy | Standing::Running
-                if self.on_crashes == OnCrashes::GiveUpUnlessStarted
-                    && !must_complete
-                    && followed.has_started() =>
+            Standing::Busy | Standing::Running if needs_only_start && followed.has_started() => {
+                let text = format!("Service {} has started", followed.name());
+                Standing::Ended(Outcome { text, code: 0 })
+            }
+            // As in Compose, the program's own failure after its start is no failure of the command.
+            Standing::Ended(end)
+                if may_fail && end.code != 0 && followed.has_started() && followed.has_failing_program() =>
             {
+                if entry.code.is_none() {
+                    self.output.warn(&format!("Warning: {}", end.text));
+                }
                 let text = format!("Service {} has started", followed.name());
                 Standing::Ended(Outcome { text, code: 0 })
             }

@@ -476,3 +476,51 @@ fn up_waits_while_all_tasks_of_a_service_are_on_silent_nodes() {
         assert_eq!(waiting.awaited_host().is_some(), code.is_none());
     }
 }
+
+#[test]
+fn up_with_detach_fails_only_for_a_service_that_another_one_needs() {
+    use OnCrashes::{GiveUp, GiveUpUnlessStarted};
+    let targets = NAMES.map(|label| Target {
+        service: label,
+        label,
+        known: None,
+        by_hand: false,
+    });
+    // While `db` runs, it is unhealthy.
+    for (db, condition, on_crashes, code) in [
+        (Starting, None, GiveUp, FAILED),
+        (Starting, None, GiveUpUnlessStarted, 0),
+        (Starting, Some(Healthy), GiveUpUnlessStarted, FAILED),
+        (Running, Some(Healthy), GiveUpUnlessStarted, FAILED),
+        (Failed, None, GiveUp, FAILED),
+        (Failed, None, GiveUpUnlessStarted, 0),
+        (Failed, Some(Completed), GiveUpUnlessStarted, FAILED),
+    ] {
+        let (mut all, output) = (services((Never, 0), condition), ProgressOutput::Quiet);
+        Arc::make_mut(&mut all[0].spec).task.available_at_start = true;
+        let mut waiting = Waiting::new(
+            all.iter().map(|s| s.id).zip(&targets).collect(),
+            &output,
+            on_crashes,
+        );
+        let others = if condition.is_some() { Ready } else { Running };
+        let mut objects = Vec::from_iter(
+            all.iter()
+                .zip([db, others, others])
+                .map(|(s, state)| task(s, 0, state, 0)),
+        );
+        if let Object::Task(task) = &mut objects[0] {
+            let status = &mut Arc::make_mut(task).status;
+            status.unready = true;
+            status.container.get_or_insert_default().pid = 7;
+        }
+        objects.extend(all.iter().map(|s| Object::Service(Arc::new(s.clone()))));
+        assert!(waiting.apply(true, objects, &[]).is_ok());
+        waiting.pass_time(Instant::now());
+        assert_eq!(
+            waiting.result().map(|waited| waited.code),
+            Some(code),
+            "{db:?} {condition:?}"
+        );
+    }
+}
