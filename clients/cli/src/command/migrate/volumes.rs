@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use client::stack::{self, FoundProject, Machine, StackError, VolumePair};
+use client::stack::{self, FoundProject, Machine, ProjectOptions, StackError, VolumePair};
 use deploy::ProjectNode;
 use model::spec::{IMAGE_VOLUME_LABEL, Labels, MountKind, STACK_LABEL};
 use proto::control::ClusterVolume;
@@ -50,16 +50,29 @@ struct WantedVolumes {
     project: String,
     /// The volumes on a disk with their labels. The names of anonymous volumes have a template.
     labels: BTreeMap<String, Labels>,
+    /// The global services. Their anonymous volumes are named after nodes, and not after replicas.
+    global: Vec<String>,
 }
 
 impl WantedVolumes {
     fn read(args: &ProjectArgs) -> Result<Self, Fail> {
-        let (machine, mut options) = (Machine::of_process()?, args.options()?);
-        // With profiles, the user leaves out those whose files have mistakes.
-        if options.profiles.is_empty() {
-            options.profiles.push("*".into());
-        }
-        let mut project = FoundProject::find(&machine, &options, &Terminal::default())?.load()?;
+        let mut options = args.options()?;
+        let given = std::mem::replace(&mut options.profiles, vec!["*".into()]);
+        // A profile that was never used may have a mistake.
+        Self::of_profiles(&options).or_else(|error| {
+            options.profiles = given;
+            let wanted = Self::of_profiles(&options)?;
+            render::warn(&format!(
+                "the named volumes of inactive profiles are left out: {}",
+                error.message
+            ));
+            Ok(wanted)
+        })
+    }
+
+    fn of_profiles(options: &ProjectOptions) -> Result<Self, Fail> {
+        let machine = Machine::of_process()?;
+        let mut project = FoundProject::find(&machine, options, &Terminal::default())?.load()?;
         project.check_name()?;
         let converted = project
             .convert(ProjectNode::Unknown, &[])
@@ -73,7 +86,13 @@ impl WantedVolumes {
             MountKind::Volume { labels, .. } => Some((mount.disk_volume()?.name.to_owned(), labels.clone())),
             _ => None,
         });
+        let global = converted
+            .stack
+            .services
+            .iter()
+            .filter(|service| service.mode.is_global());
         Ok(Self {
+            global: global.map(|service| service.name.clone()).collect(),
             project: project.name,
             labels: labels.collect(),
         })
@@ -122,6 +141,14 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
         )));
     }
     let pairs = stack::volume_pairs(&docker, project, &names);
+    let mut anonymous = pairs.iter().filter_map(|pair| pair.anonymous);
+    if let Some((key, path)) =
+        anonymous.find(|(key, _)| wanted.global.contains(&deploy::service_name(project, key)))
+    {
+        return Err(Fail::new(format!(
+            "nothing was copied, because the global service {key} would not get its anonymous volume at {path}: remove `mode: global`"
+        )));
+    }
     for name in names
         .iter()
         .filter(|name| pairs.iter().all(|pair| pair.name != **name))
