@@ -22,6 +22,8 @@ mod containers;
 mod docker_api;
 #[path = "common/git_server.rs"]
 mod git_server;
+#[path = "host/from_compose.rs"]
+mod from_compose;
 #[path = "host/host_network.rs"]
 mod host_network;
 #[path = "host/name_lookups.rs"]
@@ -210,6 +212,7 @@ fn main() -> ExitCode {
         let is_long = name.starts_with("a thousand") || name.starts_with("a slow start");
         trial.with_ignored_flag(!can_run || advice.is_some() || is_long)
     });
+    let trials = trials.chain([from_compose::trial(can_run)]);
     libtest_mimic::run(&args, trials.collect()).exit_code()
 }
 
