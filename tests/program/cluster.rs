@@ -22,6 +22,8 @@ mod chart;
 mod console_pages;
 #[path = "cluster/console_sessions.rs"]
 mod console_sessions;
+#[path = "cluster/container_names.rs"]
+mod container_names;
 #[path = "cluster/crashes.rs"]
 mod crashes;
 #[path = "cluster/drain.rs"]
@@ -339,6 +341,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a project keeps its data, and runs again what has failed",
         Start::Hosts(2),
         project::keeps_its_data,
+    ),
+    (
+        "commands for single containers reach a project",
+        Start::Hosts(2),
+        container_names::reach_a_project,
     ),
     (
         "a project keeps its private image until it is pulled again",

@@ -54,7 +54,7 @@ fn operators_keep_what_they_cannot_see(team: &Team<'_>) -> Outcome {
     team.refused("deploy:shop", "build -q .", "push it to a registry")?;
     team.refused(
         "deploy:shop",
-        "exec --privileged shop_web cat /www/index.html",
+        &format!("exec --privileged --node h{} shop_web id", team.entry),
         "E_ROLE",
     )?;
     team.refused("deploy:shop", "service scale blog_idle=1", "not found")?;

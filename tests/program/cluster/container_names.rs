@@ -1,0 +1,65 @@
+//! The commands for single containers, typed for a project that runs on another host.
+
+use std::fs;
+
+use crate::bed::{Bed, Outcome, contains, equal};
+use crate::project::typed;
+
+const PROJECT: &str = "
+x-quick: &quick {image: 'web:v1', command: sleep 1d, stop_signal: SIGKILL, restart: always}
+services:
+  db:
+    <<: *quick
+    container_name: postgres
+    volumes: ['data:/data']
+    secrets: [key]
+    deploy: {update_config: {monitor: 1ms}, placement: {constraints: [node.hostname==h2]}}
+  web: {<<: *quick, deploy: {replicas: 2}}
+secrets: {key: {file: ./key}}
+volumes: {data: {}}
+";
+
+pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
+    bed.form(1, 1)?;
+    let folder = bed.hosts.dir().join("wiki");
+    fs::create_dir_all(&folder)?;
+    fs::write(folder.join("compose.yaml"), PROJECT)?;
+    fs::write(folder.join("key"), "first")?;
+    let run = |line: &str, code| typed(bed, 1, &folder, line, code);
+
+    run("compose create", 0)?;
+    contains(&run("inspect -f {{.State.Status}} postgres", 0)?, "created")?;
+    contains(&run("restart wiki_web", 1)?, "rswarm compose -p wiki")?;
+    run("start postgres", 0)?;
+    fs::write(folder.join("key"), "second")?;
+    contains(
+        &run("exec postgres busybox touch /own /data/rows", 0)?,
+        "earlier copy of ./key",
+    )?;
+    run("compose restart db", 0)?;
+    equal(
+        "the secret",
+        run("exec postgres cat /own /run/secrets/key", 0)?.as_str(),
+        "second",
+    )?;
+    let listed = bed.ok(
+        2,
+        "ps -aq -f name=^postgres$ -f label=com.docker.compose.service=db",
+    )?;
+    equal("containers with the name", listed.lines().count(), 1)?;
+
+    bed.refused(2, "stop postgres", "rswarm compose -p wiki stop db")?;
+    run("stop postgres", 0)?;
+    equal("containers after the stop", bed.all_containers("wiki_")?.len(), 0)?;
+    run("cp postgres:/own own", 0)?;
+
+    let backup = "--rm --network none -v wiki_data:/data web:v1 cat /data/rows";
+    contains(&run(&format!("run {backup}"), 125)?, "its data is on node h2")?;
+    equal(
+        "volumes after the refusal",
+        bed.ok(1, "volume ls -q")?.as_str(),
+        "",
+    )?;
+    run(&format!("run --node h2 {backup}"), 0)?;
+    run(&format!("run --start-empty {backup}"), 1).map(drop)
+}
