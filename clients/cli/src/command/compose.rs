@@ -93,7 +93,7 @@ enum ComposeCommand {
         /// Signal to send [default: SIGKILL, after which the services stay stopped]
         #[arg(long, short)]
         signal: Option<String>,
-        /// Include the jobs of `compose run`
+        /// Include the jobs of `compose run`; with SIGKILL, also the services that the files do not name
         #[arg(long)]
         remove_orphans: bool,
         /// Keys of services [default: all]

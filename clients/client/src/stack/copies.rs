@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use deploy::ProjectNode;
 use model::object::Service;
-use model::spec::{FILE_PATH_LABEL, Labels, PROJECT_FILE_LABEL, STACK_LABEL, StackSpec};
+use model::spec::{FILE_PATH_LABEL, Labels, Life, PROJECT_FILE_LABEL, STACK_LABEL, StackSpec};
 use proto::control::CompareCopiesRequest;
 
 use super::frontend::Messages;
@@ -28,7 +28,7 @@ pub async fn read_copies<E: CallError>(
     services: &[Arc<Service>],
 ) -> Option<StackSpec> {
     let with_files = services.iter().map(|service| &service.spec).find(|spec| {
-        spec.task.available_at_start
+        spec.task.life() == Life::Compose
             && (spec.task.secrets().next().is_some() || spec.task.configs().next().is_some())
     });
     let name = with_files?.labels.get(STACK_LABEL)?;

@@ -102,7 +102,7 @@ pub(super) struct Deployed {
     pub(super) name: String,
     /// The keys of the files, in all profiles; none without files.
     pub(super) keys: Vec<String>,
-    /// The keys whose profiles are not active, or the mistakes of the files that hide them.
+    /// The keys that the files and their active profiles do not name, or the mistakes of the files that hide them.
     inactive: Result<BTreeSet<String>, StackError>,
     members: Vec<Member>,
 }
@@ -113,7 +113,9 @@ impl Deployed {
         let machine = Machine::of_process()?;
         let loaded = FoundProject::load_whole(&machine, options, &NoMessages);
         let may_be_namesake = acts && options.name.is_none();
-        let (name, keys, inactive, here) = match loaded {
+        let files_select = options.stack_as_a_whole().is_none()
+            && loaded.as_ref().is_ok_and(|project| !project.has_manifests());
+        let (name, keys, mut inactive, here) = match loaded {
             Ok(mut project) => {
                 let here = if may_be_namesake {
                     Some(project.for_removal(client, false).await?)
@@ -165,6 +167,16 @@ impl Deployed {
             members.push(Member { key, service });
         }
         members.sort_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
+        match &mut inactive {
+            Ok(left) if files_select => left.extend(
+                members
+                    .iter()
+                    .map(|m| m.key.clone())
+                    .filter(|key| !keys.contains(key)),
+            ),
+            Ok(left) => left.clear(),
+            Err(_) => {}
+        }
         Ok(Self {
             name,
             keys,
@@ -182,7 +194,7 @@ impl Deployed {
         })
     }
 
-    /// As [`Self::choose`], but a service of an inactive profile must be named. It may restore a backup each time that it starts.
+    /// As [`Self::choose`], but an orphan or a service of an inactive profile must be named, unless the command means the whole stack.
     pub(super) fn active(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
         let mut members = self.choose(keys, one_offs)?;
         if keys.is_empty() {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::stack::{self, ProjectOptions};
+use model::spec::Life;
 use proto::control::Switch;
 use proto::types::Kind;
 
@@ -73,10 +74,15 @@ pub(super) async fn kill(
     client: &Client,
     project: &Deployed,
     keys: &[String],
-    with_jobs: bool,
+    with_orphans: bool,
 ) -> Result<u8, Fail> {
-    warn(&stack::kill(client, &names(&project.active(keys, false)?)).await?);
-    if with_jobs {
+    let members = if with_orphans {
+        project.choose(keys, false)?
+    } else {
+        project.active(keys, false)?
+    };
+    warn(&stack::kill(client, &names(&members)).await?);
+    if with_orphans {
         return remove_jobs(client, project, keys, true).await;
     }
     Ok(0)
@@ -101,7 +107,7 @@ async fn switch(
     Ok(())
 }
 
-/// Returns the services with these keys, which must be deployed.
+/// Returns the services with these keys. As in Compose, one that is not deployed is no error.
 fn existing<'a>(project: &'a Deployed, keys: &[String]) -> Result<Vec<&'a Member>, Fail> {
     let mut members = project.active(keys, false)?;
     // An orphan may be a database under its old name, which would be a second writer.
@@ -115,17 +121,20 @@ fn existing<'a>(project: &'a Deployed, keys: &[String]) -> Result<Vec<&'a Member
             !stays_stopped
         });
     }
-    let missing = match keys
+    for key in keys
         .iter()
-        .find(|key| members.iter().all(|member| member.key != **key))
+        .filter(|key| members.iter().all(|member| member.key != **key))
     {
-        Some(key) => format!("service {key}"),
-        None if members.is_empty() => format!("project {}", project.name),
-        None => return Ok(members),
-    };
-    Err(Fail::new(format!(
-        "{missing} is not deployed: `rswarm compose up -d` creates and starts it"
-    )))
+        render::warn(&not_deployed("service", key));
+    }
+    if keys.is_empty() && members.is_empty() {
+        render::warn("no service of these files and profiles is deployed");
+    }
+    Ok(members)
+}
+
+fn not_deployed(kind: &str, name: &str) -> String {
+    format!("{kind} {name} is not deployed: `rswarm compose up -d` creates and starts it")
 }
 
 pub(super) async fn start(
@@ -134,14 +143,22 @@ pub(super) async fn start(
     options: &ProjectOptions,
     args: ComposeStartArgs,
 ) -> Result<u8, Fail> {
+    let mut others = project.choose(&[], false)?;
+    if others.is_empty() {
+        return Err(Fail::new(not_deployed("project", &project.name)));
+    }
     let mut members = existing(project, &args.services)?;
-    let mut stopped = project.choose(&[], false)?;
-    stopped.retain(|other| other.service.is_stopped && members.iter().all(|m| m.key != other.key));
-    while let Some(needed) = stopped.iter().position(|other| {
+    if members.is_empty() {
+        return Ok(0);
+    }
+    // Compose also starts a dependency that has ended, such as a migration.
+    others.retain(|other| other.service.is_stopped || other.service.spec.task.life() == Life::Compose);
+    others.retain(|other| members.iter().all(|m| m.key != other.key));
+    while let Some(needed) = others.iter().position(|other| {
         let mut needs = members.iter().flat_map(|m| &m.service.spec.task.depends_on);
         needs.any(|dependency| dependency.service == other.service.spec.name)
     }) {
-        members.push(stopped.remove(needed));
+        members.push(others.remove(needed));
     }
     switch(client, project, options, &members, Switch::Start).await?;
     let limit = args
@@ -164,6 +181,9 @@ pub(super) async fn restart(
     with_dependents: bool,
 ) -> Result<u8, Fail> {
     let members = existing(project, keys)?;
+    if members.is_empty() {
+        return Ok(0);
+    }
     let how = if with_dependents {
         Switch::Restart
     } else {
@@ -226,5 +246,10 @@ pub(super) async fn remove(
     let services = names(&project.active(keys, false)?);
     remove_jobs(client, project, keys, stops).await?;
     warn(&stack::drop_files(client, &services).await?);
+    if !services.is_empty() {
+        render::progress(
+            "Stopped services stay in the stack, and `start` or `restart` runs them from their images: `rswarm down SERVICE` removes one",
+        );
+    }
     Ok(0)
 }
