@@ -15,7 +15,7 @@ use crate::render;
 /// Remove the Compose project of this folder from the cluster
 #[derive(clap::Args)]
 #[command(
-    after_help = "The command removes the services of the files and their active profiles, and ends when their tasks are gone. Networks, secrets and configs go with the last service. Images stay. With --project-name and without --file, it removes the whole stack, and needs no files."
+    after_help = "The command removes the services of the files and their active profiles, and ends when their tasks are gone. Networks, secrets and configs go with the last service. Images stay. With --project-name and without --file and --profile, it removes the whole stack, and needs no files."
 )]
 pub(crate) struct DownArgs {
     #[command(flatten)]
@@ -124,8 +124,8 @@ async fn load<'a>(
     options: &'a ProjectOptions,
     removes_volumes: bool,
 ) -> Result<(String, Option<LoadedProject<'a>>), Fail> {
-    let named = options.stack_as_a_whole();
-    if let Some(name) = named.filter(|_| !removes_volumes) {
+    let named = options.name.as_ref();
+    if let Some(name) = options.stack_as_a_whole().filter(|_| !removes_volumes) {
         return Ok((name.clone(), None));
     }
     match (

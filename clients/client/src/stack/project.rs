@@ -62,9 +62,11 @@ pub struct ProjectOptions {
 }
 
 impl ProjectOptions {
-    /// The name of the stack, if the user has given it and no files. As in Compose, that means all services of the stack.
+    /// The name of the stack, if the user has given it without files and profiles. As in Compose, that means all its services.
     pub fn stack_as_a_whole(&self) -> Option<&String> {
-        self.name.as_ref().filter(|_| self.files.is_empty())
+        self.name
+            .as_ref()
+            .filter(|_| self.files.is_empty() && self.profiles.is_empty())
     }
 }
 
@@ -436,7 +438,8 @@ impl LoadedProject<'_> {
     pub fn may_be_unrelated(&self) -> bool {
         let found = &self.found;
         found.texts.are_manifests
-            && found.options.stack_as_a_whole().is_some()
+            && found.options.name.is_some()
+            && found.options.files.is_empty()
             && found.variable("COMPOSE_FILE").is_none()
     }
 
