@@ -40,6 +40,20 @@ pub(crate) const STEPS: &[Action] = &[
         ..FOLLOW
     },
     Action {
+        name: "follow-unset-variable",
+        variants: &["variable"],
+        harm: Harm::None,
+        needs: "stack follow --env-rm NAME",
+        run: bad_commit,
+        ..FOLLOW
+    },
+    Action {
+        name: "follow-change",
+        needs: "stack follow --env-rm NAME",
+        run: change,
+        ..FOLLOW
+    },
+    Action {
         name: "follow-gone",
         variants: &["repository", "branch"],
         harm: Harm::None,
@@ -177,10 +191,20 @@ fn push(turn: &Turn) -> Outcome {
     pushed.arrives(turn).map(drop)
 }
 
+/// A change of one variable keeps the repository, the interval and the other variables, which the next commit needs.
+fn change(turn: &Turn) -> Outcome {
+    let earlier = Pushed::new(turn, "true")?;
+    earlier.arrives(turn)?;
+    earlier.may_run_again(turn);
+    turn.insist(&format!("rswarm stack follow -e NOTE={} blog", earlier.version))?;
+    Pushed::new(turn, "true")?.arrives(turn).map(drop)
+}
+
 /// The stack keeps its processes and its version. The bad commit stays the newest one.
 fn bad_commit(turn: &Turn) -> Outcome {
     let edit = match turn.variant {
         "syntax" => "echo 'services: [' >compose.yaml",
+        "variable" => "sed -i s/VERSION}/UNSET}/ compose.yaml",
         "no-file" => "rm compose.yaml",
         // Each manager has this good file, but the repository does not.
         _ => "ln -sf $LAN/blog.yml compose.yaml",
