@@ -78,6 +78,7 @@ fn up(sim: &mut Sim, stack: StackSpec) -> Result<(), Refusal> {
 fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
     let (command, words) = line.split_once(' ').unwrap();
     let mut stack = project(words);
+    sim.run(2);
     let declared = stack.services.iter().map(|spec| DeclaredService {
         name: spec.name.clone(),
         image: spec.task.container.image.clone(),
@@ -97,10 +98,10 @@ fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
             facts: &facts,
             command: ProjectCommand::Operate {
                 removes_volumes: command.contains("-v"),
+                removes_stack: true,
                 purge: false,
             },
         };
-        sim.run(2);
         admit::judge_project(&sim.state, request)?;
         let decision = admit::remove_stacks(&sim.state, &[stack.namespace]);
         sim.admit(decision);
@@ -155,6 +156,11 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg web=w; up-p 1 /b/shop y db=pg web=toy", ""),
         ("up 1 /a/shop x db=pg=rows; down-v-p 1 /b/shop y db=pg", volumes),
         ("up 1 /a/shop x db=pg=./d web=w; up 1 /b/shop y pg=pg=./d web=w", data),
+        ("up 1 /a/shop x db=pg; up 2 /a/shop y tool=t; up 1 /a/shop x db=pg", ""),
+        ("up 1 /a/shop x db=pg; up 2 /a/shop y db=toy", namesake),
+        ("up 1 /a/shop x db=pg; down 2 /a/shop y toy=toy", namesake),
+        ("up 1 /a/shop x db=pg=./d; up 2 /a/shop y dump=pg=./d", data),
+        ("up 1 /a/shop x db=pg=./d; up 1 /a/shop x pg=pg=./d/inner", "--remove-orphans"),
         ("up 1 /a/shop x db=pg; up 1 /a/shop x toy=toy", ""),
         ("up 1 /a/shop x db=pg; down 1 /a/shop x db=pg; up 1 /b/shop y toy=toy", ""),
         ("up 1 /a/shop x db=pg; down 1 /b/shop y toy=pg", namesake),

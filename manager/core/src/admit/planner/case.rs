@@ -36,6 +36,8 @@ pub enum ProjectCommand<'a> {
     Operate {
         /// Whether the client goes on to delete volumes.
         removes_volumes: bool,
+        /// Whether all services are removed, also those that the files lack.
+        removes_stack: bool,
         /// Whether the history of the stack is deleted.
         purge: bool,
     },

@@ -1,6 +1,6 @@
 //! The guard "no empty start": a service gets no new, empty place while data loses its mount, or lies elsewhere.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use model::object::{Object, SourceRole, WorkKind};
 use model::spec::{Reading, ServiceSpec, StackSpec};
@@ -19,11 +19,11 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
         return reasons;
     }
     let guard = EmptyStart::new(case, stack, prune);
-    for new in &stack.services {
-        if stack.reading == Reading::Compose || has_claims(new) {
-            reasons.extend(guard.check_service(new));
-        }
-    }
+    let checked = stack
+        .services
+        .iter()
+        .filter(|new| stack.reading == Reading::Compose || has_claims(new));
+    reasons.extend(checked.filter_map(|new| guard.check_service(new)));
     reasons
 }
 
@@ -49,47 +49,35 @@ fn taken_down<'a>(case: &ProjectCase<'a>) -> Vec<&'a str> {
 struct EmptyStart<'a> {
     case: &'a ProjectCase<'a>,
     stack: &'a StackSpec,
-    is_of_other_origin: bool,
-    /// The services that are deployed, or were until a `down`.
-    present: Vec<&'a str>,
-    /// The data that only orphans write, each with its service and with whether this deploy drops that service.
-    orphaned: Vec<(&'a Arc<ServiceSpec>, DataPlace<'a>, bool)>,
+    /// The services that are deployed, or were until a `down`, each with whether it stays if the files lack it.
+    present: BTreeMap<&'a str, bool>,
+    /// The places with data, each with the service that wrote it.
+    data: Vec<(&'a str, DataPlace<'a>)>,
+    /// The places to which the services of the files write after the deploy.
+    written: Vec<DataPlace<'a>>,
 }
 
 impl<'a> EmptyStart<'a> {
     fn new(case: &'a ProjectCase<'a>, stack: &'a StackSpec, prune: bool) -> Self {
-        let deployed = Vec::from_iter(case.deployed.iter().map(|service| service.spec.name.as_str()));
-        let down = taken_down(case);
-        let kept = case.remembered.iter().filter(|old| is_kept(stack, &old.name));
-        let staying = stack.services.iter().chain(kept.map(|spec| &**spec));
-        let written = Vec::from_iter(staying.flat_map(|spec| places::written(case.state, stack, spec)));
-        let mut orphaned = Vec::new();
-        for old in case.remembered.iter().filter(|old| case.is_orphan(&old.name)) {
-            let name = old.name.as_str();
-            let is_dropped = if deployed.contains(&name) {
-                prune
-            } else {
-                down.contains(&name)
-            };
-            let lost = lost_data(case, stack, old, &written);
-            orphaned.extend(lost.into_iter().map(|place| (old, place, is_dropped)));
+        let written_by = |spec: &'a ServiceSpec| places::written(case.state, stack, spec);
+        let mut present = BTreeMap::from_iter(taken_down(case).into_iter().map(|name| (name, false)));
+        present.extend(case.deployed.iter().map(|s| (s.spec.name.as_str(), !prune)));
+        let mut written = Vec::from_iter(stack.services.iter().flat_map(written_by));
+        let mut data = Vec::new();
+        for old in &case.remembered {
+            data.extend(written_by(old).into_iter().map(|was| (old.name.as_str(), was)));
+            if is_kept(stack, &old.name) {
+                written.extend(written_by(old));
+            }
         }
+        data.retain(|(_, was)| !(was.is_empty(case) || (stack.changes_origin && was.is_folder())));
         Self {
             case,
             stack,
-            is_of_other_origin: case.origin() == CommandOrigin::Other,
-            present: [deployed, down].concat(),
-            orphaned,
+            present,
+            data,
+            written,
         }
-    }
-
-    /// Whether the folder `lost` belongs to another origin. A folder of this one is then at best a copy of unknown age.
-    fn is_foreign(&self, lost: &DataPlace<'_>) -> bool {
-        self.is_of_other_origin && lost.is_folder()
-    }
-
-    fn lacks_data_of(&self, lost: &DataPlace<'_>, gained: &DataPlace<'_>) -> bool {
-        gained.is_empty(self.case) || (self.is_foreign(lost) && gained.is_folder())
     }
 
     fn check_service(&self, new: &ServiceSpec) -> Option<String> {
@@ -97,64 +85,58 @@ impl<'a> EmptyStart<'a> {
         // A job of `compose run` would fill the new place, and the next `up` would take that for the data.
         let name = new.one_off_of().unwrap_or(&new.name);
         let old = case.remembered.iter().find(|old| old.name == name);
-        let mut gained = places::written(state, stack, new);
+        let had = old.map_or(Vec::new(), |old| places::of(state, stack, old));
+        let mounted = places::of(state, stack, new);
+        let mut gained = Vec::from_iter(mounted.iter().filter(|is| !is.is_among(&had)));
         if new.one_off_of().is_some() {
             // The user has chosen the volumes of `--volume` for this run alone.
             let declared = &case.request.facts.services;
-            gained.retain(|place| {
-                place.is_folder() || declared.iter().any(|own| own.volumes.contains(&place.name))
-            });
+            gained.retain(|is| is.is_folder() || declared.iter().any(|own| own.volumes.contains(&is.name)));
         }
-        if let Some(old) = old {
-            let had = places::of(state, stack, old);
-            gained.retain(|place| !had.iter().any(|was| was.is_kept_by(place)));
-            for lost in lost_data(case, stack, old, &places::of(state, stack, new)) {
-                let empty = gained.iter().find(|place| self.lacks_data_of(&lost, place));
-                // Without its claim, a slot writes into its container.
-                let is_of_slot = lost.mount.disk_volume().is_some_and(|v| v.is_named_by_slot());
-                if empty.is_some() || (gained.is_empty() && is_of_slot && has_claims(new)) {
-                    return Some(self.reason((old, &lost), name, empty));
-                }
+        let lacked = self.data.iter().filter(|(_, was)| !was.is_kept_in(&mounted));
+        for (writer, was) in lacked {
+            // The folder of a clone is at best a copy of unknown age.
+            let is_foreign = || was.is_folder() && case.origin() == CommandOrigin::Other;
+            let mut successors = gained.iter().filter(|is| self.replaces((writer, was), (new, is)));
+            let empty = successors.find(|is| is.is_empty(case) || (is.is_folder() && is_foreign()));
+            // Without its claim, a slot writes into its container.
+            let is_of_slot = || was.mount.disk_volume().is_some_and(|v| v.is_named_by_slot());
+            if empty.is_some() || (*writer == name && gained.is_empty() && has_claims(new) && is_of_slot()) {
+                let way_on = if is_foreign() {
+                    "Run the command in the folder that has the data; or stop the service, copy the data, and add --change-origin"
+                } else {
+                    "Keep the earlier name or path; or stop the service, and copy the data"
+                };
+                return Some(format!(
+                    "service {writer} has its data in {}, and {name} would start with {} instead. {way_on}. --start-empty starts without the data, and leaves it where it is",
+                    was.describe(state),
+                    empty.map_or("no volume".into(), |is| is.describe(state))
+                ));
             }
         }
-        if self.present.contains(&name) {
-            return None;
-        }
-        for (old, lost, is_dropped) in &self.orphaned {
-            // An orphan that stays keeps its mount, unless a chart or a clone gives its job to the new service.
-            let takes_over = |place: &DataPlace<'_>| {
-                (has_claims(new) || self.is_foreign(lost)) && place.mount.target == lost.mount.target
-            };
-            let mut successors = gained.iter().filter(|place| *is_dropped || takes_over(place));
-            if let Some(empty) = successors.find(|place| self.lacks_data_of(lost, place)) {
-                return Some(self.reason((old, lost), name, Some(empty)));
-            }
-        }
-        self.half_restored(name, &gained).filter(|_| has_claims(new))
+        self.half_restored(name, &gained)
+            .filter(|_| old.is_none() && has_claims(new))
     }
 
-    fn reason(
+    /// Whether the new place `is` stands for the data that `writer` has in `was`.
+    fn replaces(
         &self,
-        (old, lost): (&Arc<ServiceSpec>, &DataPlace<'_>),
-        new: &str,
-        empty: Option<&DataPlace<'_>>,
-    ) -> String {
-        let state = self.case.state;
-        let way_on = if self.is_foreign(lost) {
-            "Run the command in the folder that has the data; or stop the service, copy the data, and add --change-origin"
-        } else {
-            "Keep the earlier name or path; or stop the service, and copy the data"
-        };
-        format!(
-            "service {} has its data in {}, and {new} would start with {} instead. {way_on}. --start-empty starts without the data, and leaves it where it is",
-            old.name,
-            lost.describe(state),
-            empty.map_or("no volume".into(), |place| place.describe(state))
-        )
+        (writer, was): (&str, &DataPlace<'_>),
+        (new, is): (&ServiceSpec, &DataPlace<'_>),
+    ) -> bool {
+        let name = new.one_off_of().unwrap_or(&new.name);
+        // A renamed workload of a chart takes the clients of the old one, also if that stays.
+        let is_dropped = self.present.get(writer) == Some(&false)
+            || (has_claims(new) && is.mount.target == was.mount.target);
+        let succeeds = is_dropped
+            && !self.present.contains_key(name)
+            && self.case.is_orphan(writer)
+            && !was.is_kept_in(&self.written);
+        (!is.mount.read_only && (writer == name || succeeds)) || is.has_project_path_of(was, self.case)
     }
 
     /// The data of a missing volume beside a restored one is in the same backup. A new cluster does not know the groups of its backups.
-    fn half_restored(&self, service: &str, gained: &[DataPlace<'_>]) -> Option<String> {
+    fn half_restored(&self, service: &str, gained: &[&DataPlace<'_>]) -> Option<String> {
         let state = self.case.state;
         let restored = gained
             .iter()
@@ -171,17 +153,4 @@ impl<'a> EmptyStart<'a> {
             restored.name
         ))
     }
-}
-
-/// The places with data that `old` writes, and that are not among the `mounted` ones. `--change-origin` gives up the folders.
-fn lost_data<'a>(
-    case: &ProjectCase<'_>,
-    stack: &StackSpec,
-    old: &'a ServiceSpec,
-    mounted: &[DataPlace<'_>],
-) -> Vec<DataPlace<'a>> {
-    let mut lost = places::written(case.state, stack, old);
-    lost.retain(|was| !mounted.iter().any(|is| was.is_kept_by(is)) && !was.is_empty(case));
-    lost.retain(|was| !(stack.changes_origin && was.is_folder()));
-    lost
 }

@@ -35,6 +35,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
         ProjectCommand::Operate {
             removes_volumes,
             purge,
+            ..
         } => (purge, removes_volumes && !volumes.is_empty()),
     };
     let from = case
@@ -69,22 +70,26 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
 
 /// Says why files in another folder are not those of the stack: they have none of its services, or would exchange one for another program.
 fn difference(case: &ProjectCase<'_>, here: &StackSource) -> Option<String> {
-    let is_proven = case.known.is_some_and(|known| {
-        known.has_place_of(here)
-            || case.origin() == CommandOrigin::Same
-            || (!here.files.is_empty()
-                && here
-                    .files
-                    .iter()
-                    .all(|(path, text)| known.files.get(path) == Some(text)))
-    });
+    let is_proven = case.origin() == CommandOrigin::Same
+        || case.known.is_some_and(|known| {
+            let is_known = |(path, text): (&String, &String)| known.files.get(path) == Some(text);
+            known.has_place_of(here) || (!here.files.is_empty() && here.files.iter().all(is_known))
+        });
     // A stack file may lie beside the files of a project.
     if is_proven && case.is_project() {
         return None;
     }
     let last = last_services(case.state, case.request.name);
     // A job of `compose run` alone may have made the stack again.
-    let services = if last.is_empty() { &case.remembered } else { &last };
+    let mut services = Vec::from_iter(if last.is_empty() { &case.remembered } else { &last });
+    let removes_orphans = match case.request.command {
+        ProjectCommand::Deploy { prune, .. } => prune,
+        ProjectCommand::Operate { removes_stack, .. } => removes_stack,
+    };
+    // A second file of the project, in its clone on another manager, leaves the other services alone.
+    if !removes_orphans && case.is_project() && case.known.is_some_and(|known| known.folder == here.folder) {
+        services.retain(|old| !case.is_orphan(&old.name));
+    }
     if services.iter().all(|old| case.is_orphan(&old.name)) {
         return Some(format!(
             "they have none of its services, such as {}",

@@ -1,5 +1,7 @@
 //! The volumes and folders that a service mounts, as one kind of thing.
 
+use std::path::Path;
+
 use model::object::VolumeContent;
 use model::spec::{Mount, MountKind, ServiceSpec, StackSpec};
 use model::{ServiceId, template};
@@ -78,11 +80,42 @@ impl DataPlace<'_> {
     }
 
     /// Whether a service with the place `new` has the files of this one.
-    pub(super) fn is_kept_by(&self, new: &DataPlace<'_>) -> bool {
+    fn is_kept_by(&self, new: &DataPlace<'_>) -> bool {
         match self.node {
             Some(_) => self.node == new.node && self.identity == new.identity,
             None => self.identity == new.identity || self.name == new.name,
         }
+    }
+
+    pub(super) fn is_kept_in(&self, new: &[DataPlace<'_>]) -> bool {
+        new.iter().any(|is| self.is_kept_by(is))
+    }
+
+    pub(super) fn is_among(&self, old: &[DataPlace<'_>]) -> bool {
+        old.iter().any(|was| was.is_kept_by(self))
+    }
+
+    /// Whether two places may have a file in common.
+    pub(super) fn overlaps(&self, other: &DataPlace<'_>) -> bool {
+        let (a, b) = (Path::new(&self.identity), Path::new(&other.identity));
+        let nodes = self.node.as_ref().zip(other.node.as_ref());
+        nodes.is_none_or(|(a, b)| a == b) && (a.starts_with(b) || b.starts_with(a))
+    }
+
+    /// Whether this place is `./NAME` for the command, and `was` is `./NAME` for an earlier origin.
+    pub(super) fn has_project_path_of(&self, was: &DataPlace<'_>, case: &ProjectCase<'_>) -> bool {
+        let Some((known, here)) = case.known.zip(case.request.source).filter(|_| self.is_in_sight) else {
+            return false;
+        };
+        let first = known
+            .data_origin
+            .as_ref()
+            .map_or(&known.folder, |first| &first.folder);
+        let inside = Path::new(&self.name).strip_prefix(&here.folder);
+        inside.is_ok()
+            && [first, &known.folder]
+                .iter()
+                .any(|folder| Path::new(&was.name).strip_prefix(folder) == inside)
     }
 
     /// Whether the place is known to have no data. Nobody sees into the storage of a driver.

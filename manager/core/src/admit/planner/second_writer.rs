@@ -34,12 +34,10 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
             .find(|old| old.spec.name == new.name && !old.is_stopped);
         let had = old.map_or(Vec::new(), |old| places::written(state, stack, &old.spec));
         let mut begun = places::written(state, stack, new);
-        begun.retain(|is| !had.iter().any(|was| was.is_kept_by(is)));
+        begun.retain(|is| !is.is_among(&had));
         for orphan in &orphans {
             let mut theirs = places::written(state, stack, &orphan.spec).into_iter();
-            if let Some(place) =
-                theirs.find(|was| begun.iter().any(|is| was.is_kept_by(is) || is.is_kept_by(was)))
-            {
+            if let Some(place) = theirs.find(|was| begun.iter().any(|is| was.overlaps(is))) {
                 reasons.push(format!(
                     "service {} would write to {} beside service {}, which runs and is not in these files. Two writers can destroy the data. If the service was renamed, add --remove-orphans; if both are meant to run, deploy their files together",
                     new.name,

@@ -217,6 +217,14 @@ fn harm_of_up(
     staying.retain(|old| !prune || world.services.iter().any(|new| new.key == old.key));
     world.services.iter().filter(is_sent).find_map(|new| {
         let has_data = world.locate(&new.sources[0].0) == world.data[new.role];
+        let mut read = new.sources.iter().filter(|(_, read_only)| *read_only);
+        if world.is_copy
+            && read.any(|(path, _)| {
+                path.starts_with('.') && world.data.iter().any(|place| place.ends_with(&path[1..]))
+            })
+        {
+            return Some("an empty start");
+        }
         match (has_data, staying.iter().any(|old| old.role == new.role)) {
             (false, false) => Some("an empty start"),
             (true, true) => Some("a second writer"),
@@ -250,6 +258,7 @@ fn try_edits(guards: &[(Guard, RefusalKind)]) -> Result<BTreeMap<&'static str, u
             let has_volumes = first.data.iter().any(|place| !place.contains(':'));
             let down = ProjectCommand::Operate {
                 removes_volumes: true,
+                removes_stack: true,
                 purge: false,
             };
             for (command, harm) in [
@@ -276,7 +285,9 @@ fn try_edits(guards: &[(Guard, RefusalKind)]) -> Result<BTreeMap<&'static str, u
                     .all(|old| world.services.iter().any(|new| new.key == old.key));
                 let wrong = match (harm, &verdict) {
                     (Some(harm), Ok(())) => harm,
-                    (None, Err(_)) if !world.is_copy || keeps_names => "a needless refusal",
+                    (None, Err(_)) if !world.is_copy || (keeps_names && !has_moved_data) => {
+                        "a needless refusal"
+                    }
                     _ => {
                         let other = if verdict.is_ok() {
                             "admitted"

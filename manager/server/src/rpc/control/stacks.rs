@@ -106,7 +106,12 @@ impl ControlRpc {
 }
 
 /// Asks the planner about a command that deploys nothing.
-fn judge(state: &State, name: &str, project: &wire::RemovedProject, purge: bool) -> Result<(), Refusal> {
+fn judge(
+    state: &State,
+    name: &str,
+    project: &wire::RemovedProject,
+    removal: Option<&wire::RemoveStacksRequest>,
+) -> Result<(), Refusal> {
     // An earlier release tells only the images.
     let declared = project.images.iter().map(|(name, image)| types::DeclaredService {
         name: name.clone(),
@@ -126,7 +131,8 @@ fn judge(state: &State, name: &str, project: &wire::RemovedProject, purge: bool)
         facts: &facts,
         command: admit::ProjectCommand::Operate {
             removes_volumes: project.removes_volumes,
-            purge,
+            removes_stack: removal.is_some(),
+            purge: removal.is_some_and(|request| request.purge),
         },
     };
     admit::judge_project(state, request)
@@ -137,7 +143,7 @@ pub(super) fn removal_decision(request: wire::RemoveStacksRequest, rights: Right
         let sight = Sight::new(state, &rights);
         (request.namespaces.iter()).try_for_each(|name| sight.require(Role::Deploy, Some(name)))?;
         if let Some(project) = &request.project {
-            (request.namespaces.iter()).try_for_each(|name| judge(state, name, project, request.purge))?;
+            (request.namespaces.iter()).try_for_each(|name| judge(state, name, project, Some(&request)))?;
         }
         if !request.is_down && !request.purge && request.leaving_volumes.is_empty() {
             return admit::remove_stacks(state, &request.namespaces);
@@ -251,7 +257,7 @@ pub(super) fn source(
 ) -> Result<wire::GetStackSourceReply, Status> {
     (sight.require(Role::Deploy, Some(&request.namespace))).map_err(refused)?;
     if let Some(project) = &request.project {
-        judge(sight.state, &request.namespace, project, false).map_err(refused)?;
+        judge(sight.state, &request.namespace, project, None).map_err(refused)?;
         return Ok(wire::GetStackSourceReply {
             is_admitted: true,
             ..Default::default()
