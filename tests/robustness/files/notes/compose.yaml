@@ -18,7 +18,7 @@ services:
   app:
     image: 127.0.0.1:5000/app:1
     command: [serve, notes_app]
-    restart: always
+    restart: ${RESTART:-always}
     environment: [VERSION]
     ports: ["8007:8080"]
     volumes: ["schema:/db"]

@@ -117,17 +117,17 @@ fn up(turn: &Turn) -> Outcome {
     turn.deploy_again(Workload::Project)
 }
 
-/// A server ends with exit code 0, and the same `up` as before starts it again.
+/// A server without restarts ends with exit code 0, and the same `up` as before starts it again.
 fn up_again(turn: &Turn) -> Outcome {
-    let version = turn.world.fresh();
-    let line = Workload::Project.deploy(&version);
+    let (version, address) = (turn.world.fresh(), turn.host.address());
+    let line = format!("export RESTART=no; {}", Workload::Project.deploy(&version));
     turn.insist(&line)?;
-    turn.world
-        .expected
-        .lock()
-        .learn(&deployed(Workload::Project, &version), true);
-    turn.attempt(&format!("curl -s {}:8007/quit; sleep 2", turn.host.address()))?;
-    turn.insist(&line).map(drop)
+    turn.attempt(&format!("curl -s {address}:8007/quit; sleep 2"))?;
+    let served = turn.insist(&format!(
+        "{line} && curl -s -m 5 {address}:8007/version | grep -x {version}"
+    ));
+    up_at_home(turn)?;
+    served.map(drop)
 }
 
 /// Deploys a new version in the folder of the project, and returns it.
