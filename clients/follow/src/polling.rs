@@ -175,7 +175,8 @@ impl PollWorker {
         let (end, report) = match self.newest(&mut seen, since).await {
             Err(error) => (end_after(&error), FollowReport::PollFailed(error.cause)),
             Ok(NewestVersion { version, .. })
-                if !seen.wants(&version) && !self.poller.follower.tries_again(&seen) =>
+                if !seen.wants(&version)
+                    && (version != seen.deployed || !self.poller.follower.tries_again(&seen)) =>
             {
                 (PollEnd::Settled, FollowReport::Unchanged(version))
             }
@@ -342,7 +343,7 @@ async fn digest_of(
     let reply = client.host().resolve_image(request).await?.into_inner();
     if reply.failure() == RegistryFailure::LoginRefused {
         return Err(Setback::passing(format!(
-            "{}. Renew the stored login with --with-registry-auth, or name a helper under [[credential_helpers]] in the settings of the managers",
+            "{}. Renew the stored login with --with-registry-auth, or name a helper under [[credential_helpers]] in the settings of each manager; the leader logs its failures",
             reply.warning
         )));
     }

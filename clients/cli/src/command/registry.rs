@@ -109,32 +109,52 @@ pub(crate) async fn prepare(
             continue;
         }
         let auth = login_for(image).await?;
-        if share_login
-            && let Some(auth) = &auth
-            && shared.insert(ImageRef::parse(image).login_secret())
-        {
-            images::share_login(client, service, image, auth).await?;
+        let to_share = auth
+            .clone()
+            .filter(|_| share_login && shared.insert(ImageRef::parse(image).login_secret()));
+        let mut is_resolved = !resolve || !is_open;
+        if let Some(login) = to_share {
+            // A refused login must not be stored. But the policy of a token may allow the question only after its stack has a login.
+            if !is_resolved {
+                match pin(client, service, old, image, (auth.clone(), true)).await {
+                    Ok(()) => is_resolved = true,
+                    Err(error) if error.code == Some(tonic::Code::PermissionDenied) => {}
+                    Err(error) => return Err(error),
+                }
+            }
+            images::share_login(client, service, image, &login).await?;
         }
-        if !resolve || !is_open {
-            continue;
+        if !is_resolved {
+            pin(client, service, old, image, (auth, share_login)).await?;
         }
-        let present = old.and_then(|old| images::pinned_in(old, image));
-        let found = images::resolve_again(client, image, auth, present).await?;
-        if found.is_refused(false, share_login) {
-            return Err(Fail::new(format!(
-                "service {}: the image {image} cannot be had: {}\nNo service was changed: log in again, or add --no-resolve-image",
-                service.name,
-                found.warning.unwrap_or_default()
-            )));
-        }
-        if let Some(notice) = found.notice() {
-            render::warn(&format!("service {}: {notice}", service.name));
-        }
-        *image = found.image;
     }
     for (container, image) in service.task.containers_mut().zip(names) {
         container.image = image;
     }
+    Ok(())
+}
+
+/// Adds its digest to the name of an image.
+async fn pin(
+    client: &Client,
+    service: &ServiceSpec,
+    old: Option<&ServiceSpec>,
+    image: &mut String,
+    (auth, share_login): (Option<RegistryAuth>, bool),
+) -> Result<(), Fail> {
+    let present = old.and_then(|old| images::pinned_in(old, image));
+    let found = images::resolve_again(client, image, auth, present).await?;
+    if found.is_refused(false, share_login) {
+        return Err(Fail::new(format!(
+            "service {}: cannot get the image {image}: {}\nNo service was changed: log in again, or leave out --with-registry-auth",
+            service.name,
+            found.warning.unwrap_or_default()
+        )));
+    }
+    if let Some(notice) = found.notice() {
+        render::warn(&format!("service {}: {notice}", service.name));
+    }
+    *image = found.image;
     Ok(())
 }
 

@@ -532,21 +532,27 @@ impl<F: Frontend> Deploy<'_, F> {
         for (number, (policy, found)) in found {
             let service = &mut self.stack.services[number];
             let (name, image) = (&service.name, &service.task.container.image);
+            let is_needed = self.strict || reading == Reading::Compose;
+            let must_pull = F::CAN_LOG_IN
+                && policy == PullPolicy::Always
+                && (reading == Reading::Compose || options.pull.is_some());
+            // As in Compose, no registry needs to know an image that the project can build.
+            let is_buildable =
+                || (0..keys.len()).any(|n| keys[n] == keys[number] && when(n) != BuildWhen::Never);
             if !found.is_found && policy == PullPolicy::Never {
                 missing.push(format!("service {name}: no node has the image {image}, and this deploy may not pull it: build, load or pull it first"));
             } else if let Some(why) = &found.warning {
-                let is_needed = self.strict || reading == Reading::Compose;
-                let must_pull = policy == PullPolicy::Always && (is_needed || options.pull.is_some());
-                // As in Compose, no registry needs to know an image that the project can build.
-                let is_buildable =
-                    (0..keys.len()).any(|n| keys[n] == keys[number] && when(n) != BuildWhen::Never);
                 if (is_needed && !found.is_found)
-                    || (!is_buildable && found.is_refused(must_pull, options.share_logins))
+                    || (!is_buildable() && found.is_refused(must_pull, options.share_logins))
                 {
                     missing.push(format!("service {name}: the image {image} cannot be had: {why}"));
                 } else if let Some(notice) = found.notice() {
                     self.frontend.warn(&format!("service {name}: {notice}"));
                 }
+            } else if must_pull && images::is_open(&found.image) && !is_buildable() {
+                self.frontend.warn(&format!(
+                    "service {name}: {image} was built or loaded in the cluster, so it is not pulled: `rswarm pull {image}` takes that of its registry"
+                ));
             }
             let takes_pulled = self.options.start.takes_pulled_images() && policy == PullPolicy::Missing;
             let pulled = self.frontend.pulled(self.client, name, &found.image);

@@ -123,6 +123,8 @@ impl Messages for BrowserFrontend {
 impl Frontend for BrowserFrontend {
     type Error = DraftError;
 
+    const CAN_LOG_IN: bool = false;
+
     async fn login(&self, _: &str) -> Result<Option<RegistryAuth>, DraftError> {
         Ok(None)
     }

@@ -68,7 +68,7 @@ pub(crate) enum Command {
     },
     /// Stop deploying new commits or images
     Pause(FollowName),
-    /// Continue after a pause or a rollback, or accept a rewritten branch; the version that was rolled back is not deployed again
+    /// Continue after a pause or a rollback, or accept a rewritten branch; a version that you rolled back is not deployed again
     Resume {
         #[command(flatten)]
         of: FollowName,
@@ -328,8 +328,9 @@ async fn ask_and_wait(
         }
         let (state, cause) = state_of(&record, &failed_services);
         return Err(Fail::new(format!(
-            "{}: {state}: {cause}\nPush another version, or continue a paused rollout with `rswarm service resume`",
-            record.subject()
+            "{}: {state}: {cause}\nPush another version, or try again with `{}`. A rollout that you have paused needs `rswarm service resume`",
+            record.subject(),
+            record.command("poll")
         )));
     }
     record.warnings.iter().for_each(|text| render::warn(text));

@@ -27,7 +27,7 @@ fn still(state: &State, seen: &Follow) -> Option<Follow> {
 
 /// Decides about the deploy of a version, and marks the version as deployed in the same transaction. So no leader repeats it.
 /// `seen` has the builds and specs of this version, and the warnings about its files. A commit with the deployed specs is only marked,
-/// so it undoes no rollback. [`tries_again`] lifts both rules.
+/// so it undoes no rollback. [`tries_again`] lifts both rules for the deployed version.
 ///
 /// # Errors
 /// [`RefusalKind::Conflict`] if the record has changed, is paused or has this version; else the refusal of `deploy`, or one
@@ -39,7 +39,7 @@ pub fn deploy_once(
     now: Timestamp,
     deploy: impl FnOnce() -> Result<Admitted, Refusal>,
 ) -> Result<Admitted, Refusal> {
-    let is_retry = tries_again(state, seen);
+    let is_retry = version == seen.deployed && tries_again(state, seen);
     let Some(mut follow) = still(state, seen).filter(|follow| is_retry || follow.deployed != version) else {
         let message = format!(
             "{}: {version} is not deployed, because the following has changed meanwhile",
