@@ -20,10 +20,10 @@ mod container_states;
 mod containers;
 #[path = "host/docker_api.rs"]
 mod docker_api;
-#[path = "common/git_server.rs"]
-mod git_server;
 #[path = "host/from_compose.rs"]
 mod from_compose;
+#[path = "common/git_server.rs"]
+mod git_server;
 #[path = "host/host_network.rs"]
 mod host_network;
 #[path = "host/name_lookups.rs"]

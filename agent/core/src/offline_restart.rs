@@ -30,6 +30,8 @@ pub fn is_resumed_after_its_end(task: &Task) -> bool {
 pub struct OfflineRestarts {
     /// The restart policy of the task. `None` if this host must never restart the task.
     pub policy: Option<RestartPolicy>,
+    /// Whether a program that has died with its host starts again with any restart condition.
+    pub outlives_host: bool,
     /// When the container ended.
     pub ended_at: Option<Timestamp>,
     /// Times of the restarts by this host, the newest last.
@@ -68,14 +70,15 @@ impl OfflineRestarts {
         }
     }
 
-    /// When this host restarts the task. `failed` tells whether its program failed, and `away` is the time of the last
+    /// When this host restarts the task. `failed` tells whether its program failed, `is_lost` whether its
+    /// exit code is unknown, and `away` is the time of the last
     /// contact with a manager. `None` if the restart policy forbids a restart.
-    pub(crate) fn restart_at(&self, failed: bool, away: Timestamp) -> Option<Timestamp> {
+    pub(crate) fn restart_at(&self, failed: bool, is_lost: bool, away: Timestamp) -> Option<Timestamp> {
         let (policy, ended) = (self.policy.as_ref()?, self.ended_at?);
         let wanted = match policy.condition {
             RestartCondition::Any => true,
             RestartCondition::OnFailure => failed,
-            RestartCondition::None => false,
+            RestartCondition::None => is_lost && self.outlives_host,
         };
         let wait = policy.wait(self.row()).max(DELAY_MIN);
         let at = (ended + wait).max(away + OFFLINE_AFTER);
@@ -157,6 +160,7 @@ mod tests {
                 ended_at: Some(Timestamp(1_000)),
                 attempts: Vec::new(),
                 in_row: 0,
+                outlives_host: true,
             },
         }
     }
@@ -176,6 +180,19 @@ mod tests {
         let rows = [
             ("ten seconds without a manager", ended(1), ten),
             ("exit code 0", ended(0), ten),
+            (
+                "a reboot, in a project without restarts",
+                with(|t| {
+                    (t.offline.policy, t.seen) = (
+                        Some(RestartPolicy::UNWRITTEN),
+                        Seen::Ended {
+                            code: None,
+                            reason: None,
+                        },
+                    )
+                }),
+                ten,
+            ),
             ("a manager is reached", with(|t| t.away_since = None), None),
             (
                 "the agent stopped the task",

@@ -248,7 +248,7 @@ pub fn restart_at(task: &LocalTask, now: Timestamp) -> Option<Timestamp> {
         return None;
     }
     let failed = *code != Some(0) || reason.is_some();
-    task.offline.restart_at(failed, away)
+    task.offline.restart_at(failed, code.is_none(), away)
 }
 
 /// The next step of a task without a running program: remove what is left of it, or wait.

@@ -24,6 +24,7 @@ mod images;
 mod left_out;
 mod manifests;
 mod node_volumes;
+mod older_nodes;
 mod per_container;
 mod prepare;
 mod project;

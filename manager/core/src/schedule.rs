@@ -237,7 +237,7 @@ fn place(
     }
 }
 
-/// Number of tasks that could not start with the files of their slot, after which the node with these files is one among others.
+/// Number of tasks that could not start with the files of their slot, after which the scheduler stops preferring their node.
 const STARTS_AT_FILES_MAX: usize = 3;
 
 /// The node with the files that a task takes over, unless the task cannot start there.

@@ -343,6 +343,15 @@ fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
     upgrade.install(&[3, 2], new)?;
     upgrade.works("mixed")?;
     upgrade.tells_what_is_too_new()?;
+    if release.level == 6 {
+        let before = bed.all_containers("blog")?;
+        bed.ok(1, "up -f blog.yml -p blog")?;
+        equal(
+            "containers after up among older hosts",
+            bed.all_containers("blog")?,
+            before,
+        )?;
+    }
     upgrade.install(&[1], new)?;
     upgrade.works("upgraded")?;
     if release.level == 6 {

@@ -173,6 +173,7 @@ impl Worker {
             drain: drain_of(&task, &first.set),
             offline: OfflineRestarts {
                 policy: offline_restart_policy(&task, &first.set),
+                outlives_host: task.spec.life() == Life::Compose && task.iteration == 0,
                 ..OfflineRestarts::default()
             },
         };

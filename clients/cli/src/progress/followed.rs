@@ -306,15 +306,21 @@ impl Followed {
             }
         }
         if let Some(task) = self.failed_for_good() {
-            let command = match service.spec.task.life() {
-                Life::Swarm => format!("service update --force {name}"),
-                Life::Compose => "up".to_owned(),
+            let (result, advice) = match service.spec.task.life() {
+                Life::Compose if !task.has_started() => {
+                    ("cannot start", "it is tried again in the background".to_owned())
+                }
+                Life::Compose => (
+                    "has failed and is not restarted",
+                    "`rswarm up` starts it again".to_owned(),
+                ),
+                Life::Swarm => (
+                    "has failed and is not restarted",
+                    format!("`rswarm service update --force {name}` starts it again"),
+                ),
             };
-            let text = format!(
-                "service {name} has failed and is not restarted ({}: {}): `rswarm {command}` starts it again",
-                task.name(),
-                crate::render::one_line(&task.status.error)
-            );
+            let why = crate::render::one_line(&task.status.error);
+            let text = format!("service {name} {result} ({}: {why}): {advice}", task.name());
             return ended(
                 if self.was_rolled_back() {
                     ROLLED_BACK

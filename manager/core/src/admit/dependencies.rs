@@ -52,7 +52,7 @@ pub(super) fn check(
 }
 
 /// Replaces the tasks of the services that ask for it with `restart` in a dependency on one of `ids`, if the tasks of that
-/// one are replaced. `before` is the state before the request. Returns these services.
+/// one are replaced. `before` is the state before the request. Returns these services. Those in `kept` are left alone.
 ///
 /// Their rollouts begin in the same log entry, so no leader repeats or forgets them. Each one waits for the rollouts of its
 /// dependencies, as every rollout does.
@@ -60,6 +60,7 @@ pub(super) fn restart_dependents(
     before: &State,
     scratch: &mut Scratch,
     ids: impl IntoIterator<Item = ServiceId>,
+    kept: &[String],
     now: Timestamp,
     warnings: &mut Vec<String>,
 ) -> Result<Vec<ServiceId>, Refusal> {
@@ -90,7 +91,12 @@ pub(super) fn restart_dependents(
                 .get(RUNS_LABEL)
                 .is_some_and(|runs| runs == RUNS_AT_INSTALL);
             // The next run of a scheduled job has new tasks anyway.
-            if !asks || is_for_install || has_new_spec(scratch, id) || service.spec.schedule.is_some() {
+            if !asks
+                || kept.contains(&service.spec.name)
+                || is_for_install
+                || has_new_spec(scratch, id)
+                || service.spec.schedule.is_some()
+            {
                 continue;
             }
             if service.rollout_waits() {

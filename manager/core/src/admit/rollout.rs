@@ -107,7 +107,7 @@ fn go_back(
         &service.spec,
         &mut (**earlier).clone(),
     ));
-    dependencies::restart_dependents(state, &mut scratch, [service.id], now, &mut warnings)?;
+    dependencies::restart_dependents(state, &mut scratch, [service.id], &[], now, &mut warnings)?;
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(service.id)])

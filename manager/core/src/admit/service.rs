@@ -225,7 +225,7 @@ pub fn update_service(
     let mut scratch = Scratch::new(state);
     let mut warnings = Vec::new();
     change(&mut scratch, id, spec, now, &mut warnings)?;
-    dependencies::restart_dependents(state, &mut scratch, [id], now, &mut warnings)?;
+    dependencies::restart_dependents(state, &mut scratch, [id], &[], now, &mut warnings)?;
     let is_same = scratch.service(id).is_some_and(|s| s.spec == service.spec);
     let version = service.spec_version;
     // An older manager would lose the mark.
@@ -289,6 +289,13 @@ pub(super) fn change(
     keep_scaled(&mut spec, old, warnings);
     if spelling::means_the_same(&spec.task, &old.task) {
         spec.task.clone_from(&old.task);
+    }
+    if spec.task.life() == model::spec::Life::Compose && spec.task.start_rules() != old.task.start_rules() {
+        let mut kept = old.task.clone();
+        kept.take_start_rules(&spec.task);
+        if spelling::means_the_same(&spec.task, &kept) {
+            spec.task = kept;
+        }
     }
     if spec.name != old.name {
         return Err(Refusal::invalid(format!(

@@ -338,7 +338,8 @@ impl<'a> StackUpdate<'a> {
         dependencies::check(self.state, &self.scratch, services.iter().copied())?;
         super::route::check(self.state, &self.scratch, &services, &mut self.warnings)?;
         let (scratch, warnings) = (&mut self.scratch, &mut self.warnings);
-        let restarted = dependencies::restart_dependents(self.state, scratch, services, now, warnings)?;
+        let restarted =
+            dependencies::restart_dependents(self.state, scratch, services, &starts.kept, now, warnings)?;
         for change in &mut self.changes {
             if matches!(change.key, Key::Service(id) if restarted.contains(&id)) {
                 change.verdict = StackVerdict::Updated;

@@ -112,7 +112,7 @@ pub(super) fn decide(
     ids.iter().try_for_each(|id| check_health(state, &scratch, *id))?;
     if !matches!(switch, Switch::RestartAlone | Switch::DropFiles) {
         let dependents =
-            dependencies::restart_dependents(state, &mut scratch, ids.clone(), now, &mut warnings)?;
+            dependencies::restart_dependents(state, &mut scratch, ids.clone(), &[], now, &mut warnings)?;
         for id in dependents {
             scratch.edit_service(id, |s| s.restart_version = Some(s.spec_version));
         }

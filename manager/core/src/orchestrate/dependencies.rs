@@ -60,7 +60,7 @@ fn check_start(state: &State, id: ServiceId, spec: &TaskSpec) -> Result<Vec<Key>
     if started_at.is_some() {
         check_not_changing(state, spec, is_rolling)?;
     }
-    // In Compose, the conditions hold among the services that a command starts, and an unhealthy dependency fails the command.
+    // As in Compose, a start waits for each dependency that the same command has started, and for an unhealthy one.
     let binds_command = |other: &Arc<Service>| {
         spec.life() == Life::Compose
             && started_at.is_some()

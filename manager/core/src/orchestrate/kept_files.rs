@@ -51,7 +51,7 @@ pub(super) fn source(
     }
     let old = holder(state.tasks_of_slot(service.id, slot))?;
     if is_of_compose {
-        // A container that its node has stopped for its disk limit would be stopped again.
+        // A container that its node has stopped for its disk limit or a failed hook would be stopped again.
         let was_evicted = old.status.state == TaskState::Failed && old.status.activity == Activity::NotReady;
         let is_restart = service.restart_version == Some(version) || version <= old.spec_version;
         let is_same = old.spec.runs_like(spec) || (is_restart && has_same_container(&old.spec, spec));

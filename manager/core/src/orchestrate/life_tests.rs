@@ -110,12 +110,14 @@ fn unhealthy(status: &mut TaskStatus) {
 #[test]
 fn only_a_written_restart_policy_replaces_a_container() {
     use RestartCondition::{Any, None as Never, OnFailure};
-    for (before, after, stays) in [
+    for (mut before, after, stays) in [
         (web_with(OnFailure), service("web", "v1"), true),
         (web_with(Any), service("web", "v1"), true),
         (service("web", "v1"), web_after_db(Started), true),
         (web_with(Any), web_with(Never), false),
     ] {
+        // The stored spec may also have another spelling.
+        before.task.container.init = Some(false);
         let mut sim = project(&[service("db", "db"), before]);
         let first = sim.running()[0].id;
         up(&mut sim, &[service("db", "db"), after]);

@@ -123,7 +123,16 @@ fn step(
         let (goes, stays, why) = match (new.is_ready(), many(old) > 0) {
             (true, _) => (old, new, "moved to another node"),
             // A rollout has left this task, which takes over when it is healthy.
-            (false, _) if new.awaits_first_health() && !service.is_current(old) => return SlotMove::Stays,
+            (false, must_move) if new.awaits_first_health() && !service.is_current(old) => {
+                if !must_move {
+                    return SlotMove::Stays;
+                }
+                (
+                    new,
+                    old,
+                    "this task is not healthy, and the earlier task must move",
+                )
+            }
             (false, true) => match given_up_at(service, old, new, handing_over) {
                 Some(at) if at <= now => {
                     scratch.edit_task(old.id, |t| t.moving = 0);

@@ -58,7 +58,7 @@ pub fn restart_after(service: &Service, tasks: &[Arc<Task>]) -> Restart {
         // The failed spec is not tried again. The rollback gives this slot its next task.
         return Restart::Never;
     }
-    if failed_revivals(tasks).any(|(_, task)| task.id == last.id) {
+    if is_tried_again(last) || failed_revivals(tasks).any(|(_, task)| task.id == last.id) {
         return Restart::NotBefore(last.over_at() + wait_after(tasks, last).max(PREPARE_PAUSE));
     }
     let policy = &last.spec.restart;
@@ -80,22 +80,28 @@ pub fn restart_after(service: &Service, tasks: &[Arc<Task>]) -> Restart {
     Restart::At(last.over_at() + wait)
 }
 
+fn could_not_start(task: &Task) -> bool {
+    let has_started = task.running_at.is_some() || task.status.container.is_some();
+    task.status.state == TaskState::Rejected || (task.status.state == TaskState::Failed && !has_started)
+}
+
+/// Whether a task of a Compose service could not start, as after a failed pull on a new node. Its restart policy judges only a
+/// program that has run.
+pub(super) fn is_tried_again(task: &Task) -> bool {
+    task.spec.life() == Life::Compose && task.iteration == 0 && could_not_start(task)
+}
+
 /// The tasks of a slot that should have replaced a task that died with its host, but whose program never started, as on a
 /// full disk. Each comes after the ID of the dead task. The program has not failed, so the restart policy does not count them.
-/// A job counts them, because its run must end. For a Compose service, a task that had to leave its node counts as dead too.
+/// A job counts them, because its run must end.
 pub(super) fn failed_revivals(tasks: &[Arc<Task>]) -> impl Iterator<Item = (TaskId, &Arc<Task>)> {
     let mut dead: Option<&Arc<Task>> = None;
     tasks.iter().filter_map(move |task| {
-        let has_left = task.spec.life() == Life::Compose
-            && matches!(task.status.state, TaskState::Shutdown | TaskState::Orphaned);
-        if (has_died_with_its_host(task) || has_left) && task.iteration == 0 {
+        if has_died_with_its_host(task) && task.iteration == 0 {
             dead = Some(task);
             return None;
         }
-        let has_started = task.running_at.is_some() || task.status.container.is_some();
-        let state = task.status.state;
-        let could_not_start = state == TaskState::Rejected || (state == TaskState::Failed && !has_started);
-        dead = dead.filter(|dead| could_not_start && dead.spec_version == task.spec_version);
+        dead = dead.filter(|dead| could_not_start(task) && dead.spec_version == task.spec_version);
         dead.map(|dead| (dead.id, task))
     })
 }
@@ -138,7 +144,12 @@ fn restarts(tasks: &[Arc<Task>], last: &Task) -> u64 {
     for pair in tasks.windows(2) {
         let [before, after] = pair else { continue };
         let same = before.spec_version == last.spec_version && after.spec_version == last.spec_version;
-        if same && ended_by_itself(before) && !excused.contains(&before.id) && after.created_after(from) {
+        if same
+            && ended_by_itself(before)
+            && !is_tried_again(before)
+            && !excused.contains(&before.id)
+            && after.created_after(from)
+        {
             count += 1;
         }
     }

@@ -8,7 +8,7 @@ use model::spec::{DependencyCondition, RestartCondition, ServiceMode};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 
-use super::restart::{Restart, ended_by_itself, restart_after};
+use super::restart::{Restart, ended_by_itself, is_tried_again, restart_after};
 use super::{by_slot, leave, lost, node, slot_order};
 use crate::schedule::explain::TASKS_MAX;
 use crate::state::volumes::{host_name, node_argument};
@@ -142,13 +142,14 @@ pub(crate) fn runs_once(state: &State, task: &Task) -> bool {
         || wishes.any(|d| d.service == task.service_name && d.condition == DependencyCondition::Completed)
 }
 
-/// The tasks of the current spec that get no successor.
+/// The tasks of the current spec that get no successor. One that could not start counts too, so that a command tries it again at once.
 fn last_ones(state: &State, service: &Service) -> impl Iterator<Item = Arc<Task>> {
     by_slot(state, service.id)
         .into_values()
         .filter_map(move |mut tasks| {
-            let is_over =
-                !tasks.iter().any(|t| t.is_live()) && restart_after(service, &tasks) == Restart::Never;
+            let is_over = !tasks.iter().any(|t| t.is_live())
+                && (restart_after(service, &tasks) == Restart::Never
+                    || tasks.last().is_some_and(|t| is_tried_again(t)));
             tasks.pop().filter(|last| is_over && service.is_current(last))
         })
 }

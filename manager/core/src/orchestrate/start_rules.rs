@@ -37,7 +37,7 @@ pub(crate) fn lost_restart(old: &ServiceSpec, new: &ServiceSpec) -> Option<Strin
     let is_lost =
         new.task.restart == RestartPolicy::UNWRITTEN && old.task.restart.condition != RestartCondition::None;
     is_lost.then(|| format!(
-        "service {} is no longer restarted when its program ends, because its file has no restart policy: if it should be, write `restart: unless-stopped`",
+        "service {} is no longer restarted when its program ends, because its file has no restart policy: unless it runs only once, write `restart: unless-stopped`",
         new.name
     ))
 }

@@ -141,7 +141,7 @@ pub(crate) fn is_failed_handover(outcome: &WorkOutcome) -> bool {
 }
 
 /// Whether a task has failed after a failed move or restore, and its volume has got another epoch since. That work is to blame, so the slot
-/// gets a successor whatever its restart policy says.
+/// gets a successor whatever its restart policy says. So does a failed task of Compose whose data a restore has replaced since.
 pub(crate) fn has_failed_by_handover(state: &State, task: &Task) -> bool {
     let is_arrival = |o: &&WorkOutcome| {
         let changes_home = matches!(
@@ -155,7 +155,11 @@ pub(crate) fn has_failed_by_handover(state: &State, task: &Task) -> bool {
         let arrival = volume.and_then(|v| v.upkeep.outcomes.iter().rfind(is_arrival));
         // A failed restore stays the last arrival for long, and a task that has done its work must not repeat it.
         let has_failed = task.status.state != TaskState::Complete;
-        arrival.is_some_and(|o| is_failed_move(o) || has_failed && is_failed_handover(o))
+        let is_repair = |o: &WorkOutcome| o.kind == WorkKind::Restore && o.at >= task.over_at();
+        let is_repaired = has_failed
+            && task.spec.life() == model::spec::Life::Compose
+            && volume.is_some_and(|v| v.upkeep.outcomes.iter().any(is_repair));
+        is_repaired || arrival.is_some_and(|o| is_failed_move(o) || has_failed && is_failed_handover(o))
     };
     matches!(
         task.status.state,
