@@ -1,0 +1,200 @@
+//! A host with the real dockerd, which answers one life after the other.
+
+use std::io::{self, Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Stdio};
+use std::time::Instant;
+use std::{fs, thread};
+
+use serde_json::{Value, json};
+
+use super::draw_project::plain_service;
+use super::life::{Life, MAIN_FILE, Step};
+use super::player::Player;
+use super::record::{Answer, Record};
+use crate::observation::{FATE, NEW, Observation};
+use crate::site::{COMMAND_LIMIT, POLL_INTERVAL, Site, succeeded};
+
+/// With a `/run` of its own, dockerd finds no containerd of the machine, and leaves no files there.
+const START: &str = r#"mount -t tmpfs none /run && exec dockerd --config-file "$0""#;
+
+pub(super) struct Docker {
+    daemon: Child,
+    compose: PathBuf,
+    versions: String,
+    site: Site,
+}
+
+impl Docker {
+    pub(super) fn start(compose: &Path) -> io::Result<Self> {
+        let site = Site::new(compose, 1)?;
+        let host = site.hosts.host(1);
+        let version = succeeded(
+            "docker-compose version",
+            site.run(host, compose, "version --short")?,
+        )?;
+        let (config, log) = (host.dir().join("daemon.json"), host.dir().join("daemon.log"));
+        let settings = json!({
+            "hosts": [format!("unix://{}/docker.sock", host.dir().display())],
+            "data-root": host.data(),
+            // The crate `hosts` finds and removes the containers of a host in this cgroup.
+            "cgroup-parent": format!("/rswarm/{}", host.dataplane),
+            "exec-opts": ["native.cgroupdriver=cgroupfs"],
+            "default-cgroupns-mode": "private",
+            "storage-driver": "overlay2",
+            "iptables": false,
+            "log-level": "warn",
+        });
+        fs::write(&config, settings.to_string())?;
+        let mut command = site.command(host, "env");
+        command
+            .args(["--chdir", "/", "unshare", "--mount", "sh", "-c", START])
+            .arg(config);
+        command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(fs::File::create(log)?);
+        let daemon = host.inside(|| command.spawn()).map_err(io::Error::other)??;
+        let mut docker = Self {
+            daemon,
+            compose: compose.to_owned(),
+            versions: String::new(),
+            site,
+        };
+        let began = Instant::now();
+        while docker.call("GET", "/version").is_err() {
+            if docker.daemon.try_wait()?.is_some() || began.elapsed() > COMMAND_LIMIT {
+                return Err(io::Error::other(format!(
+                    "start dockerd: {}",
+                    docker.site.hosts.host(1).log()
+                )));
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+        let engine = docker.call("GET", "/version")?;
+        docker.versions = format!(
+            "Compose {}, dockerd {}",
+            version.trim(),
+            engine["Version"].as_str().unwrap_or_default()
+        );
+        docker.prove()?;
+        Ok(docker)
+    }
+
+    /// Two broken systems would agree, so the judge must show that it runs a container.
+    fn prove(&self) -> io::Result<()> {
+        let record = self.ask(&Life {
+            files: [(
+                MAIN_FILE.to_owned(),
+                json!({"services": {"web": plain_service("web")}}),
+            )]
+            .into(),
+            steps: vec![Step::Command {
+                compose: "up -d".to_owned(),
+                manager: 0,
+            }],
+        })?;
+        if record.answers[0].seen.values("web", FATE) == [NEW] {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "Compose runs no container here:\n{record}"
+        )))
+    }
+
+    fn call(&self, method: &str, path: &str) -> io::Result<Value> {
+        let mut stream = UnixStream::connect(self.site.hosts.host(1).dir().join("docker.sock"))?;
+        stream.set_read_timeout(Some(COMMAND_LIMIT))?;
+        stream.write_all(format!("{method} {path} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes())?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer)?;
+        match answer
+            .split_once("\r\n\r\n")
+            .filter(|(head, _)| head.starts_with("HTTP/1.0 2"))
+        {
+            Some((_, "")) => Ok(Value::Null),
+            Some((_, body)) => Ok(serde_json::from_str(body)?),
+            None => Err(io::Error::other(format!(
+                "ask dockerd to {method} {path}: {answer}"
+            ))),
+        }
+    }
+
+    pub(super) fn ask(&self, life: &Life) -> io::Result<Record> {
+        let mut player = Player::new(&self.site, (&self.compose, ""), &life.files)?;
+        let mut answers = Vec::new();
+        for step in &life.steps {
+            let failure = match player.take(step)? {
+                Some(output) if output.code.is_none() => {
+                    return Err(io::Error::other(format!(
+                        "Compose hangs in {step}: {}",
+                        output.all()
+                    )));
+                }
+                Some(output) if !output.ok() => {
+                    Some(output.err.trim().lines().last().unwrap_or_default().to_owned())
+                }
+                _ => None,
+            };
+            answers.push(Answer {
+                failure,
+                seen: self.settle(&mut player)?,
+            });
+            player.end_step();
+        }
+        self.clear()?;
+        Ok(Record {
+            judge: self.versions.clone(),
+            life: life.clone(),
+            answers,
+        })
+    }
+
+    /// Waits until dockerd has nothing left to do. Its list only tells when to look: it includes containers that it is about to restart.
+    fn settle(&self, player: &mut Player) -> io::Result<Observation> {
+        let (began, mut last) = (Instant::now(), None);
+        while began.elapsed() < COMMAND_LIMIT {
+            let seen = player.observe();
+            let is_settled = !player.has_unfinished_runs()
+                && texts(&self.call("GET", "/containers/json")?, "Id").count() == player.running().len();
+            if is_settled && last.as_ref() == Some(&seen) {
+                return Ok(seen);
+            }
+            last = is_settled.then_some(seen);
+            thread::sleep(POLL_INTERVAL);
+        }
+        Err(io::Error::other(format!(
+            "the containers of dockerd do not come to rest:\n{}",
+            player.observe()
+        )))
+    }
+
+    fn clear(&self) -> io::Result<()> {
+        for id in texts(&self.call("GET", "/containers/json?all=1")?, "Id") {
+            self.call("DELETE", &format!("/containers/{id}?force=1"))?;
+        }
+        for name in texts(&self.call("GET", "/volumes")?["Volumes"], "Name") {
+            self.call("DELETE", &format!("/volumes/{name}"))?;
+        }
+        self.call("POST", "/networks/prune")?;
+        self.call("POST", r#"/images/prune?filters={"dangling":["false"]}"#)?;
+        self.site.registry.reset();
+        fs::remove_dir_all(Site::project_on(self.site.hosts.host(1)))
+    }
+}
+
+impl Drop for Docker {
+    fn drop(&mut self) {
+        // The site then removes containerd and the containers.
+        let _ = self.daemon.kill();
+        let _ = self.daemon.wait();
+    }
+}
+
+fn texts<'a>(list: &'a Value, field: &'a str) -> impl Iterator<Item = &'a str> {
+    list.as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(move |entry| entry[field].as_str())
+}

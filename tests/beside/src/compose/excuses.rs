@@ -1,0 +1,291 @@
+//! Recognizes the deliberate differences. An excuse holds only while the manual has its row, and only if the life has its cause.
+
+use super::life::{Step, first_key, services};
+use super::player::ANONYMOUS;
+use super::record::Record;
+use crate::observation::{DISK, FATE, KEPT, Mismatch, NEW, Observation};
+use crate::process::step_of;
+
+const PAGE: &str = include_str!("../../../../docs/reference/stacks/compose-differences.md");
+
+const NO_EMPTY_START: &str = "no-empty-start";
+const NO_SECOND_WRITER: &str = "no-second-writer";
+const ONLY_WHAT_IS_NAMED: &str = "only-what-is-named";
+const PROJECT_NODE: &str = "project-node";
+const FENCE: &str = "fence";
+const COPIED_FILES: &str = "copied-files";
+const ANONYMOUS_VOLUMES: &str = "anonymous-volumes";
+
+/// The names in the first column of the page.
+fn rows() -> impl Iterator<Item = &'static str> {
+    PAGE.lines()
+        .filter_map(|line| line.strip_prefix("| `")?.split('`').next())
+}
+
+fn is_listed(name: &str) -> bool {
+    rows().any(|row| row == name)
+}
+
+/// How a life goes on after a refusal.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum WayOn {
+    Flag(&'static str),
+    NextManager,
+    /// No command has the effect that Compose had, so its later answers do not apply.
+    End,
+}
+
+/// A life up to its current step.
+pub(super) struct History<'a> {
+    pub(super) record: &'a Record,
+    /// The observations of rswarm after each earlier step.
+    pub(super) seen: &'a [Observation],
+    /// Whether an earlier command has deployed from another host than the current one.
+    pub(super) has_other_origin: bool,
+}
+
+/// Whether a command gives the files to the services.
+pub(super) fn deploys(step: &Step) -> bool {
+    matches!(step.line().verb, "up" | "create" | "run" | "scale")
+}
+
+fn is_copied(aspect: &str) -> bool {
+    aspect.starts_with("file /in/ro-") || aspect.starts_with("file /run/secrets/")
+}
+
+fn removes_volumes(step: &Step) -> bool {
+    step.line().verb == "down" && step.line().flags.contains(&"-v")
+}
+
+impl History<'_> {
+    /// The steps so far, with the current one.
+    fn steps(&self) -> &[Step] {
+        &self.record.life.steps[..=self.seen.len()]
+    }
+
+    fn step(&self) -> &Step {
+        &self.record.life.steps[self.seen.len()]
+    }
+
+    fn expected(&self) -> &Observation {
+        &self.record.answers[self.seen.len()].seen
+    }
+
+    /// Finds the row for a command that has ended with 1, and has left the state `before` as it was.
+    pub(super) fn excuse_refusal(
+        &self,
+        message: &str,
+        before: &Observation,
+    ) -> Option<(&'static str, WayOn)> {
+        let deploys = deploys(self.step());
+        let names_origin = message.contains("--change-origin");
+        let names_empty = message.contains("--start-empty");
+        let guards = [
+            (
+                PROJECT_NODE,
+                WayOn::NextManager,
+                deploys
+                    && (names_origin || names_empty)
+                    && self.has_other_origin
+                    && self.mounts_project_path(),
+            ),
+            (
+                NO_SECOND_WRITER,
+                WayOn::End,
+                deploys && message.contains("--remove-orphans") && self.has_writing_orphan(before),
+            ),
+            (
+                NO_EMPTY_START,
+                WayOn::Flag("--start-empty"),
+                deploys && names_empty && self.leaves_data(before),
+            ),
+            (
+                ONLY_WHAT_IS_NAMED,
+                WayOn::Flag("--change-origin"),
+                names_origin
+                    && self.has_other_origin
+                    && (removes_volumes(self.step()) || self.changes_repository()),
+            ),
+        ];
+        guards
+            .into_iter()
+            .find(|(row, _, holds)| *holds && is_listed(row))
+            .map(|(row, way_on, _)| (row, way_on))
+    }
+
+    fn mounts_project_path(&self) -> bool {
+        let files = self.record.life.files_after(self.seen.len());
+        let mut mounts = files
+            .values()
+            .flat_map(services)
+            .filter_map(|(_, service)| service["volumes"].as_array())
+            .flatten();
+        mounts.any(|mount| {
+            mount
+                .as_str()
+                .is_some_and(|mount| mount.starts_with("./") && !mount.contains(":/in/ro-"))
+        })
+    }
+
+    /// Whether a service that has left the files runs, and has data that others can mount.
+    fn has_writing_orphan(&self, before: &Observation) -> bool {
+        let mut orphans = self.steps().iter().filter_map(|step| match step {
+            Step::Rename { rename, .. } => Some(rename.as_str()),
+            Step::Edit { at, to, .. } if to.is_null() => at.strip_prefix("services."),
+            _ => None,
+        });
+        let is_shared = |aspect: &str| {
+            aspect == "file /in/writable"
+                || aspect
+                    .strip_prefix("data ")
+                    .is_some_and(|name| !matches!(name, "anonymous" | "tmp"))
+        };
+        !self.step().line().flags.contains(&"--remove-orphans")
+            && orphans.any(|key| before.aspects(first_key(key)).any(is_shared))
+    }
+
+    /// Whether an edit has taken a mount from a service that has written, and Compose goes on with an empty place.
+    fn leaves_data(&self, before: &Observation) -> bool {
+        let mut edited = self.steps().iter().filter_map(|step| match step {
+            Step::Rename { rename, .. } => Some(rename.as_str()),
+            Step::Edit { at, to, .. } if to.is_null() || at.ends_with(".volumes") => at.split('.').nth(1),
+            _ => None,
+        });
+        let has_written = |key| {
+            before
+                .aspects(DISK)
+                .flat_map(|place| before.values(DISK, place))
+                .any(|marks| marks.contains(&format!(".{}", first_key(key))))
+        };
+        let mut aspects = self.expected().0.values().flatten();
+        let starts_empty =
+            aspects.any(|(aspect, values)| aspect.starts_with("data ") && values.contains(&String::new()));
+        let line = self.step().line();
+        let starts_later = line.verb == "create"
+            || line.flags.contains(&"--no-start")
+            || self.record.answers[self.seen.len()].failure.is_some();
+        edited.any(has_written) && (starts_empty || starts_later)
+    }
+
+    fn changes_repository(&self) -> bool {
+        let is_fork = |step: &Step| matches!(step, Step::Edit { to, .. } if to.as_str().is_some_and(|image| image.contains("/fork:")));
+        !self.step().line().project_flags.contains(&"-p") && self.steps().iter().any(is_fork)
+    }
+
+    /// Finds the row for a mismatch in the observation `found`.
+    pub(super) fn excuse(&self, mismatch: &Mismatch, found: &Observation) -> Option<&'static str> {
+        let (row, holds) = match mismatch.aspect.as_str() {
+            FATE => (COPIED_FILES, self.is_replaced_for_a_copy(mismatch, found)),
+            aspect if is_copied(aspect) => (COPIED_FILES, self.keeps_its_copy(mismatch)),
+            "data anonymous" | "data image" => (ANONYMOUS_VOLUMES, self.has_its_volume_back(mismatch)),
+            ANONYMOUS => (ANONYMOUS_VOLUMES, self.lacks_only_abandoned_volumes(mismatch)),
+            "variable RSWARM_FENCE" => (FENCE, mismatch.expected.is_empty()),
+            _ => return None,
+        };
+        (holds && is_listed(row)).then_some(row)
+    }
+
+    /// Whether a container has the file that it had before, and no command had to renew it.
+    fn keeps_its_copy(&self, mismatch: &Mismatch) -> bool {
+        let (service, line) = (mismatch.subject.trim_end_matches("-exec"), self.step().line());
+        let is_selected = line.arguments.iter().any(|key| first_key(key) == service);
+        let is_deployed = line.verb == "up" && is_selected && !line.flags.contains(&"--no-recreate");
+        let is_left_alone = line.verb == "crash"
+            || self
+                .expected()
+                .values(service, FATE)
+                .iter()
+                .any(|fate| fate == KEPT);
+        let before = self
+            .seen
+            .last()
+            .map_or(&[][..], |seen| seen.values(service, &mismatch.aspect));
+        is_left_alone
+            && !is_deployed
+            && mismatch.found.len() == mismatch.expected.len()
+            && mismatch
+                .found
+                .iter()
+                .all(|content| before.contains(content) || mismatch.expected.contains(content))
+    }
+
+    /// Whether a deploy has made new containers, which have another copy than the last ones.
+    fn is_replaced_for_a_copy(&self, mismatch: &Mismatch, found: &Observation) -> bool {
+        let subject = &mismatch.subject;
+        let Some(last) = self.seen.iter().rposition(|seen| seen.0.contains_key(subject)) else {
+            return false;
+        };
+        let is_renewed = |aspect| {
+            found
+                .values(subject, aspect)
+                .iter()
+                .any(|content| !self.seen[last].values(subject, aspect).contains(content))
+        };
+        mismatch.found.len() == mismatch.expected.len()
+            && mismatch.found.iter().all(|fate| fate == NEW)
+            && self.steps()[last + 1..].iter().any(deploys)
+            && found
+                .aspects(subject)
+                .filter(|aspect| is_copied(aspect))
+                .any(is_renewed)
+    }
+
+    /// Whether Docker has a mark in an anonymous volume after a step.
+    fn docker_keeps(&self, step: usize, mark: &str) -> bool {
+        self.record.answers[step]
+            .seen
+            .values(DISK, ANONYMOUS)
+            .iter()
+            .any(|kept| kept == mark)
+    }
+
+    /// Whether a container has all that it has in Compose, and also marks that Docker has left behind with a removed container.
+    fn has_its_volume_back(&self, mismatch: &Mismatch) -> bool {
+        let marks = |values: &[String]| {
+            Vec::from_iter(
+                values
+                    .iter()
+                    .flat_map(|marks| marks.split_whitespace())
+                    .map(str::to_owned),
+            )
+        };
+        let (expected, found) = (marks(&mismatch.expected), marks(&mismatch.found));
+        let removes = |step: &Step| {
+            let line = step.line();
+            matches!(line.verb, "down" | "rm" | "scale")
+                || line
+                    .flags
+                    .iter()
+                    .any(|flag| matches!(*flag, "--scale" | "--remove-orphans"))
+        };
+        let is_left_behind = |mark: &str| {
+            self.docker_keeps(self.seen.len(), mark)
+                && step_of(mark).is_some_and(|written| self.steps().iter().skip(written).any(removes))
+        };
+        mismatch.found.len() == mismatch.expected.len()
+            && expected.iter().all(|mark| found.contains(mark))
+            && found
+                .iter()
+                .all(|mark| expected.contains(mark) || is_left_behind(mark))
+    }
+
+    /// Whether `down -v` has also removed volumes that no container of Docker mounts ever again.
+    fn lacks_only_abandoned_volumes(&self, mismatch: &Mismatch) -> bool {
+        let Some(removal) = self.steps().iter().rposition(removes_volumes) else {
+            return false;
+        };
+        let is_mounted = |mark: &String| {
+            let subjects = self.record.answers[removal..]
+                .iter()
+                .flat_map(|answer| &answer.seen.0);
+            let mut values = subjects
+                .filter(|(subject, _)| *subject != DISK)
+                .flat_map(|(_, aspects)| aspects.values().flatten());
+            values.any(|marks| marks.split(' ').any(|other| other == mark))
+        };
+        mismatch.found.iter().all(|mark| mismatch.expected.contains(mark))
+            && mismatch.expected.iter().all(|mark| {
+                mismatch.found.contains(mark) || (step_of(mark) < Some(removal) && !is_mounted(mark))
+            })
+    }
+}

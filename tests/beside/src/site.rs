@@ -1,0 +1,132 @@
+//! The hosts of one system. Each has a disk in memory, a registry, and its own copy of the project at the same path.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use std::{fs, io};
+
+use hosts::{CommandOutput, Host, Hosts};
+use rustix::mount::{MountFlags, MountPropagationFlags};
+
+use crate::process::Process;
+use crate::registry::Registry;
+
+/// A command that takes longer hangs, even on a busy machine.
+pub(crate) const COMMAND_LIMIT: Duration = Duration::from_secs(120);
+/// Interval between two looks at the processes.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(300);
+
+pub(crate) struct Site {
+    pub(crate) registry: Registry,
+    pub(crate) hosts: Hosts,
+}
+
+impl Site {
+    /// Makes hosts on which no daemon runs yet.
+    pub(crate) fn new(program: &Path, count: u8) -> io::Result<Self> {
+        let hosts = Hosts::without_daemons(program, count, "warn").map_err(io::Error::other)?;
+        let shown = hosts.dir().join("h1/srv");
+        for host in hosts.all() {
+            fs::create_dir_all(host.data())?;
+            rustix::mount::mount("none", host.data(), "tmpfs", MountFlags::empty(), c"mode=711")?;
+            rustix::mount::mount_change(host.data(), MountPropagationFlags::SHARED)?;
+            fs::create_dir_all(Self::project_on(host))?;
+            if host.number > 1 {
+                host.show(&host.dir().join("srv"), &shown);
+            }
+        }
+        let registry = Registry::start(&hosts)?;
+        registry.reset();
+        Ok(Self { registry, hosts })
+    }
+
+    /// Makes a cluster of rswarm in which each host is a manager.
+    pub(crate) fn cluster(rswarm: &Path, count: u8) -> io::Result<Self> {
+        let site = Self::new(rswarm, count)?;
+        for host in site.hosts.all() {
+            let socket = host.dir().join("docker.sock");
+            host.boot_with(&[("RSWARM_DOCKER_SOCKET", &socket.to_string_lossy())])
+                .and_then(|()| host.answers())
+                .map_err(io::Error::other)?;
+        }
+        let first = site.hosts.host(1);
+        let run = |host, line: &str| succeeded(line, site.run(host, rswarm, line)?);
+        run(first, &format!("swarm init --advertise-addr {}", first.address()))?;
+        for host in &site.hosts.all()[1..] {
+            let token = run(first, "swarm join-token -q manager")?;
+            run(
+                host,
+                &format!("swarm join --token {} {}", token.trim(), first.peer()),
+            )?;
+        }
+        Ok(site)
+    }
+
+    /// The place where the test finds a host's copy of the project.
+    pub(crate) fn project_on(host: &Host) -> PathBuf {
+        host.dir().join("srv/shop")
+    }
+
+    /// Makes a command that runs in the folder of the project, and knows only the sockets of its host.
+    pub(crate) fn command(&self, host: &Host, program: impl AsRef<OsStr>) -> Command {
+        let mut command = host.program("env");
+        command
+            .arg("--chdir")
+            .arg(Self::project_on(self.hosts.host(1)))
+            .arg(program);
+        command
+            .env_clear()
+            .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/bin")
+            .env("HOME", host.dir())
+            .env("RSWARM_SOCKET", host.socket())
+            .env(
+                "DOCKER_HOST",
+                format!("unix://{}/docker.sock", host.dir().display()),
+            )
+            // Docker's programs are written in Go, and need less CPU time with fewer threads and collections.
+            .envs([("GOMAXPROCS", "1"), ("GOGC", "400")])
+            // With BuildKit, Compose needs the program buildx.
+            .env("DOCKER_BUILDKIT", "0");
+        command
+    }
+
+    pub(crate) fn run(
+        &self,
+        host: &Host,
+        program: impl AsRef<OsStr>,
+        words: &str,
+    ) -> io::Result<CommandOutput> {
+        // Unlike `hosts::run`, this waits without polling. Many lives wait at once.
+        let mut command = self.command(host, "timeout");
+        command
+            .args(["--signal=KILL", &COMMAND_LIMIT.as_secs().to_string()])
+            .arg(program)
+            .args(words.split_whitespace());
+        let began = Instant::now();
+        let output = host.inside(|| command.output()).map_err(io::Error::other)??;
+        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
+        Ok(CommandOutput {
+            code: output.status.code(),
+            out: text(&output.stdout),
+            err: text(&output.stderr),
+            took: began.elapsed(),
+        })
+    }
+
+    pub(crate) fn processes(&self) -> Vec<Process> {
+        let mut processes: Vec<Process> = self.hosts.all().iter().flat_map(Process::all_on).collect();
+        processes.sort();
+        processes.dedup();
+        processes
+    }
+}
+
+/// Returns the output of a command that the test itself needs.
+pub(crate) fn succeeded(line: &str, output: CommandOutput) -> io::Result<String> {
+    if output.ok() {
+        Ok(output.out)
+    } else {
+        Err(io::Error::other(format!("run `{line}`: {}", output.all())))
+    }
+}
