@@ -82,6 +82,8 @@ impl Observation {
                 }
             }
         }
+        // Another fate is the cause of most other mismatches.
+        mismatches.sort_by_key(|mismatch| mismatch.aspect != FATE);
         mismatches
     }
 }

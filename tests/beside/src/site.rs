@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
-use std::{fs, io};
+use std::{fs, io, thread};
 
 use hosts::{CommandOutput, Host, Hosts};
 use rustix::mount::{MountFlags, MountPropagationFlags};
@@ -59,6 +59,21 @@ impl Site {
                 host,
                 &format!("swarm join --token {} {}", token.trim(), first.peer()),
             )?;
+        }
+        // `swarm join` may end before its node answers as a manager.
+        let began = Instant::now();
+        for host in site.hosts.all() {
+            let is_ready = |states: String| states.matches("Ready").count() == usize::from(count);
+            while !run(host, "node ls --format {{.Status}}").is_ok_and(is_ready) {
+                if began.elapsed() > COMMAND_LIMIT {
+                    return Err(io::Error::other(format!(
+                        "{} does not become a manager: {}",
+                        host.name,
+                        host.log()
+                    )));
+                }
+                thread::sleep(POLL_INTERVAL);
+            }
         }
         Ok(site)
     }

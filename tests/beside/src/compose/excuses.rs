@@ -1,6 +1,9 @@
 //! Recognizes the deliberate differences. An excuse holds only while the manual has its row, and only if the life has its cause.
 
-use super::life::{Step, first_key, services};
+use serde_json::Value;
+
+use super::draw_project::SEPARATE_FILE;
+use super::life::{MAIN_FILE, Step, first_key, services};
 use super::player::ANONYMOUS;
 use super::record::Record;
 use crate::observation::{DISK, FATE, KEPT, Mismatch, NEW, Observation};
@@ -13,6 +16,7 @@ const NO_SECOND_WRITER: &str = "no-second-writer";
 const ONLY_WHAT_IS_NAMED: &str = "only-what-is-named";
 const PROJECT_NODE: &str = "project-node";
 const FENCE: &str = "fence";
+const SECRET_VALUES: &str = "secret-values";
 const COPIED_FILES: &str = "copied-files";
 const ANONYMOUS_VOLUMES: &str = "anonymous-volumes";
 
@@ -176,6 +180,7 @@ impl History<'_> {
     pub(super) fn excuse(&self, mismatch: &Mismatch, found: &Observation) -> Option<&'static str> {
         let (row, holds) = match mismatch.aspect.as_str() {
             FATE => (COPIED_FILES, self.is_replaced_for_a_copy(mismatch, found)),
+            _ if self.has_a_value_that_compose_lacks(mismatch) => (SECRET_VALUES, true),
             aspect if is_copied(aspect) => (COPIED_FILES, self.keeps_its_copy(mismatch)),
             "data anonymous" | "data image" => (ANONYMOUS_VOLUMES, self.has_its_volume_back(mismatch)),
             ANONYMOUS => (ANONYMOUS_VOLUMES, self.lacks_only_abandoned_volumes(mismatch)),
@@ -185,11 +190,57 @@ impl History<'_> {
         (holds && is_listed(row)).then_some(row)
     }
 
+    /// Whether Compose has failed to write or renew a secret or config that comes from no file.
+    fn has_a_value_that_compose_lacks(&self, mismatch: &Mismatch) -> bool {
+        let life = &self.record.life;
+        let main = life.files.get(MAIN_FILE).unwrap_or(&Value::Null);
+        let source = match mismatch.aspect.split_once(' ') {
+            Some((_, "/in/ro-config")) => &main["configs"]["site"]["content"],
+            Some((_, path)) if path.starts_with("/run/secrets/") => {
+                &main["secrets"]["password"]["environment"]
+            }
+            _ => return false,
+        };
+        let Some(source) = source.as_str() else {
+            return false;
+        };
+        if mismatch.expected.len() != mismatch.found.len() {
+            let was_started = self.steps().iter().map(Step::line).any(|line| {
+                line.verb == "restart" || (line.verb == "start" && line.project_flags.contains(&"-p"))
+            });
+            return was_started && mismatch.expected.len() < mismatch.found.len();
+        }
+        // The first values of a variable have no edit, so they sort before all others.
+        let edit_of = |value: &String| {
+            self.steps().iter().position(
+                |step| matches!(step, Step::Edit { to, .. } if *to == format!("{source}={value}\n")),
+            )
+        };
+        let is_deployed = |value| edit_of(value).is_some_and(|edit| self.steps()[edit..].iter().any(deploys));
+        let mut pairs = mismatch.found.iter().zip(&mismatch.expected);
+        pairs.all(|(found, expected)| {
+            found == expected || (is_deployed(found) && edit_of(found) > edit_of(expected))
+        })
+    }
+
     /// Whether a container has the file that it had before, and no command had to renew it.
     fn keeps_its_copy(&self, mismatch: &Mismatch) -> bool {
         let (service, line) = (mismatch.subject.trim_end_matches("-exec"), self.step().line());
-        let is_selected = line.arguments.iter().any(|key| first_key(key) == service);
-        let is_deployed = line.verb == "up" && is_selected && !line.flags.contains(&"--no-recreate");
+        let files = self.record.life.files_after(self.seen.len());
+        let is_default = |(key, keys): (&String, &Value)| key == service && keys["profiles"].is_null();
+        let is_selected = if line.arguments.is_empty() {
+            !self.step().to_string().contains(SEPARATE_FILE)
+                && files
+                    .get(MAIN_FILE)
+                    .into_iter()
+                    .flat_map(services)
+                    .any(is_default)
+        } else {
+            line.arguments.contains(&service)
+        };
+        let has_failed = self.record.answers[self.seen.len()].failure.is_some();
+        let is_deployed =
+            line.verb == "up" && is_selected && !has_failed && !line.flags.contains(&"--no-recreate");
         let is_left_alone = line.verb == "crash"
             || self
                 .expected()
@@ -230,6 +281,18 @@ impl History<'_> {
                 .any(is_renewed)
     }
 
+    fn renews_volumes_of(&self, subject: &str) -> bool {
+        let line = self.step().line();
+        let is_selected = line.arguments.is_empty() || line.arguments.contains(&subject);
+        line.flags.contains(&"-V")
+            && is_selected
+            && self
+                .expected()
+                .values(subject, FATE)
+                .iter()
+                .all(|fate| fate == NEW)
+    }
+
     /// Whether Docker has a mark in an anonymous volume after a step.
     fn docker_keeps(&self, step: usize, mark: &str) -> bool {
         self.record.answers[step]
@@ -263,6 +326,8 @@ impl History<'_> {
                 && step_of(mark).is_some_and(|written| self.steps().iter().skip(written).any(removes))
         };
         mismatch.found.len() == mismatch.expected.len()
+            && !mismatch.subject.ends_with("-run")
+            && !self.renews_volumes_of(&mismatch.subject)
             && expected.iter().all(|mark| found.contains(mark))
             && found
                 .iter()
@@ -287,5 +352,102 @@ impl History<'_> {
             && mismatch.expected.iter().all(|mark| {
                 mismatch.found.contains(mark) || (step_of(mark) < Some(removal) && !is_mounted(mark))
             })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A life of `up -d`, a cause and a command, in which Compose shows `seen` after each step.
+    fn record(cause: &str, command: &str, seen: &str) -> Record {
+        let text = format!(
+            "judge: none\n\
+             life:\n  files: {{compose.yaml: {{services: {{db: {{}}}}}}}}\n  steps: [{{compose: up -d}}, {{{cause}}}, {{compose: {command}}}]\n\
+             answers: [&same {{seen: {seen}}}, *same, *same]"
+        );
+        serde_yaml::from_str(&text).unwrap()
+    }
+
+    #[test]
+    fn the_list_is_short_and_has_a_row_for_each_excuse() {
+        assert!(rows().count() <= 15);
+        for name in [
+            NO_EMPTY_START,
+            NO_SECOND_WRITER,
+            ONLY_WHAT_IS_NAMED,
+            PROJECT_NODE,
+            FENCE,
+            SECRET_VALUES,
+            COPIED_FILES,
+            ANONYMOUS_VOLUMES,
+        ] {
+            assert!(is_listed(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_needs_its_cause_and_its_flag() {
+        let (rename, none) = ("rename: db, to: db-new", "compose: pull");
+        let before: Observation =
+            serde_yaml::from_str("{db: {data main: [0.db.main]}, disk: {volume store: [0.db.main]}}")
+                .unwrap();
+        let rows = [
+            // cause, command, other origin, message, excuse
+            (rename, "up", false, "--start-empty", Some(NO_EMPTY_START)),
+            (none, "up", false, "--start-empty", None),
+            (rename, "stop", false, "--start-empty", None),
+            (rename, "up", false, "refused", None),
+            (rename, "up", false, "--remove-orphans", Some(NO_SECOND_WRITER)),
+            (none, "up", false, "--remove-orphans", None),
+            (none, "down -v", true, "--change-origin", Some(ONLY_WHAT_IS_NAMED)),
+            (none, "down -v", false, "--change-origin", None),
+            (none, "down", true, "--change-origin", None),
+            (none, "up", true, "--change-origin", None),
+        ];
+        for (cause, command, has_other_origin, message, excuse) in rows {
+            let history = History {
+                record: &record(cause, command, "{db: {data main: ['']}}"),
+                seen: &[before.clone(), before.clone()],
+                has_other_origin,
+            };
+            let found = history.excuse_refusal(message, &before).map(|(row, _)| row);
+            assert_eq!(found, excuse, "{cause}; {command}; {message}");
+        }
+    }
+
+    #[test]
+    fn an_old_copy_is_excused_until_a_command_must_renew_it() {
+        let rows = [
+            // command, file, fate in Compose, fate and content in rswarm, whether it is excused
+            ("pull", "ro-file", KEPT, KEPT, "old", true),
+            ("pull", "ro-file", KEPT, KEPT, "other", false),
+            ("pull", "writable", KEPT, KEPT, "old", false),
+            ("restart", "ro-file", "restarted", "restarted", "old", false),
+            ("restart", "ro-file", "restarted", NEW, "edited", false),
+            ("up", "ro-file", KEPT, KEPT, "old", false),
+            ("up", "ro-file", KEPT, NEW, "edited", true),
+            ("up", "ro-file", KEPT, NEW, "old", false),
+        ];
+        for (command, file, expected_fate, fate, content, is_excused) in rows {
+            let text = |fate, content| format!("{{db: {{fate: [{fate}], file /in/{file}: [{content}]}}}}");
+            let seen = |fate, content| serde_yaml::from_str(&text(fate, content)).unwrap();
+            let history = History {
+                record: &record(
+                    "edit: app.conf, to: edited",
+                    command,
+                    &text(expected_fate, "edited"),
+                ),
+                seen: &[seen(NEW, "old"), seen(KEPT, "old")],
+                has_other_origin: false,
+            };
+            let found = seen(fate, content);
+            let mismatch = &history.expected().mismatches(&found)[0];
+            assert_eq!(
+                history.excuse(mismatch, &found).is_some(),
+                is_excused,
+                "{command}: {mismatch}"
+            );
+        }
     }
 }

@@ -28,7 +28,7 @@ The test sends no packets:
    services.networks.aliases, services.networks.ipv4_address, services.networks.ipv6_address, services.networks.priority,
    services.ports.target, services.ports.published, services.ports.protocol, services.ports.mode, services.ports.host_ip,
    networks.name, networks.driver, networks.driver_opts, networks.internal, networks.attachable, networks.ipam, networks.enable_ipv6,
-   networks.enable_ipv4, --publish, --service-ports, --use-aliases]
+   services.networks.gw_priority, --publish, --service-ports, --use-aliases]
 It is a setting of the kernel that the test does not read:
   [services.sysctls, services.oom_score_adj, services.cpus, services.cpu_quota, services.cpu_period, services.cpu_shares,
    services.cpuset, services.mem_reservation, services.memswap_limit, services.mem_swappiness, services.oom_kill_disable,
@@ -40,7 +40,7 @@ It needs hardware, or opens the machine to a container:
 It needs an object that no command of Compose makes:
   [networks.external, volumes.external, volumes.driver, volumes.driver_opts]
 It is a name or label, which no application sees:
-  [services.label_file, networks.labels, volumes.labels, secrets.labels, configs.labels, --label, --name]
+  [services.label_file, services.ports.name, networks.labels, volumes.labels, secrets.labels, configs.labels, --label, --name]
 It needs a terminal, or a person who stays with the command:
   [--interactive, --tty, --detach-keys, --exit-code-from]
 It shapes an image, and the judge has no BuildKit:

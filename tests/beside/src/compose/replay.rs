@@ -16,8 +16,8 @@ use crate::site::{POLL_INTERVAL, Site};
 
 /// Agreement must last so long, because a cluster may act after its command has ended. A later act shows in the next step.
 const HOLD: Duration = Duration::from_millis(600);
-/// The same after a crash and at the end of a life. It is longer than the default delay of a restart.
-const LONG_HOLD: Duration = Duration::from_secs(6);
+/// The same after a crash and at the end of a life. It is twice the default delay of a restart.
+const LONG_HOLD: Duration = Duration::from_secs(10);
 /// A command may meet two wrong managers and two guards.
 const REFUSALS_MAX: usize = 4;
 

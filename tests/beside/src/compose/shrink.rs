@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use serde_json::Value;
 
+use super::draw_project::SEPARATE_FILE;
 use super::life::{Life, MAIN_FILE, Step, first_key, replace_service, services, set};
 
 #[derive(Clone, PartialEq)]
@@ -21,8 +22,18 @@ pub(super) fn shrink(mut life: Life, mut tries: usize, mut still_differs: impl F
         let mut groups = VecDeque::from(parts(&whole));
         groups.retain(|group| !group.is_empty());
         while let Some(mut group) = groups.pop_front().filter(|_| tries > 0) {
-            tries -= 1;
             let smaller = without(&whole, &[&removed[..], &group].concat());
+            // A file without services is no ordinary project, and may differ for that reason.
+            let is_empty = |name: &str| {
+                smaller
+                    .files
+                    .get(name)
+                    .is_some_and(|file| services(file).next().is_none())
+            };
+            if is_empty(MAIN_FILE) || is_empty(SEPARATE_FILE) {
+                continue;
+            }
+            tries -= 1;
             if still_differs(&smaller) {
                 life = smaller;
                 removed.extend(group);
