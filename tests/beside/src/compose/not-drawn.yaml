@@ -16,11 +16,12 @@ Compose lacks it, or only Swarm gives it an effect:
    secrets.name, secrets.external, secrets.content, secrets.content_base64, secrets.generated, secrets.driver, secrets.driver_opts,
    secrets.template_driver, configs.name, configs.external, configs.content_base64, configs.template_driver,
    --values, --set, --skip, --host, --new-secrets, --keep-secrets, --resolve-image, --check-index, --format, --with-registry-auth,
-   --prune, --strict, --change-reading, --change-origin, --start-empty, --take-routes, --purge, --container,
+   --prune, --strict, --change-dialect, --change-origin, --start-empty, --take-routes, --purge, --container,
    compose create --timeout, compose create --wait, compose create --no-deps, compose create --always-recreate-deps,
    compose create --no-start, compose create --renew-anon-volumes, compose create --detach, compose exec --env-file]
 It only prints, and wording does not count:
-  [compose ps, compose logs, compose port, compose top, compose images, compose config, compose ls, compose version, --quiet, --dry-run]
+  [compose ps, compose logs, compose port, compose top, compose images, compose config, compose ls, compose version, compose stats,
+   compose events, --quiet, --dry-run, --progress]
 It changes only the timing, which does not count:
   [services.healthcheck.start_interval, compose up --timeout, compose start --wait, --wait-timeout]
 The test sends no packets:
@@ -42,18 +43,18 @@ It needs an object that no command of Compose makes:
 It is a name or label, which no application sees:
   [services.label_file, services.ports.name, networks.labels, volumes.labels, secrets.labels, configs.labels, --label, --name]
 It needs a terminal, or a person who stays with the command:
-  [--interactive, --tty, --detach-keys, --exit-code-from]
+  [--interactive, --tty, --detach-keys, --exit-code-from, compose attach, compose wait]
 It shapes an image, and the judge has no BuildKit:
   [services.build.dockerfile, services.build.dockerfile_inline, services.build.args, services.build.target, services.build.secrets,
    services.build.ssh, services.build.additional_contexts, services.build.labels, services.build.tags, services.build.network,
    services.build.extra_hosts, services.build.platforms, services.build.no_cache, services.build.pull, services.build.privileged,
    services.build.entitlements, services.build.no_cache_filter, services.build.shm_size, services.build.ulimits,
-   --build-arg, --ssh, --no-cache, --push, compose build --pull]
+   --build-arg, --ssh, --no-cache, --push, compose build --pull, compose push]
 It only changes how the files are read, which `deploy/cases` compares with Compose:
   [include.project_directory, include.env_file, services.env_file.format]
 It is drawn for `up`, or as a key of the file:
   [compose create --pull, compose create --scale, compose create --build, compose create --no-recreate, compose run --pull,
-   compose run --build, --entrypoint, --env-from-file, --cap-add, --cap-drop]
+   compose run --build, compose scale --no-deps, --entrypoint, --env-from-file, --cap-add, --cap-drop]
 It is rare in ordinary projects; this is a gap of the test:
   [services.volumes_from, services.pre_start, services.post_start, services.pre_stop, services.volumes.bind, services.volumes.volume,
    services.secrets.uid, services.secrets.gid, services.secrets.mode, services.configs.uid, services.configs.gid, services.configs.mode,
