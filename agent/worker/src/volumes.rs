@@ -103,6 +103,8 @@ pub(crate) struct Volumes {
     /// Volume → why a duty of this node needs its folders.
     needed: Mutex<BTreeMap<String, &'static str>>,
     changes: watch::Sender<()>,
+    /// Ends the pause of [`Self::watch`], which lasts long on a busy host.
+    pub(crate) list_is_awaited: tokio::sync::Notify,
 }
 
 /// What the agent mounts at the folder of a volume.
@@ -153,6 +155,7 @@ impl Volumes {
             clock: ClusterTime::default(),
             needed: Mutex::default(),
             changes: watch::Sender::default(),
+            list_is_awaited: tokio::sync::Notify::new(),
         }
     }
 

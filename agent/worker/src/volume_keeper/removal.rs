@@ -13,7 +13,7 @@ use crate::blocking::blocking;
 
 /// Pause after a deletion has failed. The container of an ended task may still be there.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Longest wait until the list of the node's volumes lacks a deleted one.
+/// Longest wait until the list of the node's volumes lacks a deleted one. Then other volumes have their turn.
 const LIST_LIMIT: Duration = Duration::from_secs(3);
 
 impl VolumeKeeper {
@@ -46,7 +46,7 @@ impl VolumeKeeper {
                     true => store.remove_beside_stray(&name).map(|()| false),
                     false => delete(&name, at),
                 };
-                let result = blocking(work)
+                let mut result = blocking(work)
                     .await
                     .unwrap_or_else(|error| Err(error.to_string()));
                 if result == Ok(true) {
@@ -54,7 +54,15 @@ impl VolumeKeeper {
                     let lacks = |all: &Option<NodeVolumes>| {
                         all.as_ref().is_none_or(|all| !all.contains_key(&record.name))
                     };
-                    let _ = timeout(LIST_LIMIT, async { listed.wait_for(lacks).await.is_ok() }).await;
+                    self.store().list_is_awaited.notify_one();
+                    if timeout(LIST_LIMIT, async { listed.wait_for(lacks).await.is_ok() })
+                        .await
+                        .is_err()
+                    {
+                        result = Err(
+                            "the files are deleted, and the node has not listed its volumes since".into(),
+                        );
+                    }
                 }
                 let report = VolumeReport {
                     version: record.meta.version,

@@ -346,8 +346,14 @@ impl Volumes {
                     sender.send_replace(found);
                 }
                 let pause = began.elapsed() * PAUSE;
-                tokio::time::sleep(pause).await;
-                let _ = tokio::time::timeout(LOOK_EVERY.saturating_sub(pause), changes.changed()).await;
+                let rest = async {
+                    tokio::time::sleep(pause).await;
+                    let _ = tokio::time::timeout(LOOK_EVERY.saturating_sub(pause), changes.changed()).await;
+                };
+                tokio::select! {
+                    () = rest => {}
+                    () = self.list_is_awaited.notified() => {}
+                }
             }
         });
         receiver
