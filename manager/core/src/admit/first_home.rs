@@ -57,7 +57,7 @@ fn new_volumes(state: &State, group: &[&DeclaredService]) -> Option<Vec<Volume>>
         let scope = mounts.find(|mount| mount.name == name).map(|mount| mount.scope);
         let has_home = match scope {
             Some(Some(scope)) => scope == VolumeScope::Cluster,
-            Some(None) => survey::can_share_a_node(state, &own),
+            Some(None) => survey::can_share_a_node(state, name, &own),
             None => false,
         };
         if has_home {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::object::{Key, Object, Service, Task, Upkeep, Volume, VolumeClaim, VolumeRole};
-use model::spec::{DiskVolume, ServiceMode, VolumeScope};
+use model::spec::{DiskVolume, Life, ServiceMode, VolumeScope};
 use model::task_state::{DesiredState, TaskState};
 use model::{Bytes, NodeId};
 
@@ -72,7 +72,7 @@ pub(crate) fn survey(
     };
     let tasks = (earlier.iter().copied()).chain(users.iter().flat_map(|s| state.tasks_of_service(s.id)));
     let used_on = nodes_of_last_use(tasks, &name);
-    let fits_one_node = used_on.len() <= 1 && !is_mounted(None) && can_share_a_node(state, &users);
+    let fits_one_node = used_on.len() <= 1 && !is_mounted(None) && can_share_a_node(state, &name, &users);
     let scope = mount.scope.unwrap_or(if fits_one_node {
         VolumeScope::Cluster
     } else {
@@ -154,9 +154,24 @@ fn nodes_of_last_use<'a>(tasks: impl Iterator<Item = &'a Arc<Task>>, name: &str)
     tasks.iter().filter_map(|t| Some((t.node?, has_run(t)))).collect()
 }
 
-/// Whether the users of a volume can all run on its home.
-pub(crate) fn can_share_a_node(state: &State, users: &[&Arc<Service>]) -> bool {
-    users.iter().all(|s| has_one_task(s)) && can_meet(state, users)
+/// Whether the users of a volume can all run on its home. Replicas that have files on several nodes already keep them.
+pub(crate) fn can_share_a_node(state: &State, name: &str, users: &[&Arc<Service>]) -> bool {
+    let is_split = || state.nodes_with_files(name).nth(1).is_some();
+    users
+        .iter()
+        .all(|s| has_one_task(s) || (replicas_share_volumes(s) && !is_split()))
+        && can_meet(state, users)
+}
+
+/// Whether the replicas of a service expect the same files, as on the one host of Compose, and nothing asks for several nodes.
+pub(crate) fn replicas_share_volumes(service: &Service) -> bool {
+    let (spec, placement) = (&service.spec, &service.spec.task.placement);
+    spec.task.life() == Life::Compose
+        && !spec.mode.is_global()
+        && placement.max_replicas_per_node == 0
+        && placement.spread.is_empty()
+        && placement.affinity.is_empty()
+        && !spec.endpoint.ports.iter().any(|port| port.is_of_one_task())
 }
 
 /// Whether a service runs at most one task at a time.

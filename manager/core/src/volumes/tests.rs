@@ -122,6 +122,28 @@ fn updates_leave_a_task_with_its_volume_at_every_level() {
 }
 
 #[test]
+fn replicas_of_compose_share_one_volume_unless_they_or_their_files_are_spread() {
+    for row @ (is_compose, per_node, nodes_with_files, is_shared) in [
+        (true, 0, 0, true),
+        (true, 0, 1, true),
+        (true, 0, 2, false),
+        (true, 1, 0, false),
+        (false, 0, 0, false),
+    ] {
+        let mut sim = Sim::new(3);
+        for node in 1..=nodes_with_files {
+            sim.reports(node, "data", VolumeContent::Files);
+        }
+        let mut web = service("web", 2, &["data"]);
+        web.task.available_at_start = is_compose;
+        web.task.placement.max_replicas_per_node = per_node;
+        sim.create(web);
+        let nodes = Vec::from_iter(sim.live("web").iter().map(|task| task.node.unwrap()));
+        assert_eq!(nodes[0] == nodes[1], is_shared, "{row:?}");
+    }
+}
+
+#[test]
 fn a_task_waits_for_its_drained_lost_or_removed_home_and_says_so() {
     let mut sim = Sim::new(3);
     sim.create(service("web", 1, &["data"]));

@@ -84,11 +84,11 @@ fn check_size(
     Ok(())
 }
 
-/// A warning if a service with one task writes to a volume that has no home, although nobody asked for that.
+/// A warning if a service that expects one folder writes to a volume that has no home, although nobody asked for that.
 fn homeless(state: &State, name: &str) -> Option<String> {
     let users: Vec<&Arc<Service>> = volumes::services_with(state, name).collect();
     let has_home = state.volume(name).map_or_else(
-        || survey::can_share_a_node(state, &users),
+        || survey::can_share_a_node(state, name, &users),
         |known| known.scope == VolumeScope::Cluster,
     );
     if has_home || state.level() < Level::HOMES || state.nodes_that_mount(name).next().is_some() {
@@ -98,7 +98,9 @@ fn homeless(state: &State, name: &str) -> Option<String> {
         volumes::shared_by(s)
             .any(|(own, v)| own == name && v.scope.is_none() && volumes::is_written(&s.spec.task, v))
     };
-    let alone = users.iter().find(|s| survey::has_one_task(s) && writes(s))?;
+    let alone = users
+        .iter()
+        .find(|s| (survey::has_one_task(s) || survey::replicas_share_volumes(s)) && writes(s))?;
     Some(format!(
         "volume {name} has the scope node, because not all of its tasks can run on one node: service {} may start on another node without its files. Set the scope cluster to keep it with them, or the scope node to accept this",
         alone.spec.name

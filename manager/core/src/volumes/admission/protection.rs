@@ -170,7 +170,7 @@ fn check_scope(state: &State, name: &str, group: &[VolumeUse<'_>]) -> Result<(),
         (None, Some(known)) if known.scope == VolumeScope::Node => {
             ("it has the scope node", "Set the scope cluster")
         }
-        (None, None) if !survey::can_share_a_node(state, &sharers) => (
+        (None, None) if !survey::can_share_a_node(state, name, &sharers) => (
             "it would get the scope node, because not all of its tasks can run on one node",
             "Set the scope cluster",
         ),
