@@ -22,7 +22,7 @@ pub(crate) struct UpFlags {
     /// Leave new and changed services stopped
     #[arg(long)]
     pub(crate) no_start: bool,
-    /// Give the named services, or all, new anonymous volumes, also for the volumes of their images; the old ones stay
+    /// Give the named services, or all, new containers with new anonymous volumes, also for the volumes of their images; the old ones stay
     #[arg(long, short = 'V', conflicts_with = "no_recreate")]
     renew_anon_volumes: bool,
     /// Set the number of replicas of a service, in place of that in the files (repeatable)

@@ -129,7 +129,11 @@ impl ServiceSelection {
         let (mut starts, mut only_scaled, mut is_sent) = (Starts::default(), Vec::new(), Vec::new());
         for (at, spec) in services.iter_mut().enumerate() {
             let is_named = named.is_empty() || named.contains(&at);
-            spec.task.force_update = u64::from(if is_named { is_forced } else { self.recreates_deps });
+            spec.task.force_update = u64::from(if is_named {
+                is_forced || self.renews_volumes
+            } else {
+                self.recreates_deps
+            });
             if is_named && self.renews_volumes {
                 converted.stack.renews_volumes.extend(self.named_paths(
                     spec,

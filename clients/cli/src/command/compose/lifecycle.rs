@@ -180,11 +180,28 @@ pub(super) async fn restart(
     keys: &[String],
     with_dependents: bool,
 ) -> Result<u8, Fail> {
-    let members = existing(project, keys)?;
+    let mut members = existing(project, keys)?;
     if members.is_empty() {
         return Ok(0);
     }
-    let how = if with_dependents {
+    // The managers know no profiles, so they choose the dependents only if the files cannot.
+    let is_compose = members
+        .iter()
+        .all(|m| m.service.spec.task.life() == Life::Compose);
+    let active = project.active(&[], false).ok().filter(|_| is_compose);
+    let mut others = active
+        .clone()
+        .filter(|_| with_dependents && !keys.is_empty())
+        .unwrap_or_default();
+    others
+        .retain(|other| other.service.spec.schedule.is_none() && members.iter().all(|m| m.key != other.key));
+    while let Some(dependent) = others.iter().position(|other| {
+        let mut needs = other.service.spec.task.depends_on.iter();
+        needs.any(|d| d.restart && members.iter().any(|m| m.service.spec.name == d.service))
+    }) {
+        members.push(others.remove(dependent));
+    }
+    let how = if with_dependents && active.is_none() {
         Switch::Restart
     } else {
         Switch::RestartAlone

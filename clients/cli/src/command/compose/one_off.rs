@@ -96,6 +96,29 @@ pub(super) fn mounted_volumes<'a>(
     mounts.filter_map(with_key).collect()
 }
 
+/// Takes the names from the anonymous volumes of the service `key`, so that its job gets new ones, which go with it. A volume that a
+/// companion shares needs its name. Returns the paths.
+pub(super) fn renew_anonymous_volumes(service: &mut ServiceSpec, stack: &str, key: &str) -> Vec<String> {
+    let shared = service
+        .task
+        .companions
+        .iter()
+        .flat_map(|other| &other.container.mounts);
+    let shared = Vec::from_iter(shared.filter_map(Mount::disk_volume).map(|volume| volume.name));
+    let mut paths = Vec::new();
+    for mount in &mut service.task.container.mounts {
+        if let MountKind::Volume { name, labels, .. } = &mut mount.kind
+            && name.starts_with(&deploy::slot_volume(stack, key, &mount.target, ""))
+            && !shared.contains(&name.as_str())
+        {
+            name.clear();
+            labels.clear();
+            paths.push(mount.target.clone());
+        }
+    }
+    paths
+}
+
 /// Returns a job that has the container, the volumes and the networks of a service, and gets none of its clients.
 pub(super) fn job(
     service: &ServiceSpec,
@@ -144,8 +167,10 @@ pub(super) fn job(
         rules.image_architecture.clone_from(&running.image_architecture);
         rules == *running
     };
-    let beside =
-        (around.task).filter(|t| task.mounts().next().is_some() && has_same_rules(&t.spec.placement));
+    let has_shared_mount = task
+        .mounts()
+        .any(|mount| !matches!(&mount.kind, MountKind::Volume { name, .. } if name.is_empty()));
+    let beside = (around.task).filter(|t| has_shared_mount && has_same_rules(&t.spec.placement));
     let node = beside.and_then(|t| t.node);
     task.placement
         .constraints
@@ -359,6 +384,29 @@ mod tests {
             .iter()
             .map(|mount| mount.disk_volume().unwrap().name);
         assert_eq!(Vec::from_iter(volumes), ["shop_web-data", "shop_dumps"]);
+    }
+
+    #[test]
+    fn only_the_own_anonymous_volumes_are_renewed() {
+        for (name, is_renewed) in [
+            (deploy::slot_volume("shop", "web", "/d", deploy::OWN_SLOT), true),
+            (
+                deploy::slot_volume("shop", "web", "/d", "r3-{{.Task.Slot}}"),
+                true,
+            ),
+            (deploy::slot_volume("shop", "db", "/d", "1"), false),
+            ("shop_data".to_owned(), false),
+        ] {
+            let mut web = ServiceSpec::default();
+            web.task.container.mounts =
+                vec![deploy::grammar::parse_mount(&format!("source={name},target=/d")).unwrap()];
+            renew_anonymous_volumes(&mut web, "shop", "web");
+            assert_eq!(
+                web.task.container.mounts[0].disk_volume().is_none(),
+                is_renewed,
+                "{name}"
+            );
+        }
     }
 
     #[test]

@@ -35,6 +35,8 @@ const PLACEMENT_LIMIT: Duration = Duration::from_secs(60);
 pub(super) struct ComposeRunArgs {
     #[arg(skip)]
     stands_in: bool,
+    #[arg(skip)]
+    shares_anonymous_volumes: bool,
     /// Remove the job when its command has ended
     #[arg(long)]
     rm: bool,
@@ -80,6 +82,26 @@ impl ComposeRunArgs {
                 pass_signals: false,
             },
         }
+    }
+
+    fn job(
+        &self,
+        mut service: ServiceSpec,
+        stack: &str,
+        name: String,
+        around: &Surroundings<'_>,
+    ) -> ServiceSpec {
+        if !self.shares_anonymous_volumes {
+            let paths = one_off::renew_anonymous_volumes(&mut service, stack, around.key).join(", ");
+            // A backup would otherwise be empty without a word.
+            if around.service.is_some() && !paths.is_empty() {
+                render::warn(&format!(
+                    "the command gets new anonymous volumes at {paths}: `rswarm compose exec` reaches those of service {}",
+                    around.key
+                ));
+            }
+        }
+        one_off::job(&service, name, around, &self.follow())
     }
 
     fn job_name(&self, stack: &str, service: &str) -> String {
@@ -179,7 +201,12 @@ pub(super) async fn run(
         volumes: named.map_err(|unread| unread.error)?.0,
     };
     let how = args.follow();
-    let mut spec = one_off::job(&ServiceSpec::try_from(sent.clone())?, name.clone(), &around, &how);
+    let mut spec = args.job(
+        ServiceSpec::try_from(sent.clone())?,
+        &wanted.namespace,
+        name.clone(),
+        &around,
+    );
     spec.task.depends_on.retain(|_| !args.no_deps);
     args.flags.apply(&mut spec, &args.words, &around)?;
     if args.stands_in {
@@ -239,7 +266,7 @@ async fn run_as_deployed(
         volumes,
     };
     let (name, how) = (args.job_name(&project.name, &service.spec.name), args.follow());
-    let mut spec = one_off::job(&service.spec, name, &around, &how);
+    let mut spec = args.job((*service.spec).clone(), &project.name, name, &around);
     spec.labels.insert(STACK_LABEL.into(), project.name.clone());
     // Nothing starts the dependencies, so the job could wait for them without end.
     let needed = std::mem::take(&mut spec.task.depends_on);
@@ -268,6 +295,7 @@ pub(super) async fn do_nothing(
     name: String,
 ) -> Result<(), Fail> {
     let mut args = ComposeRunArgs {
+        shares_anonymous_volumes: true,
         no_deps: true,
         name: Some(name),
         words: vec![key.to_owned()],
@@ -310,6 +338,7 @@ pub(super) async fn up_until_end(
     );
     let args = ComposeRunArgs {
         stands_in: true,
+        shares_anonymous_volumes: true,
         rm: false,
         detach: false,
         no_deps,
