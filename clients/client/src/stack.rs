@@ -9,6 +9,7 @@ pub use machine::{Disk, Machine};
 pub use render::{RenderCall, Renderer};
 
 // From files to a request.
+mod builder_node;
 mod builds;
 mod chart_inputs;
 mod docker_data;

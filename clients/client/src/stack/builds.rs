@@ -21,27 +21,39 @@ pub(super) struct BuildJob<'a> {
     bases: BTreeSet<String>,
 }
 
+/// The image of a node that has this name.
+pub(super) fn named<'i>(images: &'i [Image], name: &str) -> Option<&'i Image> {
+    let key = ImageRef::parse(name).key();
+    images.iter().find(|image| {
+        image
+            .references
+            .iter()
+            .any(|own| ImageRef::parse(own).key() == key)
+    })
+}
+
 impl BuildJob<'_> {
+    /// Whether a node with the images `there` can build in place of the called one. It needs each base that the user has `here`, and
+    /// an image for a registry must be here for its push.
+    pub(super) fn can_run_elsewhere(&self, here: &[Image], there: &[Image]) -> bool {
+        let is_same = |base: &String| {
+            named(here, base).is_none_or(|own| named(there, base).is_some_and(|other| other.id == own.id))
+        };
+        self.bases.iter().all(is_same) && !self.options.tags.iter().any(|name| name.contains('/'))
+    }
+
     /// Returns the image with the name of this build if it has [`INPUTS_LABEL`], and whether its files and bases are unchanged.
     pub(super) fn built_by_hand<'i>(
         &self,
         images: &'i [Image],
         fingerprint: impl FnOnce() -> Option<String>,
     ) -> Option<(&'i Image, bool)> {
-        let named = |key: &String| {
-            images.iter().find(|image| {
-                image
-                    .references
-                    .iter()
-                    .any(|name| ImageRef::parse(name).key() == *key)
-            })
-        };
-        let image = named(&ImageRef::parse(self.options.tags.first()?).key())?;
+        let image = named(images, self.options.tags.first()?)?;
         let inputs = image.labels.get(INPUTS_LABEL)?;
         let bases = Vec::from_iter(
             self.bases
                 .iter()
-                .filter_map(named)
+                .filter_map(|base| named(images, base))
                 .filter(|base| base.id != image.id),
         );
         // An image inherits the labels of its base.
@@ -216,6 +228,27 @@ mod tests {
             let got = with_jobs(&[("app", "FROM base")], |job| {
                 job.built_by_hand(&images, || Some("a".into()))
                     .map(|found| found.1)
+            });
+            assert_eq!(got, Ok(vec![wanted]), "{row:?}");
+        }
+    }
+
+    #[test]
+    fn a_build_stays_with_its_own_base_and_with_its_push() {
+        let base = |id: &str| Image {
+            id: id.into(),
+            references: vec!["base".into()],
+            ..Image::default()
+        };
+        for row @ (name, here, there, wanted) in [
+            ("shop-web", None, Some("a"), true),
+            ("shop-web", Some("a"), Some("a"), true),
+            ("shop-web", Some("b"), Some("a"), false),
+            ("shop-web", Some("b"), None, false),
+            ("team/web", None, Some("a"), false),
+        ] {
+            let got = with_jobs(&[(name, "FROM base")], |job| {
+                job.can_run_elsewhere(here.map(base).as_slice(), there.map(base).as_slice())
             });
             assert_eq!(got, Ok(vec![wanted]), "{row:?}");
         }

@@ -39,6 +39,8 @@ pub trait Frontend: Messages {
     const HAS_OWN_LOGINS: bool = true;
     /// Whether [`Self::login`] can know any login. If not, the refusal of a registry says nothing about the user.
     const CAN_LOG_IN: bool = true;
+    /// Whether [`Self::build`] also takes a client for another node.
+    const CAN_BUILD_ELSEWHERE: bool = false;
 
     /// Whether a service with both `image` and `build` is built although this image was found for it.
     fn builds_again(&self, _found: &str) -> bool {

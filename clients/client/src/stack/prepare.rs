@@ -13,6 +13,7 @@ use proto::control::plan_stack_request::Subject;
 use proto::control::{DeployStackRequest, Info, InitClusterRequest, PlanStackRequest, ResolveImage};
 use proto::host::{Image, ListImagesRequest, PullImageRequest};
 
+use super::builder_node::last_builder;
 use super::builds::{self, BuildJob};
 use super::frontend::{Frontend, Messages, StackError};
 use super::image_volumes::ImageVolumes;
@@ -403,28 +404,38 @@ impl<F: Frontend> Deploy<'_, F> {
         let jobs = self.resolve(images, stored).await?;
         let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
         if self.options.is_dry_run {
-            self.keep_image_volumes(stored, &built).await?;
+            self.keep_image_volumes(self.client, stored, &built).await?;
             return Ok(self.request(&built));
         }
         if !jobs.is_empty() {
             self.ask_manager(&built).await?;
         }
         self.use_logins(&built).await?;
+        let mut builder = self.client.clone();
+        if F::CAN_BUILD_ELSEWHERE
+            && self.stack.reading == Reading::Compose
+            && let Some((node, host)) = last_builder(self.client, &jobs).await
+        {
+            self.frontend.note(&format!(
+                "Building on {host}, which has the cache of the last build"
+            ));
+            builder = builder.at_node(node);
+        }
         let mut held = Vec::new();
         if !jobs.is_empty() && self.options.images.build.is_none() {
-            held = self.held_images().await?;
+            held = Self::held_images(&builder).await?;
         }
         for job in jobs {
             let name = &self.stack.services[job.services[0]].name;
             // An earlier build of this deploy may have replaced the base of an image that was built by hand.
             if job.built_by_hand(&held, || None).is_some() {
-                held = self.held_images().await?;
+                held = Self::held_images(&builder).await?;
             }
             let id = match self.kept_image(name, &job, &held) {
                 Some(id) => id,
                 None => {
                     self.frontend
-                        .build(self.client, name, &job.build.inputs, job.options)
+                        .build(&builder, name, &job.build.inputs, job.options)
                         .await?
                 }
             };
@@ -433,16 +444,13 @@ impl<F: Frontend> Deploy<'_, F> {
                 *image = ImageRef::parse(image).pinned(id);
             }
         }
-        self.keep_image_volumes(stored, &BTreeSet::new()).await?;
+        self.keep_image_volumes(&builder, stored, &BTreeSet::new())
+            .await?;
         Ok(self.request(&built))
     }
 
-    async fn held_images(&self) -> Result<Vec<Image>, F::Error> {
-        let listed = self
-            .client
-            .host()
-            .list_images(ListImagesRequest::default())
-            .await?;
+    async fn held_images(builder: &Client<F::Error>) -> Result<Vec<Image>, F::Error> {
+        let listed = builder.host().list_images(ListImagesRequest::default()).await?;
         Ok(listed.into_inner().images)
     }
 
@@ -462,6 +470,7 @@ impl<F: Frontend> Deploy<'_, F> {
     /// Gives the services of a Compose project a mount for each volume of their images.
     async fn keep_image_volumes(
         &mut self,
+        builder: &Client<F::Error>,
         stored: &[Arc<ServiceSpec>],
         unbuilt: &BTreeSet<usize>,
     ) -> Result<(), F::Error> {
@@ -473,7 +482,7 @@ impl<F: Frontend> Deploy<'_, F> {
             asks_registry: self.options.images.resolve != Some(ResolveImage::Never),
         };
         let warnings = volumes
-            .add(self.client, self.frontend, &mut self.stack.services)
+            .add(builder, self.frontend, &mut self.stack.services)
             .await?;
         if self.strict && !warnings.is_empty() {
             return Err(StackError::Refused(warnings.join("\n")).into());

@@ -37,6 +37,8 @@ impl Messages for Terminal {
 impl Frontend for Terminal {
     type Error = Fail;
 
+    const CAN_BUILD_ELSEWHERE: bool = true;
+
     fn fingerprint(&self, build: &deploy::Build) -> Option<String> {
         build::fingerprint(build)
     }
