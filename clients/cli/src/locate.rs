@@ -95,9 +95,10 @@ pub(crate) async fn locate(client: &Client, reference: &str, node: Option<&str>)
     let stopped_or_missing = match local {
         Ok(found) => {
             let found = found.into_inner();
-            if found.service == reference && found.compose_name != reference {
+            if !found.task.is_empty() && (found.service == reference || found.compose_name == reference) {
                 match NamedService::of(&client.with_errors(), reference, Some(&found)).await? {
                     Some(named) => named.check_one()?,
+                    None if found.compose_name == reference => {}
                     None => crate::render::warn(&format!(
                         "this command reaches only {}, and only a manager knows whether service {reference} has more tasks",
                         found.name

@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use model::TaskId;
 use model::compose_names::ProjectContainer;
 use model::object::{Service, SlotKey, Task};
 use model::spec::{ServiceMode, StackSpec};
 use model::task_state::DesiredState;
 use proto::control::Switch;
 use proto::host::change_container_request::Change;
-use proto::host::{ChangeContainerReply, Container, ContainerConfig, ContainerDetails};
+use proto::host::{ChangeContainerReply, Container, ContainerConfig, ContainerDetails, StopContainer};
 use tonic::{Code, Status};
 
 use crate::calls::Client;
@@ -31,6 +32,8 @@ pub struct NamedService {
     pub has_compose_name: bool,
     /// The named replica; absent: the name means all.
     slot: Option<SlotKey>,
+    /// The task of the container, if a host has found it.
+    found_task: Option<TaskId>,
     tasks: Vec<Arc<Task>>,
 }
 
@@ -65,6 +68,7 @@ impl NamedService {
             companion: own.map_or("", |own| own.companion).to_owned(),
             has_compose_name: own.is_some(),
             slot: own.is_some_and(|own| own.given_name.is_none()).then_some(slot),
+            found_task: None,
             tasks: Vec::new(),
         })
     }
@@ -125,6 +129,12 @@ impl NamedService {
         name: &str,
         container: &Container,
     ) -> Result<Option<Self>, Status> {
+        // A project on another node may have the same name, or a newer container.
+        if container.compose_name == name
+            && let Some(named) = Self::find(client, name).await?
+        {
+            return Ok(Some(named));
+        }
         let service = client.service(&container.service).await?;
         let tasks = tasks_of(client, &service).await?;
         let Some(task) = tasks.iter().find(|task| task.id.to_string() == container.task) else {
@@ -137,6 +147,7 @@ impl NamedService {
                 .to_owned(),
             has_compose_name: container.compose_name == name,
             slot: Self::called(&service, name).map_or(Some(task.slot), |named| named.slot),
+            found_task: Some(task.id),
             service,
             tasks,
         }))
@@ -191,6 +202,12 @@ impl NamedService {
         started.max_by_key(|task| (runs(task), task.fence))
     }
 
+    /// Whether the container has a successor, which a script that stops or removes old containers must not reach.
+    fn is_replaced(&self) -> bool {
+        self.found_task
+            .is_some_and(|id| self.task().is_some_and(|task| task.id != id))
+    }
+
     /// What an inspection shows while there is no [`Self::task`].
     pub fn as_created(&self, name: &str) -> ContainerDetails {
         let task = Task {
@@ -235,16 +252,18 @@ impl NamedService {
             _ if !self.is_whole() => return Ok(None),
             Change::Start(_) if was_running => (false, Vec::new()),
             Change::Start(_) => (true, self.start(client, Switch::Start, copies).await?),
-            Change::Restart(_) => (true, self.start(client, Switch::RestartAlone, copies).await?),
-            Change::Stop(how) => {
-                let limit = how
-                    .timeout_s
-                    .map(|s| u64::try_from(s).map_or(Duration::MAX, Duration::from_secs));
+            Change::Restart(how) if *how == StopContainer::default() => {
+                (true, self.start(client, Switch::RestartAlone, copies).await?)
+            }
+            Change::Restart(how) => {
+                let stopped = self.stop(client, how).await?;
                 (
-                    was_running,
-                    stack::stop_with(client, &names, &how.signal, limit).await?,
+                    true,
+                    [stopped, self.start(client, Switch::RestartAlone, copies).await?].concat(),
                 )
             }
+            Change::Stop(_) | Change::Kill(_) if self.is_replaced() => return Ok(None),
+            Change::Stop(how) => (was_running, self.stop(client, how).await?),
             Change::Kill(signal)
                 if stack::is_kill(signal)
                     && self.tasks.iter().any(|task| !task.status.state.is_terminal()) =>
@@ -258,6 +277,20 @@ impl NamedService {
             | Change::Update(_) => return Ok(None),
         };
         Ok(Some(ChangeContainerReply { changed, warnings }))
+    }
+
+    async fn stop(&self, client: &Client<Status>, how: &StopContainer) -> Result<Vec<String>, Status> {
+        let (name, grace) = (&self.service.spec.name, self.service.spec.task.longest_stop());
+        let limit = how
+            .timeout_s
+            .map(|s| u64::try_from(s).map_or(Duration::MAX, Duration::from_secs));
+        if limit.is_some_and(|limit| limit > grace) {
+            return Err(Status::failed_precondition(format!(
+                "service {name} was not stopped, because its node would kill it after {} s: shorten the timeout, or raise stop_grace_period",
+                grace.as_secs()
+            )));
+        }
+        stack::stop_with(client, std::slice::from_ref(name), &how.signal, limit).await
     }
 
     /// Returns when the program has started, so that an `exec` can follow.
@@ -303,17 +336,9 @@ impl NamedService {
     ///
     /// # Errors
     /// As for [`Self::change`].
-    pub async fn remove(
-        &self,
-        client: &Client<Status>,
-        container: Option<&Container>,
-        force: bool,
-    ) -> Result<Option<Vec<String>>, Status> {
+    pub async fn remove(&self, client: &Client<Status>, force: bool) -> Result<Option<Vec<String>>, Status> {
         self.check_one()?;
-        // A script that removes ended containers must not reach their successor.
-        let is_latest =
-            container.is_none_or(|own| self.task().is_some_and(|task| task.id.to_string() == own.task));
-        if !(self.is_whole() && is_latest && (force || self.service.is_stopped)) {
+        if !self.is_whole() || self.is_replaced() || !(force || self.service.is_stopped) {
             return Ok(None);
         }
         let names = [self.service.spec.name.clone()];

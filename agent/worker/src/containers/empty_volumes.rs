@@ -51,7 +51,7 @@ async fn holders(
 /// Returns a warning for each volume that exists here without files, and has data on another node.
 ///
 /// # Errors
-/// This host lacks a volume that has data elsewhere, or no manager tells whether it has.
+/// This host lacks a volume that has data elsewhere, or no manager answers.
 pub(super) async fn check(
     context: &Arc<TaskContext>,
     spec: &TaskSpec,
@@ -93,7 +93,7 @@ pub(super) async fn check(
         .await
         .map_err(|status| {
             let why = format!(
-                "no manager tells whether another node has its data ({}): try again",
+                "no manager answered ({}), so another node may have its data: try again",
                 status.message()
             );
             refusal(missing.first().map_or("", String::as_str), &why)
@@ -101,8 +101,13 @@ pub(super) async fn check(
     if let Some((name, node)) = found.first_key_value() {
         return Err(refusal(name, &elsewhere(node)));
     }
-    let found = holders(context, empty, WARNING_LIMIT).await.unwrap_or_default();
-    Ok(Vec::from_iter(found.iter().map(|(name, node)| {
-        format!("volume {name} is empty on this host, and {}", elsewhere(node))
-    })))
+    let found = holders(context, empty.clone(), WARNING_LIMIT).await;
+    let warning = |name: &String| {
+        let why = match &found {
+            Ok(holders) => elsewhere(holders.get(name)?),
+            Err(_) => "no manager answered, so another node may have its data".to_owned(),
+        };
+        Some(format!("volume {name} is empty on this host, and {why}"))
+    };
+    Ok(empty.iter().filter_map(warning).collect())
 }

@@ -127,7 +127,7 @@ pub(super) fn belongs_to_service(info: &ContainerInfo, what: &str) -> Status {
     ))
 }
 
-/// Refuses a change of a Compose service that a host alone cannot bring about, because the restart policy decides what follows a stop.
+/// Refuses a change of a Compose service that a host alone cannot bring about, or could not undo: only the managers start a task.
 fn check_effect(view: &Task, change: &Change, is_running: bool) -> Result<(), Status> {
     let Some(service) = ProjectContainer::of_task(view)
         .first()
@@ -142,7 +142,7 @@ fn check_effect(view: &Task, change: &Change, is_running: bool) -> Result<(), St
         .unwrap_or(view.spec.restart.condition);
     let verb = match change {
         Change::Start(_) if !is_running => "start",
-        Change::Stop(_) if is_running && view.is_live() && restarts != RestartCondition::None => "stop",
+        Change::Stop(_) if is_running && view.is_live() => "stop",
         Change::Restart(_) if !is_running || restarts != RestartCondition::Any => "restart",
         _ => return Ok(()),
     };

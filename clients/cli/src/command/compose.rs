@@ -301,7 +301,15 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
             services,
         } => match signal.filter(|signal| !client::stack::is_kill(signal)) {
             Some(signal) => {
-                containers::signal(client, &deployed.await?, &services, &signal, remove_orphans).await
+                containers::signal(
+                    client,
+                    &deployed.await?,
+                    &project,
+                    &services,
+                    &signal,
+                    remove_orphans,
+                )
+                .await
             }
             None => lifecycle::kill(client, &deployed.await?, &services, remove_orphans).await,
         },

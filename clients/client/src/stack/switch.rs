@@ -44,9 +44,16 @@ pub async fn switch_with_copies<E: CallError>(
         project: project.map(Into::into),
     };
     let mut warnings = Vec::new();
-    if copies.is_some() && client.info().await?.level_known < model::Level::RENEWED_COPIES.number() {
-        warnings
-            .push("this daemon is too old to renew copied files: after an edit, run `rswarm up`".to_owned());
+    if copies.is_some() && client.info().await?.level < model::Level::RENEWED_COPIES.number() {
+        let nodes = client.nodes(&["role=manager".to_owned()]).await?;
+        if nodes
+            .iter()
+            .any(|(node, _)| node.description.level < model::Level::RENEWED_COPIES)
+        {
+            warnings.push(
+                "a manager is too old to renew copied files: after an edit, run `rswarm up`".to_owned(),
+            );
+        }
     }
     let mut reply = client.control().switch_services(request(copies)).await;
     // A policy may allow the restart of a service, and refuse new files for it. The manager then names the copies that stay.

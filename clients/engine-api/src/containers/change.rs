@@ -22,7 +22,10 @@ pub(super) async fn change(
 ) -> Result<ChangeContainerReply, ApiError> {
     uninterrupted(async move {
         let found = find(&daemon, &id).await;
+        // Scripts stop a name in case that this host has it. That must not reach another host.
+        let may_be_distant = matches!(change, Change::Start(_) | Change::Restart(_));
         if let Some(named) = service_of(&daemon, &id, &found).await?
+            && (found.is_ok() || may_be_distant || named.task().is_none())
             && let Some(reply) = named.change(&daemon.with_errors(), &change, None).await?
         {
             return Ok(reply);

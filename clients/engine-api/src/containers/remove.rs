@@ -24,11 +24,9 @@ pub(super) async fn remove(
     }
     uninterrupted(async move {
         let (found, force) = (find(&daemon, &id).await, params.is_set("force"));
-        if let Some(named) = service_of(&daemon, &id, &found).await?
-            && named
-                .remove(&daemon.with_errors(), found.as_ref().ok(), force)
-                .await?
-                .is_some()
+        if found.is_ok()
+            && let Some(named) = service_of(&daemon, &id, &found).await?
+            && named.remove(&daemon.with_errors(), force).await?.is_some()
         {
             return Ok(StatusCode::NO_CONTENT);
         }

@@ -234,7 +234,9 @@ pub fn switch_with_copies(
         let rests = !state.tasks_of_service(old.id).any(|task| task.is_live());
         let starts = new.spec_version != old.spec_version || (new != old && rests);
         let mounts = compare(state, old, project);
-        if !starts || !is_at_origin(state, old, project) {
+        // A new revision would give the spec of a waiting rollout to all replicas.
+        let waits = new.rollout_waits() && !only_restarts(new);
+        if !starts || waits || !is_at_origin(state, old, project) {
             warnings.extend(outdated_copies(state, old, project));
         } else if mounts.values().any(CopiedMount::is_outdated) {
             renew(scratch, old, &mounts, now, ids)?;
@@ -248,7 +250,7 @@ pub fn switch_with_copies(
             && let Some(paths) = listed(&mounts, |mount| mount.on_disk.is_empty())
         {
             warnings.push(format!(
-                "service {} keeps its copy of {paths}, because this command could not renew it: after an edit, run `rswarm up` in {} with the role deploy",
+                "service {} keeps its copy of {paths}, which this command could not renew: that needs the role deploy, and valid files in {} that still mount it. After an edit, run `rswarm up` there",
                 old.spec.name,
                 source.place()
             ));

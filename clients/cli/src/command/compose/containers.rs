@@ -321,12 +321,16 @@ pub(super) async fn top(client: &Client, project: &Deployed, keys: &[String]) ->
 pub(super) async fn signal(
     client: &Client,
     project: &Deployed,
+    options: &ProjectOptions,
     keys: &[String],
     signal: &str,
     one_offs: bool,
 ) -> Result<u8, Fail> {
     let mut tasks = Vec::new();
     for member in project.active(keys, one_offs)? {
+        if let Some(warning) = client::stack::outdated_copies(client, options, &member.service).await {
+            render::warn(&warning);
+        }
         tasks.extend(member.tasks(client, None).await?);
     }
     for task in tasks.iter().filter(|task| has_process(task)) {

@@ -1,6 +1,6 @@
 //! `stop`, `restart`, `kill`, `pause`, `unpause`, `rename` and `rm`.
 
-use client::stack::{ProjectOptions, read_copies};
+use client::stack::{ProjectOptions, is_kill, outdated_copies, read_copies};
 use model::spec::Reading;
 use proto::host::change_container_request::Change;
 use proto::host::{ChangeContainerRequest, PauseContainer, RemoveContainerRequest, StopContainer};
@@ -136,13 +136,19 @@ pub(super) async fn change_service(
 ) -> Result<Option<Located>, Fail> {
     let target = targets.with_service(client, name).await?;
     if let Some(named) = target.service {
+        let here = ProjectOptions {
+            reading: Reading::Compose,
+            ..ProjectOptions::default()
+        };
         let mut copies = None;
         if matches!(wanted, Change::Start(_) | Change::Restart(_)) {
-            let here = ProjectOptions {
-                reading: Reading::Compose,
-                ..ProjectOptions::default()
-            };
             copies = read_copies(client, &here, std::slice::from_ref(&named.service)).await;
+        }
+        // A signal such as SIGHUP asks the program to read its files again.
+        if matches!(wanted, Change::Kill(signal) if !is_kill(signal))
+            && let Some(warning) = outdated_copies(client, &here, &named.service).await
+        {
+            render::warn(&warning);
         }
         if let Some(reply) = named
             .change(&client.with_errors(), wanted, copies.as_ref())
@@ -196,9 +202,7 @@ pub(crate) async fn remove(client: &Client, args: RemoveArgs) -> Result<u8, Fail
         let removed = async {
             let target = args.targets.with_service(client, name).await?;
             if let Some(named) = target.service
-                && let Some(warnings) = named
-                    .remove(&client.with_errors(), target.container.as_ref(), args.force)
-                    .await?
+                && let Some(warnings) = named.remove(&client.with_errors(), args.force).await?
             {
                 warnings.iter().for_each(|text| render::warn(text));
                 return Ok(());

@@ -2,7 +2,6 @@
 
 use client::project_containers::NamedService;
 use futures::StreamExt;
-use proto::host::Container;
 
 use crate::client::{Client, Fail};
 use crate::locate::{Located, locate};
@@ -41,18 +40,13 @@ impl Targets {
             (Some(_), Some(own)) => NamedService::of(&client.with_errors(), &own.id, Some(own)).await?,
             (None, own) => NamedService::of(&client.with_errors(), name, own.as_ref()).await?,
         };
-        Ok(ChangeTarget {
-            located,
-            container,
-            service,
-        })
+        Ok(ChangeTarget { located, service })
     }
 }
 
 /// The object of a change. A service can start or stop although no node has its container.
 pub(super) struct ChangeTarget {
     pub(super) located: Result<Located, Fail>,
-    pub(super) container: Option<Container>,
     pub(super) service: Option<NamedService>,
 }
 
