@@ -332,7 +332,7 @@ impl NamedService {
         )))
     }
 
-    /// Stops the service and drops the files of its container, as `compose rm` does. Absent: the removal is for the host.
+    /// Stops the service and drops the files of its container. Absent: the removal is for the host.
     ///
     /// # Errors
     /// As for [`Self::change`].

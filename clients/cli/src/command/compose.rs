@@ -9,6 +9,7 @@ mod lifecycle;
 mod list;
 mod observe;
 mod one_off;
+mod remove;
 mod replicas;
 mod run;
 mod terminal;
@@ -100,21 +101,8 @@ enum ComposeCommand {
         #[arg(value_name = "SERVICE")]
         services: Vec<String>,
     },
-    /// Remove the ended jobs of `compose run`, and let stopped services start from their images next time
-    Rm {
-        /// Stop the services and their jobs first
-        #[arg(long, short)]
-        stop: bool,
-        /// Has no effect: the command asks no question
-        #[arg(long, short, hide = true)]
-        force: bool,
-        /// Has no effect: the command deletes no volume
-        #[arg(long, short, hide = true)]
-        volumes: bool,
-        /// Keys of services [default: all]
-        #[arg(value_name = "SERVICE")]
-        services: Vec<String>,
-    },
+    /// Remove the services that are stopped or have ended, and the ended jobs of `compose run`
+    Rm(remove::ComposeRemoveArgs),
     /// Pull the images of the services, for the next `up` or `run`
     Pull(files::ComposePullArgs),
     /// Build the images of the services
@@ -231,7 +219,7 @@ async fn preview(
         C::Kill { services, .. } => ("signal", &*services),
         C::Exec(_)
         | C::Run(_)
-        | C::Rm { .. }
+        | C::Rm(_)
         | C::Pull(_)
         | C::Build(_)
         | C::Cp(_)
@@ -313,17 +301,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
             }
             None => lifecycle::kill(client, &deployed.await?, &services, remove_orphans).await,
         },
-        C::Rm {
-            stop,
-            volumes,
-            services,
-            ..
-        } => {
-            if volumes {
-                render::warn("--volumes has no effect: `rswarm compose down -v` removes volumes");
-            }
-            lifecycle::remove(client, &deployed.await?, &services, stop).await
-        }
+        C::Rm(args) => remove::remove(client, &deployed.await?, &project, args).await,
         C::Pull(args) => files::pull(client, project, args).await,
         C::Build(mut build) => {
             let general = args

@@ -1,8 +1,11 @@
 //! `down`: removes the services of the working folder's project, and on request their volumes.
 
+use std::sync::Arc;
+
 use client::stack::{
     self, DownPlan, DownSelection, FoundProject, LoadedProject, Machine, ProjectOptions, StackVolumes,
 };
+use model::object::Service;
 use proto::control::{RemoveRequest, RemoveStacksRequest, RemovedProject};
 use proto::types::Kind;
 
@@ -105,7 +108,7 @@ pub(super) async fn run(
     } else {
         remove_services(client, &name, &plan, judged, &args).await?;
         stack::wait_until_gone(client, &name, &Terminal::default()).await?;
-        finish_volumes(client, &name, &plan.volumes, &args).await?;
+        finish_volumes(client, &name, &plan.volumes, args.volumes).await?;
     }
     if keys.is_empty() && !plan.staying.is_empty() {
         let names = Vec::from_iter(plan.staying.iter().map(|service| service.spec.name.as_str()));
@@ -187,32 +190,45 @@ async fn remove_services(
             removed => removed?,
         }
     } else if !plan.removed.is_empty() {
-        let request = RemoveRequest {
-            kind: Kind::Service.into(),
-            references: plan
-                .removed
-                .iter()
-                .map(|service| service.id.to_string())
-                .collect(),
-            force: false,
-        };
-        let reply = client.control().remove(request).await?.into_inner();
-        for service in &plan.removed {
-            render::line(format!("Removing service {}", service.spec.name));
-        }
-        reply.warnings.iter().for_each(|text| render::warn(text));
+        remove_part(client, &plan.removed).await?;
+    }
+    Ok(())
+}
+
+/// Removes these services, and nothing else of their stack.
+pub(super) async fn remove_part(client: &Client, services: &[Arc<Service>]) -> Result<(), Fail> {
+    let request = RemoveRequest {
+        kind: Kind::Service.into(),
+        references: services.iter().map(|service| service.id.to_string()).collect(),
+        force: false,
+    };
+    let reply = client.control().remove(request).await?.into_inner();
+    for service in services {
+        render::line(format!("Removing service {}", service.spec.name));
+    }
+    reply.warnings.iter().for_each(|text| render::warn(text));
+    Ok(())
+}
+
+/// Asks the planner whether these files may delete volumes of their stack.
+pub(super) async fn check_origin_of_volumes(client: &Client, options: &ProjectOptions) -> Result<(), Fail> {
+    let machine = Machine::of_process()?;
+    let (name, project) = load(client, &machine, options, true).await?;
+    if let Some(mut project) = project {
+        let judged = project.for_removal(client, true).await?;
+        stack::ask_planner(client, &name, judged).await?;
     }
     Ok(())
 }
 
 /// Removes the volumes, or says that they stay.
-async fn finish_volumes(
+pub(super) async fn finish_volumes(
     client: &Client,
     name: &str,
     volumes: &StackVolumes,
-    args: &DownOptions,
+    removes: bool,
 ) -> Result<(), Fail> {
-    if args.volumes {
+    if removes {
         let print = |volume: &str| render::line(format!("Removing volume {volume}"));
         let stay = stack::remove_volumes(client, name, volumes, &Terminal::default(), print).await?;
         return if stay.is_empty() {
@@ -222,7 +238,9 @@ async fn finish_volumes(
         };
     }
     if !volumes.declared.is_empty() {
-        render::progress("The volumes keep their data: the same command with -v removes them");
+        render::progress(
+            "The volumes keep their data: `down -v` with the same files and services removes them",
+        );
     }
     if volumes
         .declared

@@ -130,7 +130,11 @@ fn stop(turn: &Turn) -> Outcome {
         0 => is_stopped(turn, STORE),
         _ => turn.wait_until(|| is_stopped(turn, STORE)),
     };
-    turn.insist(&format!("{COMPOSE} start store"))?;
+    if turn.variant == "rm" {
+        up_at_home(turn)?;
+    } else {
+        turn.insist(&format!("{COMPOSE} start store"))?;
+    }
     stopped
 }
 

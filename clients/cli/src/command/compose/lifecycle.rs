@@ -1,4 +1,4 @@
-//! `compose start`, `stop`, `restart` and `rm`.
+//! `compose start`, `stop`, `kill` and `restart`.
 
 use std::time::Duration;
 
@@ -107,8 +107,12 @@ async fn switch(
     Ok(())
 }
 
-/// Returns the services with these keys. As in Compose, one that is not deployed is no error.
-fn existing<'a>(project: &'a Deployed, keys: &[String]) -> Result<Vec<&'a Member>, Fail> {
+/// Returns the services with these keys. As in Compose, one that is not deployed is an error only if no files name it.
+fn existing<'a>(
+    project: &'a Deployed,
+    options: &ProjectOptions,
+    keys: &[String],
+) -> Result<Vec<&'a Member>, Fail> {
     let mut members = project.active(keys, false)?;
     // An orphan may be a database under its old name, which would be a second writer.
     if keys.is_empty() && members.iter().any(|member| project.keys.contains(&member.key)) {
@@ -125,6 +129,9 @@ fn existing<'a>(project: &'a Deployed, keys: &[String]) -> Result<Vec<&'a Member
         .iter()
         .filter(|key| members.iter().all(|member| member.key != **key))
     {
+        if options.stack_as_a_whole().is_some() {
+            return Err(Fail::new(not_deployed("service", key)));
+        }
         render::warn(&not_deployed("service", key));
     }
     if keys.is_empty() && members.is_empty() {
@@ -147,7 +154,7 @@ pub(super) async fn start(
     if others.is_empty() {
         return Err(Fail::new(not_deployed("project", &project.name)));
     }
-    let mut members = existing(project, &args.services)?;
+    let mut members = existing(project, options, &args.services)?;
     if members.is_empty() {
         return Ok(0);
     }
@@ -180,7 +187,7 @@ pub(super) async fn restart(
     keys: &[String],
     with_dependents: bool,
 ) -> Result<u8, Fail> {
-    let mut members = existing(project, keys)?;
+    let mut members = existing(project, options, keys)?;
     if members.is_empty() {
         return Ok(0);
     }
@@ -251,22 +258,4 @@ pub(super) async fn remove_jobs(
     } else {
         Ok(0)
     }
-}
-
-/// As [`remove_jobs`], and the services that do not run lose the files of their containers.
-pub(super) async fn remove(
-    client: &Client,
-    project: &Deployed,
-    keys: &[String],
-    stops: bool,
-) -> Result<u8, Fail> {
-    let services = names(&project.active(keys, false)?);
-    remove_jobs(client, project, keys, stops).await?;
-    warn(&stack::drop_files(client, &services).await?);
-    if !services.is_empty() {
-        render::progress(
-            "Stopped services stay in the stack, and `start` or `restart` runs them from their images: `rswarm down SERVICE` removes one",
-        );
-    }
-    Ok(0)
 }

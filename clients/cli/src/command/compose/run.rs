@@ -385,7 +385,7 @@ async fn watch_dependencies(
     }
 }
 
-async fn is_followed(client: &Client, name: String) -> Result<bool, Fail> {
+pub(super) async fn is_followed(client: &Client, name: String) -> Result<bool, Fail> {
     let request = ListFollowsRequest {
         name,
         is_service: false,
