@@ -17,6 +17,9 @@ fn all_agree(candidate: &Candidate, folder: &str) -> Result<(), Failed> {
     let files = fs::read_dir(folder)?
         .map(|entry| Ok(entry?.path()))
         .collect::<io::Result<Vec<_>>>()?;
+    if files.is_empty() {
+        return Err("the folder has no records".into());
+    }
     let failure = |file: &PathBuf| match Record::read(file).and_then(|record| candidate.replay(&record)) {
         Ok(verdict) => Some(format!(
             "{}: {}\n{}",

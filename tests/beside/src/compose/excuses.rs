@@ -15,7 +15,8 @@ const NO_EMPTY_START: &str = "no-empty-start";
 const NO_SECOND_WRITER: &str = "no-second-writer";
 const ONLY_WHAT_IS_NAMED: &str = "only-what-is-named";
 const PROJECT_NODE: &str = "project-node";
-const FENCE: &str = "fence";
+const LOST_NODES: &str = "lost-nodes";
+const BUILDS: &str = "builds";
 const SECRET_VALUES: &str = "secret-values";
 const COPIED_FILES: &str = "copied-files";
 const ANONYMOUS_VOLUMES: &str = "anonymous-volumes";
@@ -58,7 +59,7 @@ fn is_copied(aspect: &str) -> bool {
 }
 
 fn removes_volumes(step: &Step) -> bool {
-    step.line().verb == "down" && step.line().flags.contains(&"-v")
+    matches!(step.line().verb, "down" | "rm") && step.line().flags.contains(&"-v")
 }
 
 impl History<'_> {
@@ -73,6 +74,20 @@ impl History<'_> {
 
     fn expected(&self) -> &Observation {
         &self.record.answers[self.seen.len()].seen
+    }
+
+    /// Finds the row and the flag for a command that would build an edit which Compose has not built.
+    pub(super) fn flag_in_advance(&self) -> Option<(&'static str, &'static str)> {
+        let (line, files) = (self.step().line(), self.record.life.files_after(self.seen.len()));
+        let code = files.get("src/code")?.as_str()?.trim_end();
+        let answers = self.record.answers[..=self.seen.len()].iter();
+        let built = answers
+            .flat_map(|answer| answer.seen.0.values())
+            .filter_map(|aspects| aspects.get("file /in/code"));
+        let built = Vec::from_iter(built.flatten());
+        let is_outdated = !built.is_empty() && built.iter().all(|old| *old != code);
+        let builds = matches!(line.verb, "up" | "create" | "run") && !line.flags.contains(&"--build");
+        (is_outdated && builds && is_listed(BUILDS)).then_some((BUILDS, "--no-build"))
     }
 
     /// Finds the row for a command that has ended with 1, and has left the state `before` as it was.
@@ -184,7 +199,7 @@ impl History<'_> {
             aspect if is_copied(aspect) => (COPIED_FILES, self.keeps_its_copy(mismatch)),
             "data anonymous" | "data image" => (ANONYMOUS_VOLUMES, self.has_its_volume_back(mismatch)),
             ANONYMOUS => (ANONYMOUS_VOLUMES, self.lacks_only_abandoned_volumes(mismatch)),
-            "variable RSWARM_FENCE" => (FENCE, mismatch.expected.is_empty()),
+            "variable RSWARM_FENCE" => (LOST_NODES, mismatch.expected.is_empty()),
             _ => return None,
         };
         (holds && is_listed(row)).then_some(row)
@@ -334,7 +349,7 @@ impl History<'_> {
                 .all(|mark| expected.contains(mark) || is_left_behind(mark))
     }
 
-    /// Whether `down -v` has also removed volumes that no container of Docker mounts ever again.
+    /// Whether `-v` has also removed volumes that no container of Docker mounts ever again.
     fn lacks_only_abandoned_volumes(&self, mismatch: &Mismatch) -> bool {
         let Some(removal) = self.steps().iter().rposition(removes_volumes) else {
             return false;
@@ -377,7 +392,8 @@ mod tests {
             NO_SECOND_WRITER,
             ONLY_WHAT_IS_NAMED,
             PROJECT_NODE,
-            FENCE,
+            LOST_NODES,
+            BUILDS,
             SECRET_VALUES,
             COPIED_FILES,
             ANONYMOUS_VOLUMES,

@@ -20,6 +20,8 @@ const HOLD: Duration = Duration::from_millis(600);
 const LONG_HOLD: Duration = Duration::from_secs(10);
 /// A command may meet two wrong managers and two guards.
 const REFUSALS_MAX: usize = 4;
+/// The exit code of a panic, which agrees with no failure of Compose.
+const PANIC: i32 = 101;
 
 /// A program of rswarm, and the way to test it.
 #[derive(Debug, Clone)]
@@ -139,6 +141,7 @@ impl Candidate {
 fn other_ending(output: &CommandOutput, failure: Option<&str>) -> Option<(String, Vec<String>)> {
     let (kind, words) = match (output.code, failure) {
         (None, _) => ("hangs", output.err.clone()),
+        (Some(PANIC), _) => ("panics", output.err.clone()),
         (Some(0), Some(failure)) => ("succeeds", format!("Compose says: {failure}")),
         (Some(0), None) | (Some(_), Some(_)) => return None,
         (Some(_), None) => ("fails", output.err.clone()),
@@ -151,10 +154,25 @@ fn other_ending(output: &CommandOutput, failure: Option<&str>) -> Option<(String
     Some((kind.to_owned(), lines[lines.len().saturating_sub(4)..].to_vec()))
 }
 
+fn add_flag(command: &mut String, verb: &str, flag: &str) {
+    let mut words: Vec<&str> = command.split(' ').collect();
+    words.insert(words.iter().take_while(|word| **word != verb).count() + 1, flag);
+    *command = words.join(" ");
+}
+
 impl Replay<'_> {
     fn take(&mut self, mut step: Step) -> io::Result<Ending> {
         let before = self.player.observe();
         let (verb, deploys) = (step.line().verb.to_owned(), deploys(&step));
+        let history = History {
+            record: self.record,
+            seen: &self.seen,
+            has_other_origin: false,
+        };
+        if let (Some((row, flag)), Step::Command { compose, .. }) = (history.flag_in_advance(), &mut step) {
+            self.verdict.excused.insert(row);
+            add_flag(compose, &verb, flag);
+        }
         let mut refusals = 0;
         loop {
             self.verdict.transcript += &format!("  step {}: {step}\n", self.seen.len());
@@ -181,11 +199,7 @@ impl Replay<'_> {
             self.verdict.excused.insert(row);
             refusals += 1;
             match way_on {
-                WayOn::Flag(flag) => {
-                    let mut words: Vec<&str> = compose.split(' ').collect();
-                    words.insert(words.iter().take_while(|word| **word != verb).count() + 1, flag);
-                    *compose = words.join(" ");
-                }
+                WayOn::Flag(flag) => add_flag(compose, &verb, flag),
                 WayOn::NextManager => *manager += 1,
                 WayOn::End => return Ok(Ending::RefusedForGood),
             }
