@@ -270,11 +270,21 @@ impl DockerFolder {
         let entries = unless_missing(fs::read_dir(&parent)).map_err(unreadable(&parent))?;
         for entry in entries.into_iter().flatten() {
             let folder = entry.map_err(unreadable(&parent))?.path();
-            if !folder.is_file()
-                && let Some(container) = read_json(&folder.join("config.v2.json"))?
-            {
-                let host = read_json(&folder.join("hostconfig.json"))?.unwrap_or_default();
-                all.push(StoredDockerContainer { host, ..container });
+            if folder.is_file() {
+                continue;
+            }
+            let Some(config) = read(&folder.join("config.v2.json"))? else {
+                continue;
+            };
+            let host = read(&folder.join("hostconfig.json"))?.unwrap_or_default();
+            let host = serde_json::from_slice(&host).unwrap_or_default();
+            match serde_json::from_slice(&config) {
+                Ok(container) => all.push(StoredDockerContainer { host, ..container }),
+                // A full disk leaves such files, and dockerd has no such container either.
+                Err(error) if !error.is_data() => {
+                    tracing::warn!(%error, "skipped the damaged container {} of Docker", folder.display())
+                }
+                Err(error) => return Err(unreadable(&folder)(error)),
             }
         }
         all.sort_by(|a, b| a.name.cmp(&b.name));
@@ -357,6 +367,8 @@ mod tests {
                 .map(|found| found.map(|volume| volume.has_data));
             assert_eq!(found.ok(), wanted, "{name}");
         }
+        assert!(docker.containers().unwrap().is_empty(), "as in dockerd");
+        fs::create_dir_all(dir.path().join("containers/b/config.v2.json")).unwrap();
         assert!(docker.containers().is_err());
     }
 

@@ -91,12 +91,12 @@ pub(super) fn inspect(
         };
         let writers = all.iter().filter(|c| c.writes_to(&name, &found.folder));
         let last_start = writers.map(StoredDockerContainer::started_ms).max().unwrap_or(0);
-        let copies = imports.iter().filter(|(_, folder, _)| *folder == found.folder);
+        let copies = imports.iter().filter(|(_, origin)| origin.folder == found.folder);
         let is_mount = !found.options.is_empty();
         let namesake = volumes
             .get(&name)
             .filter(|own| is_mount && own.options == found.options);
-        let copies = copies.map(|(own, _, at_ms)| (own.clone(), last_start > *at_ms));
+        let copies = copies.map(|(own, origin)| (own.clone(), origin.is_outdated(last_start)));
         reply.volumes.push(w::DockerVolume {
             folder: if is_mount {
                 String::new()

@@ -17,13 +17,25 @@ use crate::records;
 pub(crate) const IMPORT_FOLDER: &str = ".import";
 /// The file with the [`ImportRecord`], in the folder of a volume.
 const IMPORT_RECORD: &str = "imported.json";
+/// Most names that a deploy looks at to find a change in a folder of Docker. They take a few seconds on a slow disk.
+const COMPARED_NAMES_MAX: usize = 50_000;
 
 /// Where the first files of a volume came from.
 #[derive(Serialize, Deserialize)]
-struct ImportRecord {
-    folder: PathBuf,
+pub(crate) struct ImportRecord {
+    pub(crate) folder: PathBuf,
     contents: ChangeTimes,
     at_ms: u64,
+}
+
+impl ImportRecord {
+    /// Whether the folder has changed since the copy. Of a very large folder, only the last start of a writer tells this in time.
+    pub(crate) fn is_outdated(&self, last_start_ms: u64) -> bool {
+        if self.contents.names > COMPARED_NAMES_MAX {
+            return last_start_ms > self.at_ms;
+        }
+        !change_times(&self.folder, self.contents.names).is_ok_and(|sum| sum.as_ref() == Some(&self.contents))
+    }
 }
 
 fn contents_of(folder: &Path) -> Result<ChangeTimes, String> {
@@ -39,12 +51,9 @@ impl Volumes {
         records::read_json(&self.folder_of(name).join(IMPORT_RECORD)).ok()?
     }
 
-    /// The imported volumes of this host, each with its source, and the time of the copy in milliseconds since 1970.
-    pub(crate) fn imports(&self) -> std::io::Result<Vec<(String, PathBuf, u64)>> {
-        let describe = |name: String| {
-            self.import_record(&name)
-                .map(|record| (name, record.folder, record.at_ms))
-        };
+    /// The imported volumes of this host.
+    pub(crate) fn imports(&self) -> std::io::Result<Vec<(String, ImportRecord)>> {
+        let describe = |name: String| self.import_record(&name).map(|record| (name, record));
         Ok(self.folder_names()?.into_iter().filter_map(describe).collect())
     }
 
@@ -145,7 +154,10 @@ mod tests {
         assert!(!volumes.path("data").join("half").exists());
         assert_eq!(volumes.needs_import(&record, from), Ok(false));
 
+        let (_, origin) = volumes.imports().unwrap().remove(0);
+        assert!(!origin.is_outdated(0));
         write("123").unwrap();
+        assert!(origin.is_outdated(0));
         volumes.needs_import(&record, from).unwrap_err();
         volumes.import(&record, from, &running, || Ok(())).unwrap_err();
         assert_eq!(fs::read(volumes.path("data").join("rows")).unwrap(), b"12");

@@ -18,7 +18,7 @@ const NAMES_MAX: usize = 1_000;
 /// A sum over the names in a folder. Each write raises a ctime, and no program can set one back.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ChangeTimes {
-    names: usize,
+    pub(super) names: usize,
     bytes: u64,
     nanoseconds: i64,
 }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use proto::host::{DockerProject, DockerVolume, InspectDockerRequest};
 use tokio::time::timeout;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::node_volumes::ANSWER_LIMIT;
 use crate::calls::{CallError, Client};
@@ -26,7 +26,7 @@ impl VolumePair<'_> {
         self.source.copies.contains_key(&self.name)
     }
 
-    /// Whether Docker has started a container with the volume since the copy.
+    /// Whether the files in Docker have changed since the copy.
     pub fn is_outdated(&self) -> bool {
         self.source.copies.get(&self.name) == Some(&true)
     }
@@ -74,13 +74,14 @@ pub fn docker_restart_warning(docker: &DockerProject) -> Option<String> {
     ))
 }
 
-/// The answer of each host, or why it cannot read the files of Docker. Silent hosts and those of earlier releases are left out.
+/// The answer of each host, or why it cannot read the files of Docker. Hosts of earlier releases are left out. So is each silent host but
+/// the called one, because a lost node must not stop all deploys.
 pub(super) async fn ask_hosts<E: CallError>(
     client: &Client<E>,
     project: &str,
     names: &[String],
 ) -> Result<Vec<(String, Result<DockerProject, String>)>, E> {
-    let mut questions = Vec::new();
+    let (called, mut questions) = (client.info().await?.node_id, Vec::new());
     for (node, _) in client.nodes(&[]).await? {
         if node.status.is_away() {
             continue;
@@ -91,14 +92,26 @@ pub(super) async fn ask_hosts<E: CallError>(
             data_root: String::new(),
         };
         let (mut host, hostname) = (client.host_of(Some(node.id)), node.description.hostname.clone());
+        let is_called = node.id.to_string() == called;
         questions.push(async move {
-            match timeout(ANSWER_LIMIT, host.inspect_docker(request)).await.ok()? {
-                Ok(reply) => Some((hostname, Ok(reply.into_inner()))),
-                Err(status) if status.code() == Code::DataLoss => {
-                    Some((hostname, Err(status.message().to_owned())))
-                }
-                Err(_) => None,
-            }
+            let late = |_| {
+                Err(Status::deadline_exceeded(
+                    "its data folder was not read in time: try again",
+                ))
+            };
+            let status = match timeout(ANSWER_LIMIT, host.inspect_docker(request))
+                .await
+                .unwrap_or_else(late)
+            {
+                Ok(reply) => return Some((hostname, Ok(reply.into_inner()))),
+                Err(status) => status,
+            };
+            let counts = match status.code() {
+                Code::DataLoss => true,
+                Code::Unimplemented | Code::PermissionDenied => false,
+                _ => is_called,
+            };
+            counts.then(|| (hostname, Err(status.message().to_owned())))
         });
     }
     Ok(futures::future::join_all(questions)
@@ -139,7 +152,7 @@ impl fmt::Display for DockerData {
                 ..
             } => write!(
                 f,
-                "Docker has the data of {target} of service {service} on {host}"
+                "on {host}, Docker has an anonymous volume of service {service} at {target}"
             )?,
             Self::Unreadable { host, why } => {
                 return write!(f, "Docker may have data of this project on {host}: {why}");

@@ -1,8 +1,10 @@
 //! Looks for what Compose itself has of a project on the hosts. The managers know no single containers.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use model::spec::{Mount, StackSpec};
+use model::compose_names::PROJECT_LABEL;
+use model::spec::{Mount, MountKind, StackSpec};
 use proto::control::Filter;
 use proto::host::{Container, DockerProject, ListContainersRequest, ListVolumesRequest};
 use tokio::time::timeout;
@@ -13,7 +15,6 @@ use super::frontend::{Frontend, StackError};
 use super::node_volumes::{ANSWER_LIMIT, wait_until_known};
 use crate::calls::Client;
 
-const PROJECT_LABEL: &str = "com.docker.compose.project";
 const FOLDER_LABEL: &str = "com.docker.compose.project.working_dir";
 
 /// Refuses a new stack while Compose has a project with its name, in Docker or at the Docker socket of rswarm.
@@ -38,21 +39,55 @@ pub(super) async fn check<F: Frontend>(
     for (host, answer) in answers {
         // The guard against an empty start names a host whose files cannot be read.
         let Ok(docker) = answer else { continue };
+        refuse_second_writer(&docker, &host, stack)?;
         if let Some(why) = docker_conflict(&docker, &stack.namespace, &names) {
             if !starts_empty {
                 return Err(StackError::Refused(format!(
-                    "nothing was deployed: on {host}, {why}. --start-empty goes on without Docker's data, and -p NAME makes a second project"
-                )).into());
+                    "nothing was deployed: on {host}, {why}. --start-empty goes on without Docker's data"
+                ))
+                .into());
             }
             out.warn(&format!("on {host}, {why}"));
         } else if let Some(text) = docker_restart_warning(&docker) {
             out.warn(&format!("on {host}, {text}"));
         }
+        // Only then do the tasks go to the copies.
+        let mut copied = volume_pairs(&docker, &stack.namespace, &names);
+        copied.retain(|pair| {
+            pair.is_taken_over()
+                && !pair.is_outdated()
+                && pair.source.has_data
+                && !pair.source.folder.is_empty()
+        });
+        let awaited = BTreeSet::from_iter(copied.iter().map(|pair| pair.name.as_str()));
+        wait_until_known(client, awaited).await?;
         if is_public && !docker.firewall_warning.is_empty() {
             out.warn(&format!(
                 "on {host}, {}: see docs/networking/firewalls.md",
                 docker.firewall_warning
             ));
+        }
+    }
+    Ok(())
+}
+
+/// Refuses to write into the folder of a project that Docker runs. Such a folder does not start empty, so no flag passes.
+fn refuse_second_writer(docker: &DockerProject, host: &str, stack: &StackSpec) -> Result<(), StackError> {
+    for running in docker
+        .containers
+        .iter()
+        .filter(|c| c.is_running && !c.folder.is_empty())
+    {
+        for mount in stack.services.iter().flat_map(|service| service.task.mounts()) {
+            if let MountKind::Bind { source, .. } = &mount.kind
+                && !mount.read_only
+                && Path::new(source).starts_with(&running.folder)
+            {
+                return Err(StackError::Refused(format!(
+                    "nothing was deployed: on {host}, Docker runs {}, and both systems would write to {source}. After `docker compose stop`, `rswarm migrate compose` takes the project over",
+                    running.name
+                )));
+            }
         }
     }
     Ok(())
@@ -70,7 +105,7 @@ fn docker_conflict(docker: &DockerProject, project: &str, names: &[String]) -> O
         .into_iter()
         .find(|pair| pair.is_outdated())?;
     Some(format!(
-        "Docker has used volume {} since it was copied. If Docker has the right data, remove the copy and repeat `rswarm migrate compose`; if rswarm has it, run `docker compose down`",
+        "volume {0} has changed in Docker since it was copied. If Docker has the right data, run `rswarm volume rm --cluster {0}` and `rswarm migrate compose`",
         outdated.name
     ))
 }

@@ -44,7 +44,8 @@ fn has_rules() -> io::Result<bool> {
 pub fn docker_user_limits(has_docker: bool) -> Option<String> {
     match has_rules() {
         Ok(true) => Some(
-            "the rules in DOCKER-USER hold for the published ports of this host, but not for routes, other nodes or outgoing connections. \
+            "a port that DOCKER-USER closes in Docker may be open here. The chain holds for the published ports of this host, \
+             but not for routes, other nodes or outgoing connections. \
              --dport means the published port, and a rule with an address or a bridge of Docker, as those of ufw-docker, matches nothing".into(),
         ),
         Ok(false) => (has_docker && has_legacy_filter()).then(|| {

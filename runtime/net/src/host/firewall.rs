@@ -98,7 +98,11 @@ fn open_chain(tables: &mut Socket, chain: &Chain, uplink: &Uplink) -> io::Result
         }
         batch.commit(tables)
     };
-    replace(true).or_else(|_| replace(false))
+    match replace(true) {
+        // The kernel lacks the match. The ports must stay closed, even if the chain then sees answers too.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => replace(false),
+        replaced => replaced,
+    }
 }
 
 fn remove_rules(tables: &mut Socket, chain: &Chain, comment: &str) -> io::Result<()> {

@@ -225,8 +225,8 @@ async fn import(client: &Client, data_root: String, volumes: Vec<VolumeImport>) 
         let name = &report.volume;
         match report.stage() {
             ImportStage::Copying => render::progress(&format!("Copying volume {name}")),
-            ImportStage::Imported => render::line(format!("Volume {name} is taken over")),
-            ImportStage::Present => render::line(format!("Volume {name} was taken over before")),
+            ImportStage::Imported => render::line(format!("Copied volume {name}")),
+            ImportStage::Present => render::line(format!("Volume {name} was copied before")),
             ImportStage::Working => {
                 let percent = report
                     .done_bytes
@@ -279,11 +279,6 @@ async fn way_back(
                 "a container of Docker writes to it: run `docker stop {writer}`"
             ));
         }
-        if pair.is_outdated() {
-            return refuse(
-                "Docker has used it since the move, and may have newer data. To replace that data, run `docker compose up --no-start --force-recreate` first",
-            );
-        }
         match ours
             .iter()
             .find(|volume| volume.name == *name && volume.is_reported && volume.options.is_empty())
@@ -294,9 +289,13 @@ async fn way_back(
             Some(own) => {
                 let [from, to] =
                     [&own.mountpoint, &pair.source.folder].map(|folder| quoted(&format!("{folder}/")));
-                commands.push(format!(
-                    "rsync -aHAXS --numeric-ids --checksum --delete {from} {to}"
-                ));
+                let command = format!("rsync -aHAXS --numeric-ids --checksum --delete {from} {to}");
+                if pair.source.has_data && (!pair.is_taken_over() || pair.is_outdated()) {
+                    return refuse(&format!(
+                        "Docker has files in it that rswarm never got. `docker compose up -d` starts with those; `{command}` would replace them"
+                    ));
+                }
+                commands.push(command);
             }
             None => render::warn(&format!(
                 "Docker keeps its files of volume {name}, because rswarm has none on this host"
