@@ -26,7 +26,7 @@ pub(crate) struct OtherWriters {
 }
 
 impl OtherWriters {
-    fn written(&self, stack: &StackContext<'_>) -> Vec<String> {
+    fn written(&self, spec: &StackSpec, stack: &StackContext<'_>) -> Vec<String> {
         // Only on a node can a service ever write to a path of the project.
         if matches!(
             stack.environment.node,
@@ -34,8 +34,6 @@ impl OtherWriters {
         ) {
             return Vec::new();
         }
-        let read = stack.environment.stored.iter().filter(|mount| mount.read_only);
-        let read = Vec::from_iter(read.filter_map(Mount::node_path));
         let mut paths = Vec::from_iter(self.paths.iter().map(|path| stack.path(path)));
         if self.keeps_copies {
             let is_written = |own: &String| {
@@ -43,7 +41,13 @@ impl OtherWriters {
                     .iter()
                     .any(|path| Path::new(own).starts_with(path) || Path::new(path).starts_with(own))
             };
-            paths = read.into_iter().filter(is_written).collect();
+            let is_mounted = |new: &&Mount| {
+                let mut stored = stack.environment.stored.iter();
+                stored.any(|old| old.read_only && old.target == new.target && old.node_path().is_some())
+            };
+            let mounts = spec.services.iter().flat_map(|service| service.task.mounts());
+            let sources = mounts.filter(is_mounted).filter_map(Mount::node_path);
+            paths = sources.filter(is_written).collect();
         }
         paths
     }
@@ -61,7 +65,7 @@ pub(super) fn settle(
         written: mounts
             .filter(|mount| !mount.read_only)
             .filter_map(Mount::node_path)
-            .chain(others.written(stack))
+            .chain(others.written(spec, stack))
             .collect(),
         luggage: Luggage::default(),
         has_named_socket: false,

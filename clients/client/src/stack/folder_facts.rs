@@ -22,7 +22,12 @@ pub(super) async fn add<E: CallError>(
     let StackOrigin::Node { id: node, .. } = here.origin else {
         return Ok(());
     };
-    let known = known.filter(|known| known.has_place_of(&here));
+    // A clone may have made the last deploy.
+    let first = known.map(StackSource::place_of_data);
+    let known = known
+        .into_iter()
+        .chain(&first)
+        .find(|known| known.has_place_of(&here));
     let facts = stack.facts.get_or_insert_default();
     let new = BTreeSet::from_iter(stack.services.iter().flat_map(|spec| spec.task.host_paths()));
     let old = BTreeSet::from_iter(earlier.iter().flat_map(|spec| spec.task.host_paths()));

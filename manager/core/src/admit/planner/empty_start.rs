@@ -23,7 +23,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
         .services
         .iter()
         .filter(|new| stack.reading == Reading::Compose || has_claims(new));
-    reasons.extend(checked.filter_map(|new| guard.check_service(new)));
+    reasons.extend(checked.flat_map(|new| guard.check_service(new)));
     reasons
 }
 
@@ -80,7 +80,7 @@ impl<'a> EmptyStart<'a> {
         }
     }
 
-    fn check_service(&self, new: &ServiceSpec) -> Option<String> {
+    fn check_service(&self, new: &ServiceSpec) -> Vec<String> {
         let (case, state, stack) = (self.case, self.case.state, self.stack);
         // A job of `compose run` would fill the new place, and the next `up` would take that for the data.
         let name = new.one_off_of().unwrap_or(&new.name);
@@ -94,6 +94,7 @@ impl<'a> EmptyStart<'a> {
             gained.retain(|is| is.is_folder() || declared.iter().any(|own| own.volumes.contains(&is.name)));
         }
         let lacked = self.data.iter().filter(|(_, was)| !was.is_kept_in(&mounted));
+        let mut reasons = Vec::new();
         for (writer, was) in lacked {
             // The folder of a clone is at best a copy of unknown age.
             let is_foreign = || was.is_folder() && case.origin() == CommandOrigin::Other;
@@ -107,15 +108,17 @@ impl<'a> EmptyStart<'a> {
                 } else {
                     "Keep the earlier name or path; or stop the service, and copy the data"
                 };
-                return Some(format!(
+                reasons.push(format!(
                     "service {writer} has its data in {}, and {name} would start with {} instead. {way_on}. --start-empty starts without the data, and leaves it where it is",
                     was.describe(state),
                     empty.map_or("no volume".into(), |is| is.describe(state))
                 ));
             }
         }
-        self.half_restored(name, &gained)
-            .filter(|_| old.is_none() && has_claims(new))
+        if old.is_none() && has_claims(new) {
+            reasons.extend(self.half_restored(name, &gained));
+        }
+        reasons
     }
 
     /// Whether the new place `is` stands for the data that `writer` has in `was`.
