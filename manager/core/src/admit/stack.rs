@@ -326,7 +326,7 @@ impl<'a> StackUpdate<'a> {
         }
         let interrupted = super::moved_names::follow(self.state, &mut self.scratch, &namespace)?;
         self.warnings.extend(interrupted);
-        let services = self.services();
+        let mut services = self.services();
         if stack.takes_routes {
             let taken =
                 super::route_handover::take(self.state, &mut self.scratch, &namespace, &services, now)?;
@@ -337,6 +337,9 @@ impl<'a> StackUpdate<'a> {
         protection::check(self.state, &self.scratch, &services, &mut self.warnings)?;
         dependencies::check(self.state, &self.scratch, services.iter().copied())?;
         super::route::check(self.state, &self.scratch, &services, &mut self.warnings)?;
+        // A failed service that only runs again is no update, so its dependents stay.
+        let is_restart = |s: &Arc<Service>| s.restart_version == Some(s.spec_version);
+        services.retain(|id| !self.scratch.service(*id).is_some_and(is_restart));
         let (scratch, warnings) = (&mut self.scratch, &mut self.warnings);
         let restarted =
             dependencies::restart_dependents(self.state, scratch, services, &starts.kept, now, warnings)?;

@@ -130,12 +130,14 @@ fn force_update(scratch: &mut Scratch, found: &Service, now: Timestamp) -> Resul
     service::change(scratch, found.id, spec, now, &mut Vec::new())
 }
 
-/// Whether a service rests, and has containers that its next start would continue. A finished migration must keep its result.
+/// Whether a service rests, and has containers that its next start would continue. Outside Compose, a finished migration must keep its result.
 fn can_drop_files(state: &State, found: &Service) -> bool {
     let tasks = || state.tasks_of_service(found.id);
     let is_over = has_ended(state, found)
         && !tasks().any(|t| t.is_live())
-        && (has_failed_for_good(state, found) || state.dependents(&found.spec.name).is_empty());
+        && (found.spec.task.life() == Life::Compose
+            || has_failed_for_good(state, found)
+            || state.dependents(&found.spec.name).is_empty());
     !found.spec.mode.is_job()
         && (found.is_stopped || is_over)
         && (only_restarts(found) || tasks().any(|t| found.is_current(t)))

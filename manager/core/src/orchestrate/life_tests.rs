@@ -252,6 +252,9 @@ fn the_restart_after_an_update_of_a_dependency_keeps_the_container() {
     web.task.depends_on[0].restart = true;
     let mut sim = project(&[service("db", "a"), web.clone()]);
     let first = sim.running()[0].id;
+    report(&mut sim, "db", crash);
+    up(&mut sim, &[service("db", "a"), web.clone()]);
+    assert_eq!(sim.running()[0].id, first);
     up(&mut sim, &[service("db", "b"), web]);
     assert_eq!(sim.running()[0].files_from, Some(first));
 }
