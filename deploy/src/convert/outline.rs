@@ -18,8 +18,6 @@ pub struct ServiceOutline {
     pub is_active: bool,
     /// Its image, or the name of the image that it builds.
     pub image: String,
-    /// The keys of the services on which it depends.
-    pub depends_on: Vec<String>,
     /// The names of its named volumes in the cluster, also of the external ones.
     pub volumes: BTreeSet<String>,
     /// Its anonymous volumes, also those of its images.
@@ -35,7 +33,6 @@ impl ServiceOutline {
         let mut outline = Self {
             key: service.key.clone(),
             image: super::build::name(service, namespace),
-            depends_on: service.depends_on.iter().map(|d| d.service.clone()).collect(),
             constraints: service.deploy.placement.constraints.clone(),
             ..Self::default()
         };

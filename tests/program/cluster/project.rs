@@ -126,7 +126,10 @@ pub(crate) fn goes_up_and_down(bed: &Bed) -> Outcome {
     equal("the task of web", &bed.running(1, "site_web")?[0].id, &web)?;
 
     let volumes = || Ok::<_, Failed>(bed.ok(2, "volume ls -q")?.lines().count());
-    contains(&run("compose --profile broken down", 0)?, "stays for site_store")?;
+    contains(
+        &run("compose --profile broken down", 0)?,
+        "not name them: site_store",
+    )?;
     bed.runs(1, "site_store", 1)?;
     run("down --profile store", 0)?;
     equal("containers after down", bed.all_containers("site_")?.len(), 0)?;
@@ -217,7 +220,7 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     contains(&typed(bed, 1, &other, "down -v", 1)?, "another project")?;
     contains(
         &typed(bed, 1, &other, "down -v --change-origin", 0)?,
-        "The stack stays for",
+        "These services stay",
     )?;
     contains(&run("down -p app -f missing.yaml", 1)?, "nothing was removed")?;
     contains(&run("down db", 0)?, "Removing service app_db")?;

@@ -86,6 +86,11 @@ pub(super) async fn run(
         removes_orphans: args.remove_orphans,
     };
     let plan = selection.plan(&deployed, volumes)?;
+    for own in keys.iter().map(|key| deploy::service_name(&name, key)) {
+        if deployed.iter().all(|service| service.spec.name != own) {
+            render::warn(&format!("service {own} is not deployed"));
+        }
+    }
     let mut judged = None;
     if let Some(mut project) = project.filter(|_| !args.change_origin) {
         judged = Some(project.for_removal(client, args.volumes).await?);
@@ -113,7 +118,7 @@ pub(super) async fn run(
     if keys.is_empty() && !plan.staying.is_empty() {
         let names = Vec::from_iter(plan.staying.iter().map(|service| service.spec.name.as_str()));
         render::progress(&format!(
-            "The stack stays for {}, which these files and profiles do not name: `rswarm down -p {name}` removes all",
+            "These services stay, because the files and profiles do not name them: {}. `rswarm down -p {name}` removes all",
             names.join(", ")
         ));
     }
@@ -127,7 +132,8 @@ async fn load<'a>(
     options: &'a ProjectOptions,
     removes_volumes: bool,
 ) -> Result<(String, Option<LoadedProject<'a>>), Fail> {
-    let named = options.name.as_ref();
+    let needs_files = options.folder.is_some() || options.profiles.iter().any(|profile| profile != "*");
+    let named = options.name.as_ref().filter(|_| !needs_files);
     if let Some(name) = options.stack_as_a_whole().filter(|_| !removes_volumes) {
         return Ok((name.clone(), None));
     }

@@ -1,6 +1,5 @@
 //! Chooses what `down` removes: the services and volumes that its files, profiles and arguments name, as Compose does.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use deploy::{ProjectVolumes, ServiceOutline};
@@ -108,24 +107,11 @@ impl DownSelection<'_> {
         self.keys.contains(&service.key) || (self.keys.is_empty() && service.is_active)
     }
 
-    /// The volumes of the selected services, and the named ones of their dependencies.
     fn volumes(&self, outline: &[ServiceOutline]) -> ProjectVolumes {
-        let mut open = Vec::from_iter(outline.iter().filter(|service| self.selects(service)));
         let mut volumes = ProjectVolumes::default();
-        for service in &open {
-            volumes.names.extend(service.anonymous.names.clone());
+        for service in outline.iter().filter(|service| self.selects(service)) {
+            volumes.names.extend(&service.volumes | &service.anonymous.names);
             volumes.services.extend(service.anonymous.services.clone());
-        }
-        let mut seen = BTreeSet::new();
-        while let Some(service) = open.pop() {
-            if seen.insert(&service.key) {
-                volumes.names.extend(service.volumes.clone());
-                open.extend(
-                    outline
-                        .iter()
-                        .filter(|other| other.is_active && service.depends_on.contains(&other.key)),
-                );
-            }
         }
         volumes
     }
@@ -142,7 +128,6 @@ mod tests {
         let outline = ["db", "web", "tool"].map(|key| ServiceOutline {
             key: key.into(),
             is_active: key != "tool",
-            depends_on: Vec::from_iter((key == "web").then(|| "db".into())),
             volumes: [key.to_owned()].into(),
             ..ServiceOutline::default()
         });

@@ -23,11 +23,15 @@ pub(super) fn declared(
     specs: &[ServiceSpec],
     here: Option<NodeId>,
 ) -> Vec<DeclaredService> {
+    // Each host has files such as docker.sock.
+    let is_folder = |path: &String| !path.starts_with('/') || std::path::Path::new(path).is_dir();
     let describe = |service: &ServiceOutline| {
         let name = deploy::service_name(stack, &service.key);
         let constraints = match (specs.iter().find(|spec| spec.name == name), here) {
             (Some(spec), _) => spec.task.placement.constraints.clone(),
-            (None, Some(node)) if service.constraints.is_empty() && !service.written_paths.is_empty() => {
+            (None, Some(node))
+                if service.constraints.is_empty() && service.written_paths.iter().any(is_folder) =>
+            {
                 vec![format!("node.id=={node}")]
             }
             (None, _) => service.constraints.clone(),

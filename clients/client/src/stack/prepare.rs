@@ -581,7 +581,13 @@ impl<F: Frontend> Deploy<'_, F> {
 
     /// Lets the manager refuse the stack before the user waits for its builds.
     async fn ask_manager(&self, built: &BTreeSet<usize>) -> Result<(), F::Error> {
-        let subject = Some(Subject::Deploy(self.request(built)));
+        let mut deploy = self.request(built);
+        // The volumes of the images are not known yet, so they would seem to lose their mounts. The deploy itself is judged in full.
+        deploy
+            .stack
+            .iter_mut()
+            .for_each(|stack| stack.starts_empty = true);
+        let subject = Some(Subject::Deploy(deploy));
         let request = PlanStackRequest {
             subject,
             ..PlanStackRequest::default()

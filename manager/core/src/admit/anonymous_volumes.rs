@@ -22,6 +22,11 @@ fn parts(name: &str) -> Option<(&str, u64, &str)> {
     (hash.len() == HASH_DIGITS && hash.bytes().all(|b| b.is_ascii_hexdigit())).then_some((stem, number, slot))
 }
 
+/// Whether this is the name of an anonymous volume, or of one that an image declares.
+pub(super) fn is_anonymous(name: &str) -> bool {
+    parts(name).is_some()
+}
+
 /// The name of a volume as clients write it.
 pub(super) fn without_renewal(name: &str) -> String {
     parts(name).map_or_else(|| name.to_owned(), |(stem, _, slot)| format!("{stem}-{slot}"))

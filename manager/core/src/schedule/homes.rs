@@ -1,6 +1,7 @@
 //! The demands of a task's volumes on its node.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::path::Path;
 use std::sync::Arc;
 
 use model::object::{Handover, Node, NodeState, Service, Task, Volume, WorkKind};
@@ -317,7 +318,10 @@ fn removed_writer(state: &State, task: &Task) -> Option<String> {
         .tasks_of_node(node)
         .filter(|t| !t.status.state.is_terminal() && state.service(t.service).is_none());
     left.find_map(|old| {
-        let path = written(old).into_iter().find(|path| own.contains(path))?;
+        let path = written(old).into_iter().find(|path| {
+            own.iter()
+                .any(|new| Path::new(new).starts_with(path) || Path::new(path).starts_with(new))
+        })?;
         Some(format!(
             "waits until task {} of a removed service has left {path}",
             old.name()

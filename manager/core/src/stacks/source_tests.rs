@@ -112,6 +112,7 @@ fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
             .map(|path| (path.to_owned(), "/shared".to_owned()))
             .into();
     }
+    Arc::make_mut(stack.source.as_mut().unwrap()).is_edited = command == "edited";
     stack.changes_origin = command == "forced";
     stack.source = stack.source.filter(|_| command != "old");
     stack
@@ -161,6 +162,10 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg; down 2 /a/shop y toy=toy", namesake),
         ("up 1 /a/shop x db=pg=./d; up 2 /a/shop y dump=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d; up 1 /a/shop x pg=pg=./d/inner", "--remove-orphans"),
+        ("up 1 /a/shop x db=pg web=w; up 2 /a/shop y db=pg toy=toy", namesake),
+        ("up 1 /a/shop x db=pg=./d; edited 1 /a/shop x db=pg=./e", data),
+        ("up 1 /a/shop x db=pg=rows; down 1 /a/shop x db=pg; up 1 /a/shop x dump=tar=rows; up 1 /a/shop x db=pg=rows", ""),
+        ("up 1 /a/shop x db=pg=rows; down 1 /a/shop x db=pg; up 1 /a/shop x pg=pg=rows; up 1 /a/shop x db=pg=rows", "--remove-orphans"),
         ("up 1 /a/shop x db=pg; up 1 /a/shop x toy=toy", ""),
         ("up 1 /a/shop x db=pg; down 1 /a/shop x db=pg; up 1 /b/shop y toy=toy", ""),
         ("up 1 /a/shop x db=pg; down 1 /b/shop y toy=pg", namesake),

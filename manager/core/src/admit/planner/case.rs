@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use model::object::{ObjectKind, Service};
-use model::spec::{ProjectFacts, Reading, ServiceSpec, StackOrigin, StackSource, StackSpec};
+use model::spec::{ImageRef, ProjectFacts, Reading, ServiceSpec, StackOrigin, StackSource, StackSpec};
 
 use crate::stacks::remembered_services;
 use crate::state::State;
@@ -125,4 +125,9 @@ pub(super) fn is_on_node(source: &StackSource, node: &str) -> bool {
 /// Whether a deploy leaves this service of its files as it is.
 pub(super) fn is_kept(stack: &StackSpec, name: &String) -> bool {
     stack.starts.iter().any(|starts| starts.kept.contains(name))
+}
+
+/// The last part of an image's name, which stays with another tag or registry.
+pub(super) fn repository(image: &str) -> &str {
+    ImageRef::parse(image).name.rsplit('/').next().unwrap_or_default()
 }

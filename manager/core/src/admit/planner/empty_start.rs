@@ -7,6 +7,7 @@ use model::spec::{Reading, ServiceSpec, StackSpec};
 
 use super::case::{CommandOrigin, ProjectCase, ProjectCommand, is_kept};
 use super::places::{self, DataPlace};
+use crate::admit::anonymous_volumes::is_anonymous;
 
 pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     let ProjectCommand::Deploy { stack, prune } = case.request.command else {
@@ -32,7 +33,7 @@ fn has_claims(spec: &ServiceSpec) -> bool {
     spec.slots.is_ordered() || !spec.discovery.namespace.is_empty()
 }
 
-/// The names of the services that were removed since the last whole deploy, as by `down`. Other files lack them without dropping them.
+/// The names of the services that were removed since the last whole deploy, as by `down`. Only the files of that deploy can drop them.
 fn taken_down<'a>(case: &ProjectCase<'a>) -> Vec<&'a str> {
     let sources = case.known.zip(case.request.source);
     if sources.is_some_and(|(known, here)| known.compose_files.first() != here.compose_files.first()) {
@@ -94,14 +95,21 @@ impl<'a> EmptyStart<'a> {
             gained.retain(|is| is.is_folder() || declared.iter().any(|own| own.volumes.contains(&is.name)));
         }
         let lacked = self.data.iter().filter(|(_, was)| !was.is_kept_in(&mounted));
+        // A job has anonymous volumes of its own.
+        let lacked = lacked.filter(|(_, was)| new.one_off_of().is_none() || !is_anonymous(&was.name));
         let mut reasons = Vec::new();
         for (writer, was) in lacked {
             // The folder of a clone is at best a copy of unknown age.
             let is_foreign = || was.is_folder() && case.origin() == CommandOrigin::Other;
             let mut successors = gained.iter().filter(|is| self.replaces((writer, was), (new, is)));
-            let empty = successors.find(|is| is.is_empty(case) || (is.is_folder() && is_foreign()));
+            let empty = successors
+                .find(|is| is.is_empty(case) || is.is_made_unseen(stack) || (is.is_folder() && is_foreign()));
             // Without its claim, a slot writes into its container.
-            let is_of_slot = || was.mount.disk_volume().is_some_and(|v| v.is_named_by_slot());
+            let is_of_slot = || {
+                was.mount
+                    .disk_volume()
+                    .is_some_and(|v| v.is_named_by_slot() && !is_anonymous(v.name))
+            };
             if empty.is_some() || (*writer == name && gained.is_empty() && has_claims(new) && is_of_slot()) {
                 let way_on = if is_foreign() {
                     "Run the command in the folder that has the data; or stop the service, copy the data, and add --change-origin"

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use model::Level;
 use model::spec::{
-    DataOrigin, ImageRef, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrigin, StackSource, StackSpec,
+    DataOrigin, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrigin, StackSource, StackSpec,
     template_prefix,
 };
 
-use super::case::{CommandOrigin, ProjectCase, ProjectCommand};
+use super::case::{CommandOrigin, ProjectCase, ProjectCommand, repository};
 use super::places;
 use crate::stacks::{last_services, remembered_services};
 use crate::state::State;
@@ -61,7 +61,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     };
     if deletes_data && !may_delete {
         reasons.push(format!(
-            "-v would delete its data, such as volume {}, which it has from {from}. Run the command there, leave out -v, or add --change-origin",
+            "-v would delete its data, such as volume {}, which was created from {from}. Run the command there, leave out -v, or add --change-origin",
             volumes[0]
         ));
     }
@@ -81,20 +81,16 @@ fn difference(case: &ProjectCase<'_>, here: &StackSource) -> Option<String> {
     }
     let last = last_services(case.state, case.request.name);
     // A job of `compose run` alone may have made the stack again.
-    let mut services = Vec::from_iter(if last.is_empty() { &case.remembered } else { &last });
+    let services = if last.is_empty() { &case.remembered } else { &last };
     let removes_orphans = match case.request.command {
         ProjectCommand::Deploy { prune, .. } => prune,
         ProjectCommand::Operate { removes_stack, .. } => removes_stack,
     };
-    // A second file of the project, in its clone on another manager, leaves the other services alone.
-    if !removes_orphans && case.is_project() && case.known.is_some_and(|known| known.folder == here.folder) {
-        services.retain(|old| !case.is_orphan(&old.name));
-    }
     if services.iter().all(|old| case.is_orphan(&old.name)) {
-        return Some(format!(
-            "they have none of its services, such as {}",
-            services.first()?.name
-        ));
+        // A second file of the project, in its clone on another manager, leaves the other services alone.
+        let is_clone = case.is_project() && case.known.is_some_and(|known| known.folder == here.folder);
+        let first = services.first().filter(|_| removes_orphans || !is_clone)?;
+        return Some(format!("they have none of its services, such as {}", first.name));
     }
     if is_proven || case.known.is_none() {
         return None;
@@ -119,11 +115,6 @@ fn difference(case: &ProjectCase<'_>, here: &StackSource) -> Option<String> {
         new.name,
         repository(&new.image)
     ))
-}
-
-/// The last part of an image's name, which stays with another tag or registry.
-fn repository(image: &str) -> &str {
-    ImageRef::parse(image).name.rsplit('/').next().unwrap_or_default()
 }
 
 /// A project has the name of its folder. After a renaming, it would run a second time: with empty volumes, or on the same files.

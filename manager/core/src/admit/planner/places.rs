@@ -124,6 +124,20 @@ impl DataPlace<'_> {
             || (self.mount.disk_volume().is_some() && !may_have_data(case.state, &self.name))
     }
 
+    /// Whether a node would make this folder, and the client could not look at it. An earlier release does not tell what it could see.
+    pub(super) fn is_made_unseen(&self, stack: &StackSpec) -> bool {
+        let is_edit = stack.source.as_ref().is_some_and(|source| source.is_edited);
+        let is_unseen = is_edit || (stack.facts.is_some() && !self.is_in_sight);
+        is_unseen
+            && matches!(
+                self.mount.kind,
+                MountKind::Bind {
+                    create_source: true,
+                    ..
+                }
+            )
+    }
+
     pub(super) fn describe(&self, state: &State) -> String {
         match self.node.as_ref().and_then(|id| id.parse().ok()) {
             Some(node) => format!("{} on {}", self.name, host_name(state, node)),

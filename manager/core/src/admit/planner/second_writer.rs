@@ -4,7 +4,7 @@
 
 use model::spec::Reading;
 
-use super::case::{ProjectCase, ProjectCommand};
+use super::case::{ProjectCase, ProjectCommand, repository};
 use super::places;
 
 pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
@@ -28,14 +28,21 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     let sent = stack.services.iter().filter(|spec| spec.one_off_of().is_none());
     let mut reasons = Vec::new();
     for new in sent.chain(started) {
-        let old = case
+        let runs = case
             .deployed
             .iter()
-            .find(|old| old.spec.name == new.name && !old.is_stopped);
-        let had = old.map_or(Vec::new(), |old| places::written(state, stack, &old.spec));
-        let mut begun = places::written(state, stack, new);
-        begun.retain(|is| !is.is_among(&had));
+            .any(|old| old.spec.name == new.name && !old.is_stopped);
         for orphan in &orphans {
+            // A service may return to its places, unless the orphan is that service after a rename which the files take back.
+            let may_return =
+                repository(&orphan.spec.task.container.image) != repository(&new.task.container.image);
+            let old = case
+                .remembered
+                .iter()
+                .find(|old| old.name == new.name && (runs || may_return));
+            let had = old.map_or(Vec::new(), |old| places::written(state, stack, old));
+            let mut begun = places::written(state, stack, new);
+            begun.retain(|is| !is.is_among(&had));
             let mut theirs = places::written(state, stack, &orphan.spec).into_iter();
             if let Some(place) = theirs.find(|was| begun.iter().any(|is| was.overlaps(is))) {
                 reasons.push(format!(
