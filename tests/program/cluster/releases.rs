@@ -67,7 +67,7 @@ secrets:
 const BLOG: &str = r#"
 x-app: &app
   image: shop:v1
-  command: [sh, -c, "until [ -e /crash ]; do sleep 0.2; done; rm /crash; echo >>/crashes; exit 1"]
+  command: [sh, -c, "until [ -e /crash ]; do sleep 0.2; done; busybox rm /crash; echo >>/crashes; exit 1"]
   stop_grace_period: 0s
 services:
   plain: *app
@@ -194,15 +194,15 @@ impl Upgrade<'_> {
             equal("containers after up", bed.all_containers(name)?, before.clone())?;
         }
         self.type_with(Path::new(NEW));
-        let hostname = bed.ok(1, &format!("exec {name}_kept.1 hostname"))?;
+        let hostname = bed.ok(1, &format!("exec {name}_kept.1 busybox hostname"))?;
         for key in ["plain", "scaled", "guest", "kept"] {
             // The container may end before the command does.
             bed.types(
                 1,
-                &format!("compose -f blog.yml -p {name} exec -T {key} touch /crash"),
+                &format!("compose -f blog.yml -p {name} exec -T {key} busybox touch /crash"),
             )?;
         }
-        let after_crash = |key| format!("exec {name}_{key}.1 sh -c 'test -e /crashes && hostname'");
+        let after_crash = |key| format!("exec {name}_{key}.1 sh -c 'test -e /crashes && busybox hostname'");
         prints(bed, 1, &after_crash("kept"), hostname.trim())?;
         equal("containers after the crashes", bed.all_containers(name)?.len(), 2)?;
         bed.ok(1, &format!("up -d -f blog.yml -p {name} plain"))?;

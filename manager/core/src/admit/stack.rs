@@ -337,8 +337,10 @@ impl<'a> StackUpdate<'a> {
         protection::check(self.state, &self.scratch, &services, &mut self.warnings)?;
         dependencies::check(self.state, &self.scratch, services.iter().copied())?;
         super::route::check(self.state, &self.scratch, &services, &mut self.warnings)?;
-        // A failed service that only runs again is no update, so its dependents stay.
-        let is_restart = |s: &Arc<Service>| s.restart_version == Some(s.spec_version);
+        // In Compose, a failed service that only runs again is no update, so its dependents stay.
+        let is_restart = |s: &Arc<Service>| {
+            s.spec.task.life() == model::spec::Life::Compose && s.restart_version == Some(s.spec_version)
+        };
         services.retain(|id| !self.scratch.service(*id).is_some_and(is_restart));
         let (scratch, warnings) = (&mut self.scratch, &mut self.warnings);
         let restarted =
