@@ -30,15 +30,21 @@ pub(super) async fn add<E: CallError>(
         .find(|known| known.has_place_of(&here));
     let facts = stack.facts.get_or_insert_default();
     let new = BTreeSet::from_iter(stack.services.iter().flat_map(|spec| spec.task.host_paths()));
-    let old = BTreeSet::from_iter(earlier.iter().flat_map(|spec| spec.task.host_paths()));
+    let of_this_node = earlier.iter().filter(|spec| {
+        spec.task
+            .placement
+            .bound_node()
+            .is_none_or(|id| id == node.to_string())
+    });
+    let old = BTreeSet::from_iter(of_this_node.flat_map(|spec| spec.task.host_paths()));
     for path in new.union(&old) {
         // A moved project has taken its folders along.
         let inside = known.and_then(|known| Path::new(path).strip_prefix(&known.folder).ok());
         let now =
             Path::new(&here.folder).join(inside.filter(|_| !new.contains(path)).unwrap_or(Path::new(path)));
         let real = now.canonicalize().unwrap_or(now);
-        // Data that has vanished with the folder above it may be anywhere.
-        if files::lacks_data(&real) && (new.contains(path) || real.parent().is_some_and(Path::exists)) {
+        // The data of a folder that has vanished may be anywhere.
+        if files::lacks_data(&real) && (!old.contains(path) || real.exists()) {
             facts.empty.push(path.clone());
         }
         stack.real_paths.insert(path.clone(), real.display().to_string());

@@ -180,9 +180,7 @@ impl ProjectWorld {
                 continue;
             };
             let path = format!("{}{inside}", first.folder);
-            facts
-                .empty
-                .extend((!self.data.contains(&self.locate(&old.sources[0].0))).then(|| path.clone()));
+            facts.empty.retain(|other| *other != path);
             stack.real_paths.insert(path, format!("{}{inside}", self.folder));
         }
         stack.source = Some(Arc::new(StackSource {
@@ -278,14 +276,14 @@ fn try_edits(guards: &[(Guard, RefusalKind)]) -> Result<BTreeMap<&'static str, u
                     command,
                 };
                 let verdict = judge(&ProjectCase::new(&sim.state, request), guards);
-                // A clone that only changes options is a second laptop.
+                // A clone that only changes options is a second laptop. Nothing tells which of two new folders has the moved data.
                 let keeps_names = first
                     .services
                     .iter()
                     .all(|old| world.services.iter().any(|new| new.key == old.key));
                 let wrong = match (harm, &verdict) {
                     (Some(harm), Ok(())) => harm,
-                    (None, Err(_)) if !world.is_copy || (keeps_names && !has_moved_data) => {
+                    (None, Err(_)) if (!world.is_copy || keeps_names) && !has_moved_data => {
                         "a needless refusal"
                     }
                     _ => {
