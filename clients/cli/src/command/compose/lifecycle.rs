@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use client::stack::{self, ProjectOptions};
-use model::spec::Life;
+use client::stack::{self, FoundProject, Machine, ProjectOptions};
+use model::spec::{DependencyCondition, Life, ServiceMode};
 use proto::control::Switch;
 use proto::types::Kind;
 
-use super::deployed::{Deployed, Member};
+use super::deployed::{Deployed, Member, NoMessages};
 use crate::client::{Client, Fail};
 use crate::progress::{self, OnCrashes, ProgressOutput, Target, last_rollout};
 use crate::render;
@@ -144,6 +144,39 @@ fn not_deployed(kind: &str, name: &str) -> String {
     format!("{kind} {name} is not deployed: `rswarm compose up -d` creates and starts it")
 }
 
+/// The services of a `start` that wait for the health or the end of a service which is not deployed, each with that service. Absent:
+/// no files tell.
+fn missing_dependencies(
+    options: &ProjectOptions,
+    keys: &[String],
+    deployed: &[String],
+) -> Option<Vec<(String, String)>> {
+    if options.stack_as_a_whole().is_some() {
+        return None;
+    }
+    let (machine, mut options) = (Machine::of_process().ok()?, options.clone());
+    options.selection.keys = keys.to_vec();
+    let mut project = FoundProject::find(&machine, &options, &NoMessages)
+        .ok()?
+        .load()
+        .ok()?;
+    let services = stack::chosen_services(&mut project, &NoMessages)
+        .ok()?
+        .stack
+        .services;
+    let mut missing = Vec::new();
+    for spec in services.iter().filter(|spec| spec.task.life() == Life::Compose) {
+        let mut awaited = spec
+            .task
+            .depends_on
+            .iter()
+            .filter(|d| !d.optional && d.condition != DependencyCondition::Started);
+        let absent = awaited.find(|d| !deployed.contains(&d.service));
+        missing.extend(absent.map(|d| (spec.name.clone(), d.service.clone())));
+    }
+    Some(missing)
+}
+
 pub(super) async fn start(
     client: &Client,
     project: &Deployed,
@@ -154,10 +187,23 @@ pub(super) async fn start(
     if others.is_empty() {
         return Err(Fail::new(not_deployed("project", &project.name)));
     }
-    let mut members = existing(project, options, &args.services)?;
-    if members.is_empty() {
-        return Ok(0);
+    if others.iter().all(|other| {
+        other.service.spec.mode == ServiceMode::Replicated { replicas: 0 } && !other.service.is_asleep
+    }) {
+        return Err(Fail::new(format!(
+            "project {} has no replica to start: `rswarm compose up -d` creates those of the files",
+            project.name
+        )));
     }
+    let missing = missing_dependencies(options, &args.services, &names(&others)).unwrap_or_default();
+    let outcome = |code: u8| match missing.first() {
+        Some((name, other)) => Err(Fail::new(format!(
+            "service {name} was not started, because {}",
+            not_deployed("its dependency", other)
+        ))),
+        None => Ok(code),
+    };
+    let mut members = existing(project, options, &args.services)?;
     // Compose also starts a dependency that has ended, such as a migration.
     others.retain(|other| other.service.is_stopped || other.service.spec.task.life() == Life::Compose);
     others.retain(|other| members.iter().all(|m| m.key != other.key));
@@ -166,6 +212,10 @@ pub(super) async fn start(
         needs.any(|dependency| dependency.service == other.service.spec.name)
     }) {
         members.push(others.remove(needed));
+    }
+    members.retain(|member| missing.iter().all(|(name, _)| *name != member.service.spec.name));
+    if members.is_empty() {
+        return outcome(0);
     }
     switch(client, project, options, &members, Switch::Start).await?;
     let limit = args
@@ -177,7 +227,7 @@ pub(super) async fn start(
     } else {
         OnCrashes::GiveUpUnlessStarted
     };
-    wait(client, &members, limit, on_crashes).await
+    outcome(wait(client, &members, limit, on_crashes).await?)
 }
 
 pub(super) async fn restart(
