@@ -169,6 +169,9 @@ impl Campaign {
                 .excused
                 .iter()
                 .for_each(|row| note(format!("excused by {row}")));
+            if let Some(defect) = verdict.unjudged {
+                note(format!("ended without a verdict, because Compose {defect}"));
+            }
             *agreed_steps.lock() += verdict.agreed_steps;
             let transcript = if self.verbose {
                 verdict.transcript.as_str()

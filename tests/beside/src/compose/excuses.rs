@@ -16,6 +16,7 @@ const NO_SECOND_WRITER: &str = "no-second-writer";
 const ONLY_WHAT_IS_NAMED: &str = "only-what-is-named";
 const PROJECT_NODE: &str = "project-node";
 const LOST_NODES: &str = "lost-nodes";
+const WAITING: &str = "waiting";
 const BUILDS: &str = "builds";
 const SECRET_VALUES: &str = "secret-values";
 const COPIED_FILES: &str = "copied-files";
@@ -130,6 +131,31 @@ impl History<'_> {
             .into_iter()
             .find(|(row, _, holds)| *holds && is_listed(row))
             .map(|(row, way_on, _)| (row, way_on))
+    }
+
+    /// Finds the row for a `restart` that has ended with 1, and has left a service waiting for the dependency that failed before.
+    /// Compose starts that service for the first time, so its later answers do not apply.
+    pub(super) fn excuse_failure(&self, message: &str, found: &Observation) -> Option<&'static str> {
+        let files = self.record.life.files_after(self.seen.len());
+        let waits = |(key, service): (&String, &Value)| {
+            let subject = first_key(key);
+            service["depends_on"].is_object()
+                && self
+                    .expected()
+                    .values(subject, FATE)
+                    .iter()
+                    .any(|fate| fate == NEW)
+                && found.values(subject, FATE).is_empty()
+                && message.contains(key.as_str())
+        };
+        let mut earlier = self.steps().iter().zip(&self.record.answers[..self.seen.len()]);
+        let has_failed = earlier
+            .any(|(step, answer)| matches!(step.line().verb, "up" | "start") && answer.failure.is_some());
+        (self.step().line().verb == "restart"
+            && has_failed
+            && files.values().flat_map(services).any(waits)
+            && is_listed(WAITING))
+        .then_some(WAITING)
     }
 
     fn mounts_project_path(&self) -> bool {
@@ -394,6 +420,7 @@ mod tests {
             PROJECT_NODE,
             LOST_NODES,
             BUILDS,
+            WAITING,
             SECRET_VALUES,
             COPIED_FILES,
             ANONYMOUS_VOLUMES,
@@ -429,6 +456,54 @@ mod tests {
             };
             let found = history.excuse_refusal(message, &before).map(|(row, _)| row);
             assert_eq!(found, excuse, "{cause}; {command}; {message}");
+        }
+    }
+
+    #[test]
+    fn only_a_restart_after_a_failed_up_may_leave_a_service_waiting() {
+        let started = "{db: {fate: [new]}}";
+        for row @ (command, has_failed, found, excuse) in [
+            ("restart", true, "{}", Some(WAITING)),
+            ("restart", false, "{}", None),
+            ("restart", true, started, None),
+            ("up", true, "{}", None),
+        ] {
+            let mut record = record(
+                "edit: compose.yaml, at: services.db.depends_on.a, to: {}",
+                command,
+                started,
+            );
+            record.answers[0].failure = has_failed.then(String::new);
+            let history = History {
+                record: &record,
+                seen: &[Observation::default(), Observation::default()],
+                has_other_origin: false,
+            };
+            assert_eq!(
+                history.excuse_failure("db waits", &serde_yaml::from_str(found).unwrap()),
+                excuse,
+                "{row:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_an_edit_that_compose_has_not_built_stops_a_build() {
+        for row @ (command, built, gets_flag) in [
+            ("up", "old", true),
+            ("up", "new", false),
+            ("up --build", "old", false),
+        ] {
+            let history = History {
+                record: &record(
+                    "edit: src/code, to: new",
+                    command,
+                    &format!("{{db: {{file /in/code: [{built}]}}}}"),
+                ),
+                seen: &[Observation::default(), Observation::default()],
+                has_other_origin: false,
+            };
+            assert_eq!(history.flag_in_advance().is_some(), gets_flag, "{row:?}");
         }
     }
 

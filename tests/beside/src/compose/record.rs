@@ -21,9 +21,23 @@ pub struct Record {
 /// The effects of one step.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Answer {
-    /// The last line of a command that has failed. Its words are only for people.
+    /// The last line of a command that has failed.
     pub(super) failure: Option<String>,
     pub(super) seen: Observation,
+}
+
+impl Answer {
+    /// Names the defect by which Compose has failed a sound command. Such an answer is no expectation.
+    pub(super) fn defect_of_judge(&self) -> Option<&'static str> {
+        let failure = self.failure.as_deref()?;
+        if failure.contains("distinct values on 'mem_limit'") {
+            Some("refuses mem_limit beside a limit for CPUs")
+        } else if failure.contains("from daemon: network ") && failure.ends_with(" not found") {
+            Some("has removed the network of a stopped container")
+        } else {
+            None
+        }
+    }
 }
 
 impl Record {

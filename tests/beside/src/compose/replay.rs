@@ -43,6 +43,8 @@ pub struct Verdict {
     pub difference: Option<Difference>,
     /// The rows of the list that the life has needed.
     pub excused: BTreeSet<&'static str>,
+    /// The defect of Compose at which the life has ended without a verdict.
+    pub unjudged: Option<&'static str>,
     /// The number of steps that have agreed.
     pub agreed_steps: usize,
     /// The commands with their output, and the observations.
@@ -103,6 +105,10 @@ impl Candidate {
             verdict: Verdict::default(),
         };
         for (index, step) in record.life.steps.iter().enumerate() {
+            replay.verdict.unjudged = record.answers[index].defect_of_judge();
+            if replay.verdict.unjudged.is_some() {
+                break;
+            }
             let Ending::Taken(output) = replay.take(step.clone())? else {
                 break;
             };
@@ -189,6 +195,12 @@ impl Replay<'_> {
                 seen: &self.seen,
                 has_other_origin: self.origins.iter().any(|other| *other != origin),
             };
+            if output.code == Some(1)
+                && let Some(row) = history.excuse_failure(&output.err, &self.player.observe())
+            {
+                self.verdict.excused.insert(row);
+                return Ok(Ending::RefusedForGood);
+            }
             let excuse = history
                 .excuse_refusal(&output.err, &before)
                 .filter(|_| output.code == Some(1) && refusals < REFUSALS_MAX);
