@@ -145,7 +145,9 @@ impl ServiceSelection {
                 .iter()
                 .find(|old| self.no_recreate && Some(at) != job && old.name == spec.name);
             let is_chosen = chosen.contains(&at);
-            if let Some(old) = old.filter(|_| is_chosen && scaled.contains(&at)) {
+            if let Some(old) = old.filter(|old| {
+                is_chosen && (scaled.contains(&at) || (job.is_none() && has_other_replicas(old, spec)))
+            }) {
                 let mut old = (**old).clone();
                 (old.mode, old.task.force_update) = (spec.mode.clone(), 0);
                 only_scaled.push(old);
@@ -226,6 +228,13 @@ impl ServiceSelection {
         }
         chosen
     }
+}
+
+/// Whether the files give a service another number of replicas. As in Compose, that also counts with `--no-recreate`.
+fn has_other_replicas(old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let is_fixed =
+        |spec: &ServiceSpec| matches!(spec.mode, ServiceMode::Replicated { .. }) && spec.autoscale.is_none();
+    is_fixed(old) && is_fixed(new) && old.mode != new.mode
 }
 
 /// Leaves the deployed services of inactive profiles as they are. As in Compose, they are no orphans.

@@ -263,8 +263,43 @@ pub(super) async fn restart(
     } else {
         Switch::RestartAlone
     };
+    let watched = with_awaited(client, project, &members).await?;
     switch(client, project, options, &members, how).await?;
-    wait(client, &members, None, OnCrashes::GiveUpUnlessStarted).await
+    wait(client, &watched, None, OnCrashes::GiveUpUnlessStarted).await
+}
+
+/// Adds the dependencies of each service whose present spec has never started. Only their failure ends the wait for it.
+async fn with_awaited<'a>(
+    client: &Client,
+    project: &'a Deployed,
+    members: &[&'a Member],
+) -> Result<Vec<&'a Member>, Fail> {
+    let (mut open, mut watched) = (members.to_vec(), members.to_vec());
+    let mut others = project.choose(&[], false)?;
+    others.retain(|other| members.iter().all(|m| m.key != other.key));
+    while let Some(member) = open.pop() {
+        let service = &member.service;
+        let is_needed = |other: &Member| {
+            service
+                .spec
+                .task
+                .depends_on
+                .iter()
+                .any(|d| d.service == other.service.spec.name)
+        };
+        if others.iter().any(|other| is_needed(other)) {
+            let tasks = client.tasks(&[format!("service={}", service.id)]).await?;
+            if !tasks
+                .iter()
+                .any(|task| task.has_started() && service.is_current(task))
+            {
+                let needed = Vec::from_iter(others.extract_if(.., |other| is_needed(other)));
+                watched.extend_from_slice(&needed);
+                open.extend(needed);
+            }
+        }
+    }
+    Ok(watched)
 }
 
 async fn wait(

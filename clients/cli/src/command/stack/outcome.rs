@@ -71,7 +71,10 @@ pub(crate) async fn follow(
     }
     let services =
         (reply.changes.iter()).filter(|c| c.kind() == Kind::Service && c.change() != Change::Removed);
+    // `create` starts nothing, so the state of an unchanged service is not its result.
+    let only_creates = before.starts.as_ref().is_some_and(|s| s.stops_changed);
     let targets: Vec<Target<'_>> = services
+        .filter(|c| !only_creates || c.change() != Change::Unchanged)
         .map(|c| Target {
             service: &c.id,
             label: &c.name,
@@ -101,7 +104,7 @@ pub(crate) async fn follow(
     if is_project && !wait.quiet {
         let addresses = stack::addresses(client, &before.name).await?;
         let width = addresses.iter().map(|a| a.service.len()).max().unwrap_or(0);
-        let state = if before.starts.as_ref().is_some_and(|s| s.stops_changed) {
+        let state = if only_creates {
             "is created"
         } else if until_started {
             "has started"
