@@ -121,6 +121,8 @@ impl Volumes {
         // The first error is the cause, and the next import removes what is left.
         copy().inspect_err(|_| drop(remove_folder(&staged)))?;
         self.changes.send_replace(());
+        // The next deploy waits until the managers know the volume.
+        self.list_is_awaited.notify_one();
         Ok(())
     }
 }
