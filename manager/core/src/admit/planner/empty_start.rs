@@ -95,8 +95,12 @@ impl<'a> EmptyStart<'a> {
             gained.retain(|is| is.is_folder() || declared.iter().any(|own| own.volumes.contains(&is.name)));
         }
         let lacked = self.data.iter().filter(|(_, was)| !was.is_kept_in(&mounted));
-        // A job has anonymous volumes of its own.
-        let lacked = lacked.filter(|(_, was)| new.one_off_of().is_none() || !is_anonymous(&was.name));
+        // A job has anonymous volumes of its own, unless the files now mount something else there.
+        let lacked = lacked.filter(|(_, was)| {
+            new.one_off_of().is_none()
+                || !is_anonymous(&was.name)
+                || gained.iter().any(|is| is.mount.target == was.mount.target)
+        });
         let mut reasons = Vec::new();
         for (writer, was) in lacked {
             // The folder of a clone is at best a copy of unknown age.
