@@ -8,7 +8,7 @@ use model::ids::IdSource;
 use model::object::{Key, Network, Object, ObjectKind, STACK_HISTORY_BYTES, Service, Task};
 use model::spec::{
     Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading, STACK_SOURCE_BYTES,
-    ServiceSpec, StackSource, StackSpec, Starts, check_name,
+    ServiceMode, ServiceSpec, StackSource, StackSpec, Starts, check_name,
 };
 use model::task_state::TaskState;
 use model::{ConfigId, Level, SecretId, ServiceId, Timestamp};
@@ -342,9 +342,21 @@ impl<'a> StackUpdate<'a> {
             s.spec.task.life() == model::spec::Life::Compose && s.restart_version == Some(s.spec_version)
         };
         services.retain(|id| !self.scratch.service(*id).is_some_and(is_restart));
+        // `up` leaves its orphans alone, as it does the services that it has not selected.
+        let mut untouched = starts.kept.clone();
+        if !starts.started.is_empty() || starts.stops_changed {
+            let own = self
+                .state
+                .stack_objects(&namespace)
+                .filter(|object| matches!(object, Object::Service(_)));
+            untouched.extend(
+                own.map(|object| object.name().to_owned())
+                    .filter(|name| !sent.contains(name)),
+            );
+        }
         let (scratch, warnings) = (&mut self.scratch, &mut self.warnings);
         let restarted =
-            dependencies::restart_dependents(self.state, scratch, services, &starts.kept, now, warnings)?;
+            dependencies::restart_dependents(self.state, scratch, services, &untouched, now, warnings)?;
         for change in &mut self.changes {
             if matches!(change.key, Key::Service(id) if restarted.contains(&id)) {
                 change.verdict = StackVerdict::Updated;
@@ -383,9 +395,11 @@ impl<'a> StackUpdate<'a> {
         let state = self.state;
         for id in self.services().into_iter().filter(|_| starts.stops_changed) {
             let is_changed = |is: &Arc<Service>| {
-                state
-                    .service(id)
-                    .is_none_or(|was| !was.spec.task.runs_like(&is.spec.task))
+                state.service(id).is_none_or(|was| {
+                    let gets_first_replicas = was.spec.mode == (ServiceMode::Replicated { replicas: 0 })
+                        && was.spec.mode != is.spec.mode;
+                    gets_first_replicas || !was.spec.task.runs_like(&is.spec.task)
+                })
             };
             if self.scratch.service(id).is_some_and(is_changed) {
                 switch::stop(&mut self.scratch, id, now)?;

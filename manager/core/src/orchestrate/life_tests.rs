@@ -258,3 +258,21 @@ fn the_restart_after_an_update_of_a_dependency_keeps_the_container() {
     up(&mut sim, &[service("db", "b"), web]);
     assert_eq!(sim.running()[0].files_from, Some(first));
 }
+
+#[test]
+fn an_update_of_a_dependency_restarts_no_orphan() {
+    let mut web = web_after_db(Started);
+    web.task.depends_on[0].restart = true;
+    let mut sim = project(&[service("db", "a"), web]);
+    let first = sim.running()[0].id;
+    let made = deploy_stack(
+        &sim.state,
+        stack(&[service("db", "b")]),
+        false,
+        sim.now,
+        &mut sim.ids,
+    );
+    sim.admit(made);
+    sim.run(30);
+    assert_eq!(sim.running()[0].id, first);
+}

@@ -31,6 +31,11 @@ pub(super) fn active_keys(options: &ProjectOptions) -> Result<Vec<String>, Fail>
     Ok(project.compose.service_names())
 }
 
+/// Whether the user has named the project and no file. As in Compose, that means all deployed services, whatever the profiles.
+pub(super) fn means_all_deployed(options: &ProjectOptions) -> bool {
+    options.name.is_some() && options.files.is_empty()
+}
+
 /// Whether an error is an answer: there is no such thing, or none for this level, release, node or user.
 fn means_none(code: Code) -> bool {
     matches!(
@@ -113,8 +118,8 @@ impl Deployed {
         let machine = Machine::of_process()?;
         let loaded = FoundProject::load_whole(&machine, options, &NoMessages);
         let may_be_namesake = acts && options.name.is_none();
-        let files_select = options.stack_as_a_whole().is_none()
-            && loaded.as_ref().is_ok_and(|project| !project.has_manifests());
+        let files_select =
+            !means_all_deployed(options) && loaded.as_ref().is_ok_and(|project| !project.has_manifests());
         let (name, keys, mut inactive, here) = match loaded {
             Ok(mut project) => {
                 let here = if may_be_namesake {

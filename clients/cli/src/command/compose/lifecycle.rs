@@ -7,7 +7,7 @@ use model::spec::{DependencyCondition, Life, ServiceMode};
 use proto::control::Switch;
 use proto::types::Kind;
 
-use super::deployed::{Deployed, Member, NoMessages};
+use super::deployed::{Deployed, Member, NoMessages, means_all_deployed};
 use crate::client::{Client, Fail};
 use crate::progress::{self, OnCrashes, ProgressOutput, Target, last_rollout};
 use crate::render;
@@ -129,7 +129,7 @@ fn existing<'a>(
         .iter()
         .filter(|key| members.iter().all(|member| member.key != **key))
     {
-        if options.stack_as_a_whole().is_some() {
+        if means_all_deployed(options) {
             return Err(Fail::new(not_deployed("service", key)));
         }
         render::warn(&not_deployed("service", key));
@@ -151,7 +151,7 @@ fn missing_dependencies(
     keys: &[String],
     deployed: &[String],
 ) -> Option<Vec<(String, String)>> {
-    if options.stack_as_a_whole().is_some() {
+    if means_all_deployed(options) {
         return None;
     }
     let (machine, mut options) = (Machine::of_process().ok()?, options.clone());
