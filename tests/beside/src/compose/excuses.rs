@@ -158,6 +158,44 @@ impl History<'_> {
         .then_some(WAITING)
     }
 
+    /// Finds the row for a `down` that has spared only what belongs to no service that it names. Compose has removed that, so its
+    /// later answers do not apply.
+    pub(super) fn excuse_leftovers(&self, mismatches: &[Mismatch]) -> Option<&'static str> {
+        let (line, files) = (self.step().line(), self.record.life.files_after(self.seen.len()));
+        let ignores_files = line.project_flags.contains(&"-p") && !line.project_flags.contains(&"-f");
+        let has_selection = !line.arguments.is_empty() || line.project_flags.contains(&"--profile");
+        let mut named = Vec::from_iter(files.get(MAIN_FILE).into_iter().flat_map(services));
+        named.retain(|(key, service)| match service["profiles"][0].as_str() {
+            _ if !line.arguments.is_empty() => line.arguments.contains(&key.as_str()),
+            Some(profile) if has_selection => {
+                self.step().to_string().contains(&format!("--profile {profile}"))
+            }
+            _ => true,
+        });
+        let is_spared = |mismatch: &Mismatch| match mismatch.aspect.split_once("store") {
+            _ if mismatch.aspect == FATE => {
+                ignores_files && has_selection && named.iter().all(|(key, _)| **key != mismatch.subject)
+            }
+            Some((_, rest)) => {
+                let mounts = |service: &Value| {
+                    service["volumes"]
+                        .to_string()
+                        .split(['"', ':'])
+                        .any(|word| word == format!("store{rest}"))
+                };
+                (ignores_files || !line.arguments.is_empty())
+                    && !named.iter().any(|(_, service)| mounts(service))
+            }
+            None => false,
+        };
+        let holds = line.verb == "down"
+            && !mismatches.is_empty()
+            && mismatches
+                .iter()
+                .all(|mismatch| mismatch.expected.is_empty() && is_spared(mismatch));
+        (holds && is_listed(ONLY_WHAT_IS_NAMED)).then_some(ONLY_WHAT_IS_NAMED)
+    }
+
     fn mounts_project_path(&self) -> bool {
         let files = self.record.life.files_after(self.seen.len());
         let mut mounts = files
@@ -215,6 +253,12 @@ impl History<'_> {
     fn changes_repository(&self) -> bool {
         let is_fork = |step: &Step| matches!(step, Step::Edit { to, .. } if to.as_str().is_some_and(|image| image.contains("/fork:")));
         !self.step().line().project_flags.contains(&"-p") && self.steps().iter().any(is_fork)
+    }
+
+    pub(super) fn unexcused(&self, found: &Observation) -> Vec<Mismatch> {
+        let mut mismatches = self.expected().mismatches(found);
+        mismatches.retain(|mismatch| self.excuse(mismatch, found).is_none());
+        mismatches
     }
 
     /// Finds the row for a mismatch in the observation `found`.
@@ -504,6 +548,36 @@ mod tests {
                 has_other_origin: false,
             };
             assert_eq!(history.flag_in_advance().is_some(), gets_flag, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn down_may_spare_only_what_it_does_not_name() {
+        for row @ (command, found, is_excused) in [
+            ("down -v web", "disk: {volume store-db: [0]}", true),
+            ("down -v db", "disk: {volume store-db: [0]}", false),
+            ("down -v", "disk: {volume store-old: [0]}", false),
+            ("-p a down web", "db: {fate: [kept]}", true),
+            ("-p a down", "old: {fate: [kept]}", false),
+            ("down web", "db: {fate: [kept]}", false),
+        ] {
+            let history = History {
+                record: &record(
+                    "edit: compose.yaml, at: services.db.volumes, to: ['store-db:/d']",
+                    command,
+                    "{}",
+                ),
+                seen: &[Observation::default(), Observation::default()],
+                has_other_origin: false,
+            };
+            let mismatches = history
+                .expected()
+                .mismatches(&serde_yaml::from_str(found).unwrap());
+            assert_eq!(
+                history.excuse_leftovers(&mismatches).is_some(),
+                is_excused,
+                "{row:?}"
+            );
         }
     }
 

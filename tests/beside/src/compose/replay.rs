@@ -85,7 +85,7 @@ struct Replay<'a> {
 /// The end of a step, after the refusals that the list allows.
 enum Ending {
     Taken(Option<CommandOutput>),
-    RefusedForGood,
+    LifeEnds,
 }
 
 impl Candidate {
@@ -195,11 +195,15 @@ impl Replay<'_> {
                 seen: &self.seen,
                 has_other_origin: self.origins.iter().any(|other| *other != origin),
             };
-            if output.code == Some(1)
-                && let Some(row) = history.excuse_failure(&output.err, &self.player.observe())
-            {
+            let found = self.player.observe();
+            let last_excuse = match output.code {
+                Some(0) => history.excuse_leftovers(&history.unexcused(&found)),
+                Some(1) => history.excuse_failure(&output.err, &found),
+                _ => None,
+            };
+            if let Some(row) = last_excuse {
                 self.verdict.excused.insert(row);
-                return Ok(Ending::RefusedForGood);
+                return Ok(Ending::LifeEnds);
             }
             let excuse = history
                 .excuse_refusal(&output.err, &before)
@@ -213,7 +217,7 @@ impl Replay<'_> {
             match way_on {
                 WayOn::Flag(flag) => add_flag(compose, &verb, flag),
                 WayOn::NextManager => *manager += 1,
-                WayOn::End => return Ok(Ending::RefusedForGood),
+                WayOn::End => return Ok(Ending::LifeEnds),
             }
         }
     }
