@@ -70,6 +70,38 @@ pub(super) fn admit_deploy(state: &State, stack: &mut StackSpec, prune: bool) ->
     Ok(())
 }
 
+/// Judges the deploy of the revision `number`. It names its stack and leaves no orphan, so only an empty start can harm.
+pub(super) fn admit_rollback(state: &State, stack: &StackSpec, number: u64) -> Result<(), Refusal> {
+    let (name, facts) = (&stack.namespace, implied_facts(state, stack));
+    let source = stack.source.as_deref();
+    let known = state.stack(name).and_then(|record| record.source());
+    // No client has looked at the folders, and the revision brings its origin back.
+    let unseen = StackSpec {
+        source: None,
+        facts: Some(facts.clone()),
+        changes_origin: known.zip(source).is_some_and(|(is, was)| !is.has_place_of(was)),
+        ..stack.clone()
+    };
+    let command = ProjectCommand::Deploy {
+        stack: &unseen,
+        prune: true,
+    };
+    let case = ProjectCase::new(
+        state,
+        ProjectRequest {
+            name,
+            source,
+            facts: &facts,
+            command,
+        },
+    );
+    judge(&case, &[(empty_start::check, RefusalKind::Invalid)]).map_err(|why| {
+        Refusal::invalid(format!(
+            "{why}\nA rollback cannot look into folders, and lacks these options. Put the earlier files into the project's folder, and run `rswarm up`: `rswarm stack source --revision {number} -o FOLDER {name}` writes them"
+        ))
+    })
+}
+
 /// The project of a request without facts: the services that it sends, and those that it keeps.
 fn implied_facts(state: &State, stack: &StackSpec) -> ProjectFacts {
     let kept = state.services().map(|service| &*service.spec);

@@ -76,9 +76,14 @@ fn up(sim: &mut Sim, stack: StackSpec) -> Result<(), Refusal> {
 
 /// Runs `up`, `down` or a variant of them. As with earlier releases, `up` has no facts without `-p`, and `old` has no source.
 fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
+    sim.run(2);
+    if line == "back" {
+        let admitted = admit::rollback_stack(&sim.state, "shop", None, sim.now, &mut sim.ids)?;
+        sim.admit(Ok(admitted));
+        return Ok(());
+    }
     let (command, words) = line.split_once(' ').unwrap();
     let mut stack = project(words);
-    sim.run(2);
     let declared = stack.services.iter().map(|spec| DeclaredService {
         name: spec.name.clone(),
         image: spec.task.container.image.clone(),
@@ -114,6 +119,7 @@ fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
     }
     Arc::make_mut(stack.source.as_mut().unwrap()).is_edited = command == "edited";
     stack.changes_origin = command == "forced";
+    stack.starts_empty = command == "emptied";
     stack.source = stack.source.filter(|_| command != "old");
     stack
         .renews_volumes
@@ -190,6 +196,11 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg=./d; old 1 /b/shop y db=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d; old 2 /a/shop y db=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d; old 1 /a/shop x db=pg=./e", ""),
+        ("up 1 /a/shop x db=pg=./e; up 1 /a/shop x db=pg=./d; back", data),
+        ("up 1 /a/shop x db=pg=./d; up 1 /a/shop x db=pg:2=./d; back", ""),
+        ("up 1 /a/shop x db=pg=./d; down 1 /a/shop x db=pg; back", ""),
+        ("up 1 /a/shop x db=pg=./d; linked 1 /b/shop y db=pg=./d; back", ""),
+        ("up 1 /a/shop x db=pg=rows; emptied 1 /a/shop x db=pg=new; back", ""),
     ];
     for (lines, wanted) in rows {
         let mut sim = Sim::new(2);

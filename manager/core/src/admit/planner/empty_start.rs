@@ -116,9 +116,9 @@ impl<'a> EmptyStart<'a> {
             };
             if empty.is_some() || (*writer == name && gained.is_empty() && has_claims(new) && is_of_slot()) {
                 let way_on = if is_foreign() {
-                    "Run the command in the folder that has the data; or stop the service, copy the data, and add --change-origin"
+                    "Run the command in the folder that has the data; or stop the service, copy the data with `rsync -a`, and add --change-origin"
                 } else {
-                    "Keep the earlier name or path; or stop the service, and copy the data"
+                    "Keep the earlier name or path; or stop the service, and copy the data on its node: `rswarm run --rm -v OLD:/from -v NEW:/to busybox cp -a /from/. /to`"
                 };
                 reasons.push(format!(
                     "service {writer} has its data in {}, and {name} would start with {} instead. {way_on}. --start-empty starts without the data, and leaves it where it is",
