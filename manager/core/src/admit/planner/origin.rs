@@ -44,7 +44,11 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     let mut reasons = Vec::new();
     // The user of the console has chosen the stack.
     if !case.request.facts.is_named && here.origin != StackOrigin::Console {
-        reasons.extend(renamed_folder(case, here));
+        // A project has the name of its folder, so it would run a second time, with empty volumes.
+        reasons.extend(before_renaming(case).first().map(|(name, was)| format!(
+            "this folder was {}, and its project is the stack {name}, which has its data. Write `name: {name}` into the compose file, or add --change-origin if you mean a second stack",
+            was.place()
+        )));
         if (state.has_stack(name) || reaches_remains)
             && let Some(difference) = difference(case, here)
         {
@@ -117,23 +121,25 @@ fn difference(case: &ProjectCase<'_>, here: &StackSource) -> Option<String> {
     ))
 }
 
-/// A project has the name of its folder. After a renaming, it would run a second time: with empty volumes, or on the same files.
-fn renamed_folder(case: &ProjectCase<'_>, here: &StackSource) -> Option<String> {
-    let state = case.state;
-    if !case.remembered.is_empty() || matches!(here.origin, StackOrigin::Commit { .. }) {
-        return None;
-    }
-    let mut projects = state.stacks().filter(|stack| stack.reading() == Reading::Compose);
-    projects.find_map(|stack| {
+/// The stacks that came from the folder of a new project before it was renamed, each with that earlier place.
+pub(super) fn before_renaming<'a>(case: &ProjectCase<'a>) -> Vec<(&'a String, StackSource)> {
+    let (state, source) = (case.state, case.request.source);
+    let Some(here) = source
+        .filter(|here| case.remembered.is_empty() && !matches!(here.origin, StackOrigin::Commit { .. }))
+    else {
+        return Vec::new();
+    };
+    let projects = state.stacks().filter(|stack| stack.reading() == Reading::Compose);
+    Vec::from_iter(projects.filter_map(|stack| {
         let (name, last) = (&stack.name, stack.source()?);
-        let was = [last.without_texts(), last.place_of_data()].into_iter().find(|was| was.has_place_of(here))?;
+        let was = [last.without_texts(), last.place_of_data()]
+            .into_iter()
+            .find(|was| was.has_place_of(here))?;
         let is_renamed = Path::new(&was.folder).file_name() != Path::new(&here.folder).file_name();
-        let has_remains = state.has_stack(name) || !own_volumes(state, name, &remembered_services(state, name)).is_empty();
-        (is_renamed && has_remains).then(|| format!(
-            "this folder was {}, and its project is the stack {name}, which has its data. Write `name: {name}` into the compose file, or add --change-origin if you mean a second stack",
-            was.place()
-        ))
-    })
+        let has_remains =
+            state.has_stack(name) || !own_volumes(state, name, &remembered_services(state, name)).is_empty();
+        (is_renamed && has_remains).then_some((name, was))
+    }))
 }
 
 /// The volumes that a stack has made, and that may still exist.

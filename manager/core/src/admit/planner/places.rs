@@ -95,6 +95,14 @@ impl DataPlace<'_> {
         old.iter().any(|was| was.is_kept_by(self))
     }
 
+    /// Follows a path of the project from its `earlier` folder to the folder of the deploy.
+    pub(super) fn follow_move(&mut self, earlier: &str, stack: &StackSpec) {
+        if let (Ok(inside), Some(here)) = (Path::new(&self.name).strip_prefix(earlier), &stack.source) {
+            self.name = Path::new(&here.folder).join(inside).display().to_string();
+            self.identity = stack.real_paths.get(&self.name).unwrap_or(&self.name).clone();
+        }
+    }
+
     /// Whether two places may have a file in common.
     pub(super) fn overlaps(&self, other: &DataPlace<'_>) -> bool {
         let (a, b) = (Path::new(&self.identity), Path::new(&other.identity));
