@@ -244,9 +244,7 @@ pub(super) async fn finish_volumes(
         };
     }
     if !volumes.declared.is_empty() {
-        render::progress(
-            "The volumes keep their data: `down -v` with the same files and services removes them",
-        );
+        render::progress("The volumes keep their data: `down -v` with the same arguments removes them");
     }
     if volumes
         .declared

@@ -91,7 +91,15 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
     for (number, node) in nodes.iter().enumerate() {
         for volume in node.volumes.iter().flatten() {
             let labels = Labels::from_iter(volume.labels.clone());
-            let is_own = labels.get(STACK_LABEL).is_some_and(|owner| owner == stack);
+            let is_own = match labels.get(STACK_LABEL) {
+                Some(owner) => owner == stack,
+                // As in Compose, the files also own a volume that the user has made for them. A namesake on another node is not theirs.
+                None => {
+                    let is_here = |v: &ClusterVolume| v.home == node.host || v.copies.contains(&node.host);
+                    names.of_files.iter().any(|own| own.names.contains(&volume.name))
+                        && known.iter().any(|v| v.name == volume.name && is_here(v))
+                }
+            };
             if is_own && names.includes(&volume.name, &labels) {
                 plan.remove.entry(volume.name.clone()).or_default().push(number);
             } else if names.in_use.has(&volume.name, &labels) {
@@ -227,7 +235,7 @@ pub async fn preview_volumes<E: CallError>(
     Ok(plan.remove.into_keys().collect())
 }
 
-/// Removes the volumes that a stack has made, on all nodes. Calls `removed` with the name of each. Returns a sentence for each volume that
+/// Removes the volumes of a stack, on all nodes. Calls `removed` with the name of each. Returns a sentence for each volume that
 /// should go, and stays.
 ///
 /// # Errors
@@ -415,10 +423,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_volumes_that_the_stack_made_go_and_those_out_of_reach_are_named() {
+    fn only_volumes_of_the_stack_go_and_those_out_of_reach_are_named() {
         let volume = |(name, owner): &(&str, &str)| Volume {
             name: (*name).into(),
-            labels: [(STACK_LABEL.to_owned(), (*owner).to_owned())].into(),
+            labels: (!owner.is_empty())
+                .then(|| (STACK_LABEL.to_owned(), (*owner).to_owned()))
+                .into_iter()
+                .collect(),
             ..Volume::default()
         };
         let node = |number: u8, volumes: Option<&[(&str, &str)]>| NodeVolumeList {
@@ -435,14 +446,16 @@ mod tests {
             ("shop_cache", "shop"),
             ("shop_db_data", "shop_db"),
             ("kept", "shop"),
-            ("shop_old", ""),
+            ("shop_old", "hr"),
+            ("shop_filled", ""),
+            ("loose", ""),
             ("shop_far", "shop"),
             ("shop_other", "shop"),
             ("shop_given", "shop"),
         ];
         let nodes = [
             node(1, Some(&first)),
-            node(2, Some(&[("shop_cache", "shop")])),
+            node(2, Some(&[("shop_cache", "shop"), ("shop_filled", "")])),
             node(3, None),
         ];
         let names = StackVolumes {
@@ -450,9 +463,16 @@ mod tests {
             in_use: ProjectVolumes::default(),
             external: ["kept".into()].into(),
             of_files: Some(ProjectVolumes {
-                names: ["shop_cache", "shop_far", "shop_old", "shop_new", "shop_given"]
-                    .map(String::from)
-                    .into(),
+                names: [
+                    "shop_cache",
+                    "shop_far",
+                    "shop_old",
+                    "shop_new",
+                    "shop_given",
+                    "shop_filled",
+                ]
+                .map(String::from)
+                .into(),
                 ..ProjectVolumes::default()
             }),
         };
@@ -461,6 +481,8 @@ mod tests {
             at("other", "h3"),
             at("shop_new", "h1"),
             at("shop_old", "h1"),
+            at("shop_filled", "h1"),
+            at("loose", "h1"),
             ClusterVolume {
                 owner: "stack:hr".into(),
                 is_reassigned: true,
@@ -470,6 +492,7 @@ mod tests {
         let plan = plan("shop", &names, &nodes, &known);
         let wanted = [
             ("shop_cache".to_owned(), vec![0, 1]),
+            ("shop_filled".to_owned(), vec![0]),
             ("shop_new".to_owned(), vec![]),
         ];
         assert_eq!(plan.remove, wanted.into());
