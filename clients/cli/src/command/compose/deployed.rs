@@ -107,8 +107,8 @@ pub(super) struct Deployed {
     pub(super) name: String,
     /// The keys of the files, in all profiles; none without files.
     pub(super) keys: Vec<String>,
-    /// The keys that the files and their active profiles do not name, or the mistakes of the files that hide them.
-    inactive: Result<BTreeSet<String>, StackError>,
+    /// The keys of the active profiles, or the mistakes of the files that hide them; absent: the command means all services.
+    active: Result<Option<BTreeSet<String>>, StackError>,
     members: Vec<Member>,
 }
 
@@ -118,9 +118,7 @@ impl Deployed {
         let machine = Machine::of_process()?;
         let loaded = FoundProject::load_whole(&machine, options, &NoMessages);
         let may_be_namesake = acts && options.name.is_none();
-        let files_select =
-            !means_all_deployed(options) && loaded.as_ref().is_ok_and(|project| !project.has_manifests());
-        let (name, keys, mut inactive, here) = match loaded {
+        let (name, keys, active, here) = match loaded {
             Ok(mut project) => {
                 let here = if may_be_namesake {
                     Some(project.for_removal(client, false).await?)
@@ -128,7 +126,9 @@ impl Deployed {
                     None
                 };
                 let (keys, inactive) = (project.compose.service_names(), project.inactive_services());
-                (project.name, keys, Ok(inactive), here)
+                let files_select = !means_all_deployed(options) && !project.has_manifests();
+                let active = files_select.then(|| &BTreeSet::from_iter(keys.clone()) - &inactive);
+                (project.name, keys, Ok(active), here)
             }
             Err(UnreadProject {
                 name: None, error, ..
@@ -143,12 +143,8 @@ impl Deployed {
                         "{error}\nnothing was done: correct the files, or add -p {name} if you mean that stack"
                     )));
                 }
-                let inactive = if has_files {
-                    Err(error)
-                } else {
-                    Ok(BTreeSet::new())
-                };
-                (name, Vec::new(), inactive, None)
+                let active = if has_files { Err(error) } else { Ok(None) };
+                (name, Vec::new(), active, None)
             }
         };
         let rights = known_rights(client).await?;
@@ -172,30 +168,11 @@ impl Deployed {
             members.push(Member { key, service });
         }
         members.sort_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
-        match &mut inactive {
-            Ok(left) if files_select => left.extend(
-                members
-                    .iter()
-                    .map(|m| m.key.clone())
-                    .filter(|key| !keys.contains(key)),
-            ),
-            Ok(left) => left.clear(),
-            Err(_) => {}
-        }
         Ok(Self {
             name,
             keys,
-            inactive,
+            active,
             members,
-        })
-    }
-
-    fn inactive(&self) -> Result<&BTreeSet<String>, Fail> {
-        self.inactive.as_ref().map_err(|error| {
-            Fail::new(format!(
-                "{error}\nnothing was done, because the profiles of project {} are unknown: correct the files, or name the services, as in `rswarm compose -p {0} COMMAND SERVICE`",
-                self.name
-            ))
         })
     }
 
@@ -203,8 +180,13 @@ impl Deployed {
     pub(super) fn active(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
         let mut members = self.choose(keys, one_offs)?;
         if keys.is_empty() {
-            let inactive = self.inactive()?;
-            members.retain(|member| !inactive.contains(&member.key));
+            let active = self.active.as_ref().map_err(|error| {
+                Fail::new(format!(
+                    "{error}\nnothing was done, because the profiles of project {} are unknown: correct the files, or name the services, as in `rswarm compose -p {0} COMMAND SERVICE`",
+                    self.name
+                ))
+            })?;
+            members.retain(|member| active.as_ref().is_none_or(|keys| keys.contains(&member.key)));
         }
         Ok(members)
     }
@@ -343,7 +325,7 @@ mod tests {
         let project = Deployed {
             name: "shop".into(),
             keys: Vec::new(),
-            inactive: Ok(BTreeSet::new()),
+            active: Ok(None),
             members: vec![member("vpn", ["app", "log"]), member("db", ["vpn", "log"])],
         };
         for (name, key, wanted) in [
@@ -391,7 +373,7 @@ mod tests {
         let project = Deployed {
             name: "shop".into(),
             keys: vec!["web".into()],
-            inactive: Err(StackError::Problems(Vec::new())),
+            active: Err(StackError::Problems(Vec::new())),
             members: Vec::new(),
         };
         assert!(project.active(&[], false).is_err());
