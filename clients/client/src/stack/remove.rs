@@ -87,17 +87,23 @@ struct VolumePlan {
 
 fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[ClusterVolume]) -> VolumePlan {
     let mut plan = VolumePlan::default();
+    let is_owned = |volume: &ClusterVolume| {
+        let owner = volume.owner.parse::<VolumeOwner>();
+        owner.is_ok_and(|owner| owner.borrowed().stack() == Some(stack))
+    };
     let (mut foreign, mut others, mut used) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     for (number, node) in nodes.iter().enumerate() {
         for volume in node.volumes.iter().flatten() {
             let labels = Labels::from_iter(volume.labels.clone());
             let is_own = match labels.get(STACK_LABEL) {
                 Some(owner) => owner == stack,
-                // As in Compose, the files also own a volume that the user has made for them. A namesake on another node is not theirs.
+                // The user has made the folder, as with `run -v`. A namesake on another node is not the stack's.
                 None => {
-                    let is_here = |v: &ClusterVolume| v.home == node.host || v.copies.contains(&node.host);
-                    names.of_files.iter().any(|own| own.names.contains(&volume.name))
-                        && known.iter().any(|v| v.name == volume.name && is_here(v))
+                    known.iter().any(|own| {
+                        own.name == volume.name
+                            && is_owned(own)
+                            && (own.home == node.host || own.copies.contains(&node.host))
+                    }) && names.of_files.is_some()
                 }
             };
             if is_own && names.includes(&volume.name, &labels) {
@@ -120,9 +126,7 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
     plan.remove.retain(|name, _| !foreign.contains(name));
     let mut given_away = BTreeSet::new();
     for volume in known.iter().filter(|volume| volume.is_reassigned) {
-        let owner = volume.owner.parse::<VolumeOwner>();
-        let is_own = owner.is_ok_and(|owner| owner.borrowed().stack() == Some(stack));
-        if !is_own && plan.remove.remove(&volume.name).is_some() {
+        if !is_owned(volume) && plan.remove.remove(&volume.name).is_some() {
             given_away.insert(&volume.name);
         }
     }
@@ -446,9 +450,8 @@ mod tests {
             ("shop_cache", "shop"),
             ("shop_db_data", "shop_db"),
             ("kept", "shop"),
-            ("shop_old", "hr"),
+            ("shop_old", ""),
             ("shop_filled", ""),
-            ("loose", ""),
             ("shop_far", "shop"),
             ("shop_other", "shop"),
             ("shop_given", "shop"),
@@ -481,8 +484,10 @@ mod tests {
             at("other", "h3"),
             at("shop_new", "h1"),
             at("shop_old", "h1"),
-            at("shop_filled", "h1"),
-            at("loose", "h1"),
+            ClusterVolume {
+                owner: "stack:shop".into(),
+                ..at("shop_filled", "h1")
+            },
             ClusterVolume {
                 owner: "stack:hr".into(),
                 is_reassigned: true,
