@@ -97,6 +97,8 @@ struct CopiedMount<'a> {
     deployed: CopiedFiles<'a>,
     /// Empty: the caller has not read it.
     on_disk: CopiedFiles<'a>,
+    /// Whether a deploy would mount the path instead, as when it has grown too large for a copy.
+    is_no_longer_copied: bool,
 }
 
 impl CopiedMount<'_> {
@@ -149,11 +151,14 @@ fn compare<'a>(state: &'a State, service: &'a Service, project: &'a StackSpec) -
             let unrecorded = unrecorded.map(|path| if has_same_texts { path } else { file.1.parts().1 });
             if let Some(path) = file.1.path().or(unrecorded) {
                 let (source, target) = mount_of(old, path, &at);
-                mounts
-                    .entry((place, source, target))
-                    .or_default()
-                    .deployed
-                    .insert(at, file);
+                let is_bound = new.is_some_and(|(_, new, _)| {
+                    new.mounts
+                        .iter()
+                        .any(|m| matches!(m.kind, MountKind::Bind { .. }) && Path::new(&m.target) == target)
+                });
+                let mount = mounts.entry((place, source, target)).or_default();
+                mount.is_no_longer_copied = is_bound;
+                mount.deployed.insert(at, file);
             }
         }
         for (at, file) in on_disk {
@@ -190,9 +195,15 @@ fn is_at_origin(state: &State, service: &Service, project: &StackSpec) -> bool {
 
 /// A warning if a service has a copy that differs from its file in `project`.
 pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) -> Option<String> {
-    let paths = listed(&compare(state, service, project), |mount| mount.is_outdated())?;
+    let mounts = compare(state, service, project);
+    let paths = listed(&mounts, |mount| mount.is_outdated() || mount.is_no_longer_copied)?;
     let name = &service.spec.name;
     if is_at_origin(state, service, project) {
+        if mounts.values().any(|mount| mount.is_no_longer_copied) {
+            return Some(format!(
+                "service {name} has an earlier copy of {paths}: run `rswarm up`, because a restart cannot renew a path that is now too large for a copy, or writable"
+            ));
+        }
         return Some(format!(
             "service {name} has an earlier copy of {paths}: `rswarm compose restart` or `rswarm up` renews it"
         ));
@@ -249,10 +260,18 @@ pub fn switch_with_copies(
             )
             && let Some(paths) = listed(&mounts, |mount| mount.on_disk.is_empty())
         {
+            let way = if is_at_origin(state, old, project) {
+                "the path is now too large for a copy, or the files mount it in another way. Run `rswarm up`"
+                    .to_owned()
+            } else {
+                format!(
+                    "it has not read the project in {}. After an edit, run it in that folder, with the role deploy and valid files",
+                    source.place()
+                )
+            };
             warnings.push(format!(
-                "service {} keeps its copy of {paths}, which this command could not renew: that needs the role deploy, and valid files in {} that still mount it. After an edit, run `rswarm up` there",
-                old.spec.name,
-                source.place()
+                "service {} keeps its copy of {paths}, which this command could not renew: {way}",
+                old.spec.name
             ));
         }
     }
@@ -398,6 +417,13 @@ mod tests {
     fn a_start_renews_only_the_copies_and_only_from_their_origin() {
         use Switch::{DropFiles, Restart, Start, Stop};
         let edited = |folder, source| project(folder, "v2", source, "a=3 c=4");
+        let mut grown = project("/st", "v1", "conf", "");
+        grown.services[0].task.container.mounts[0].kind = MountKind::Bind {
+            source: "/st/conf".into(),
+            propagation: String::new(),
+            non_recursive: false,
+            create_source: false,
+        };
         for (switches, sent, content, continues, warning) in [
             (vec![Restart], edited("/st", "conf"), "34", true, ""),
             (vec![Stop, Start], edited("/st", "conf"), "34", true, ""),
@@ -436,7 +462,15 @@ mod tests {
                 true,
                 "could not renew",
             ),
-            (vec![Restart], StackSpec::default(), "12", true, "could not renew"),
+            (
+                vec![Restart],
+                StackSpec::default(),
+                "12",
+                true,
+                "not read the project in laptop:/st",
+            ),
+            (vec![Start], grown.clone(), "12", false, "too large"),
+            (vec![Restart], grown, "12", true, "too large"),
         ] {
             let (mut sim, mut said) = (Sim::new(2), String::new());
             sim.write_at(Level::STOPPED);

@@ -199,8 +199,14 @@ fn twin(state: &State, spec: &ServiceSpec, mount: &Mount, together: &BTreeSet<Se
             && other.spec.task.mounts().any(is_alike)
     };
     let other = state.services().find(is_twin)?;
+    let advice = match spec.one_off_of() {
+        Some(_) => "unless the program can share its files, let only one of them run",
+        None => {
+            "if it replaces that service, remove the old one (stack deploy --prune, or up --remove-orphans)"
+        }
+    };
     Some(format!(
-        "service {} runs the same program on volume {} as service {}: if it replaces that service, remove the old one (stack deploy --prune, or up --remove-orphans)",
+        "service {} runs the same program on volume {} as service {}: {advice}",
         spec.name, volume.name, other.spec.name
     ))
 }
