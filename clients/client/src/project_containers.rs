@@ -202,10 +202,17 @@ impl NamedService {
         started.max_by_key(|task| (runs(task), task.fence))
     }
 
-    /// Whether the container has a successor, which a script that stops or removes old containers must not reach.
+    /// Whether a deploy or a move has given the container a successor, which a script that stops or removes old containers must not reach.
     fn is_replaced(&self) -> bool {
-        self.found_task
-            .is_some_and(|id| self.task().is_some_and(|task| task.id != id))
+        let Some((found, newest)) = self.found_task.zip(self.task()) else {
+            return false;
+        };
+        let earlier_runs = std::iter::successors(Some(newest), |run| {
+            self.tasks
+                .iter()
+                .find(|task| run.files_from == Some(task.id) && run.node == task.node)
+        });
+        !earlier_runs.take(self.tasks.len()).any(|task| task.id == found)
     }
 
     /// What an inspection shows while there is no [`Self::task`].
@@ -256,11 +263,13 @@ impl NamedService {
                 (true, self.start(client, Switch::RestartAlone, copies).await?)
             }
             Change::Restart(how) => {
-                let stopped = self.stop(client, how).await?;
-                (
-                    true,
-                    [stopped, self.start(client, Switch::RestartAlone, copies).await?].concat(),
-                )
+                // A container that was killed too early must still start again.
+                let stopped = match self.stop(client, how).await {
+                    Err(status) if status.code() != Code::Aborted => return Err(status),
+                    stopped => stopped,
+                };
+                let started = self.start(client, Switch::RestartAlone, copies).await?;
+                (true, [stopped?, started].concat())
             }
             Change::Stop(_) | Change::Kill(_) if self.is_replaced() => return Ok(None),
             Change::Stop(how) => (was_running, self.stop(client, how).await?),
@@ -280,16 +289,10 @@ impl NamedService {
     }
 
     async fn stop(&self, client: &Client<Status>, how: &StopContainer) -> Result<Vec<String>, Status> {
-        let (name, grace) = (&self.service.spec.name, self.service.spec.task.longest_stop());
+        let name = &self.service.spec.name;
         let limit = how
             .timeout_s
             .map(|s| u64::try_from(s).map_or(Duration::MAX, Duration::from_secs));
-        if limit.is_some_and(|limit| limit > grace) {
-            return Err(Status::failed_precondition(format!(
-                "service {name} was not stopped, because its node would kill it after {} s: shorten the timeout, or raise stop_grace_period",
-                grace.as_secs()
-            )));
-        }
         stack::stop_with(client, std::slice::from_ref(name), &how.signal, limit).await
     }
 

@@ -14,6 +14,12 @@ services:
     volumes: ['data:/data']
     secrets: [key]
     deploy: {update_config: {monitor: 1ms}, placement: {constraints: [node.hostname==h2]}}
+  slow:
+    image: web:v1
+    command: [sh, -c, 'trap \"sleep 3; exit 7\" TERM; sleep 1d & wait']
+    stop_signal: SIGTERM
+    stop_grace_period: 2s
+    deploy: {placement: {constraints: [node.hostname==h2]}}
   web: {<<: *quick, deploy: {replicas: 2}}
 secrets: {key: {file: ./key}}
 volumes: {data: {}}
@@ -31,6 +37,8 @@ pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
     contains(&run("inspect -f {{.State.Status}} postgres", 0)?, "created")?;
     contains(&run("restart wiki_web", 1)?, "rswarm compose -p wiki")?;
     run("start postgres", 0)?;
+    run("start wiki-slow-1", 0)?;
+    let first_id = bed.ok(2, "ps -q -f name=postgres")?;
     fs::write(folder.join("key"), "second")?;
     contains(
         &run("exec postgres busybox touch /own /data/rows", 0)?,
@@ -47,9 +55,20 @@ pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
         "ps -aq -f name=^postgres$ -f label=com.docker.compose.service=db",
     )?;
     equal("containers with the name", listed.lines().count(), 1)?;
+    equal(
+        "runs in the list",
+        bed.ok(2, "ps -aq -f name=wiki_db")?.lines().count(),
+        1,
+    )?;
+    bed.ok(
+        2,
+        "run --rm --volumes-from postgres --network container:postgres web:v1 cat /data/rows",
+    )?;
+    run("compose stop -t 60 slow", 0)?;
+    contains(&bed.ok(2, "ps -a -f name=wiki_slow")?, "Exited (7)")?;
 
     bed.refused(2, "stop postgres", "rswarm compose -p wiki stop db")?;
-    run("stop postgres", 0)?;
+    run(&format!("stop {}", first_id.trim()), 0)?;
     equal("containers after the stop", bed.all_containers("wiki_")?.len(), 0)?;
     run("cp postgres:/own own", 0)?;
 

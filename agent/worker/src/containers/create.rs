@@ -166,16 +166,12 @@ fn add_volumes_of_others(
     let others = std::mem::take(&mut options.volumes_from);
     for text in &others {
         let (name, how) = text.split_once(':').unwrap_or((text, ""));
-        // The docker command takes "not found" for a missing image, and would pull it.
-        let other = host
-            .find(name)
-            .map_err(|error| ContainerError::Invalid(error.to_string()))?;
         let spec = config
             .task
             .get_or_insert_default()
             .container
             .get_or_insert_default();
-        for mut mount in host.mounts_to_share(&other)? {
+        for mut mount in host.mounts_to_share(name)? {
             mount.read_only |= how == "ro";
             if !spec
                 .mounts
@@ -331,7 +327,10 @@ impl HostContainers {
     fn pin_namespaces(&self, config: &mut w::ContainerConfig) {
         let options = config.options.get_or_insert_default();
         for mode in [&mut config.network_mode, &mut options.pid, &mut options.ipc] {
-            if let Some(Ok(other)) = mode.strip_prefix("container:").map(|name| self.find(name)) {
+            if let Some(name) = mode.strip_prefix("container:")
+                && self.shared_task(name).is_none()
+                && let Ok(other) = self.find(name)
+            {
                 *mode = format!("container:{}", other.id);
             }
         }

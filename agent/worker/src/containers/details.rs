@@ -184,7 +184,7 @@ impl HostContainers {
             && let Some(own) = ProjectContainer::of_view(&task)
             && self.stands_for_slot(&task, own.companion)
         {
-            container.compose_name = own.name(task.slot).unwrap_or_default();
+            container.compose_name = super::lookup::compose_name(own, &task).unwrap_or_default();
             own.add_labels(task.slot, &mut container.labels);
         }
         if let Some(task) = self.task(&info.id) {
@@ -374,11 +374,29 @@ impl HostContainers {
     }
 
     /// The volumes and folders of a container, for another container that mounts them too.
-    pub(super) fn mounts_to_share(&self, entry: &Entry) -> Result<Vec<proto::types::Mount>, ContainerError> {
-        let (Some(image), Some(of)) = self.image_and_description(entry) else {
-            return Err(ContainerError::NoImage {
-                name: entry.config().image_id.clone(),
-            });
+    pub(super) fn mounts_to_share(
+        &self,
+        reference: &str,
+    ) -> Result<Vec<proto::types::Mount>, ContainerError> {
+        // The docker command takes "not found" for a missing image, and would pull it.
+        let known = if let Some(info) = self.shared_task(reference) {
+            (
+                info.labels
+                    .get(IMAGE_ID_LABEL)
+                    .and_then(|id| self.shown_image(id)),
+                self.last_known_task(&info.id)
+                    .map(|task| Described::of_task(&task)),
+            )
+        } else {
+            let entry = self
+                .find(reference)
+                .map_err(|error| ContainerError::Invalid(error.to_string()))?;
+            self.image_and_description(&entry)
+        };
+        let (Some(image), Some(of)) = known else {
+            return Err(ContainerError::Invalid(format!(
+                "cannot mount the volumes of {reference:.200}, because its image or its settings are missing: name them with --volume"
+            )));
         };
         let shared = self.mounts(&of, &image).into_iter().filter_map(|mount| {
             let own = of

@@ -8,11 +8,11 @@ use std::time::Duration;
 use agent_core::single::{Found, Phase};
 use model::compose_names::ProjectContainer;
 use model::object::Task;
-use model::spec::ContainerSpec;
+use model::spec::{ContainerSpec, Life};
 use runtime::{ContainerInfo, ContainerState};
 
 use super::{ContainerError, Entry, HostContainers};
-use crate::container_labels::SHORT_ID;
+use crate::container_labels::{NAME_LABEL, SHORT_ID, is_host_container, shown_id};
 use crate::tasks::StopOptions;
 
 /// A task as one of its containers sees it.
@@ -21,6 +21,11 @@ fn seen_by(task: &Arc<Task>, companion: &str) -> Arc<Task> {
         return task.clone();
     }
     Arc::new(task.view_of(companion))
+}
+
+/// The name that Compose gives to a container. A job of `compose run` has only that of `--name`.
+pub(super) fn compose_name(own: ProjectContainer<'_>, task: &Task) -> Option<String> {
+    own.name(task.slot).or_else(|| own.given_name.map(str::to_owned))
 }
 
 impl HostContainers {
@@ -89,7 +94,9 @@ impl HostContainers {
         let (mut found, mut services) = (Vec::new(), BTreeSet::new());
         for task in set.tasks.values() {
             for own in ProjectContainer::of_task(task) {
-                if own.is_called(task.slot, name) && self.stands_for_slot(task, own.companion) {
+                if compose_name(own, task).as_deref() == Some(name)
+                    && self.stands_for_slot(task, own.companion)
+                {
                     found.extend(self.tasks.runtime.inspect(&task.id.runtime_id(own.companion)));
                     services.insert(task.service);
                 }
@@ -113,6 +120,64 @@ impl HostContainers {
                 .any(|task| !services.contains(&task.service) && has_name(task))
         });
         found
+    }
+
+    /// The container as which an ended container of a Compose service was started again.
+    pub(crate) fn next_run(&self, info: &ContainerInfo) -> Option<ContainerInfo> {
+        if !matches!(info.state, ContainerState::Exited(_)) {
+            return None;
+        }
+        let (id, companion) = model::TaskId::of_runtime_id(&info.id)?;
+        let set = self.tasks.cache.last_known()?;
+        set.tasks
+            .values()
+            .filter(|task| task.files_from == Some(id) && task.spec.life() == Life::Compose)
+            .filter_map(|task| self.tasks.runtime.inspect(&task.id.runtime_id(companion)))
+            .find(|next| !matches!(next.state, ContainerState::Created))
+    }
+
+    /// Follows [`Self::next_run`] to its end. A task continues only an older one, so there is no circle.
+    pub(crate) fn newest_run(&self, mut info: ContainerInfo) -> ContainerInfo {
+        while let Some(next) = self.next_run(&info) {
+            info = next;
+        }
+        info
+    }
+
+    /// The container of a task whose volumes or namespaces another container wants. Absent if a single container has this name.
+    pub(super) fn shared_task(&self, reference: &str) -> Option<ContainerInfo> {
+        let name = reference.trim_start_matches('/');
+        if self
+            .find(name)
+            .is_ok_and(|entry| entry.id == name || entry.config().name == name)
+        {
+            return None;
+        }
+        let mut found = self.with_compose_name(name);
+        if found.is_empty() {
+            found = self.tasks.runtime.list_where(|id| !is_host_container(id));
+            found.retain(|info| {
+                info.labels.get(NAME_LABEL).is_some_and(|own| own == name)
+                    || (name.len() >= SHORT_ID && shown_id(&info.id).starts_with(name))
+            });
+        }
+        let only = found.pop().filter(|_| found.is_empty())?;
+        Some(self.newest_run(only))
+    }
+
+    /// Extends the grace period of a Compose task with one container, which the managers stop. Returns whether it did.
+    pub(crate) fn extend_stop(&self, container: &str, grace: Duration) -> bool {
+        let extends = self.task(container).is_some_and(|task| {
+            task.spec.life() == Life::Compose
+                && !task.is_live()
+                && task.viewed_name().is_empty()
+                && !task.spec.is_pod()
+                && grace > task.spec.longest_stop()
+        });
+        if extends {
+            self.tasks.postpone_kill(container, grace);
+        }
+        extends
     }
 
     /// The spec of a container, also of one that belongs to a task.
@@ -142,9 +207,10 @@ impl HostContainers {
 
     /// PID of the first process of a running container, also of a task.
     pub(super) fn running_process(&self, reference: &str) -> Result<u32, ContainerError> {
-        let id = match self.find(reference) {
-            Ok(entry) => entry.id.clone(),
-            Err(_) => reference.to_owned(),
+        let id = match (self.shared_task(reference), self.find(reference)) {
+            (Some(info), _) => info.id,
+            (None, Ok(entry)) => entry.id.clone(),
+            (None, Err(_)) => reference.to_owned(),
         };
         match self.tasks.runtime.inspect(&id).map(|info| info.state) {
             Some(ContainerState::Running { pid }) => Ok(pid),

@@ -65,6 +65,17 @@ impl HostService {
     /// # Errors
     /// NOT_FOUND if no container matches, and INVALID_ARGUMENT if several containers match.
     pub(super) fn named(&self, reference: &str) -> Result<Named, Status> {
+        let task_of = |id: &str| TaskId::of_runtime_id(id).map(|(task, _)| task);
+        Ok(match self.named_run(reference)? {
+            // A restart is the same container. Only the ID of a task means one run of it, as the logs of a service need.
+            Named::OfTask(info) if task_of(reference) != task_of(&info.id) => {
+                Named::OfTask(self.containers.newest_run(info))
+            }
+            named => named,
+        })
+    }
+
+    fn named_run(&self, reference: &str) -> Result<Named, Status> {
         let (single, name) = (self.containers.find(reference), reference.trim_start_matches('/'));
         // A name such as `db` wins over the beginning of an ID.
         if !single

@@ -24,7 +24,9 @@ pub(super) fn containers(
     r: &w::ListContainersRequest,
 ) -> Result<w::ListContainersReply, Status> {
     // Filters can name any container.
-    let mut containers = all_containers(host, r.all || !r.filters.is_empty());
+    let mut containers = containers_where(host, r.all || !r.filters.is_empty(), |info| {
+        host.containers.next_run(info).is_none()
+    });
     let unreadable = Cell::new(None);
     let image_id = |name: &str| {
         host.images.store.find_if_present(name).unwrap_or_else(|error| {
@@ -42,9 +44,17 @@ pub(super) fn containers(
 
 /// The containers of tasks and the single ones; without `with_stopped`, only those that run.
 pub(super) fn all_containers(host: &HostService, with_stopped: bool) -> Vec<w::Container> {
+    containers_where(host, with_stopped, |_| true)
+}
+
+fn containers_where(
+    host: &HostService,
+    with_stopped: bool,
+    shows_task: impl Fn(&ContainerInfo) -> bool,
+) -> Vec<w::Container> {
     let wanted = |c: &ContainerInfo| with_stopped || matches!(c.state, ContainerState::Running { .. });
     let of_tasks = host.runtime.list_where(|id| !is_host_container(id));
-    let of_tasks = of_tasks.into_iter().filter(wanted);
+    let of_tasks = of_tasks.into_iter().filter(wanted).filter(shows_task);
     let of_tasks = of_tasks.map(|info| host.containers.summary_of_task(info));
     let others = host.containers.list().into_iter();
     let others = others.filter(|entry| with_stopped || entry.record().phase.is_listed());

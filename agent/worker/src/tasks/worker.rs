@@ -677,7 +677,13 @@ impl Worker {
             &self.task.spec.container,
         );
         let grace = self.local.stop_grace(grace, now);
-        self.local.killed_by = Some(now + grace);
+        // A user may postpone the kill. Its time is then unknown, so a host that is cut off stops the task again, with a firm limit.
+        let is_patient = self.task.spec.life() == Life::Compose
+            && self.seat.is_none()
+            && !self.is_pod()
+            && !hurried
+            && !self.local.cut_off(now);
+        self.local.killed_by = (!is_patient).then_some(now + grace);
         if self.is_pod() {
             return;
         }
@@ -701,7 +707,11 @@ impl Worker {
                 context.events.program(&task, Event::Kill { signal });
             }
             // `watch_end` reports the end of the program.
-            if let Err(error) = context.runtime.stop(&name, signal, grace).await {
+            let stopped = match is_patient {
+                true => context.stop_patiently(&name, signal, grace).await,
+                false => context.runtime.stop(&name, signal, grace).await.map(drop),
+            };
+            if let Err(error) = stopped {
                 tracing::error!(%error, task = name, "cannot stop a task");
             }
         });

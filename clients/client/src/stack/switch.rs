@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Node, Service, Task};
-use model::spec::StackSpec;
+use model::spec::{Life, StackSpec};
 use model::task_state::TaskState;
 use proto::control::{Switch, SwitchServicesRequest};
-use proto::host::ChangeContainerRequest;
 use proto::host::change_container_request::Change;
+use proto::host::{ChangeContainerRequest, StopContainer};
 use tonic::{Code, Status};
 
 use crate::calls::{CallError, Client};
@@ -19,6 +19,8 @@ const POLL: Duration = Duration::from_millis(100);
 const STOP_MARGIN: Duration = Duration::from_secs(60);
 /// Time between two looks at the nodes of these tasks. A daemon that only restarts is back before the first one.
 const NODE_POLL: Duration = Duration::from_secs(5);
+/// Exit code of a program that SIGKILL has ended.
+const KILLED: i32 = 137;
 
 async fn switch<E: CallError>(
     client: &Client<E>,
@@ -130,10 +132,73 @@ async fn hasten<E: CallError>(
     Ok(warnings)
 }
 
+/// The running tasks whose grace period is shorter than `limit`.
+async fn short_of_time<E: CallError>(
+    client: &Client<E>,
+    services: &[Arc<Service>],
+    limit: Option<Duration>,
+) -> Result<Vec<Arc<Task>>, E> {
+    let mut tasks = Vec::new();
+    for service in services {
+        if limit > Some(service.spec.task.longest_stop()) {
+            tasks.extend(client.tasks(&[format!("service={}", service.id)]).await?);
+        }
+    }
+    tasks.retain(|task| task.has_started() && !task.status.state.is_terminal());
+    Ok(tasks)
+}
+
+/// Asks the node of a stopped task to kill it only after `limit`. The node keeps that time, so the call need not last.
+async fn extend_grace<E: CallError>(client: &Client<E>, task: &Task, limit: Duration) {
+    if task.spec.life() != Life::Compose || task.spec.is_pod() {
+        return;
+    }
+    let request = ChangeContainerRequest {
+        container: task.id.to_string(),
+        change: Some(Change::Stop(StopContainer {
+            timeout_s: Some(limit.as_secs().try_into().unwrap_or(-1)),
+            signal: String::new(),
+        })),
+    };
+    let asked = async {
+        let mut host = client.host_of(task.node);
+        // The node refuses until it has learnt of the stop.
+        while host
+            .change_container(request.clone())
+            .await
+            .is_err_and(|status| status.code() == Code::FailedPrecondition)
+        {
+            tokio::time::sleep(POLL).await;
+        }
+    };
+    // A failure counts only if the task is killed, which `killed_early` finds.
+    let _ = tokio::time::timeout(NODE_POLL, asked).await;
+}
+
+/// The names of those `tasks` that were killed at the end of their own grace period, in a stop that has taken the time `waited`.
+async fn killed_early<E: CallError>(
+    client: &Client<E>,
+    tasks: &[Arc<Task>],
+    waited: Duration,
+) -> Result<Vec<String>, E> {
+    let mut names = Vec::new();
+    for task in tasks {
+        if waited < task.spec.longest_stop() {
+            continue;
+        }
+        let all = client.tasks(&[format!("service={}", task.service)]).await?;
+        let ended = all.iter().find(|own| own.id == task.id);
+        if ended.and_then(|own| own.status.container.as_ref()?.exit_code) == Some(KILLED) {
+            names.push(task.name());
+        }
+    }
+    Ok(names)
+}
+
 /// As [`stop`]. The containers also get `signal`, unless it is empty, and are killed after `limit`.
 ///
 /// # Errors
-/// As for [`stop`], or the signal does not exist.
+/// As for [`stop`], or the signal does not exist. ABORTED if all have stopped, but a task was killed before `limit`.
 pub async fn stop_with<E: CallError>(
     client: &Client<E>,
     services: &[String],
@@ -143,7 +208,7 @@ pub async fn stop_with<E: CallError>(
     if !signal.is_empty() && model::signal::parse(signal).is_none() {
         return Err(Status::invalid_argument(format!("Invalid signal: {signal:.50}")).into());
     }
-    let (mut left, mut warnings) = (Vec::new(), Vec::new());
+    let (mut left, mut warnings, mut killed) = (Vec::new(), Vec::new(), Vec::new());
     for name in services {
         left.push(client.service(name).await?);
     }
@@ -153,38 +218,48 @@ pub async fn stop_with<E: CallError>(
         let is_circle = left.iter().all(|s| needed.contains(&s.spec.name));
         let next = Vec::from_iter(left.extract_if(.., |s| is_circle || !needed.contains(&s.spec.name)));
         let names = Vec::from_iter(next.iter().map(|s| s.spec.name.clone()));
+        let short = short_of_time(client, &next, limit).await?;
+        let began = std::time::Instant::now();
         warnings.extend(switch(client, &names, Switch::Stop).await?);
         if !signal.is_empty() {
             warnings.extend(hasten(client, &next, signal).await?);
         }
         if let Some(limit) = limit {
             let ended = async {
+                let calls = Vec::from_iter(short.iter().map(|task| extend_grace(client, task, limit)));
+                futures::future::join_all(calls).await;
                 for service in &next {
-                    wait_until_ended(client, service).await?;
+                    wait_until_ended(client, service, limit).await?;
                 }
                 Ok::<_, E>(())
             };
             let waited = tokio::time::timeout(limit, ended).await;
             if waited.ok().transpose()?.is_none() {
                 warnings.extend(hasten(client, &next, "KILL").await?);
+            } else if began.elapsed() < limit {
+                killed.extend(killed_early(client, &short, began.elapsed()).await?);
             }
         }
         for service in &next {
-            if limit.is_some_and(|limit| limit > service.spec.task.longest_stop()) {
-                warnings.push(format!(
-                    "the timeout cannot extend the grace period of service {}: raise its stop_grace_period",
-                    service.spec.name
-                ));
-            }
-            warnings.extend(wait_until_ended(client, service).await?);
+            warnings.extend(wait_until_ended(client, service, Duration::ZERO).await?);
         }
+    }
+    if !killed.is_empty() {
+        return Err(Status::aborted(format!(
+            "the stop has killed {} before the timeout: raise stop_grace_period. A timeout extends only a period above 0 of a Compose service without companions, and needs the role admin and an upgraded node",
+            killed.join(", ")
+        )).into());
     }
     Ok(warnings)
 }
 
 /// Returns warnings about the tasks that the managers have given up.
-async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -> Result<Vec<String>, E> {
-    let limit = STOP_MARGIN.saturating_add(service.spec.task.longest_stop());
+async fn wait_until_ended<E: CallError>(
+    client: &Client<E>,
+    service: &Service,
+    grace: Duration,
+) -> Result<Vec<String>, E> {
+    let limit = STOP_MARGIN.saturating_add(service.spec.task.longest_stop().max(grace));
     let (began, filter) = (std::time::Instant::now(), [format!("service={}", service.id)]);
     let mut next_look = NODE_POLL;
     loop {

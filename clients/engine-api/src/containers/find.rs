@@ -7,6 +7,9 @@ use proto::host::{Container, ContainerDetails, ContainerRequest, ListContainersR
 use crate::daemon::Daemon;
 use crate::error::ApiError;
 
+/// Number of digits of an ID that lists show.
+const SHORT_ID: usize = 12;
+
 async fn all(daemon: &Daemon) -> Result<Vec<Container>, ApiError> {
     let request = ListContainersRequest {
         all: true,
@@ -85,7 +88,12 @@ pub(super) async fn find_details(daemon: &Daemon, reference: &str) -> Result<Con
     daemon.container(&found?.id).await
 }
 
-/// Whether a text is the whole name or ID of a container.
+/// Whether a text is the whole name or ID of the container that the host has found by it. That of a task also has those of its earlier runs.
 fn is_exact(container: &Container, name: &str) -> bool {
-    container.id == name || select::containers::names(container).any(|own| own == name)
+    let is_id = name.len() >= SHORT_ID && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let slots = name.rsplit_once('.').zip(container.name.rsplit_once('.'));
+    let is_of_run = is_id || slots.is_some_and(|((asked, _), (own, _))| asked == own);
+    (is_of_run && !container.task.is_empty())
+        || container.id == name
+        || select::containers::names(container).any(|own| own == name)
 }

@@ -15,7 +15,7 @@ use crate::render;
 /// The services that a command stops.
 #[derive(clap::Args)]
 pub(super) struct ComposeStopArgs {
-    /// With stop, kill the containers after this number of seconds [default and maximum: stop_grace_period]
+    /// With stop, kill the containers after this number of seconds [default: stop_grace_period]
     #[arg(long, short, value_name = "SECONDS")]
     timeout: Option<u64>,
     /// Keys of services [default: all]

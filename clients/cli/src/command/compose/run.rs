@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::detach_keys::DetachKeys;
 use client::stack::{self, FoundProject, Machine, ProjectOptions, Start};
 use model::Level;
+use model::compose_names::CONTAINER_NAME_LABEL;
 use model::object::Service;
 use model::spec::{NAME_MAX, STACK_LABEL, ServiceSpec};
 use proto::control::{Change, ListFollowsRequest, StackChange};
@@ -101,7 +102,13 @@ impl ComposeRunArgs {
                 ));
             }
         }
-        one_off::job(&service, name, around, &self.follow())
+        let mut job = one_off::job(&service, name, around, &self.follow());
+        job.labels.extend(
+            self.name
+                .clone()
+                .map(|name| (CONTAINER_NAME_LABEL.to_owned(), name)),
+        );
+        job
     }
 
     fn job_name(&self, stack: &str, service: &str) -> String {
