@@ -191,6 +191,34 @@ pub(super) async fn look_up<F: Frontend>(
     Ok(all)
 }
 
+/// A warning for each name of a `new` service under which the stack will run different images. Compose has one image for a name.
+pub(super) fn split_tags(new: &[ServiceSpec], stored: &[Arc<ServiceSpec>]) -> Vec<String> {
+    let names = BTreeSet::from_iter(new.iter().map(|spec| &spec.name));
+    let staying = stored
+        .iter()
+        .filter(|old| !names.contains(&old.name) && old.one_off_of().is_none());
+    let mut users: BTreeMap<String, BTreeMap<&str, &String>> = BTreeMap::new();
+    for spec in new.iter().chain(staying.map(|old| &**old)) {
+        let image = ImageRef::parse(&spec.task.container.image);
+        if let Some(digest) = image.digest {
+            users
+                .entry(image.key())
+                .or_default()
+                .entry(digest)
+                .or_insert(&spec.name);
+        }
+    }
+    users.retain(|_, own| own.len() > 1 && own.values().any(|name| names.contains(name)));
+    let mut warnings = Vec::new();
+    for (image, own) in users {
+        let services = Vec::from_iter(own.values().map(|name| name.as_str())).join(" and ");
+        warnings.push(format!(
+            "services {services} have different versions of {image}: `rswarm up --pull always SERVICE` gives a service the newest"
+        ));
+    }
+    warnings
+}
+
 /// Returns the ID of an image and the time of its build, in milliseconds since 1970. Absent: no node that answers knows both.
 async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> Option<(String, u64)> {
     let request = ResolveImageRequest {
@@ -346,6 +374,22 @@ mod tests {
                 ..ResolvedImage::default()
             };
             assert_eq!(confirms(&newest, &a), wanted, "{image} {warning:?}");
+        }
+    }
+
+    #[test]
+    fn two_versions_under_one_name_get_a_warning() {
+        let service = |name: &str, byte: u8| {
+            let mut spec = ServiceSpec {
+                name: name.into(),
+                ..ServiceSpec::default()
+            };
+            spec.task.container.image = format!("box:1@{}", model::spec::ImageId([byte; 32]));
+            spec
+        };
+        for (old, byte, wanted) in [("worker", 2, 1), ("worker", 1, 0), ("web", 2, 0)] {
+            let warnings = split_tags(&[service("web", 1)], &[Arc::new(service(old, byte))]);
+            assert_eq!(warnings.len(), wanted, "{old} {byte}");
         }
     }
 

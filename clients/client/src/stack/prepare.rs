@@ -573,6 +573,11 @@ impl<F: Frontend> Deploy<'_, F> {
             service.task.container.image = pulled.filter(|_| takes_pulled).unwrap_or(found.image);
         }
         if missing.is_empty() {
+            if self.options.start.takes_pulled_images() {
+                for text in super::images::split_tags(&self.stack.services, stored) {
+                    self.frontend.warn(&text);
+                }
+            }
             return Ok(jobs);
         }
         missing.push("nothing was deployed: correct the images or the login, or let the nodes look for them with --resolve-image never".into());

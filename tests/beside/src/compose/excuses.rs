@@ -17,6 +17,8 @@ const ONLY_WHAT_IS_NAMED: &str = "only-what-is-named";
 const PROJECT_NODE: &str = "project-node";
 const LOST_NODES: &str = "lost-nodes";
 const WAITING: &str = "waiting";
+const PULLS: &str = "pulls";
+const RESTART_RULES: &str = "restart-rules";
 const BUILDS: &str = "builds";
 const SECRET_VALUES: &str = "secret-values";
 const COPIED_FILES: &str = "copied-files";
@@ -188,8 +190,17 @@ impl History<'_> {
             }
             None => false,
         };
+        // The container of a dependent that has ended shows only at its next start.
+        let is_ended_dependent = |(key, service): (&String, &Value)| {
+            line.arguments
+                .iter()
+                .any(|name| !service["depends_on"][name].is_null())
+                && self.seen.iter().any(|seen| seen.0.contains_key(key))
+                && !self.expected().0.contains_key(key)
+        };
         let holds = line.verb == "down"
-            && !mismatches.is_empty()
+            && (!mismatches.is_empty()
+                || (ignores_files && files.values().flat_map(services).any(is_ended_dependent)))
             && mismatches
                 .iter()
                 .all(|mismatch| mismatch.expected.is_empty() && is_spared(mismatch));
@@ -264,6 +275,7 @@ impl History<'_> {
     /// Finds the row for a mismatch in the observation `found`.
     pub(super) fn excuse(&self, mismatch: &Mismatch, found: &Observation) -> Option<&'static str> {
         let (row, holds) = match mismatch.aspect.as_str() {
+            FATE if self.is_kept_for_the_same_policy(mismatch) => (RESTART_RULES, true),
             FATE => (COPIED_FILES, self.is_replaced_for_a_copy(mismatch, found)),
             _ if self.has_a_value_that_compose_lacks(mismatch) => (SECRET_VALUES, true),
             aspect if is_copied(aspect) => (COPIED_FILES, self.keeps_its_copy(mismatch)),
@@ -273,6 +285,59 @@ impl History<'_> {
             _ => return None,
         };
         (holds && is_listed(row)).then_some(row)
+    }
+
+    /// Whether `always` and `unless-stopped` were swapped since Compose last made the containers of a service, and nothing else of it.
+    fn is_kept_for_the_same_policy(&self, mismatch: &Mismatch) -> bool {
+        let subject = mismatch.subject.as_str();
+        let mut earlier = self.record.answers[..self.seen.len()].iter();
+        let Some(made) =
+            earlier.rposition(|answer| answer.seen.values(subject, FATE).iter().any(|fate| fate == NEW))
+        else {
+            return false;
+        };
+        let [(was, old), (is, new)] = [made, self.seen.len()].map(|step| {
+            let files = self.record.life.files_after(step);
+            let mut service = files
+                .get(MAIN_FILE)
+                .map_or(Value::Null, |file| file["services"][subject].clone());
+            (service["restart"].take(), service)
+        });
+        let is_forced = self
+            .step()
+            .line()
+            .flags
+            .iter()
+            .any(|flag| flag.contains("recreate") || *flag == "-V");
+        was != is
+            && [was, is]
+                .iter()
+                .all(|policy| policy == "always" || policy == "unless-stopped")
+            && old == new
+            && deploys(self.step())
+            && !is_forced
+            && mismatch.found.len() == mismatch.expected.len()
+            && mismatch.expected.iter().all(|fate| fate == NEW)
+    }
+
+    /// Finds the row for a deploy that has warned, and has kept an image which Compose had pulled for another service. Its later
+    /// answers do not apply.
+    pub(super) fn excuse_kept_image(&self, message: &str, mismatches: &[Mismatch]) -> Option<&'static str> {
+        const IMAGE: &str = "variable IMAGE";
+        let is_kept = |mismatch: &Mismatch| {
+            let mut earlier = self
+                .seen
+                .iter()
+                .flat_map(|seen| seen.0.values())
+                .filter_map(|aspects| aspects.get(IMAGE));
+            mismatch.aspect == IMAGE && earlier.any(|images| images.first() == mismatch.expected.first())
+        };
+        let mut verbs = self.steps().iter().rev().map(|step| step.line().verb);
+        let holds = verbs.find(|verb| matches!(*verb, "pull" | "new-image")) == Some("new-image")
+            && !self.step().line().flags.contains(&"--pull")
+            && message.contains("--pull always")
+            && mismatches.iter().any(is_kept);
+        (holds && is_listed(PULLS)).then_some(PULLS)
     }
 
     /// Whether Compose has failed to write or renew a secret or config that comes from no file.
@@ -464,6 +529,8 @@ mod tests {
             PROJECT_NODE,
             LOST_NODES,
             BUILDS,
+            PULLS,
+            RESTART_RULES,
             WAITING,
             SECRET_VALUES,
             COPIED_FILES,

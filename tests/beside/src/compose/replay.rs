@@ -197,6 +197,7 @@ impl Replay<'_> {
             };
             let found = self.player.observe();
             let last_excuse = match output.code {
+                Some(0) if deploys => history.excuse_kept_image(&output.err, &history.unexcused(&found)),
                 Some(0) => history.excuse_leftovers(&history.unexcused(&found)),
                 Some(1) => history.excuse_failure(&output.err, &found),
                 _ => None,
