@@ -265,6 +265,24 @@ impl DockerFolder {
         }))
     }
 
+    /// The paths of the host to which a container can write, also through a volume that shows a folder.
+    pub(crate) fn written_paths(&self, container: &StoredDockerContainer) -> Vec<PathBuf> {
+        let path = |mount: &DockerMountPoint| {
+            if mount.name.is_empty() {
+                return Some(mount.source.clone());
+            }
+            // dockerd mounts no volume whose options it cannot read.
+            let options: serde_json::Value =
+                read_json(&self.0.join("volumes").join(&mount.name).join("opts.json")).ok()??;
+            options["MountDevice"].as_str().map(PathBuf::from)
+        };
+        let written = container.mounts().filter(|(_, mount)| mount.is_writable);
+        written
+            .filter_map(|(_, mount)| path(mount))
+            .filter(|path| path.is_absolute())
+            .collect()
+    }
+
     pub(crate) fn containers(&self) -> Result<Vec<StoredDockerContainer>, DockerFileError> {
         let (parent, mut all) = (self.0.join("containers"), Vec::new());
         let entries = unless_missing(fs::read_dir(&parent)).map_err(unreadable(&parent))?;

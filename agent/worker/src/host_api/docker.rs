@@ -52,6 +52,38 @@ fn running_writers(containers: &[StoredDockerContainer], volume: &str, folder: &
     writers.map(|c| c.name().to_owned()).collect()
 }
 
+/// As with `-v`, an absolute path among the `names` of volumes means a folder of the host. It gets an entry for each running container that
+/// writes to it, with the folder of that container's project. Blocks.
+fn folder_writers(
+    docker: &DockerFolder,
+    all: &[StoredDockerContainer],
+    names: &BTreeSet<String>,
+) -> Vec<w::DockerVolume> {
+    let mut found = Vec::new();
+    for container in all.iter().filter(|c| c.is_running()) {
+        let written = docker.written_paths(container);
+        for name in names.iter().filter(|name| name.starts_with('/')) {
+            let ours = Path::new(name);
+            // Many containers share files such as docker.sock.
+            let overlaps = |theirs: &Path| {
+                (theirs.starts_with(ours) && theirs.is_dir()) || (ours.starts_with(theirs) && ours.is_dir())
+            };
+            if written.iter().any(|theirs| overlaps(theirs)) {
+                found.push(w::DockerVolume {
+                    name: name.clone(),
+                    folder: container
+                        .compose_label("project.working_dir")
+                        .unwrap_or_default()
+                        .into(),
+                    writers: vec![container.name().into()],
+                    ..w::DockerVolume::default()
+                });
+            }
+        }
+    }
+    found
+}
+
 /// Blocks.
 pub(super) fn inspect(
     volumes: &Volumes,
@@ -84,6 +116,7 @@ pub(super) fn inspect(
             anonymous_volumes,
         });
     }
+    reply.volumes = folder_writers(&docker, &all, &names);
     let imports = volumes.imports().map_err(|e| Status::data_loss(e.to_string()))?;
     for name in names {
         let Some(found) = docker.volume(&name)? else {

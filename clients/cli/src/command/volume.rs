@@ -183,6 +183,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             force,
             volumes,
         } => {
+            ::client::stack::check_no_stopped_user(client, &volumes).await?;
             client
                 .host()
                 .remove_volumes(RemoveVolumesRequest {

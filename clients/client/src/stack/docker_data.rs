@@ -62,6 +62,15 @@ pub fn volume_pairs<'a>(docker: &'a DockerProject, project: &str, names: &[Strin
     pairs
 }
 
+/// The command that stops the project in Docker. `docker compose stop` leaves out other profiles, orphans and containers of `run`.
+pub fn docker_stop_command(docker: &DockerProject) -> String {
+    let running = docker.containers.iter().filter(|container| container.is_running);
+    format!(
+        "docker stop {}",
+        Vec::from_iter(running.map(|container| container.name.as_str())).join(" ")
+    )
+}
+
 /// The advice for stopped containers that the next start of Docker would start beside the stack.
 pub fn docker_restart_warning(docker: &DockerProject) -> Option<String> {
     let waiting = docker

@@ -22,7 +22,7 @@ use super::node_volumes::check_external;
 use super::per_container;
 use super::project::LoadedProject;
 use super::selection::{self, Start};
-use super::{facts, host_paths, left_out};
+use super::{facts, host_paths, left_out, takeover};
 use crate::calls::{CallError, Client};
 use crate::images;
 
@@ -202,7 +202,13 @@ pub async fn prepare<F: Frontend>(
     converted.stack.source = Some(Arc::new(project.source(node(&info.node_id), &info.hostname)));
     if reading == Reading::Compose && stored.is_empty() {
         check_link(frontend, &info, known.as_ref(), project.link_advice())?;
-        super::takeover::check(client, frontend, &converted.stack, options.start_empty).await?;
+    }
+    let mut in_docker = Vec::new();
+    if reading == Reading::Compose
+        && takeover::opens_data(&converted.stack, &deployed, matches!(options.start, Start::All))
+    {
+        in_docker = takeover::check(client, frontend, &converted.stack, &stored, options.start_empty).await?;
+        in_docker.retain(|docker| !docker.containers.is_empty());
     }
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;
@@ -234,6 +240,11 @@ pub async fn prepare<F: Frontend>(
     };
     let mut request = deploy.with_images(&converted.images, &stored).await?;
     if let Some(stack) = &mut request.stack {
+        // A dry run builds no image, and so does not know all mounts.
+        if !in_docker.is_empty() && !options.start_empty && !options.is_dry_run {
+            let complete = StackSpec::try_from(stack.clone())?;
+            takeover::check_copies_are_mounted(client, &in_docker, &complete, &stored).await?;
+        }
         stack
             .services
             .extend(only_scaled.iter().map(proto::types::ServiceSpec::from));

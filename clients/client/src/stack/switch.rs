@@ -40,6 +40,9 @@ pub async fn switch_with_copies<E: CallError>(
     switch: Switch,
     copies: Option<&StackSpec>,
 ) -> Result<Vec<String>, E> {
+    if matches!(switch, Switch::Start | Switch::Restart | Switch::RestartAlone) {
+        super::takeover::check_start(client, services).await?;
+    }
     let request = |project: Option<&StackSpec>| SwitchServicesRequest {
         references: services.to_vec(),
         switch: switch.into(),

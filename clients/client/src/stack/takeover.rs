@@ -1,37 +1,78 @@
 //! Looks for what Compose itself has of a project on the hosts. The managers know no single containers.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
 use model::compose_names::PROJECT_LABEL;
-use model::spec::{Mount, MountKind, StackSpec};
+use model::object::Service;
+use model::spec::{Life, Mount, MountKind, STACK_LABEL, ServiceSpec, StackSpec};
 use proto::control::Filter;
 use proto::host::{Container, DockerProject, ListContainersRequest, ListVolumesRequest};
 use tokio::time::timeout;
-use tonic::Code;
+use tonic::{Code, Status};
 
-use super::docker_data::{ask_hosts, docker_restart_warning, volume_pairs};
+use super::docker_data::{ask_hosts, docker_restart_warning, docker_stop_command, volume_pairs};
 use super::frontend::{Frontend, StackError};
+use super::images::removed_services;
 use super::node_volumes::{ANSWER_LIMIT, wait_until_known};
-use crate::calls::Client;
+use crate::calls::{CallError, Client};
 
 const FOLDER_LABEL: &str = "com.docker.compose.project.working_dir";
 
-/// Refuses a new stack while Compose has a project with its name, in Docker or at the Docker socket of rswarm.
+/// Whether a deploy gives a service a mount that it does not use now. No other deploy asks the hosts.
+pub(super) fn opens_data(stack: &StackSpec, deployed: &[Arc<Service>], starts_stopped: bool) -> bool {
+    deployed.is_empty()
+        || stack.services.iter().any(|new| {
+            deployed
+                .iter()
+                .find(|old| old.spec.name == new.name)
+                .is_none_or(|old| {
+                    let is_new = |mount: &Mount| old.spec.task.mounts().all(|had| had != mount);
+                    (old.is_stopped && starts_stopped) || new.task.mounts().any(is_new)
+                })
+        })
+}
+
+/// The names of the volumes of services, and the paths of the host to which they write.
+fn data_places(services: &[ServiceSpec]) -> (Vec<String>, Vec<String>) {
+    let (mut names, mut paths) = (Vec::new(), Vec::new());
+    for mount in services.iter().flat_map(|service| service.task.mounts()) {
+        names.extend(mount.disk_volume().map(|volume| volume.name.to_owned()));
+        let path = match &mount.kind {
+            MountKind::Bind { source, .. } => Some(source),
+            MountKind::Volume { options, .. } => options.get("device"),
+            MountKind::Tmpfs(_) | MountKind::Scratch { .. } => None,
+        };
+        paths.extend(
+            path.filter(|path| !mount.read_only && path.starts_with('/'))
+                .cloned(),
+        );
+    }
+    (names, paths)
+}
+
+/// Refuses a deploy while the project belongs to Docker, and a new stack while Compose runs it at the Docker socket of rswarm. Returns what
+/// Docker has on each host.
 pub(super) async fn check<F: Frontend>(
     client: &Client<F::Error>,
     out: &F,
     stack: &StackSpec,
+    stored: &[Arc<ServiceSpec>],
     starts_empty: bool,
-) -> Result<(), F::Error> {
-    let mounts = stack.services.iter().flat_map(|service| service.task.mounts());
-    let names = Vec::from_iter(
-        mounts
-            .filter_map(Mount::disk_volume)
-            .map(|volume| volume.name.to_owned()),
-    );
-    let asked = ask_hosts(client, &stack.namespace, &names);
-    let (answers, ()) = futures::future::try_join(asked, check_own_socket(client, out, stack)).await?;
+) -> Result<Vec<DockerProject>, F::Error> {
+    let (names, paths) = data_places(&stack.services);
+    let places = [names.as_slice(), paths.as_slice()].concat();
+    let asked = ask_hosts(client, &stack.namespace, &places);
+    let answers = if stored.is_empty() {
+        futures::future::try_join(asked, check_own_socket(client, out, stack))
+            .await?
+            .0
+    } else {
+        asked.await?
+    };
+    let folder = stack.source.as_ref().map(|source| source.folder.as_str());
+    let mut found = Vec::new();
     let is_public = stack
         .services
         .iter()
@@ -39,7 +80,17 @@ pub(super) async fn check<F: Frontend>(
     for (host, answer) in answers {
         // The guard against an empty start names a host whose files cannot be read.
         let Ok(docker) = answer else { continue };
-        refuse_second_writer(&docker, &host, stack)?;
+        if let Some(why) = second_writer(&docker, &paths, folder) {
+            return Err(StackError::Refused(format!("nothing was deployed: on {host}, {why}")).into());
+        }
+        // Projects may share a folder on purpose.
+        for shared in docker.volumes.iter().filter(|place| paths.contains(&place.name)) {
+            out.warn(&format!(
+                "on {host}, Docker runs {}, which also writes to {}",
+                shared.writers.join(", "),
+                shared.name
+            ));
+        }
         if let Some(why) = docker_conflict(&docker, &stack.namespace, &names) {
             if !starts_empty {
                 return Err(StackError::Refused(format!(
@@ -67,45 +118,111 @@ pub(super) async fn check<F: Frontend>(
                 docker.firewall_warning
             ));
         }
+        found.push(docker);
     }
-    Ok(())
+    Ok(found)
 }
 
-/// Refuses to write into the folder of a project that Docker runs. Such a folder does not start empty, so no flag passes.
-fn refuse_second_writer(docker: &DockerProject, host: &str, stack: &StackSpec) -> Result<(), StackError> {
-    for running in docker
-        .containers
-        .iter()
-        .filter(|c| c.is_running && !c.folder.is_empty())
-    {
-        for mount in stack.services.iter().flat_map(|service| service.task.mounts()) {
-            if let MountKind::Bind { source, .. } = &mount.kind
-                && !mount.read_only
-                && Path::new(source).starts_with(&running.folder)
-            {
-                return Err(StackError::Refused(format!(
-                    "nothing was deployed: on {host}, Docker runs {}, and both systems would write to {source}. After `docker compose stop`, `rswarm migrate compose` takes the project over",
-                    running.name
-                )));
+/// Refuses to start those of the `services` that are stopped, while their project belongs to Docker.
+pub(super) async fn check_start<E: CallError>(client: &Client<E>, services: &[String]) -> Result<(), E> {
+    let mut projects = BTreeMap::<String, Vec<ServiceSpec>>::new();
+    for name in services {
+        let service = client.service(name).await?;
+        if service.is_stopped
+            && service.spec.task.life() == Life::Compose
+            && let Some(project) = service.spec.labels.get(STACK_LABEL)
+        {
+            projects
+                .entry(project.clone())
+                .or_default()
+                .push(ServiceSpec::clone(&service.spec));
+        }
+    }
+    for (project, specs) in projects {
+        let (names, paths) = data_places(&specs);
+        let places = [names.as_slice(), paths.as_slice()].concat();
+        if places.is_empty() {
+            continue;
+        }
+        for (host, answer) in ask_hosts(client, &project, &places).await? {
+            let Ok(docker) = answer else { continue };
+            let conflict = docker_conflict(&docker, &project, &names)
+                .map(|why| format!("{why}. `rswarm up --start-empty` goes on without Docker's data"));
+            if let Some(why) = second_writer(&docker, &paths, None).or(conflict) {
+                return Err(
+                    Status::failed_precondition(format!("nothing was started: on {host}, {why}")).into(),
+                );
             }
         }
     }
     Ok(())
 }
 
+/// Refuses the first deploy of a service that would not mount the copy of its anonymous volume. The `stack` has the mounts of its images.
+/// The planner guards each later deploy.
+pub(super) async fn check_copies_are_mounted<E: CallError + From<StackError>>(
+    client: &Client<E>,
+    hosts: &[DockerProject],
+    stack: &StackSpec,
+    stored: &[Arc<ServiceSpec>],
+) -> Result<(), E> {
+    let mut earlier = removed_services(client, stack, stored).await?;
+    earlier.extend_from_slice(stored);
+    let (project, (mounted, _)) = (&stack.namespace, data_places(&stack.services));
+    for pair in hosts.iter().flat_map(|docker| volume_pairs(docker, project, &[])) {
+        let Some((key, target)) = pair.anonymous else {
+            continue;
+        };
+        let runs_it = |spec: &ServiceSpec| {
+            spec.name == deploy::service_name(project, key)
+                || spec.task.joined_services().any(|joined| joined.name == key)
+        };
+        let is_first = stack.services.iter().any(runs_it) && !earlier.iter().any(|old| runs_it(old));
+        let is_mounted = mounted.contains(&deploy::slot_volume(project, key, target, deploy::OWN_SLOT))
+            || pair.source.copies.keys().any(|copy| mounted.contains(copy));
+        if is_first && pair.source.has_data && pair.is_taken_over() && !is_mounted {
+            return Err(StackError::Refused(format!(
+                "nothing was deployed: service {key} would not mount volume {}, which has its data of {target} from Docker. Use the image and the mounts that ran in Docker, or fill a named volume with `rswarm migrate volume {} {project}_NAME`. --start-empty goes on without that data",
+                pair.name, pair.source.name
+            )).into());
+        }
+    }
+    Ok(())
+}
+
+/// Names one of the `paths` that a project with this name or `folder` uses in Docker. Such a path does not start empty, so no flag passes.
+fn second_writer(docker: &DockerProject, paths: &[String], folder: Option<&str>) -> Option<String> {
+    let running = || docker.containers.iter().filter(|container| container.is_running);
+    paths.iter().find_map(|path| {
+        let owners = running().filter(|own| !own.folder.is_empty() && Path::new(path).starts_with(&own.folder));
+        let mut writers = BTreeSet::from_iter(owners.map(|own| own.name.as_str()));
+        for place in docker.volumes.iter().filter(|place| place.name == *path) {
+            let is_from_here = !place.folder.is_empty() && folder == Some(place.folder.as_str());
+            let names = place.writers.iter().map(String::as_str);
+            writers.extend(names.filter(|name| is_from_here || running().any(|own| own.name == *name)));
+        }
+        let names = Vec::from_iter(writers).join(" ");
+        (!names.is_empty()).then(|| format!(
+            "Docker runs the project, and both systems would write to {path}: mount another folder, or run `docker stop {names}`. `rswarm migrate compose` takes a stopped project over"
+        ))
+    })
+}
+
 /// Why the project still belongs to Docker: it runs there, or has run there since its volumes were copied.
 fn docker_conflict(docker: &DockerProject, project: &str, names: &[String]) -> Option<String> {
     if let Some(running) = docker.containers.iter().find(|container| container.is_running) {
         return Some(format!(
-            "Docker runs {} of a project {project} from {}. After `docker compose stop` in that folder, `rswarm migrate compose` takes its data over",
-            running.name, running.folder
+            "Docker runs {} of a project {project} from {}. After `{}`, `rswarm migrate compose` in that folder takes its data over",
+            running.name,
+            running.folder,
+            docker_stop_command(docker)
         ));
     }
     let outdated = volume_pairs(docker, project, names)
         .into_iter()
         .find(|pair| pair.is_outdated())?;
     Some(format!(
-        "volume {0} has changed in Docker since it was copied. If Docker has the right data, run `rswarm volume rm --cluster {0}` and `rswarm migrate compose`",
+        "volume {0} has changed in Docker since it was copied. If Docker has the right data, run `rswarm down`, `rswarm volume rm --cluster {0}` and `rswarm migrate compose`",
         outdated.name
     ))
 }

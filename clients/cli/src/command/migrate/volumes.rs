@@ -134,10 +134,17 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
             "Docker has no container and no volume of a project {project} on this host: name the project with -p, or Docker's data folder with --data-root"
         )));
     }
+    if !args.way_back && !docker.firewall_warning.is_empty() {
+        render::warn(&format!(
+            "{}: see docs/networking/firewalls.md before `rswarm up`",
+            docker.firewall_warning
+        ));
+    }
     if let Some(running) = docker.containers.iter().find(|container| container.is_running) {
         return Err(Fail::new(format!(
-            "nothing was copied, because Docker runs {}: run `docker compose stop` first. `down` would lose the anonymous volumes",
-            running.name
+            "nothing was copied, because Docker runs {}: run `{}` first. `docker compose down` would lose the anonymous volumes",
+            running.name,
+            stack::docker_stop_command(&docker)
         )));
     }
     let pairs = stack::volume_pairs(&docker, project, &names);
@@ -149,6 +156,12 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
             "nothing was copied, because the global service {key} would not get its anonymous volume at {path}: remove `mode: global`"
         )));
     }
+    if args.way_back {
+        let commands = way_back(client, &docker, &wanted, &pairs).await?;
+        render::line(repeated_check()?);
+        commands.iter().for_each(render::line);
+        return Ok(0);
+    }
     for name in names
         .iter()
         .filter(|name| pairs.iter().all(|pair| pair.name != **name))
@@ -157,13 +170,6 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
             "volume {name} is left out, because Docker has no such volume in {}",
             docker.data_root
         ));
-    }
-    if args.way_back {
-        way_back(client, &docker, &pairs)
-            .await?
-            .iter()
-            .for_each(render::line);
-        return Ok(0);
     }
     if docker.containers.is_empty() {
         render::warn(
@@ -243,10 +249,26 @@ async fn import(client: &Client, data_root: String, volumes: Vec<VolumeImport>) 
     Ok(())
 }
 
+/// A line of shell that repeats this command, so that a saved script ends when the way back is no longer safe.
+fn repeated_check() -> Result<String, Fail> {
+    let folder =
+        std::env::current_dir().map_err(|e| Fail::new(format!("cannot read the current folder: {e}")))?;
+    let words = Vec::from_iter(std::env::args_os().map(|word| quoted(&word.to_string_lossy())));
+    // A project that was reached through a link has the name of that link.
+    let typed = std::env::var_os("PWD").map(std::path::PathBuf::from);
+    let typed = typed.filter(|path| path.canonicalize().is_ok_and(|real| real == folder));
+    Ok(format!(
+        "(cd {} && {}) </dev/null >/dev/null || exit 1",
+        quoted(&typed.unwrap_or(folder).to_string_lossy()),
+        words.join(" ")
+    ))
+}
+
 /// The commands that copy the volumes back. They delete files, so there are none unless rswarm has the newest data on this host.
 async fn way_back(
     client: &Client,
     docker: &DockerProject,
+    wanted: &WantedVolumes,
     pairs: &[VolumePair<'_>],
 ) -> Result<Vec<String>, Fail> {
     if docker.containers.is_empty() {
@@ -261,6 +283,27 @@ async fn way_back(
         .await?
         .into_inner()
         .volumes;
+    let has_no_place = |name: &String| pairs.iter().all(|pair| pair.name != *name);
+    let filled = || {
+        ours.iter()
+            .filter(|own| own.is_reported && own.options.is_empty())
+    };
+    let mut all = filled()
+        .map(|own| &own.name)
+        .chain(elsewhere.iter().map(|other| &other.name));
+    if let Some(name) = all.find(|name| wanted.labels.contains_key(*name) && has_no_place(name)) {
+        return Err(Fail::new(format!(
+            "volume {name} cannot go back, because Docker has no such volume: run `docker volume create {name}` and `docker compose up --no-start` first"
+        )));
+    }
+    for own in
+        filled().filter(|own| own.labels.get(STACK_LABEL) == Some(&wanted.project) && has_no_place(&own.name))
+    {
+        render::warn(&format!(
+            "the data of volume {} does not go back, because no container of Docker has a place for it. For a new service or mount, run `docker compose up --no-start` first",
+            own.name
+        ));
+    }
     let mut commands = Vec::new();
     for pair in pairs.iter().filter(|pair| !pair.source.folder.is_empty()) {
         let name = &pair.name;
