@@ -183,6 +183,14 @@ impl Upgrade<'_> {
         self.bed.all_containers("shop")
     }
 
+    /// Until the level is raised, the project keeps its containers with either program.
+    fn up_restarts_nothing(&self, program: &Path) -> Outcome {
+        let before = self.bed.all_containers("blog")?;
+        self.type_with(program);
+        self.bed.ok(1, "up -f blog.yml -p blog")?;
+        equal("containers after up", self.bed.all_containers("blog")?, before)
+    }
+
     /// The first `up` of a project of the old release restarts nothing, and its containers then live as in Compose.
     fn project_gets_the_life_of_compose(&self, name: &str) -> Outcome {
         let bed = self.bed;
@@ -344,24 +352,22 @@ fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
     upgrade.works("mixed")?;
     upgrade.tells_what_is_too_new()?;
     if release.level == 6 {
-        let before = bed.all_containers("blog")?;
-        bed.ok(1, "up -f blog.yml -p blog")?;
-        equal(
-            "containers after up among older hosts",
-            bed.all_containers("blog")?,
-            before,
-        )?;
+        upgrade.up_restarts_nothing(new)?;
     }
     upgrade.install(&[1], new)?;
     upgrade.works("upgraded")?;
     if release.level == 6 {
-        upgrade.project_gets_the_life_of_compose("blog")?;
+        upgrade.up_restarts_nothing(new)?;
     }
     if release.level < 5 {
         bed.refused(1, "stack plan --survive 1-node shop", "E_LEVEL")?;
     }
     upgrade.install(&[3, 2, 1], old)?;
     upgrade.works("back")?;
+    if release.level == 6 {
+        upgrade.up_restarts_nothing(old)?;
+        bed.ok(1, "stack rm blog")?;
+    }
     upgrade.type_with(old);
     let backup = bed.hosts.dir().join("backup").display().to_string();
     bed.ok(1, &format!("swarm backup -o {backup} --key-file {backup}.key"))?;

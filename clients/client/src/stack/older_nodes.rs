@@ -1,30 +1,27 @@
-//! Keeps the restarts of a Compose project while a host has an older release. An older leader would replace each container that
+//! Keeps the restarts of a Compose project while its level allows an older release. An older leader would replace each container that
 //! loses its policy, and an older agent stops unhealthy containers, which then need a restart.
 
 use std::sync::Arc;
 
 use model::Level;
-use model::spec::{Life, RestartCondition, RestartPolicy, ServiceSpec};
+use model::spec::{DependencyCondition, Life, RestartCondition, RestartPolicy, ServiceSpec};
 use proto::control::Info;
 
-use crate::calls::{CallError, Client};
+/// Restarts of a failing service whose end another one awaits, as older releases make them.
+const AWAITED_RESTARTS: u64 = 2;
 
-/// Gives services without a restart policy their stored one, or on-failure, unless all hosts are known to be upgraded. Returns a warning.
-pub(super) async fn keep_restarts<E: CallError>(
-    client: &Client<E>,
+/// Gives services without a restart policy their stored one, or on-failure, until the level is raised. Returns a warning.
+pub(super) fn keep_restarts(
     info: &Info,
     services: &mut [ServiceSpec],
     stored: &[Arc<ServiceSpec>],
 ) -> Option<&'static str> {
-    let needed = Level::UNWRITTEN_RESTART;
-    if info.level >= needed.number()
-        || client
-            .nodes(&[])
-            .await
-            .is_ok_and(|all| all.iter().all(|(node, _)| node.description.level >= needed))
-    {
+    if info.level >= Level::UNWRITTEN_RESTART.number() {
         return None;
     }
+    let dependencies = services.iter().flat_map(|spec| &spec.task.depends_on);
+    let ends = dependencies.filter(|d| d.condition == DependencyCondition::Completed);
+    let awaited = Vec::from_iter(ends.map(|d| d.service.clone()));
     let mut has_changed = false;
     for spec in services
         .iter_mut()
@@ -38,6 +35,11 @@ pub(super) async fn keep_restarts<E: CallError>(
         if spec.task.restart == RestartPolicy::UNWRITTEN {
             let on_failure = RestartPolicy {
                 condition: RestartCondition::OnFailure,
+                max_attempts: if awaited.contains(&spec.name) {
+                    AWAITED_RESTARTS
+                } else {
+                    0
+                },
                 ..RestartPolicy::default()
             };
             spec.task.restart = old.map_or(on_failure, |old| old.restart.clone());
@@ -50,5 +52,5 @@ pub(super) async fn keep_restarts<E: CallError>(
         }
         has_changed |= spec.task != before;
     }
-    has_changed.then_some("services without a restart policy are still restarted, because a host may have an older release: upgrade all hosts, and deploy again")
+    has_changed.then_some("services without a restart policy are still restarted, because the feature level is below 7: to end that, run `rswarm swarm update --level newest`, and deploy again")
 }

@@ -213,9 +213,7 @@ pub async fn prepare<F: Frontend>(
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;
     if reading == Reading::Compose {
-        if let Some(text) =
-            super::older_nodes::keep_restarts(client, &info, &mut converted.stack.services, &stored).await
-        {
+        if let Some(text) = super::older_nodes::keep_restarts(&info, &mut converted.stack.services, &stored) {
             frontend.warn(text);
         }
         facts::add_data(client, frontend, &mut converted.stack, &stored, known.as_ref()).await?;
