@@ -37,7 +37,7 @@ impl Group<'_> {
         self.way_back().is_some_and(|back| back.node == handover.target)
     }
 
-    /// Notes the services that a handover is about to stop. A job may fail anywhere, and so may the tasks of a rollout.
+    /// Notes the services that a handover is about to stop. A job may fail anywhere, and so may an unhealthy task and those of a rollout.
     pub(super) fn keep_way_back(&mut self, handover: &Handover) {
         let number = handover.number;
         // A service that keeps failing is the usual reason for a restore.
@@ -47,9 +47,13 @@ impl Group<'_> {
             let service = service.filter(|s| !s.spec.mode.is_job() && s.spec.task.runs_like(&task.spec));
             service.is_some_and(|s| s.update.as_ref().is_none_or(|update| !update.state.is_active()))
         };
-        let running = self
-            .tasks_on(self.home())
-            .filter(|t| t.is_live() && t.is_running() || is_repair && t.status.state == TaskState::Failed);
+        let running = self.tasks_on(self.home()).filter(|t| {
+            if t.is_unhealthy() || t.status.state == TaskState::Failed {
+                is_repair
+            } else {
+                t.is_live() && t.is_running()
+            }
+        });
         let mut services: Vec<ServiceId> = running.filter(is_settled).map(|t| t.service).collect();
         services.sort_unstable();
         services.dedup();
@@ -99,6 +103,9 @@ impl Group<'_> {
         }
         if let Some(task) = tasks.iter().find(|t| t.status.state == TaskState::Complete) {
             return Err(format!("task {} has ended with code 0", task.name()));
+        }
+        if let Some(task) = tasks.iter().find(|t| t.is_unhealthy()) {
+            return Err(format!("task {} fails its health check", task.name()));
         }
         let awaits_health = tasks
             .iter()

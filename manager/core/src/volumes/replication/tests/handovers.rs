@@ -702,6 +702,39 @@ fn a_move_waits_for_a_health_check_but_not_for_ever_for_readiness() {
 }
 
 #[test]
+fn a_move_goes_back_for_an_unhealthy_task_only_if_the_service_was_healthy() {
+    let fail_check = |hosts: &mut Hosts| {
+        let mut task = hosts.live("web")[0].clone();
+        (task.status.state, task.status.unready) = (task.status.state.max(TaskState::Starting), true);
+        task.status.container.get_or_insert_default().pid = 7;
+        hosts.commit(Txn {
+            expect: Vec::new(),
+            actions: vec![Action::Put(model::object::Object::Task(task.into()))],
+        });
+    };
+    for was_healthy in [true, false] {
+        let mut spec = database("");
+        spec.task.available_at_start = true;
+        let mut hosts = Hosts::with(2, spec);
+        hosts.dead.insert(NodeId(2));
+        if !was_healthy {
+            fail_check(&mut hosts);
+        }
+        hosts.move_to(2).unwrap();
+        hosts.steps(12);
+        assert_eq!(hosts.upkeep().way_back.is_some(), was_healthy);
+        fail_check(&mut hosts);
+        hosts.steps(2);
+        let error = &hosts.upkeep().outcomes[0].error;
+        assert_eq!(
+            error.contains("health check; the volume goes back"),
+            was_healthy,
+            "{error}"
+        );
+    }
+}
+
+#[test]
 fn after_a_failed_move_a_task_runs_on_its_drained_node_until_the_deadline() {
     let mut hosts = Hosts::with(2, database(""));
     hosts.fault = |_, report| report.sealed = None;
