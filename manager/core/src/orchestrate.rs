@@ -257,7 +257,8 @@ fn fill_slot(
         }
         Restart::NotBefore(_) => now,
     };
-    let (spec, version) = update::spec_for_slot(scratch, service, tasks.last().map(|t| &**t));
+    let last = update::task_to_continue(scratch, service, tasks);
+    let (spec, version) = update::spec_for_slot(scratch, service, last);
     let busy = leaving || tasks.iter().any(|t| may_have_process(scratch, t));
     if run_at > now {
         wake.at(run_at);

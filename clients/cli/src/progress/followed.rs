@@ -290,6 +290,12 @@ impl Followed {
         if let Some(update) = &service.update {
             match update.state {
                 UpdateState::Paused | UpdateState::RollbackPaused => {
+                    // The result must not depend on whether the task or the pause is seen first.
+                    if !update.timed_out
+                        && let unhealthy @ Standing::Ended(_) = self.busy_or_unhealthy()
+                    {
+                        return unhealthy;
+                    }
                     let code = if update.timed_out { TIMED_OUT } else { PAUSED };
                     return ended(code, format!("service {name}: {}", update.message));
                 }
@@ -437,7 +443,7 @@ impl Followed {
         }
     }
 
-    /// Whether each wanted slot has had a process with the current spec.
+    /// Whether each wanted slot has had a process with the current spec, and that spec stays.
     pub(super) fn has_started(&self) -> bool {
         let service = &self.service;
         let has_process =
@@ -449,7 +455,16 @@ impl Followed {
         started.retain(|t| {
             t.iteration == run && (t.is_done() || has_exited(t) || (t.is_live() && has_process(t)))
         });
-        self.rollback.is_none() && !started.is_empty() && started.len() >= self.count().1
+        !self.may_keep_earlier_spec() && !started.is_empty() && started.len() >= self.count().1
+    }
+
+    /// Whether the update has yet to replace an earlier task, or may end in a rollback. A restart is never rolled back.
+    fn may_keep_earlier_spec(&self) -> bool {
+        let service = &self.service;
+        let may_roll_back = service.spec.update.failure_action == FailureAction::Rollback
+            && service.restart_version != Some(service.spec_version);
+        let has_earlier_task = self.tasks.values().any(|t| t.is_live() && !service.is_current(t));
+        self.rollback.is_some() || (service.is_between_specs() && (may_roll_back || has_earlier_task))
     }
 
     /// Whether the program of a Compose service has failed or is unhealthy.

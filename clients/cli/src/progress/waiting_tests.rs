@@ -524,3 +524,36 @@ fn up_with_detach_fails_only_for_a_service_that_another_one_needs() {
         );
     }
 }
+
+#[test]
+fn an_update_has_started_only_when_the_earlier_spec_cannot_stay() {
+    use model::object::{UpdateState, UpdateStatus};
+    use model::spec::FailureAction::{Pause, Rollback};
+    let target = Target {
+        service: "db",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    for (earlier, action, wanted) in [
+        (TaskState::Shutdown, Pause, true),
+        (Running, Pause, false),
+        (TaskState::Shutdown, Rollback, false),
+    ] {
+        let old = services((Any, 0), None).remove(0);
+        let mut new = old.clone();
+        let spec = Arc::make_mut(&mut new.spec);
+        (spec.task.force_update, spec.update.failure_action) = (1, action);
+        new.spec_version += 1;
+        new.update = Some(UpdateStatus::begun(UpdateState::Updating, Timestamp(0), ""));
+        let mut followed = Followed::new(new.clone(), &target);
+        for object in [task(&old, 1, earlier, 0), task(&new, 2, Starting, 0)] {
+            if let Object::Task(own) = object {
+                let mut own = (*own).clone();
+                own.status.container.get_or_insert_default().pid = 7;
+                followed.put_task(own);
+            }
+        }
+        assert_eq!(followed.has_started(), wanted, "{earlier:?} {action:?}");
+    }
+}

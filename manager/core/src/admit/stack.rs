@@ -90,7 +90,7 @@ pub fn deploy_stack(
                     .is_some_and(|old| names_other_restart(&old.spec.task, &spec.task));
             change
                 .warnings
-                .extend(old.as_ref().and_then(|old| lost_restart(&old.spec, spec)));
+                .extend(old.iter().flat_map(|old| lost_restart(&old.spec, spec)));
             let may_start = stack
                 .starts
                 .as_ref()

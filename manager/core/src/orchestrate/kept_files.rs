@@ -7,15 +7,33 @@ use model::object::{Activity, Service, SlotKey, Task};
 use model::spec::{Life, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
 
-use super::restart::ran_well;
+use super::lost::has_died_with_its_host;
+use super::restart::{ended_by_itself, ran_well};
 use crate::state::{Scratch, State};
 
 /// The task that has the files of a slot. A task that could not start has left them with its predecessor.
 pub(super) fn holder<'a>(tasks: impl IntoIterator<Item = &'a Arc<Task>>) -> Option<&'a Arc<Task>> {
     let started = tasks
         .into_iter()
-        .filter(|t| t.has_started() && t.desired != DesiredState::Remove);
+        .filter(|t| has_had_process(t) && t.desired != DesiredState::Remove);
     started.max_by_key(|t| (t.meta.created_at, t.fence))
+}
+
+/// After a reboot, a task that was never healthy has neither a process ID nor an exit code.
+fn has_had_process(task: &Task) -> bool {
+    task.has_started()
+        || (task.spec.life() == Life::Compose
+            && task.status.container.is_some()
+            && has_died_with_its_host(task))
+}
+
+/// The task of a Compose slot that kept serving while an update started another container, which never became ready.
+pub(super) fn unreplaced(tasks: &[Arc<Task>]) -> Option<&Arc<Task>> {
+    let new = holder(tasks).filter(|t| t.running_at.is_none() && t.files_from.is_none())?;
+    let old = holder(tasks.iter().filter(|t| t.running_at.is_some()))?;
+    let has_died = ended_by_itself(old) || has_died_with_its_host(old);
+    let has_stayed = old.fills_slot() || (has_died && old.over_at() > new.meta.created_at);
+    (has_stayed && old.spec.life() == Life::Compose && !old.spec.runs_like(&new.spec)).then_some(old)
 }
 
 pub(super) fn has_same_container(old: &TaskSpec, new: &TaskSpec) -> bool {
@@ -49,7 +67,10 @@ pub(super) fn source(
     if service.spec.mode.is_job() || !(is_of_compose || was_switched) {
         return None;
     }
-    let old = holder(state.tasks_of_slot(service.id, slot))?;
+    let tasks = Vec::from_iter(state.tasks_of_slot(service.id, slot).cloned());
+    let old = unreplaced(&tasks)
+        .filter(|t| t.is_live() || t.spec.runs_like(spec))
+        .or_else(|| holder(&tasks))?;
     if is_of_compose {
         // A container that its node has stopped for its disk limit or a failed hook would be stopped again.
         let was_evicted = old.status.state == TaskState::Failed && old.status.activity == Activity::NotReady;

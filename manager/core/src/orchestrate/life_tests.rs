@@ -75,7 +75,12 @@ fn switch(sim: &mut Sim, name: &str, switch: Switch) {
 
 /// Changes the status of the newest task of a service.
 fn report(sim: &mut Sim, name: &str, edit: fn(&mut TaskStatus)) {
-    let task = sim.tasks(name).into_iter().max_by_key(|t| t.id).unwrap().clone();
+    let newest = sim.tasks(name).iter().map(|t| t.id).max().unwrap();
+    report_task(sim, newest, edit);
+}
+
+fn report_task(sim: &mut Sim, id: model::TaskId, edit: fn(&mut TaskStatus)) {
+    let task = model::object::Task::clone(sim.state.task(id).unwrap());
     let mut status = TaskStatus {
         at: sim.now,
         ..task.status
@@ -99,7 +104,7 @@ fn crash(status: &mut TaskStatus) {
 
 fn reboot(status: &mut TaskStatus) {
     status.state = TaskState::Failed;
-    status.container.get_or_insert_default();
+    status.container.get_or_insert_default().pid = 0;
 }
 
 fn unhealthy(status: &mut TaskStatus) {
@@ -275,4 +280,58 @@ fn an_update_of_a_dependency_restarts_no_orphan() {
     sim.admit(made);
     sim.run(30);
     assert_eq!(sim.running()[0].id, first);
+}
+
+/// A project in which the first new task of an update is unhealthy.
+fn unhealthy_update(order: UpdateOrder, action: FailureAction, replicas: u32) -> Sim {
+    let mut web = [service("web", "v1")];
+    web[0].mode = model::spec::ServiceMode::Replicated { replicas };
+    (web[0].update.order, web[0].update.failure_action) = (order, action);
+    let mut sim = project(&web);
+    web[0].task.container.image = "unready".into();
+    up(&mut sim, &web);
+    report(&mut sim, "web", unhealthy);
+    sim.run(2);
+    sim
+}
+
+#[test]
+fn an_update_is_paused_while_its_new_task_is_unhealthy() {
+    for (order, replicas, next) in [
+        (UpdateOrder::StartFirst, 1, UpdateState::Completed),
+        (UpdateOrder::StopFirst, 2, UpdateState::Updating),
+    ] {
+        let mut sim = unhealthy_update(order, FailureAction::Pause, replicas);
+        assert_eq!(sim.rollout(), Some(UpdateState::Paused));
+        assert!(switch_services(&sim.state, &["web".to_owned()], Switch::Restart, sim.now).is_err());
+        report(&mut sim, "web", |status| {
+            (status.state, status.unready) = (TaskState::Running, false)
+        });
+        sim.run(15);
+        assert_eq!(sim.rollout(), Some(next));
+    }
+}
+
+#[test]
+fn a_reboot_after_a_failed_update_continues_the_container_that_served() {
+    for action in [FailureAction::Pause, FailureAction::Rollback] {
+        let mut sim = unhealthy_update(UpdateOrder::StartFirst, action, 1);
+        sim.run(15);
+        let served = sim.running()[0].id;
+        for id in Vec::from_iter(sim.tasks("web").iter().filter(|t| t.is_live()).map(|t| t.id)) {
+            report_task(&mut sim, id, reboot);
+        }
+        sim.run(30);
+        assert_eq!(sim.images(), ["v1"], "{action:?}");
+        assert_eq!(sim.running()[0].files_from, Some(served), "{action:?}");
+    }
+}
+
+#[test]
+fn a_container_that_was_never_healthy_keeps_its_files_at_a_reboot() {
+    let mut sim = project(&[service("web", "unready")]);
+    let first = sim.tasks("web")[0].id;
+    report(&mut sim, "web", reboot);
+    sim.run(15);
+    assert!(sim.tasks("web").iter().any(|t| t.files_from == Some(first)));
 }

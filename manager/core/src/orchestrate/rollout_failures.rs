@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::object::{QuotedText, Service, Task, UpdateState, UpdateStatus};
-use model::spec::{FailureAction, UpdateConfig};
+use model::spec::{FailureAction, Life, UpdateConfig};
 
 use super::begun::of_rollout;
 use super::restart::ended_by_itself;
@@ -107,9 +107,31 @@ pub(super) fn crashed_inside(
             .is_some_and(|ran| ran < at && is_watched(status, config, at.since(ran)))
 }
 
-/// Whether a new task counts as failed because it is unhealthy. A pause waits for the deadline, because the task may still recover.
-pub(super) fn is_unhealthy_in_rollout(service: &Service, config: &UpdateConfig, task: &Task) -> bool {
-    config.failure_action == FailureAction::Rollback && of_rollout(service, task) && task.is_unhealthy()
+/// Whether an unhealthy new task counts as failed at once. A pause protects the earlier tasks, so it needs one.
+pub(super) fn counts_unhealthy(status: &UpdateStatus, config: &UpdateConfig, has_earlier_task: bool) -> bool {
+    match config.failure_action {
+        FailureAction::Rollback => true,
+        FailureAction::Pause => has_earlier_task && status.state != UpdateState::RollbackStarted,
+        FailureAction::Continue => false,
+    }
+}
+
+/// Whether the failed slots of a Compose service were only slow: their new programs are ready now, and none has crashed.
+pub(super) fn has_recovered(scratch: &Scratch, service: &Service, status: &UpdateStatus) -> bool {
+    let serves = |t: &Task| {
+        t.is_live() && t.is_fully_ready() && t.status.container.as_ref().is_some_and(|c| c.pid != 0)
+    };
+    let has_crashed =
+        |t: &Task| ended_in_rollout(service, status.started_at, t) || t.crashed_at >= Some(status.started_at);
+    service.spec.task.life() == Life::Compose
+        && status.failed_slots.iter().all(|slot| {
+            let new = Vec::from_iter(
+                scratch
+                    .tasks_of_slot(service.id, *slot)
+                    .filter(|t| of_rollout(service, t)),
+            );
+            new.iter().any(|t| serves(t)) && !new.iter().any(|t| has_crashed(t))
+        })
 }
 
 /// Whether an independent sidecar is broken. After the watch, only its end for good or repeated crashes count.

@@ -32,12 +32,24 @@ pub(crate) fn names_other_restart(old: &TaskSpec, new: &TaskSpec) -> bool {
         && (of_sidecar || (new.restart != old.restart && new.restart != RestartPolicy::UNWRITTEN))
 }
 
-/// The warning for a service that loses its restart policy. Its containers stay, so nothing else shows the change.
-pub(crate) fn lost_restart(old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
-    let is_lost =
-        new.task.restart == RestartPolicy::UNWRITTEN && old.task.restart.condition != RestartCondition::None;
-    is_lost.then(|| format!(
-        "service {} is no longer restarted when its program ends, because its file has no restart policy: unless it runs only once, write `restart: unless-stopped`",
-        new.name
-    ))
+/// The warnings for a service and its sidecars that lose their restart policy. Their containers stay, so nothing else shows the change.
+pub(crate) fn lost_restart(old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
+    let mut lost = Vec::new();
+    if new.task.restart == RestartPolicy::UNWRITTEN && old.task.restart.condition != RestartCondition::None {
+        lost.push(format!("service {}", new.name));
+    }
+    let never = Some(RestartCondition::None);
+    for own in new.task.companions.iter().filter(|own| own.own_restart == never) {
+        if old
+            .task
+            .companions
+            .iter()
+            .any(|was| was.name == own.name && was.own_restart != never)
+        {
+            lost.push(format!("container {} of service {}", own.name, new.name));
+        }
+    }
+    Vec::from_iter(lost.iter().map(|name| format!(
+        "{name} is no longer restarted when its program ends, because its file asks for no restart: unless it runs only once, write `restart: unless-stopped`"
+    )))
 }

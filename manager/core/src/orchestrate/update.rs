@@ -16,14 +16,14 @@ use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
 use super::begun::{begun, is_attempt, of_rollout, start_of_deadlines};
-use super::kept_files::only_restarts;
+use super::kept_files::{only_restarts, unreplaced};
 use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
-use super::revision::roll_back;
+use super::revision::{resumed, roll_back};
 use super::rollout_failures::{
-    canaries, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window, is_patient,
-    is_unhealthy_in_rollout, last_error, monitor_now, watched_since,
+    canaries, counts_unhealthy, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window,
+    has_recovered, is_patient, last_error, monitor_now, watched_since,
 };
 use super::route_handover::{has_failed_all_routes, keeps_only_task};
 use super::slot_order::{self, is_available};
@@ -40,6 +40,7 @@ pub(super) fn drive(
     ids: &mut dyn IdSource,
     wake: &mut Wake,
 ) {
+    resume_if_recovered(scratch, id, now);
     let Some(service) = scratch.service(id).cloned() else {
         return;
     };
@@ -137,6 +138,32 @@ pub(super) fn drive(
     if over {
         complete(scratch, &service, &status, now);
     }
+}
+
+fn resume_if_recovered(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
+    if let Some(service) = scratch.service(id).cloned()
+        && is_paused_by_failure(&service)
+        && let Some(status) = &service.update
+        && has_recovered(scratch, &service, status)
+    {
+        scratch.edit_service(id, |s| s.update = Some(resumed(status, now)));
+    }
+}
+
+/// The task whose spec an empty slot keeps. While a start-first update is paused, that is the task that has served.
+pub(super) fn task_to_continue<'t>(
+    state: &State,
+    service: &Service,
+    tasks: &'t SlotTasks,
+) -> Option<&'t Task> {
+    let has_run_beside = || {
+        is_paused_by_failure(service)
+            && (service.spec.update.order == UpdateOrder::StartFirst || keeps_only_task(state, service))
+    };
+    unreplaced(tasks)
+        .filter(|_| has_run_beside())
+        .or(tasks.last())
+        .map(|t| &**t)
 }
 
 /// The slots that a rollout must change: all wanted ones, and others that still have a task, for example on nodes
@@ -255,6 +282,11 @@ fn count_failures(
     slots: &BTreeMap<SlotKey, SlotTasks>,
     now: Timestamp,
 ) -> UpdateStatus {
+    let has_earlier_task = slots
+        .values()
+        .flatten()
+        .any(|t| t.is_live() && !service.is_current(t));
+    let health_counts = counts_unhealthy(&status, config, has_earlier_task);
     for (slot, tasks) in slots {
         let crashes_count =
             !is_patient(service, &status, config) || is_late(service, deadlines_from, config, tasks, now);
@@ -265,7 +297,7 @@ fn count_failures(
             || tasks
                 .iter()
                 .any(|t| crashed_inside(service, &status, deadlines_from, config, t))
-            || tasks.iter().any(|t| is_unhealthy_in_rollout(service, config, t))
+            || (health_counts && tasks.iter().any(|t| of_rollout(service, t) && t.is_unhealthy()))
             || (is_overdue(service, deadlines_from, config, tasks, now) && !had_no_place(service, tasks));
         if failed && !status.failed_slots.contains(slot) {
             status.failed_slots.push(*slot);

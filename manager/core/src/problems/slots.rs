@@ -283,7 +283,12 @@ fn gap_of(state: &State, task: &Task, previous: Option<&Task>) -> SlotGap {
     }
     if task.is_live() && task.status.unready {
         let since = task.unready_at.unwrap_or(task.meta.updated_at);
-        return SlotGap::new(since, Duration::ZERO, format!("{name} runs, but is not ready"));
+        let cause = if task.is_unhealthy() {
+            "fails its health check, which restarts no container of a Compose project"
+        } else {
+            "is not ready"
+        };
+        return SlotGap::new(since, Duration::ZERO, format!("{name} runs, but {cause}"));
     }
     let is_broken = |t: &&Task| {
         has_failed(t)

@@ -109,6 +109,8 @@ async fn row(
     let mut row = container::row(&found, time::now(), whole);
     // The node describes only one container, and not the readiness of the task.
     let why = client::status::not_ready(task).or_else(|| client::status::step_of_pod(task));
+    // The status of a single container shows its health already.
+    let why = why.filter(|_| !task.is_unhealthy() || task.spec.is_pod());
     let why = is_unconfirmed.then(|| "its node does not answer".into()).or(why);
     if state == ReplicaState::Unknown {
         row["Status"] = "Unknown (its node is down)".into();

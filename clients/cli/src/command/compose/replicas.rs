@@ -40,7 +40,7 @@ fn of_slot(tasks: &[Arc<Task>]) -> Option<(Arc<Task>, ReplicaState)> {
     })
 }
 
-/// One task for each replica of a service, with its state.
+/// One task for each replica of a service, with its state. During a start-first update, a replica has two.
 pub(super) fn of(service: &Service, mut tasks: Vec<Arc<Task>>) -> Vec<(Arc<Task>, ReplicaState)> {
     tasks.retain(|task| {
         let is_outdated =
@@ -70,7 +70,19 @@ pub(super) fn of(service: &Service, mut tasks: Vec<Arc<Task>>) -> Vec<(Arc<Task>
                 .or_insert_with(|| (Arc::new(described.clone()), ReplicaState::Created));
         }
     }
-    slots.into_values().collect()
+    let mut shown = Vec::new();
+    for (chosen, state) in slots.into_values() {
+        let is_beside =
+            |t: &&Arc<Task>| t.slot == chosen.slot && t.id != chosen.id && t.fills_slot() && has_process(t);
+        shown.extend(
+            tasks
+                .iter()
+                .filter(is_beside)
+                .map(|t| (t.clone(), ReplicaState::OfContainer)),
+        );
+        shown.push((chosen, state));
+    }
+    shown
 }
 
 #[cfg(test)]
@@ -79,6 +91,22 @@ mod tests {
     use model::{ServiceId, Timestamp};
 
     use super::*;
+
+    #[test]
+    fn both_containers_of_a_start_first_update_are_shown() {
+        let service = Service::new(ServiceId(1), Default::default(), ServiceSpec::default());
+        let tasks = [(1, TaskState::Running), (2, TaskState::Starting)].map(|(id, state)| {
+            let mut task = Task {
+                id: model::TaskId(id),
+                desired: DesiredState::Running,
+                ..Task::default()
+            };
+            task.status.state = state;
+            task.status.container.get_or_insert_default().pid = 7;
+            Arc::new(task)
+        });
+        assert_eq!(of(&service, tasks.into()).len(), 2);
+    }
 
     #[test]
     fn a_replica_has_the_state_that_its_container_has_in_compose() {
