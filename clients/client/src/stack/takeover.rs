@@ -309,7 +309,39 @@ fn refuse_containers(name: &str, host: &str, containers: &[Container]) -> Result
 
 #[cfg(test)]
 mod tests {
+    use proto::host::{DockerContainer, DockerVolume};
+
     use super::*;
+
+    #[test]
+    fn a_folder_is_refused_while_the_same_project_writes_to_it_in_docker() {
+        // Our path, the writer of /srv/db, and the folder of its project.
+        for (path, writer, folder, is_refused) in [
+            ("/srv/db", "shop-db-1", "/shop", true),
+            ("/srv/db", "live-db-1", "/here", true),
+            ("/srv/db", "backup-1", "/backup", false),
+            ("/srv/other", "shop-db-1", "/shop", false),
+            ("/shop/data", "shop-db-1", "/shop", true),
+        ] {
+            let docker = DockerProject {
+                containers: vec![DockerContainer {
+                    name: "shop-db-1".into(),
+                    folder: "/shop".into(),
+                    is_running: true,
+                    ..DockerContainer::default()
+                }],
+                volumes: vec![DockerVolume {
+                    name: "/srv/db".into(),
+                    folder: folder.into(),
+                    writers: vec![writer.into()],
+                    ..DockerVolume::default()
+                }],
+                ..DockerProject::default()
+            };
+            let why = second_writer(&docker, &[path.to_owned()], Some("/here"));
+            assert_eq!(why.is_some(), is_refused, "{path} {writer}");
+        }
+    }
 
     #[test]
     fn only_a_container_that_compose_has_made_stops_a_deploy() {
