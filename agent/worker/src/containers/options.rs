@@ -58,6 +58,15 @@ pub(super) fn join_namespaces(
 /// programs find their own address by this name.
 pub(super) fn share_hostname(host: &HostContainers, config: &w::ContainerConfig, own: &mut Described) {
     let other = config.network_mode.strip_prefix("container:");
+    if let Some(info) = other.and_then(|name| host.shared_task(name))
+        && let Some(task) = host.last_known_task(&info.id)
+    {
+        let spec = Arc::make_mut(&mut own.spec);
+        spec.host_network = task.spec.host_network;
+        spec.container.hostname = host.details_of_task(info).hostname;
+        own.addresses.clone_from(&task.addresses);
+        return;
+    }
     let other = other.and_then(|name| host.find(name).ok());
     let other = other.and_then(|other| other.described(&host.networks.addresses(&other.id)).ok());
     if let Some(other) = other {
