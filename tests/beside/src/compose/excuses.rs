@@ -340,6 +340,15 @@ impl History<'_> {
         (holds && is_listed(PULLS)).then_some(PULLS)
     }
 
+    /// Finds the row for a start on another host than that of a deploy, which has warned and kept a copy.
+    pub(super) fn excuse_foreign_copy(&self, message: &str, mismatches: &[Mismatch]) -> Option<&'static str> {
+        let holds = matches!(self.step().line().verb, "start" | "restart")
+            && self.has_other_origin
+            && message.contains("`rswarm up`")
+            && mismatches.iter().any(|mismatch| is_copied(&mismatch.aspect));
+        (holds && is_listed(COPIED_FILES)).then_some(COPIED_FILES)
+    }
+
     /// Whether Compose has failed to write or renew a secret or config that comes from no file.
     fn has_a_value_that_compose_lacks(&self, mismatch: &Mismatch) -> bool {
         let life = &self.record.life;

@@ -195,10 +195,17 @@ impl Replay<'_> {
                 seen: &self.seen,
                 has_other_origin: self.origins.iter().any(|other| *other != origin),
             };
+            // A program may need a moment after its start, and a command that has warned may be excused by what it sees.
+            if output.err.contains("WARNING") {
+                thread::sleep(HOLD);
+            }
             let found = self.player.observe();
+            let mismatches = history.unexcused(&found);
             let last_excuse = match output.code {
-                Some(0) if deploys => history.excuse_kept_image(&output.err, &history.unexcused(&found)),
-                Some(0) => history.excuse_leftovers(&history.unexcused(&found)),
+                Some(0) if deploys => history.excuse_kept_image(&output.err, &mismatches),
+                Some(0) => history
+                    .excuse_leftovers(&mismatches)
+                    .or_else(|| history.excuse_foreign_copy(&output.err, &mismatches)),
                 Some(1) => history.excuse_failure(&output.err, &found),
                 _ => None,
             };
