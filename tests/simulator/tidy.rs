@@ -362,6 +362,7 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("manager/server/src/rpc/control/filter.rs", "container.labels"),
     // Options, forms, older clients and Docker's clients mean the first container.
     ("clients/cli/src/command/service", ""),
+    ("clients/cli/src/command/compose/config.rs", ""),
     ("clients/cli/src/command/compose/containers.rs", ""),
     ("clients/cli/src/command/compose/one_off.rs", ""),
     ("clients/client/src/spec/", ""),
