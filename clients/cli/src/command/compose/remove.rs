@@ -85,7 +85,12 @@ pub(super) async fn remove(
 async fn has_ended(client: &Client, member: &Member) -> Result<bool, Fail> {
     let tasks = member.tasks(client, None).await?;
     let comes_back = member.service.is_asleep || member.service.spec.schedule.is_some();
-    Ok(!comes_back && !tasks.is_empty() && tasks.iter().all(|task| task.status.state.is_terminal()))
+    // A start that has failed is tried again.
+    let last = tasks.iter().max_by_key(|task| task.over_at());
+    let has_exited = last
+        .and_then(|task| task.status.container.as_ref()?.exit_code)
+        .is_some();
+    Ok(!comes_back && has_exited && tasks.iter().all(|task| task.status.state.is_terminal()))
 }
 
 /// Whether the managers need the result of a service for each update of one of the `others`.
