@@ -62,7 +62,10 @@ fn folder_writers(
     let mut found = Vec::new();
     for container in all.iter().filter(|c| c.is_running()) {
         let written = docker.written_paths(container);
-        for name in names.iter().filter(|name| name.starts_with('/')) {
+        // With `..`, a caller could learn whether any folder of the host exists.
+        let is_plain_path =
+            |name: &&String| name.starts_with('/') && name.split('/').all(|part| part != "..");
+        for name in names.iter().filter(is_plain_path) {
             let ours = Path::new(name);
             // Many containers share files such as docker.sock.
             let overlaps = |theirs: &Path| {
