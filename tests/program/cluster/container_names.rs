@@ -70,6 +70,7 @@ pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
     bed.refused(2, "stop postgres", "rswarm compose -p wiki stop db")?;
     run(&format!("stop {}", first_id.trim()), 0)?;
     equal("containers after the stop", bed.all_containers("wiki_")?.len(), 0)?;
+    bed.ok(2, &format!("inspect {}", first_id.trim()))?;
     run("cp postgres:/own own", 0)?;
 
     let backup = "--rm --network none -v wiki_data:/data web:v1 cat /data/rows";

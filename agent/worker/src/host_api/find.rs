@@ -140,6 +140,10 @@ impl HostService {
                     || label(c, NAME_LABEL).starts_with(&format!("{reference}.")))
         };
         let mut candidates: Vec<&ContainerInfo> = all.iter().filter(begin).collect();
+        // All runs of a container have its first ID as their host name.
+        if candidates.len() > 1 {
+            candidates.retain(|c| self.containers.next_run(c).is_none());
+        }
         if candidates.len() > 1 {
             candidates.retain(running);
         }
