@@ -213,6 +213,7 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
             t.is_running(),
             t.is_ready(),
             is_unready,
+            t.is_unhealthy(),
             t.status.state.is_terminal(),
         )
     };
