@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::job::JobStatus;
+use model::job::{JobStatus, RunState};
 use model::object::{Endpoint, Key, Service};
 use model::spec::{Concurrency, RUNS_ACTIVE_MAX, ServiceSpec};
 use model::{Level, Timestamp};
@@ -46,11 +46,14 @@ pub(super) fn change(
     }
     // If the schedule is removed before it ever fired, the job starts like a new one without a schedule.
     let never = status.runs.is_empty();
-    // A job that had a schedule may still run an older spec.
-    let stale = service.spec.schedule.is_some()
-        && status
-            .active()
-            .any(|r| job::is_older(scratch, service, r.iteration));
+    // A job that had a schedule may have an unfinished run of an older spec. Even a run that has ended would go on now.
+    let open = status.open(&spec);
+    let mut unfinished = status
+        .runs
+        .iter()
+        .filter(|r| open.contains(&r.iteration) && r.state != RunState::Completed);
+    let stale =
+        service.spec.schedule.is_some() && unfinished.any(|r| job::is_older(scratch, service, r.iteration));
     if spec.schedule.is_none() && (other || never || stale) {
         let done = |run| job::completed(scratch, service.id, run);
         status.begin(&spec, Concurrency::Replace, None, now, done);
