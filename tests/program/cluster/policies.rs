@@ -76,7 +76,9 @@ pub(crate) fn deploying_does_not_give_root(bed: &Bed) -> Outcome {
             "a login that may pull the image",
         )?;
         let mistyped = format!("DOCKER_CONFIG=$PWD/wrong {deploy}");
-        laptop.refused(&with_file("", &mistyped), "cannot replace the login")?;
+        laptop.refused(&with_file("", &mistyped), "refuses access to shop/web")?;
+        let unresolved = format!("{mistyped} --resolve-image never");
+        laptop.refused(&with_file("", &unresolved), "cannot replace the login")?;
     }
 
     bed.ok(2, "policy quota shop --tasks 1")?;
