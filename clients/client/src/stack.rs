@@ -4,7 +4,7 @@
 mod frontend;
 mod machine;
 mod render;
-pub use frontend::{Frontend, Messages, StackError};
+pub use frontend::{Frontend, Messages, NoMessages, StackError};
 pub use machine::{Disk, Machine};
 pub use render::{RenderCall, Renderer};
 

@@ -7,18 +7,10 @@ use model::object::Service;
 use model::spec::{FILE_PATH_LABEL, Labels, Life, PROJECT_FILE_LABEL, STACK_LABEL, StackSpec};
 use proto::control::CompareCopiesRequest;
 
-use super::frontend::Messages;
+use super::frontend::NoMessages;
 use super::machine::Machine;
 use super::project::{FoundProject, LoadedProject, ProjectOptions};
 use crate::calls::{CallError, Client};
-
-/// Drops the notes about the compose files, which `up` has shown.
-struct Unshown;
-
-impl Messages for Unshown {
-    fn note(&self, _: &str) {}
-    fn warn(&self, _: &str) {}
-}
 
 /// The project with the present content of its copied files. Absent if no service can have a copy, or if the files are missing, broken or
 /// those of another project. A start then warns about each copy that stays.
@@ -53,14 +45,15 @@ pub async fn read_copies<E: CallError>(
         Some(stack)
     };
     // A profile that is not deployed may lack a file.
-    let mut stack = convert(FoundProject::load_whole(&machine, options, &Unshown).ok()?).or_else(|| {
-        convert(
-            FoundProject::find(&machine, options, &Unshown)
-                .ok()?
-                .load()
-                .ok()?,
-        )
-    })?;
+    let mut stack =
+        convert(FoundProject::load_whole(&machine, options, &NoMessages).ok()?).or_else(|| {
+            convert(
+                FoundProject::find(&machine, options, &NoMessages)
+                    .ok()?
+                    .load()
+                    .ok()?,
+            )
+        })?;
     let is_copy =
         |labels: &Labels| labels.contains_key(PROJECT_FILE_LABEL) || labels.contains_key(FILE_PATH_LABEL);
     stack.secrets.retain(|file| is_copy(&file.labels));

@@ -16,7 +16,7 @@ use model::spec::{ImageRef, Reading, Route, ServiceSpec, StackOrigin, StackSourc
 use proto::control::{DeployStackRequest, GetStackSourceRequest, StackHistoryRequest};
 use proto::types::Kind;
 
-use super::frontend::{Frontend, Messages, StackError};
+use super::frontend::{Frontend, Messages, NoMessages, StackError};
 use super::images::ImageOptions;
 use super::machine::Machine;
 use super::prepare::{Deploy, DeployOptions, check, check_level};
@@ -33,14 +33,6 @@ const NO_BUILDS: ImageOptions = ImageOptions {
     resolve: None,
     share_logins: false,
 };
-
-/// Hides the warnings about the opened files.
-struct NoMessages;
-
-impl Messages for NoMessages {
-    fn note(&self, _: &str) {}
-    fn warn(&self, _: &str) {}
-}
 
 /// A stack in an editor.
 #[derive(Default)]

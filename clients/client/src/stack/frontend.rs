@@ -30,6 +30,14 @@ pub trait Messages {
     fn warn(&self, text: &str);
 }
 
+/// Drops all notes and warnings, for files whose deploy shows them.
+pub struct NoMessages;
+
+impl Messages for NoMessages {
+    fn note(&self, _: &str) {}
+    fn warn(&self, _: &str) {}
+}
+
 /// Does the parts of a deploy that need the user's machine or screen.
 pub trait Frontend: Messages {
     /// The error of the program.

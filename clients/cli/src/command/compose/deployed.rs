@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use client::stack::{self, FoundProject, Machine, Messages, ProjectOptions, StackError, UnreadProject};
+use client::stack::{self, FoundProject, Machine, NoMessages, ProjectOptions, StackError, UnreadProject};
 use model::access::{Rights, Role};
 use model::object::{Service, SlotKey, Task};
 use model::spec::StackSource;
@@ -15,14 +15,6 @@ use crate::locate::{has_process, joined_name};
 
 /// The label of a job that `up --exit-code-from` runs in place of its service.
 pub(super) const STAND_IN_LABEL: &str = "compose.stand-in";
-
-/// Drops the notes about the files, so that a nightly backup prints nothing.
-pub(super) struct NoMessages;
-
-impl Messages for NoMessages {
-    fn note(&self, _: &str) {}
-    fn warn(&self, _: &str) {}
-}
 
 /// The keys of the services in the active profiles.
 pub(super) fn active_keys(options: &ProjectOptions) -> Result<Vec<String>, Fail> {

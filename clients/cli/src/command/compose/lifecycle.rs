@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use client::stack::{self, FoundProject, Machine, ProjectOptions};
+use client::stack::{self, FoundProject, Machine, NoMessages, ProjectOptions};
 use model::spec::{DependencyCondition, Life, ServiceMode};
 use proto::control::Switch;
 use proto::types::Kind;
 
-use super::deployed::{Deployed, Member, NoMessages, means_all_deployed};
+use super::deployed::{Deployed, Member, means_all_deployed};
 use crate::client::{Client, Fail};
 use crate::progress::{self, OnCrashes, ProgressOutput, Target, last_rollout};
 use crate::render;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::detach_keys::DetachKeys;
-use client::stack::{self, FoundProject, Machine, ProjectOptions, Start};
+use client::stack::{self, FoundProject, Machine, NoMessages, ProjectOptions, Start};
 use model::Level;
 use model::compose_names::CONTAINER_NAME_LABEL;
 use model::object::Service;
@@ -12,7 +12,7 @@ use model::spec::{NAME_MAX, STACK_LABEL, ServiceSpec};
 use proto::control::{Change, ListFollowsRequest, StackChange};
 use proto::types::Kind;
 
-use super::deployed::{Deployed, Member, NoMessages, STAND_IN_LABEL, active_keys};
+use super::deployed::{Deployed, Member, STAND_IN_LABEL, active_keys};
 use super::files;
 use super::one_off::{self, OneOffFlags, Surroundings};
 use super::terminal::{is_at_terminal, on_by_default};
