@@ -107,6 +107,13 @@ pub fn volume_group(mut open: Vec<String>, mut linked: impl FnMut(&str) -> Vec<S
 }
 
 impl Mount {
+    /// The name of the volume, if it is an anonymous one of this service, and not borrowed with `volumes_from`.
+    pub fn anonymous_volume(&self) -> Option<&str> {
+        let name = self.disk_volume()?.name;
+        let (.., slot) = anonymous_parts(name)?;
+        (slot == "{{.Task.Slot}}").then_some(name)
+    }
+
     /// The volume of the mount, if it has a name and neither a driver nor options.
     pub fn disk_volume(&self) -> Option<DiskVolume<'_>> {
         let MountKind::Volume {
@@ -210,6 +217,20 @@ pub fn volume_mount(options: &BTreeMap<String, String>) -> Result<Option<VolumeM
 /// The text before the first template of a name; `None` if the name has no template. Every filled-in name begins with this text.
 pub fn template_prefix(name: &str) -> Option<&str> {
     name.split_once("{{").map(|(before, _)| before)
+}
+
+/// Number of hexadecimal digits at the end of the stem of an anonymous volume.
+const HASH_DIGITS: usize = 12;
+
+/// The stem, the number of the renewal (0: none) and the slot, if this is the name of an anonymous volume of a project.
+///
+/// Clients name such a volume `STEM-SLOT`, where the stem ends with a hash. A renewed one is `STEM-rNUMBER-SLOT`.
+pub fn anonymous_parts(name: &str) -> Option<(&str, u64, &str)> {
+    let (rest, slot) = name.rsplit_once('-')?;
+    let renewed = (rest.rsplit_once("-r")).and_then(|(stem, number)| Some((stem, number.parse().ok()?)));
+    let (stem, number) = renewed.unwrap_or((rest, 0));
+    let (_, hash) = stem.rsplit_once('-')?;
+    (hash.len() == HASH_DIGITS && hash.bytes().all(|b| b.is_ascii_hexdigit())).then_some((stem, number, slot))
 }
 
 /// Checks the name of a volume. The name may contain templates such as `{{.Task.Slot}}`, for which each task uses its

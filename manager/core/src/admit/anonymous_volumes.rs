@@ -1,35 +1,22 @@
 //! Gives the services of a Compose project new anonymous volumes on request, and keeps them with these afterwards.
 //!
-//! Clients name such a volume `STEM-SLOT`, where the stem ends with a hash. A renewed one is `STEM-rNUMBER-SLOT`. The old volume stays,
-//! so a rollback finds its data.
+//! The old volume stays, so a rollback finds its data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::spec::{ContainerSpec, Mount, MountKind, ServiceSpec, StackSpec};
+use model::spec::{ContainerSpec, Mount, MountKind, ServiceSpec, StackSpec, anonymous_parts};
 
 use crate::stacks::remembered_services;
 use crate::state::State;
 
-/// Number of hexadecimal digits at the end of a stem.
-const HASH_DIGITS: usize = 12;
-
-/// The stem, the number of the renewal (0: none) and the slot in the name of an anonymous volume.
-fn parts(name: &str) -> Option<(&str, u64, &str)> {
-    let (rest, slot) = name.rsplit_once('-')?;
-    let renewed = (rest.rsplit_once("-r")).and_then(|(stem, number)| Some((stem, number.parse().ok()?)));
-    let (stem, number) = renewed.unwrap_or((rest, 0));
-    let (_, hash) = stem.rsplit_once('-')?;
-    (hash.len() == HASH_DIGITS && hash.bytes().all(|b| b.is_ascii_hexdigit())).then_some((stem, number, slot))
-}
-
 /// Whether this is the name of an anonymous volume, or of one that an image declares.
 pub(super) fn is_anonymous(name: &str) -> bool {
-    parts(name).is_some()
+    anonymous_parts(name).is_some()
 }
 
 /// The name of a volume as clients write it.
 pub(super) fn without_renewal(name: &str) -> String {
-    parts(name).map_or_else(|| name.to_owned(), |(stem, _, slot)| format!("{stem}-{slot}"))
+    anonymous_parts(name).map_or_else(|| name.to_owned(), |(stem, _, slot)| format!("{stem}-{slot}"))
 }
 
 /// The anonymous volumes that a service has for each of its slots.
@@ -38,10 +25,9 @@ fn of_service(spec: &ServiceSpec) -> impl Iterator<Item = (&str, u64)> {
 }
 
 fn of_container(container: &ContainerSpec) -> impl Iterator<Item = (&str, u64)> {
-    let volumes = container.mounts.iter().filter_map(Mount::disk_volume);
-    let anonymous = volumes.filter_map(|volume| parts(volume.name));
-    anonymous
-        .filter(|(.., slot)| *slot == "{{.Task.Slot}}")
+    let names = container.mounts.iter().filter_map(Mount::anonymous_volume);
+    names
+        .filter_map(anonymous_parts)
         .map(|(stem, number, _)| (stem, number))
 }
 
@@ -55,7 +41,7 @@ pub(super) fn choose(state: &State, stack: &mut StackSpec) -> Option<String> {
     let last = remembered_services(state, &stack.namespace);
     let mounted: BTreeMap<&str, u64> = last.iter().flat_map(|spec| of_service(spec)).collect();
     // The volumes outlive the history of their stack. The highest number comes last, and so stays in the map.
-    let stored = state.volumes().filter_map(|volume| parts(&volume.name));
+    let stored = state.volumes().filter_map(|volume| anonymous_parts(&volume.name));
     let stored = BTreeMap::from_iter(BTreeSet::from_iter(
         stored.map(|(stem, number, _)| (stem, number)),
     ));
@@ -81,7 +67,7 @@ pub(super) fn choose(state: &State, stack: &mut StackSpec) -> Option<String> {
     }
     for mount in (stack.services.iter_mut()).flat_map(|spec| spec.task.mounts_mut()) {
         if let MountKind::Volume { name, .. } = &mut mount.kind
-            && let Some((stem, _, slot)) = parts(name)
+            && let Some((stem, _, slot)) = anonymous_parts(name)
             && let Some(number) = numbers.get(stem).filter(|number| **number > 0)
         {
             *name = format!("{stem}-r{number}-{slot}");
