@@ -1,12 +1,17 @@
 //! Gives other parts of the agent access to the current session with a manager, so that they can send requests and
 //! reports.
 
+use std::time::Duration;
+
 use proto::dispatch as w;
 use proto::dispatch::dispatcher_client::DispatcherClient;
 use proto::identity::Keychain;
 use tokio::sync::watch;
-use tonic::Status;
 use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+/// Longest wait for a manager before a volume is created or removed. It covers an election.
+pub(crate) const VOLUME_ANSWER_LIMIT: Duration = Duration::from_secs(10);
 
 /// A session with a manager: the gRPC client and the session ID.
 #[derive(Clone)]
@@ -65,6 +70,32 @@ impl CurrentSession {
         let session = sessions.wait_for(Option::is_some).await;
         let session = session.ok().and_then(|s| s.clone());
         session.ok_or_else(|| Status::unavailable("the agent of this node is stopping"))
+    }
+
+    /// What the cluster knows of these volumes; nothing on a host without a cluster.
+    pub(crate) async fn find_volumes(
+        &self,
+        names: Vec<String>,
+        limit: Duration,
+    ) -> Result<w::FindVolumesReply, Status> {
+        if names.is_empty() || !self.is_expected() {
+            return Ok(w::FindVolumesReply::default());
+        }
+        let asked = async {
+            let ManagerSession { mut client, session } = self.get().await?;
+            match client
+                .find_volumes(w::FindVolumesRequest { session, names })
+                .await
+            {
+                // Volumes must work during an upgrade. A leader of level 4 or 5 denies a call that it does not know.
+                Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
+                    Ok(w::FindVolumesReply::default())
+                }
+                reply => reply.map(tonic::Response::into_inner),
+            }
+        };
+        let answer = tokio::time::timeout(limit, asked).await;
+        answer.unwrap_or_else(|_| Err(Status::unavailable("no answer in time")))
     }
 
     /// References of the images that services need for their present version, or for a rollback to the earlier version.

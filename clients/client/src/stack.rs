@@ -38,7 +38,7 @@ pub use image_commands::{NewerImages, PullOptions, build, chosen_services, pull}
 pub use images::ImageOptions;
 pub use left_out::orphan_warning;
 pub use manifests::ManifestChoices;
-pub use node_volumes::{check_no_stopped_user, cluster_volumes, list_volumes};
+pub use node_volumes::{cluster_volumes, list_volumes};
 pub use prepare::{DeployOptions, check, prepare};
 pub use project::{FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject};
 pub use selection::{ServiceSelection, Start};

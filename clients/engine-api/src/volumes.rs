@@ -135,7 +135,6 @@ async fn remove(
         local_only: false,
     };
     uninterrupted(async move {
-        client::stack::check_no_stopped_user(&daemon, &request.names).await?;
         match daemon.host().remove_volumes(request).await {
             // As in Docker, `force` accepts that there is no such volume.
             Err(status) if !force || status.code() != Code::NotFound => Err(status.into()),

@@ -9,6 +9,7 @@ use crate::blocking::blocking;
 use crate::clock::now;
 use crate::container_labels::NAME_LABEL;
 use crate::file_servers::{FileServers, SHORT_PATIENCE};
+use crate::manager_session::VOLUME_ANSWER_LIMIT;
 use crate::mount_table::{self, MountKinds};
 use crate::volumes::{VolumeError, VolumeRecord, Volumes};
 
@@ -144,10 +145,39 @@ fn describe(host: &HostService, names: &[String]) -> Result<w::ListVolumesReply,
     })
 }
 
+/// Refuses the volumes of stopped services, which only the managers know.
+async fn check_no_stopped_user(host: &HostService, request: &w::RemoveVolumesRequest) -> Result<(), Status> {
+    let (volumes, mut names) = (host.volumes.clone(), request.names.clone());
+    let names = blocking(move || {
+        names.retain(|name| {
+            volumes
+                .get(name)
+                .is_some_and(|record| record.anonymous_of.is_none())
+        });
+        names
+    })
+    .await?;
+    match host.images.manager.find_volumes(names.clone(), VOLUME_ANSWER_LIMIT).await {
+        Ok(found) => found.stopped_users.first_key_value().map_or(Ok(()), |(volume, service)| {
+            Err(Status::failed_precondition(format!(
+                "remove {volume}: volume is in use by the stopped service {service}: remove it first, with `rswarm down` or `rswarm service rm {service}`"
+            )))
+        }),
+        // The repair of a cluster without a leader may need the room.
+        Err(_) if request.force => Ok(()),
+        Err(status) => Err(Status::failed_precondition(format!(
+            "cannot remove the volume {:.500}: no manager answered ({}), so a stopped service may need it: try again, or use `rswarm volume rm --force`",
+            names.join(", "),
+            status.message()
+        ))),
+    }
+}
+
 pub(super) async fn remove(
     host: &HostService,
     mut r: w::RemoveVolumesRequest,
 ) -> Result<w::RemoveVolumesReply, Status> {
+    check_no_stopped_user(host, &r).await?;
     let host = host.clone();
     let removed = blocking(move || {
         if r.local_only {

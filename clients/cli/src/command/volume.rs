@@ -80,7 +80,7 @@ pub(crate) enum Command {
         /// Remove the volume with its snapshots and standbys from all nodes, and let the managers forget it. Backups stay
         #[arg(long)]
         cluster: bool,
-        /// Do not fail if a volume does not exist, or if its plugin fails: the plugin may then keep the data
+        /// Do not fail if a volume does not exist, if no manager answers, or if its plugin fails: the plugin may then keep the data
         #[arg(long, short)]
         force: bool,
         /// Volumes to remove
@@ -183,7 +183,6 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             force,
             volumes,
         } => {
-            ::client::stack::check_no_stopped_user(client, &volumes).await?;
             client
                 .host()
                 .remove_volumes(RemoveVolumesRequest {

@@ -14,8 +14,6 @@ use crate::calls::{CallError, Client};
 
 /// Longest wait for the answer of a node. A volume plugin may take 5 s.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(15);
-/// Longest wait for the managers before a volume is removed. The repair of a cluster without a leader may need the removal.
-const STOPPED_USER_LIMIT: Duration = Duration::from_secs(10);
 /// Longest wait for a node to report a volume to the managers.
 const REPORT_LIMIT: Duration = Duration::from_mins(1);
 /// Time between two looks at tasks or volumes that are about to come or go.
@@ -70,44 +68,6 @@ pub async fn cluster_volumes<E: CallError>(client: &Client<E>) -> Result<Vec<Clu
         return Ok(Vec::new());
     }
     listed
-}
-
-/// Refuses to remove volumes of the called host that a stopped service mounts. Only a manager knows such services, so a host that gets no
-/// answer judges by its containers alone.
-///
-/// # Errors
-/// A volume is in use.
-pub async fn check_no_stopped_user<E: CallError>(client: &Client<E>, names: &[String]) -> Result<(), E> {
-    let found = timeout(STOPPED_USER_LIMIT, stopped_user(client, names)).await;
-    let Ok(Ok(Some((volume, service)))) = found else {
-        return Ok(());
-    };
-    Err(tonic::Status::failed_precondition(format!(
-        "remove {volume}: volume is in use by the stopped service {service}: remove it first, with `rswarm down` or `rswarm service rm {service}`"
-    )).into())
-}
-
-/// The names of a volume and of its stopped service.
-async fn stopped_user<E: CallError>(
-    client: &Client<E>,
-    names: &[String],
-) -> Result<Option<(String, String)>, E> {
-    let info = client.info().await?;
-    if !info.active || !info.manager {
-        return Ok(None);
-    }
-    let mut volumes = cluster_volumes(client).await?;
-    volumes.retain(|volume| {
-        names.contains(&volume.name) && (volume.home_id.is_empty() || volume.home_id == info.node_id)
-    });
-    for volume in volumes {
-        for service in volume.services {
-            if client.service(&service).await?.is_stopped {
-                return Ok(Some((volume.name, service)));
-            }
-        }
-    }
-    Ok(None)
 }
 
 /// Refuses `external` volumes that the services mount and no node has. Waits until the managers know those with files, because only then

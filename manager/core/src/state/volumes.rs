@@ -6,7 +6,7 @@
 pub(super) mod index;
 pub mod owner;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::object::{
@@ -236,6 +236,27 @@ pub fn is_bound(state: &State, volume: &Volume) -> bool {
             && (t.volumes.iter()).any(|c| (&c.name, c.epoch) == (&volume.name, volume.epoch))
     };
     (volume.home).is_some_and(|home| volume.may_have_data || state.tasks_of_node(home).any(claims))
+}
+
+/// For each volume that a stopped service would mount on the node `here`: the name of that service. No container shows this use.
+pub fn stopped_users(state: &State, here: NodeId) -> BTreeMap<String, String> {
+    let mut users = BTreeMap::new();
+    for service in state.services().filter(|service| service.is_stopped) {
+        let of_slots = state
+            .tasks_of_service(service.id)
+            .flat_map(|task| of_task(task))
+            .filter(|(_, volume)| volume.is_named_by_slot());
+        for (name, _) in shared_by(service).chain(of_slots) {
+            if state
+                .volume(&name)
+                .and_then(|volume| volume.home)
+                .is_none_or(|home| home == here)
+            {
+                users.insert(name, service.spec.name.clone());
+            }
+        }
+    }
+    users
 }
 
 /// The name of a node other than `here` that has the data of a volume: its home, or without one any node that reports files.

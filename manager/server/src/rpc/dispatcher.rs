@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use manager_core::state::volumes::other_holder;
+use manager_core::state::volumes::{other_holder, stopped_users};
 use manager_core::traffic::autoscale::TaskUsage;
 use manager_core::{State, admit};
 use model::object::Key;
@@ -292,9 +292,14 @@ impl Dispatcher for DispatcherRpc {
             )));
         }
         let state = cluster.log.read();
+        let mut stopped_users = stopped_users(&state, node);
+        stopped_users.retain(|name, _| request.names.contains(name));
         let found = |name: String| other_holder(&state, &name, node).map(|holder| (name, holder));
         let holders = request.names.into_iter().filter_map(found).collect();
-        Ok(Response::new(wire::FindVolumesReply { holders }))
+        Ok(Response::new(wire::FindVolumesReply {
+            holders,
+            stopped_users,
+        }))
     }
 
     async fn attach_container(
