@@ -102,6 +102,10 @@ impl Level {
     pub const VERIFY: Self = Self(6);
     /// All managers renew the copied files of a service at its start.
     pub const RENEWED_COPIES: Self = Self(7);
+    /// The source of a stack records with which rights it was deployed.
+    pub const SOURCE_RIGHTS: Self = Self(7);
+    /// A job of `compose run` can publish the ports of its stopped service.
+    pub const LENT_PORTS: Self = Self(7);
     /// All nodes apply the pattern of a request for logs.
     pub const LOG_SEARCH: Self = Self(6);
     /// Lowest level at which a service records the architecture of its image.

@@ -336,7 +336,7 @@ classify! {
     host::ListContainersReply { containers }
     host::Container {
         id, name, image, command, created_at_ms, state, pid, exit_code, task, service, labels, started_at_ms, finished_at_ms,
-        health, image_id, ports, mounts, endpoints, network_mode, compose_name
+        health, image_id, ports, mounts, endpoints, network_mode, compose_name, has_given_name
     }
     host::StatsReply { containers, read_at_ns, host_cpu_ns, cpus }
     host::ContainerStats {

@@ -79,6 +79,11 @@ pub struct StackSource {
     pub is_too_large: bool,
     /// Whether the console has changed the texts. The project still belongs to its origin and its folder.
     pub is_edited: bool,
+    /// The user ID of the folder's owner, if an administrator has deployed copied files from a node. Only then may a start that is typed
+    /// elsewhere read the folder, because other users can name any folder.
+    pub trusted_owner: Option<u32>,
+    /// Whether the policy of the stack held for a deploy of these files. Only the managers set it.
+    pub is_confined: bool,
     /// The place that may delete the stack's volumes; absent: that of this source. Only the managers set it.
     pub data_origin: Option<DataOrigin>,
 }
@@ -139,6 +144,7 @@ impl StackSource {
             folder_id: self.folder_id.clone(),
             is_too_large: true,
             is_edited: self.is_edited,
+            trusted_owner: self.trusted_owner,
             ..Self::default()
         }
     }

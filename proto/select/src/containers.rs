@@ -28,6 +28,15 @@ pub fn is_running(container: &Container) -> bool {
     ["running", "paused", "restarting"].contains(&container.state.as_str())
 }
 
+/// The name that users see: the `container_name` of a task, if it has one.
+pub fn shown_name(container: &Container) -> &str {
+    if container.has_given_name {
+        &container.compose_name
+    } else {
+        &container.name
+    }
+}
+
 /// The name of a container, and the one that Compose would give to it.
 pub fn names(container: &Container) -> impl Iterator<Item = &str> {
     [container.name.as_str(), container.compose_name.as_str()]

@@ -31,7 +31,7 @@ enums! {
 messages! {
     s: StackSource, w::StackSource {
         origin, folder, folder_id, home, compose_files, env_files, profiles, files, variables, omitted, is_too_large, is_edited,
-        data_origin
+        trusted_owner, is_confined, data_origin
     };
     d: DataOrigin, w::DataOrigin { origin, folder, folder_id };
     s: DeclaredService, w::DeclaredService { name, image, is_active, volumes, constraints };

@@ -108,6 +108,7 @@ impl HostContainers {
             endpoints: self.endpoints(entry),
             network_mode: config.network_mode.clone(),
             compose_name: String::new(),
+            has_given_name: false,
         }
     }
 
@@ -185,6 +186,7 @@ impl HostContainers {
             && self.stands_for_slot(&task, own.companion)
         {
             container.compose_name = super::lookup::compose_name(own, &task).unwrap_or_default();
+            container.has_given_name = own.given_name.is_some();
             own.add_labels(task.slot, &mut container.labels);
         }
         if let Some(task) = self.task(&info.id) {
