@@ -17,6 +17,16 @@ pub fn needs_labels(service: &ServiceSpec) -> bool {
     service.labels.contains_key(CONTAINER_NAME_LABEL) || service.one_off_of().is_some()
 }
 
+/// The replica that a name such as `shop-db-2` means; the first one if the name ends with no number.
+pub fn slot_in(name: &str) -> SlotKey {
+    SlotKey::Replica(
+        name.rsplit('-')
+            .next()
+            .and_then(|end| end.parse().ok())
+            .unwrap_or(1),
+    )
+}
+
 /// A container of a service, in the terms of its Compose project.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProjectContainer<'a> {

@@ -79,7 +79,7 @@ pub struct StackSource {
     pub is_too_large: bool,
     /// Whether the console has changed the texts. The project still belongs to its origin and its folder.
     pub is_edited: bool,
-    /// The user ID of the folder's owner, if an administrator has deployed copied files from a node. Only then may a start that is typed
+    /// The user ID of the folder's owner, if an administrator has deployed it on a node. Only then may a start that is typed
     /// elsewhere read the folder, because other users can name any folder.
     pub trusted_owner: Option<u32>,
     /// Whether the policy of the stack held for a deploy of these files. Only the managers set it.
