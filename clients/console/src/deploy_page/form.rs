@@ -62,6 +62,7 @@ pub(super) fn editor(draft: &StackDraft, is_sent: bool) -> Markup {
                 label.deploy-choice { input type="checkbox" name="prune" checked[draft.prune]; "Remove services that the file does not have" }
                 label.deploy-choice { input type="checkbox" name="compose" checked[draft.compose]; "Read the file as a Compose project" }
             }
+            label.deploy-choice { input type="checkbox" name="start-empty" checked[draft.start_empty]; "Start services without their earlier data if a volume or folder changes (--start-empty)" }
             .tool-bar {
                 button #deploy-plan .primary { "Show the changes" }
                 button #deploy-discard type="button" hidden { "Discard the draft" }
@@ -97,6 +98,7 @@ pub(super) fn plan(draft: &StackDraft, plan: &ShownPlan, index: u64, saves: bool
                     input type="hidden" name=(name) value=(value);
                 }
                 @if draft.prune { input type="hidden" name="prune"; }
+                @if draft.start_empty { input type="hidden" name="start-empty"; }
                 @if draft.compose { input type="hidden" name="compose"; }
                 button #deploy-apply .primary name="index" value=(index) {
                     @if plan.has_changes() { "Apply these changes" } @else { "Save the texts" }

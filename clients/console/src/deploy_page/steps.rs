@@ -37,6 +37,7 @@ pub(super) struct StackDraft {
     pub(super) opened: Option<String>,
     pub(super) compose: bool,
     pub(super) prune: bool,
+    pub(super) start_empty: bool,
     /// The index of the plan that the user has seen; absent: the user asks for the plan.
     pub(super) index: Option<u64>,
 }
@@ -158,6 +159,7 @@ impl StackDraft {
                 "opened" => draft.opened = Some(value.into()),
                 "compose" => draft.compose = true,
                 "prune" => draft.prune = true,
+                "start-empty" => draft.start_empty = true,
                 "index" => draft.index = value.parse().ok(),
                 other => draft.texts.others.extend(
                     other
@@ -213,7 +215,9 @@ impl StackDraft {
                 .texts
                 .written_into(stack.source.clone())
                 .map_err(DraftError::Problems)?;
-            return stack.prepare(client, frontend, &edited, self.index).await;
+            let mut request = stack.prepare(client, frontend, &edited, self.index).await?;
+            request.stack.get_or_insert_default().starts_empty = self.start_empty;
+            return Ok(request);
         }
         let (machine, project) = self.project();
         let mut project = FoundProject::find(&machine, &project, frontend)?.load()?;
@@ -223,6 +227,7 @@ impl StackDraft {
                 ..ImageOptions::default()
             },
             prune: self.prune,
+            start_empty: self.start_empty,
             check_index: self.index,
             // A real run would differ only by builds, pulls, logins and a new cluster.
             is_dry_run: true,
@@ -285,6 +290,7 @@ impl StackDraft {
             ),
             (self.compose, " --compose".into()),
             (self.prune, " --prune".into()),
+            (self.start_empty, " --start-empty".into()),
         ];
         let options: String = (options
             .into_iter()
