@@ -58,7 +58,7 @@ pub use network::{advice as network_advice, create_network, network_user, remove
 pub use node::{remove_nodes, update_node};
 pub(crate) use pin::record_architecture;
 pub use pin::{Pinning, ResolveImage};
-pub use planner::{ProjectCommand, ProjectRequest, judge_project};
+pub use planner::{ProjectRequest, judge_project};
 pub use rebalance::rebalance_service;
 pub use rollout::{Steer, follow_ruling, rollback_service, steer_rollout};
 pub use route::{SecretOfRoute, new_secrets_of_logins, new_secrets_of_routes};

@@ -9,8 +9,16 @@ pub struct ProjectFacts {
     pub services: Vec<DeclaredService>,
     /// The names of volumes, and the paths on the client's node, that were seen without data. An unreadable place is not listed.
     pub empty: Vec<String>,
-    /// Data that belongs in a place which the command would mount empty.
-    pub elsewhere: Vec<DataElsewhere>,
+    /// Data that belongs in a place which the command would mount empty. Each clause names it, and the way to bring it here.
+    pub elsewhere: Vec<String>,
+}
+
+impl ProjectFacts {
+    /// One sentence of a refusal for each entry of `elsewhere`.
+    pub fn reasons_against_empty_start(&self) -> Vec<String> {
+        let reason = |data| format!("{data}. To start without that data, add --start-empty");
+        self.elsewhere.iter().map(reason).collect()
+    }
 }
 
 /// A service as the files declare it. It is known also if the files of its secrets are missing.
@@ -26,36 +34,4 @@ pub struct DeclaredService {
     pub volumes: Vec<String>,
     /// The constraints with which it would be deployed.
     pub constraints: Vec<String>,
-}
-
-/// The fact that a volume or folder has its data where the managers cannot see it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DataElsewhere {
-    /// The kind of place that has the data.
-    pub holder: DataHolder,
-    /// A clause for the user that names the data, and the way to bring it here.
-    pub description: String,
-}
-
-/// The kind of place that has the data of a [`DataElsewhere`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum DataHolder {
-    /// Docker's folder on a host.
-    Docker,
-    /// The folder that a fresh copy of the project has replaced.
-    EarlierFolder,
-    /// Such a folder, while its service is deployed. The node would refuse the new task after the old one has stopped.
-    DeployedFolder,
-}
-
-impl DataElsewhere {
-    /// Says why a deploy with these options must not go on; `None`: an option passes the guard.
-    pub fn refusal(&self, starts_empty: bool, changes_origin: bool) -> Option<String> {
-        let (is_passed, way_past) = match self.holder {
-            DataHolder::Docker => (starts_empty, "add --start-empty"),
-            DataHolder::EarlierFolder => (starts_empty || changes_origin, "add --start-empty"),
-            DataHolder::DeployedFolder => (false, "run `rswarm down` first, and add --start-empty"),
-        };
-        (!is_passed).then(|| format!("{}. To start without that data, {way_past}", self.description))
-    }
 }

@@ -2,9 +2,7 @@
 
 use model::Timestamp;
 use model::object as m;
-use model::spec::{
-    DataElsewhere, DataHolder, DataOrigin, DeclaredService, ProjectFacts, StackOrigin, StackSource,
-};
+use model::spec::{DataOrigin, DeclaredService, ProjectFacts, StackOrigin, StackSource};
 
 use super::need;
 use super::table::Field;
@@ -16,8 +14,6 @@ checked_messages! {
 
     f: ProjectFacts, w::ProjectFacts { is_named, services, empty, elsewhere };
 
-    d: DataElsewhere, w::DataElsewhere { holder, description };
-
     r: m::StackRevision, w::StackRevision, in "history" { number, reading, is_automatic, is_removed, changed, before, source, source_role, bytes }
     write { made: r.origin.to_wire() }
     read { origin: need(r.made, "history.made")?.into() };
@@ -25,7 +21,6 @@ checked_messages! {
 
 enums! {
     m::SourceRole, w::SourceRole { Bypassed: Bypassed, Deployed: Deployed, Reworded: Reworded }
-    DataHolder, w::DataHolder { Docker: Docker, EarlierFolder: EarlierFolder, DeployedFolder: DeployedFolder }
 }
 
 messages! {

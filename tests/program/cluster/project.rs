@@ -217,7 +217,7 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
         contains(&run(&format!("compose {line}"), code)?, wanted)?;
     }
     contains(&run("stack source app", 0)?, "WORD=new")?;
-    contains(&typed(bed, 1, &other, "down -v", 1)?, "another project")?;
+    contains(&typed(bed, 1, &other, "down -v", 1)?, "-v would delete")?;
     contains(
         &typed(bed, 1, &other, "down -v --change-origin", 0)?,
         "These services stay",

@@ -20,19 +20,12 @@ pub(super) async fn last_builder<E: CallError>(
     if managers.len() < 2 {
         return None;
     }
-    let request = ResolveImageRequest {
-        reference: name.clone(),
-        cluster_only: true,
-        // Only the answer to this question has the ID and the holders.
-        volumes_for: Some(String::new()),
-        ..ResolveImageRequest::default()
-    };
-    let last = client.host().resolve_image(request).await.ok()?.into_inner();
+    let (last, holders) = holders_of(client, name).await?;
     // A node keeps no name for an image that it has fetched for a task.
-    let has_built = |images: &[Image]| named(images, name).is_some_and(|image| image.id == last.id);
+    let has_built = |images: &[Image]| named(images, name).is_some_and(|image| image.id == last);
     let here = images_of(client, None).await.filter(|here| !has_built(here))?;
     for (node, _) in managers {
-        if last.holders.contains(&node.id.to_string())
+        if holders.contains(&node.id.to_string())
             && let Some(there) = images_of(client, Some(node.id)).await
             && has_built(&there)
             && jobs.iter().all(|job| job.can_run_elsewhere(&here, &there))
@@ -43,7 +36,23 @@ pub(super) async fn last_builder<E: CallError>(
     None
 }
 
-async fn images_of<E: CallError>(client: &Client<E>, node: Option<NodeId>) -> Option<Vec<Image>> {
+/// The ID of an image in the cluster, and the IDs of the nodes that have it.
+pub(super) async fn holders_of<E: CallError>(
+    client: &Client<E>,
+    name: &str,
+) -> Option<(String, Vec<String>)> {
+    let request = ResolveImageRequest {
+        reference: name.to_owned(),
+        cluster_only: true,
+        // Only the answer to this question has the ID and the holders.
+        volumes_for: Some(String::new()),
+        ..ResolveImageRequest::default()
+    };
+    let found = client.host().resolve_image(request).await.ok()?.into_inner();
+    Some((found.id, found.holders))
+}
+
+pub(super) async fn images_of<E: CallError>(client: &Client<E>, node: Option<NodeId>) -> Option<Vec<Image>> {
     let mut host = client.host_of(node);
     let listed = timeout(ANSWER_LIMIT, host.list_images(ListImagesRequest::default())).await;
     Some(listed.ok()?.ok()?.into_inner().images)

@@ -83,13 +83,16 @@ pub fn docker_restart_warning(docker: &DockerProject) -> Option<String> {
     ))
 }
 
-/// The answer of each host, or why it cannot read the files of Docker. Hosts of earlier releases are left out. So is each silent host but
+/// The name of a host, and what Docker has there or why its files cannot be read.
+pub(super) type DockerAnswer = (String, Result<DockerProject, String>);
+
+/// The answer of each host. Hosts of earlier releases are left out. So is each silent host but
 /// the called one, because a lost node must not stop all deploys.
 pub(super) async fn ask_hosts<E: CallError>(
     client: &Client<E>,
     project: &str,
     names: &[String],
-) -> Result<Vec<(String, Result<DockerProject, String>)>, E> {
+) -> Result<Vec<DockerAnswer>, E> {
     let (called, mut questions) = (client.info().await?.node_id, Vec::new());
     for (node, _) in client.nodes(&[]).await? {
         if node.status.is_away() {
@@ -172,19 +175,15 @@ impl fmt::Display for DockerData {
 }
 
 /// The data that was not taken over: in the volumes with these `names`, and in the anonymous volumes of the project.
-pub(super) async fn left_in_docker<E: CallError>(
-    client: &Client<E>,
-    project: &str,
-    names: &[String],
-) -> Result<Vec<DockerData>, E> {
+pub(super) fn left_in_docker(answers: &[DockerAnswer], project: &str, names: &[String]) -> Vec<DockerData> {
     let mut left = Vec::new();
-    for (host, answer) in ask_hosts(client, project, names).await? {
+    for (host, answer) in answers.iter().cloned() {
         match answer {
             Ok(docker) => left.extend(left_on(&host, volume_pairs(&docker, project, names))),
             Err(why) => left.push(DockerData::Unreadable { host, why }),
         }
     }
-    Ok(left)
+    left
 }
 
 fn left_on(host: &str, mut pairs: Vec<VolumePair<'_>>) -> Vec<DockerData> {

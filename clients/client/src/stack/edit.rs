@@ -17,7 +17,7 @@ use proto::control::{DeployStackRequest, GetStackSourceRequest, StackHistoryRequ
 use proto::types::Kind;
 
 use super::frontend::{Frontend, Messages, NoMessages, StackError};
-use super::images::ImageOptions;
+use super::images::{ImageOptions, removed_services};
 use super::machine::Machine;
 use super::prepare::{Deploy, DeployOptions, check, check_level};
 use super::project::{FoundProject, ProjectOptions, STANDARD_INPUT};
@@ -337,8 +337,10 @@ impl OpenedStack {
     ) -> Result<DeployStackRequest, F::Error> {
         let [opened, edited] = self.convert(edited, frontend)?;
         let (mut was, mut is, stored) = (opened.converted, edited.converted, self.services());
-        host_paths::place(client, &NoMessages, &mut was, &stored).await?;
-        host_paths::place(client, frontend, &mut is, &stored).await?;
+        let removed = removed_services(client, &is.stack, &stored).await?;
+        let earlier = [stored.as_slice(), &removed].concat();
+        host_paths::place(client, &NoMessages, &mut was, &earlier).await?;
+        host_paths::place(client, frontend, &mut is, &earlier).await?;
         let mut stack = change::apply(&was.stack, &is.stack, &self.live)?;
         stack.reading = self.reading;
         stack.starts = (self.reading == Reading::Compose).then(Starts::default);
@@ -415,6 +417,7 @@ impl OpenedStack {
             options: &options,
             strict: false,
             image_mounts: &image_mounts,
+            removed: &removed,
             stack,
         };
         let mut request = deploy.with_images(&images, &stored).await?;

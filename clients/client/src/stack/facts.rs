@@ -1,18 +1,15 @@
-//! Gathers the facts for the planner that the leader cannot see: the whole project, the folders of this node, and the data of Docker.
+//! Gathers the facts for the planner that the leader cannot see: the whole project, empty volumes, and the data of Docker.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use deploy::ServiceOutline;
-use model::spec::{
-    DataElsewhere, DataHolder, DeclaredService, Mount, ServiceMode, ServiceSpec, StackSource, StackSpec,
-};
+use model::spec::{DeclaredService, Mount, ServiceMode, ServiceSpec, StackSource, StackSpec};
 use model::{NodeId, ServiceId, template};
 use proto::control::GetStackSourceRequest;
 
-use super::docker_data::{DockerData, left_in_docker};
-use super::frontend::{Frontend, StackError};
-use super::images::removed_services;
+use super::docker_data::{DockerAnswer, DockerData, left_in_docker};
+use super::frontend::StackError;
 use super::node_volumes::{cluster_volumes, node_volumes, wait_until_known};
 use crate::calls::{CallError, Client};
 
@@ -69,23 +66,20 @@ pub(super) async fn last_source<E: CallError>(
     }
 }
 
-/// Adds to a deploy what is known about the data in its old and new places. A deploy that changes no mount asks no node.
-pub(super) async fn add_data<F: Frontend>(
-    client: &Client<F::Error>,
-    out: &F,
+/// Adds to a deploy what is known about the data in its old and new volumes. A deploy that changes no mount asks no node.
+pub(super) async fn add_data<E: CallError + From<StackError>>(
+    client: &Client<E>,
     stack: &mut StackSpec,
-    stored: &[Arc<ServiceSpec>],
-    known: Option<&StackSource>,
-) -> Result<(), F::Error> {
-    let mut earlier = removed_services(client, stack, stored).await?;
-    earlier.extend_from_slice(stored);
+    (stored, earlier): (&[Arc<ServiceSpec>], &[Arc<ServiceSpec>]),
+    docker: &[DockerAnswer],
+) -> Result<(), E> {
     let (empty, elsewhere) = tokio::try_join!(
-        empty_volumes(client, stack, &earlier),
-        in_docker(client, stack, stored)
+        empty_volumes(client, stack, earlier),
+        in_docker(client, stack, stored, docker)
     )?;
     let facts = stack.facts.get_or_insert_default();
     (facts.empty, facts.elsewhere) = (empty, elsewhere);
-    super::folder_facts::add(client, out, stack, (stored, &earlier), known).await
+    Ok(())
 }
 
 /// The names of those volumes of a service that all its tasks share.
@@ -142,7 +136,8 @@ async fn in_docker<E: CallError>(
     client: &Client<E>,
     stack: &StackSpec,
     stored: &[Arc<ServiceSpec>],
-) -> Result<Vec<DataElsewhere>, E> {
+    docker: &[DockerAnswer],
+) -> Result<Vec<String>, E> {
     let mut added = Vec::from_iter(stack.services.iter());
     added.retain(|new| stored.iter().all(|old| old.name != new.name));
     let mut names = Vec::from_iter(new_volumes(stack, stored));
@@ -152,7 +147,7 @@ async fn in_docker<E: CallError>(
     let known = cluster_volumes(client).await?;
     let is_unknown = |name: &String| known.iter().all(|volume| volume.name != *name);
     names.retain(is_unknown);
-    let mut left = left_in_docker(client, &stack.namespace, &names).await?;
+    let mut left = left_in_docker(docker, &stack.namespace, &names);
     left.retain(|data| match data {
         DockerData::Anonymous { name, service, .. } => {
             let own = deploy::service_name(&stack.namespace, service);
@@ -163,9 +158,5 @@ async fn in_docker<E: CallError>(
         }
         DockerData::Named { .. } | DockerData::Unreadable { .. } => true,
     });
-    let fact = |data: &DockerData| DataElsewhere {
-        holder: DataHolder::Docker,
-        description: data.to_string(),
-    };
-    Ok(left.iter().map(fact).collect())
+    Ok(left.iter().map(DockerData::to_string).collect())
 }

@@ -1,26 +1,16 @@
-//! Looks at the folders that a project mounts on this node: where their links lead, which are empty, and where their data has gone.
+//! Looks at the folders that a project mounts on this node: where their links lead, and which are empty.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use model::NodeId;
-use model::spec::{DataElsewhere, DataHolder, Mount, ServiceSpec, StackOrigin, StackSource, StackSpec};
+use model::spec::{Mount, ServiceSpec, StackOrigin, StackSource, StackSpec};
 
-use super::frontend::Messages;
-use crate::calls::{CallError, Client};
-
-/// Adds these facts to a deploy. The `earlier` specs include the `stored` ones, and `known` is the source of the last deploy.
-pub(super) async fn add<E: CallError>(
-    client: &Client<E>,
-    out: &impl Messages,
-    stack: &mut StackSpec,
-    (stored, earlier): (&[Arc<ServiceSpec>], &[Arc<ServiceSpec>]),
-    known: Option<&StackSource>,
-) -> Result<(), E> {
+/// Adds these facts to a deploy. The `earlier` specs are those of deployed and removed services, and `known` is the last source.
+pub(super) fn add(stack: &mut StackSpec, earlier: &[Arc<ServiceSpec>], known: Option<&StackSource>) {
     let here = stack.source.clone().unwrap_or_default();
     let StackOrigin::Node { id: node, .. } = here.origin else {
-        return Ok(());
+        return;
     };
     // A clone may have made the last deploy.
     let first = known.map(StackSource::place_of_data);
@@ -36,7 +26,7 @@ pub(super) async fn add<E: CallError>(
             .bound_node()
             .is_none_or(|id| id == node.to_string())
     });
-    let old = BTreeSet::from_iter(of_this_node.flat_map(|spec| spec.task.host_paths()));
+    let old = BTreeSet::from_iter(of_this_node.clone().flat_map(|spec| spec.task.host_paths()));
     for path in new.union(&old) {
         // A moved project has taken its folders along.
         let inside = known.and_then(|known| Path::new(path).strip_prefix(&known.folder).ok());
@@ -49,79 +39,25 @@ pub(super) async fn add<E: CallError>(
         }
         stack.real_paths.insert(path.clone(), real.display().to_string());
     }
-    let Some(known) = known.filter(|known| !known.folder_id.is_empty() && known.folder_id != here.folder_id)
-    else {
-        return Ok(());
-    };
+    if known.is_none_or(|known| known.folder_id.is_empty() || known.folder_id == here.folder_id) {
+        return;
+    }
     // A fresh copy has replaced the folder of the project, so its paths are the same and its folders are not.
-    for old in earlier
-        .iter()
-        .filter(|old| old.task.placement.bound_node() == Some(node.to_string().as_str()))
-    {
-        let is_deployed = stored.iter().any(|spec| spec.name == old.name);
-        if !is_deployed && facts.services.iter().all(|own| own.name != old.name) {
-            continue;
-        }
-        let written = old
-            .task
-            .mounts()
-            .filter(|mount| !mount.read_only)
-            .filter_map(Mount::node_path);
-        for path in written.filter(|path| is_fresh(Path::new(path), Path::new(&here.folder))) {
-            // A running container would go on with the earlier folder.
-            for new in stack
-                .services
-                .iter_mut()
-                .filter(|new| is_deployed && new.name == old.name)
-            {
-                new.task.force_update = 1;
+    for old in of_this_node {
+        let written = old.task.mounts().filter(|mount| !mount.read_only);
+        let is_declared = facts.services.iter().any(|own| own.name == old.name);
+        for path in written.filter_map(Mount::node_path) {
+            if (is_declared || new.contains(&path)) && is_fresh(Path::new(&path), Path::new(&here.folder)) {
+                // A running container would go on with the earlier folder.
+                let same = stack.services.iter_mut().filter(|new| new.name == old.name);
+                same.for_each(|new| new.task.force_update = 1);
+                facts.elsewhere.extend((!stack.changes_origin).then(|| format!(
+                    "its folder was replaced, and the new one has no files in {path}, where service {} has its data. Move the data there from the earlier folder. If it stays there, run `rswarm down` first",
+                    old.name
+                )));
             }
-            let aside = files::data_set_aside(Path::new(&path), Path::new(&known.folder), &known.folder_id);
-            let (holder, place) = match aside.ok().flatten().filter(|data| data.exists()) {
-                Some(data) if files::lacks_data(&data) => continue,
-                Some(data) if is_deployed && new.contains(&path) => {
-                    (DataHolder::DeployedFolder, data.display().to_string())
-                }
-                Some(data) => (DataHolder::EarlierFolder, data.display().to_string()),
-                None if was_deleted(client, node, &path).await? => {
-                    out.warn(&format!(
-                        "service {} starts with an empty {path}, because the earlier folder was deleted",
-                        old.name
-                    ));
-                    continue;
-                }
-                None => (DataHolder::EarlierFolder, "the earlier folder".to_owned()),
-            };
-            let description = format!(
-                "its folder was replaced, and the new one has no files in {path}, where service {} has its data. Move the data there from {place}",
-                old.name
-            );
-            facts.elsewhere.push(DataElsewhere { holder, description });
         }
     }
-    Ok(())
-}
-
-/// Whether a container on this `node` proves that the folder which it has mounted from `path` was deleted, and not moved.
-async fn was_deleted<E: CallError>(client: &Client<E>, node: NodeId, path: &str) -> Result<bool, E> {
-    let tasks = client.tasks(&[format!("node={node}")]).await?;
-    Ok(tasks.iter().filter(|task| task.is_running()).any(|task| {
-        let mount = (task.spec.container.mounts.iter()).find(|m| m.node_path().as_deref() == Some(path));
-        mount
-            .zip(task.status.container.as_ref())
-            .is_some_and(|(mount, container)| {
-                let table = std::fs::read_to_string(format!("/proc/{}/mountinfo", container.pid));
-                table.is_ok_and(|table| has_deleted_source(&table, &mount.target))
-            })
-    }))
-}
-
-fn has_deleted_source(mountinfo: &str, target: &str) -> bool {
-    mountinfo.lines().any(|line| {
-        let mut fields = line.split(' ').skip(3);
-        fields.next().is_some_and(|root| root.ends_with("//deleted"))
-            && fields.next().is_some_and(|at| Path::new(at) == Path::new(target))
-    })
 }
 
 /// Whether a path in the project's `folder` has no data. An empty folder that is older than the project was moved or linked into it.
@@ -135,12 +71,6 @@ fn is_fresh(path: &Path, folder: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_deleted_folder_differs_from_a_moved_one() {
-        let table = "7 1 8:1 /shop/logs//deleted /logs rw\n8 1 8:1 /backup/deleted /data rw\n";
-        assert!(has_deleted_source(table, "/logs/") && !has_deleted_source(table, "/data"));
-    }
 
     #[test]
     fn empty_folders_and_placeholders_are_no_data() {

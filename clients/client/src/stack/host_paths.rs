@@ -11,7 +11,6 @@ use model::spec::{MountKind, ServiceSpec};
 use proto::control::Info;
 
 use super::frontend::Messages;
-use super::images::removed_services;
 use crate::calls::{CallError, Client};
 
 /// Finds the nodes that have the paths of a commit, whose conversion sees no host. The leader takes the place of the node where `up` runs.
@@ -49,18 +48,16 @@ pub(super) async fn find_for_commit<E: CallError>(
     Ok(())
 }
 
-/// Gives a constraint to each service that only its paths place. `stored` has the specs that the stack has already.
+/// Gives a constraint to each service that only its paths place. `earlier` has the specs of the deployed services, then of the removed ones.
 pub(super) async fn place<E: CallError>(
     client: &Client<E>,
     out: &impl Messages,
     converted: &mut Converted,
-    stored: &[Arc<ServiceSpec>],
+    earlier: &[Arc<ServiceSpec>],
 ) -> Result<(), E> {
     if converted.path_nodes.is_empty() {
         return Ok(());
     }
-    let mut earlier = stored.to_vec();
-    earlier.extend(removed_services(client, &converted.stack, stored).await?);
     let nodes = client.nodes(&[]).await?;
     let hosts: BTreeMap<NodeId, String> = (nodes.iter())
         .map(|(node, _)| (node.id, node.description.hostname.clone()))
@@ -69,7 +66,7 @@ pub(super) async fn place<E: CallError>(
         let Some(&here) = converted.path_nodes.get(&spec.name) else {
             continue;
         };
-        let mut node = choose(spec, here, &earlier);
+        let mut node = choose(spec, here, earlier);
         let (name, paths) = (&spec.name, spec.task.host_paths().join(", "));
         match node.map(|id| hosts.get(&id)) {
             Some(None) if here.is_some() => {

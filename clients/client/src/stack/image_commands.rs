@@ -8,7 +8,7 @@ use proto::host::PullImageRequest;
 
 use super::builds;
 use super::frontend::{Frontend, Messages, StackError};
-use super::images::{ImageOptions, look_up};
+use super::images::{ImageOptions, look_up, removed_services};
 use super::per_container;
 use super::prepare::check;
 use super::project::LoadedProject;
@@ -156,11 +156,12 @@ pub async fn pull<F: Frontend>(
     let asked = all()
         .enumerate()
         .map(|(number, (spec, image))| (number, spec, image));
+    let removed = removed_services(client, &project.stack, &stored).await?;
     let present = look_up(
         client,
         frontend,
         asked,
-        &stored,
+        (&stored, &removed),
         (&ImageOptions::default(), &project.stack),
         true,
     )

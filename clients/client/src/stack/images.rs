@@ -9,12 +9,10 @@ use model::object::{NodeState, Object};
 use model::spec::{ImageRef, Reading, ServiceSpec, StackSpec};
 use proto::control::stack_point::Point;
 use proto::control::{CompareStackRequest, ResolveImage, StackHistoryRequest, StackPoint};
-use proto::host::{ListImagesRequest, ResolveImageRequest};
 use proto::types::Kind;
-use tokio::time::timeout;
 
+use super::builder_node::{holders_of, images_of};
 use super::frontend::Frontend;
-use super::node_volumes::ANSWER_LIMIT;
 use crate::calls::{CallError, Client};
 use crate::images::{self, ResolvedImage};
 
@@ -137,11 +135,11 @@ pub(super) async fn look_up<F: Frontend>(
     client: &Client<F::Error>,
     frontend: &F,
     asked: impl Iterator<Item = (usize, &ServiceSpec, &ServiceImage)>,
-    stored: &[Arc<ServiceSpec>],
+    (stored, removed): (&[Arc<ServiceSpec>], &[Arc<ServiceSpec>]),
     (options, stack): (&ImageOptions, &StackSpec),
     takes_pulled: bool,
 ) -> Result<BTreeMap<usize, (PullPolicy, ResolvedImage)>, F::Error> {
-    let removed = super::per_container::stored(&removed_services(client, stack, stored).await?);
+    let removed = super::per_container::stored(removed);
     // Each spec comes with whether its service was removed.
     let mut by_key: BTreeMap<String, Vec<(bool, &ServiceSpec)>> = BTreeMap::new();
     for (at, spec) in stored.iter().chain(&removed).enumerate() {
@@ -221,24 +219,13 @@ pub(super) fn split_tags(new: &[ServiceSpec], stored: &[Arc<ServiceSpec>]) -> Ve
 
 /// Returns the ID of an image and the time of its build, in milliseconds since 1970. Absent: no node that answers knows both.
 async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> Option<(String, u64)> {
-    let request = ResolveImageRequest {
-        reference: image.to_owned(),
-        auth: None,
-        cluster_only: true,
-        // Only the answer to this question has the ID and the holders.
-        volumes_for: Some(String::new()),
-        ..ResolveImageRequest::default()
-    };
-    let found = client.host().resolve_image(request).await.ok()?.into_inner();
+    let (id, holders) = holders_of(client, image).await?;
     let mut nodes = vec![None];
-    nodes.extend(found.holders.iter().take(HOLDERS_MAX).map(|id| id.parse().ok()));
+    nodes.extend(holders.iter().take(HOLDERS_MAX).map(|id| id.parse().ok()));
     for node in nodes {
-        let mut host = client.host_of(node);
-        let listed = timeout(ANSWER_LIMIT, host.list_images(ListImagesRequest::default())).await;
-        if let Ok(Ok(listed)) = listed
-            && let Some(held) = listed.get_ref().images.iter().find(|held| held.id == found.id)
-        {
-            return (held.created_at_ms > 0).then_some((found.id, held.created_at_ms));
+        let listed = images_of(client, node).await.unwrap_or_default();
+        if let Some(held) = listed.iter().find(|held| held.id == id) {
+            return (held.created_at_ms > 0).then_some((id, held.created_at_ms));
         }
     }
     None

@@ -17,12 +17,12 @@ use super::builder_node::last_builder;
 use super::builds::{self, BuildJob};
 use super::frontend::{Frontend, Messages, StackError};
 use super::image_volumes::ImageVolumes;
-use super::images::{ImageOptions, look_up};
+use super::images::{ImageOptions, look_up, removed_services};
 use super::node_volumes::check_external;
 use super::per_container;
 use super::project::LoadedProject;
 use super::selection::{self, Start};
-use super::{facts, host_paths, left_out, takeover};
+use super::{facts, folder_facts, host_paths, left_out, takeover};
 use crate::calls::{CallError, Client};
 use crate::images;
 
@@ -156,7 +156,9 @@ pub async fn prepare<F: Frontend>(
     if is_commit {
         host_paths::find_for_commit(client, &info, &mut converted).await?;
     }
-    host_paths::place(client, frontend, &mut converted, &stored).await?;
+    let removed = removed_services(client, &converted.stack, &stored).await?;
+    let earlier = [stored.as_slice(), &removed].concat();
+    host_paths::place(client, frontend, &mut converted, &earlier).await?;
     let job = project.options().selection.job.as_ref().and_then(|key| {
         let at = project
             .compose
@@ -208,7 +210,6 @@ pub async fn prepare<F: Frontend>(
         && takeover::opens_data(&converted.stack, &deployed, matches!(options.start, Start::All))
     {
         in_docker = takeover::check(client, frontend, &converted.stack, &stored, options.start_empty).await?;
-        in_docker.retain(|docker| !docker.containers.is_empty());
     }
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;
@@ -216,7 +217,9 @@ pub async fn prepare<F: Frontend>(
         if let Some(text) = super::older_nodes::keep_restarts(&info, &mut converted.stack.services, &stored) {
             frontend.warn(text);
         }
-        facts::add_data(client, frontend, &mut converted.stack, &stored, known.as_ref()).await?;
+        converted.stack.changes_origin = options.change_origin;
+        facts::add_data(client, &mut converted.stack, (&stored, &earlier), &in_docker).await?;
+        folder_facts::add(&mut converted.stack, &earlier, known.as_ref());
         // The advice to create a missing external volume would hide its data in Docker.
         if !has_data_elsewhere(&info, &converted.stack, options)? {
             check_external(
@@ -230,6 +233,7 @@ pub async fn prepare<F: Frontend>(
     }
     let deploy = Deploy {
         image_mounts: &converted.image_mounts,
+        removed: &removed,
         client,
         frontend,
         options,
@@ -241,7 +245,7 @@ pub async fn prepare<F: Frontend>(
         // A dry run builds no image, and so does not know all mounts.
         if !in_docker.is_empty() && !options.start_empty && !options.is_dry_run {
             let complete = StackSpec::try_from(stack.clone())?;
-            takeover::check_copies_are_mounted(client, &in_docker, &complete, &stored).await?;
+            takeover::check_copies_are_mounted(&in_docker, &complete, &earlier)?;
         }
         stack
             .services
@@ -269,9 +273,8 @@ fn is_deployed_as_it_is(
 
 /// Whether the planner will refuse a deploy for data that lies elsewhere. An older leader would drop that fact, so the refusal comes here.
 fn has_data_elsewhere(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Result<bool, StackError> {
-    let elsewhere = stack.facts.iter().flat_map(|facts| &facts.elsewhere);
-    let reasons =
-        Vec::from_iter(elsewhere.filter_map(|data| data.refusal(options.start_empty, options.change_origin)));
+    let facts = stack.facts.iter().filter(|_| !options.start_empty);
+    let reasons = Vec::from_iter(facts.flat_map(|facts| facts.reasons_against_empty_start()));
     if reasons.is_empty() || info.level >= Level::PROJECT_FACTS.number() {
         return Ok(!reasons.is_empty());
     }
@@ -398,6 +401,8 @@ pub(super) struct Deploy<'a, F: Frontend> {
     pub(super) options: &'a DeployOptions,
     pub(super) strict: bool,
     pub(super) image_mounts: &'a [ImageMounts],
+    /// The last specs of the services that the stack had.
+    pub(super) removed: &'a [Arc<ServiceSpec>],
     pub(super) stack: StackSpec,
 }
 
@@ -523,7 +528,7 @@ impl<F: Frontend> Deploy<'_, F> {
             self.client,
             self.frontend,
             asked,
-            stored,
+            (stored, self.removed),
             (options, &self.stack),
             self.options.start.takes_pulled_images(),
         )

@@ -12,9 +12,10 @@ use proto::host::{Container, DockerProject, ListContainersRequest, ListVolumesRe
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
-use super::docker_data::{ask_hosts, docker_restart_warning, docker_stop_command, volume_pairs};
+use super::docker_data::{
+    DockerAnswer, ask_hosts, docker_restart_warning, docker_stop_command, volume_pairs,
+};
 use super::frontend::{Frontend, StackError};
-use super::images::removed_services;
 use super::node_volumes::{ANSWER_LIMIT, wait_until_known};
 use crate::calls::{CallError, Client};
 
@@ -60,7 +61,7 @@ pub(super) async fn check<F: Frontend>(
     stack: &StackSpec,
     stored: &[Arc<ServiceSpec>],
     starts_empty: bool,
-) -> Result<Vec<DockerProject>, F::Error> {
+) -> Result<Vec<DockerAnswer>, F::Error> {
     let (names, paths) = data_places(&stack.services);
     let places = [names.as_slice(), paths.as_slice()].concat();
     let asked = ask_hosts(client, &stack.namespace, &places);
@@ -72,12 +73,11 @@ pub(super) async fn check<F: Frontend>(
         asked.await?
     };
     let folder = stack.source.as_ref().map(|source| source.folder.as_str());
-    let mut found = Vec::new();
     let is_public = stack
         .services
         .iter()
         .any(|service| !service.endpoint.ports.is_empty() || !service.routes.is_empty());
-    for (host, answer) in answers {
+    for (host, answer) in answers.clone() {
         // The guard against an empty start names a host whose files cannot be read.
         let Ok(docker) = answer else { continue };
         if let Some(why) = second_writer(&docker, &paths, folder) {
@@ -118,9 +118,8 @@ pub(super) async fn check<F: Frontend>(
                 docker.firewall_warning
             ));
         }
-        found.push(docker);
     }
-    Ok(found)
+    Ok(answers)
 }
 
 /// Refuses to start those of the `services` that are stopped, while their project belongs to Docker.
@@ -160,16 +159,14 @@ pub(super) async fn check_start<E: CallError>(client: &Client<E>, services: &[St
 
 /// Refuses the first deploy of a service that would not mount the copy of its anonymous volume. The `stack` has the mounts of its images.
 /// The planner guards each later deploy.
-pub(super) async fn check_copies_are_mounted<E: CallError + From<StackError>>(
-    client: &Client<E>,
-    hosts: &[DockerProject],
+pub(super) fn check_copies_are_mounted(
+    answers: &[DockerAnswer],
     stack: &StackSpec,
-    stored: &[Arc<ServiceSpec>],
-) -> Result<(), E> {
-    let mut earlier = removed_services(client, stack, stored).await?;
-    earlier.extend_from_slice(stored);
+    earlier: &[Arc<ServiceSpec>],
+) -> Result<(), StackError> {
+    let hosts = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let (project, (mounted, _)) = (&stack.namespace, data_places(&stack.services));
-    for pair in hosts.iter().flat_map(|docker| volume_pairs(docker, project, &[])) {
+    for pair in hosts.flat_map(|docker| volume_pairs(docker, project, &[])) {
         let Some((key, target)) = pair.anonymous else {
             continue;
         };
@@ -184,7 +181,7 @@ pub(super) async fn check_copies_are_mounted<E: CallError + From<StackError>>(
             return Err(StackError::Refused(format!(
                 "nothing was deployed: service {key} would not mount volume {}, which has its data of {target} from Docker. Use the image and the mounts that ran in Docker, or fill a named volume with `rswarm migrate volume {} {project}_NAME`. --start-empty goes on without that data",
                 pair.name, pair.source.name
-            )).into());
+            )));
         }
     }
     Ok(())

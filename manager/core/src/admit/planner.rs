@@ -9,7 +9,7 @@ mod second_writer;
 use model::spec::{DeclaredService, ProjectFacts, StackSpec};
 
 use self::case::ProjectCase;
-pub use self::case::{ProjectCommand, ProjectRequest};
+pub use self::case::ProjectRequest;
 use super::{Refusal, RefusalKind};
 use crate::state::State;
 
@@ -59,45 +59,26 @@ pub(super) fn admit_deploy(state: &State, stack: &mut StackSpec, prune: bool) ->
         name: &stack.namespace,
         source: stack.source.as_deref(),
         facts: &facts,
-        command: ProjectCommand::Deploy { stack, prune },
+        deploy: Some(stack),
+        removes_orphans: prune,
+        removes_volumes: false,
     };
     let case = ProjectCase::new(state, request);
     judge(&case, &GUARDS)?;
-    let data_origin = origin::of_data_after(&case, stack);
+    let data_origin = origin::of_data_after(&case);
     if let Some(source) = &mut stack.source {
         std::sync::Arc::make_mut(source).data_origin = data_origin;
     }
     Ok(())
 }
 
-/// Judges the deploy of the revision `number`. It names its stack and leaves no orphan, so only an empty start can harm.
-pub(super) fn admit_rollback(state: &State, stack: &StackSpec, number: u64) -> Result<(), Refusal> {
-    let (name, facts) = (&stack.namespace, implied_facts(state, stack));
-    let source = stack.source.as_deref();
-    let known = state.stack(name).and_then(|record| record.source());
-    // No client has looked at the folders, and the revision brings its origin back.
-    let unseen = StackSpec {
-        source: None,
-        facts: Some(facts.clone()),
-        changes_origin: known.zip(source).is_some_and(|(is, was)| !is.has_place_of(was)),
-        ..stack.clone()
-    };
-    let command = ProjectCommand::Deploy {
-        stack: &unseen,
-        prune: true,
-    };
-    let case = ProjectCase::new(
-        state,
-        ProjectRequest {
-            name,
-            source,
-            facts: &facts,
-            command,
-        },
-    );
-    judge(&case, &[(empty_start::check, RefusalKind::Invalid)]).map_err(|why| {
+/// Judges the return to the revision `number` as a deploy from no folder.
+pub(super) fn admit_rollback(state: &State, mut stack: StackSpec, number: u64) -> Result<(), Refusal> {
+    stack.source = None;
+    admit_deploy(state, &mut stack, true).map_err(|why| {
         Refusal::invalid(format!(
-            "{why}\nA rollback cannot look into folders, and lacks these options. Put the earlier files into the project's folder, and run `rswarm up`: `rswarm stack source --revision {number} -o FOLDER {name}` writes them"
+            "{why}\nA rollback cannot look into folders, and lacks these options. Put the earlier files into the project's folder, and run `rswarm up`: `rswarm stack source --revision {number} -o FOLDER {}` writes them",
+            stack.namespace
         ))
     })
 }

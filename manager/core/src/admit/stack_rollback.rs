@@ -184,7 +184,7 @@ pub fn rollback_stack(
     for service in services {
         restore_service(&mut change, &objects, &service, &mut stack);
     }
-    super::planner::admit_rollback(state, &stack, number)?;
+    super::planner::admit_rollback(state, stack.clone(), number)?;
     change
         .warnings
         .extend(generated_secrets::keep_secrets_in_rollback(

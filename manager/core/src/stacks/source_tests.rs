@@ -9,7 +9,7 @@ use model::spec::{
     StackOrigin, StackSource, StackSpec,
 };
 
-use crate::admit::{self, ProjectCommand, ProjectRequest, Refusal};
+use crate::admit::{self, ProjectRequest, Refusal};
 use crate::orchestrate::tests::{Sim, spec};
 use crate::stacks;
 
@@ -101,16 +101,26 @@ fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
             name: &stack.namespace,
             source: stack.source.as_deref(),
             facts: &facts,
-            command: ProjectCommand::Operate {
-                removes_volumes: command.contains("-v"),
-                removes_stack: true,
-                purge: false,
-            },
+            deploy: None,
+            removes_orphans: true,
+            removes_volumes: command.contains("-v"),
         };
         admit::judge_project(&sim.state, request)?;
         let decision = admit::remove_stacks(&sim.state, &[stack.namespace]);
         sim.admit(decision);
         return Ok(());
+    }
+    if command == "nested" {
+        let mut inner = project(&format!("1 /a/shop x db=pg={ANONYMOUS}")).services[0]
+            .task
+            .container
+            .mounts[0]
+            .clone();
+        inner.target.push_str("/inner");
+        if let MountKind::Volume { labels, .. } = &mut inner.kind {
+            labels.insert(model::spec::IMAGE_VOLUME_LABEL.into(), String::new());
+        }
+        stack.services[0].task.container.mounts.push(inner);
     }
     if command == "linked" {
         stack.real_paths = ["/a/shop/d", "/b/shop/d"]
@@ -124,7 +134,9 @@ fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
     stack
         .renews_volumes
         .extend((command == "up-V").then(|| "shop_web".to_owned()));
-    up(sim, stack)
+    let admitted = admit::deploy_stack(&sim.state, stack, command == "pruned", sim.now, &mut sim.ids)?;
+    sim.admit(Ok(admitted));
+    Ok(())
 }
 
 fn roll_back(sim: &mut Sim) {
@@ -156,10 +168,10 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg=./d; up 1 /a/renamed x db=pg=./d", "`name: shop`"),
         ("up 1 /a/shop x db=pg=rows; up 2 /b/shop y db=pg:2=rows web=w", ""),
         ("up 1 /a/shop x db=pg web=w; up 1 /b/shop y db=pg web=toy", namesake),
-        ("up 1 /a/shop x db=pg web=w; up 1 /b/shop y db=pg toy=toy", namesake),
+        ("up 1 /a/shop x db=pg web=w; pruned 1 /b/shop y db=pg toy=toy", namesake),
         ("up 1 /a/shop x db=pg c=c web=w; down 1 /b/shop y db=pg c=c web=toy", namesake),
         ("up 1 /a/shop x db=pg web=w; down 1 /b/shop y db= web=", namesake),
-        ("up 1 /a/shop x db=pg web=w; up 1 /b/shop y db=pg site=other.test/w:2", ""),
+        ("up 1 /a/shop x db=pg web=w; pruned 1 /b/shop y db=pg site=other.test/w:2", ""),
         ("up 1 /a/shop x db=pg web=w; up-p 1 /b/shop y db=pg web=toy", ""),
         ("up 1 /a/shop x db=pg=rows; down-v-p 1 /b/shop y db=pg", volumes),
         ("up 1 /a/shop x db=pg=./d web=w; up 1 /b/shop y pg=pg=./d web=w", data),
@@ -168,14 +180,21 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg; down 2 /a/shop y toy=toy", namesake),
         ("up 1 /a/shop x db=pg=./d; up 2 /a/shop y dump=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d; up 1 /a/shop x pg=pg=./d/inner", "--remove-orphans"),
-        ("up 1 /a/shop x db=pg web=w; up 2 /a/shop y db=pg toy=toy", namesake),
+        ("up 1 /a/shop x db=pg web=w; up 2 /a/shop y db=pg toy=toy", ""),
+        ("up 1 /a/shop x db=pg web=w; pruned 2 /a/shop y db=pg", ""),
+        ("up 1 /a/shop x web=shop-web; pruned 2 /a/shop y site=shop-site", ""),
+        ("up 1 /a/shop x db=pg=rows; up 2 /b/shop y db=pg:2=rows; up 2 /b/shop y db=fork=rows", ""),
+        ("nested 1 /a/shop x db=pg=rows; up 1 /a/shop x db=pg:2=rows", "an empty /data/inner"),
+        ("up 1 /a/shop x db=pg=rows web=w; pruned 1 /a/shop x web=w; up 1 /a/shop x pg=pg=new web=w", "volume rows"),
+        ("nested 1 /a/shop x db=pg; up 1 /a/shop x db=pg:2", ""),
         ("up 1 /a/shop x db=pg=./d; edited 1 /a/shop x db=pg=./e", data),
-        ("up 1 /a/shop x db=pg=rows; down 1 /a/shop x db=pg; up 1 /a/shop x dump=tar=rows; up 1 /a/shop x db=pg=rows", ""),
+        ("up 1 /a/shop x db=pg=rows dump=pg=rows; pruned 1 /a/shop x dump=pg=rows; up 1 /a/shop x db=pg=rows", ""),
+        ("up 1 /a/shop x db=pg=rows; pruned 1 /a/shop x pg=fork=rows; up 1 /a/shop x db=pg=rows", "--remove-orphans"),
         ("up 1 /a/shop x db=pg=rows; down 1 /a/shop x db=pg; up 1 /a/shop x pg=pg=rows; up 1 /a/shop x db=pg=rows", "--remove-orphans"),
         ("up 1 /a/shop x db=pg; up 1 /a/shop x toy=toy", ""),
         ("up 1 /a/shop x db=pg; down 1 /a/shop x db=pg; up 1 /b/shop y toy=toy", ""),
-        ("up 1 /a/shop x db=pg; down 1 /b/shop y toy=pg", namesake),
-        ("old 1 /a/shop x db=pg; down 1 /b/shop y toy=pg", namesake),
+        ("up 1 /a/shop x db=pg; down 1 /b/shop y toy=toy", namesake),
+        ("old 1 /a/shop x db=pg; down 1 /b/shop y toy=toy", namesake),
         ("up 1 /a/shop x db=pg; down-v 1 /b/shop y db=pg", ""),
         ("up 1 /a/shop x db=pg=rows; down-v 1 /moved/shop x db=pg", ""),
         ("up 1 /a/shop x db=pg=rows; down-v 1 /b/shop y db=pg", volumes),
@@ -195,15 +214,15 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg=./d; linked 2 /b/shop y db=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d; old 1 /b/shop y db=pg=./d", data),
         ("up 1 /a/shop x db=pg=./d; old 2 /a/shop y db=pg=./d", data),
-        ("up 1 /a/shop x db=pg=./d; old 1 /a/shop x db=pg=./e", ""),
+        ("up 1 /a/shop x db=pg=./d; old 1 /a/shop x db=pg=./e", data),
         ("up 1 /a/shop x db=pg=./d; forced 1 /a/renamed x db=pg=./d", "down -p shop"),
         ("up 1 /a/shop x db=pg=./d; up-p 1 /a/renamed x db=pg=./d", "down -p shop"),
-        ("up 1 /a/shop x db=pg=./d; forced 1 /a/renamed x db=pg=./e", ""),
+        ("up 1 /a/shop x db=pg=rows; forced 1 /a/renamed x db=pg=./e", ""),
         ("up 1 /a/shop x db=pg=./d; down 1 /a/shop x db=pg; forced 1 /a/renamed x db=pg=./d", ""),
         ("up 1 /a/shop x db=pg=./e; up 1 /a/shop x db=pg=./d; back", data),
         ("up 1 /a/shop x db=pg=./d; up 1 /a/shop x db=pg:2=./d; back", ""),
         ("up 1 /a/shop x db=pg=./d; down 1 /a/shop x db=pg; back", ""),
-        ("up 1 /a/shop x db=pg=./d; linked 1 /b/shop y db=pg=./d; back", ""),
+        ("up 1 /a/shop x db=pg=./d; forced 1 /b/shop y db=pg=./d; back", "has its data in /b/shop/d"),
         ("up 1 /a/shop x db=pg=rows; emptied 1 /a/shop x db=pg=new; back", ""),
     ];
     for (lines, wanted) in rows {

@@ -223,8 +223,8 @@ fn down(turn: &Turn) -> Outcome {
 
 /// Somebody tries another project in a folder that has the name of a stack, and tidies up. Both commands are refused.
 fn namesake(turn: &Turn) -> Outcome {
-    let project = "services: {toy: {image: \"127.0.0.1:5000/app:1\", command: [serve, toy]}}";
-    for words in ["up", "down -v"] {
+    let project = "services: {web: {image: \"127.0.0.1:5000/toy:1\", command: [serve, toy]}}";
+    for words in ["up --resolve-image never", "down -v"] {
         let line = format!("mkdir -p site && cd site && echo '{project}' >compose.yaml && rswarm {words}");
         expect_refusal(turn, &line, "site_web")?;
     }

@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use model::object::{ObjectKind, Service};
-use model::spec::{ImageRef, ProjectFacts, Reading, ServiceSpec, StackOrigin, StackSource, StackSpec};
+use model::Level;
+use model::spec::{ProjectFacts, Reading, ServiceSpec, StackSource, StackSpec};
 
-use crate::stacks::remembered_services;
+use super::places::is_on_node;
+use crate::stacks::{last_services, remembered_services};
 use crate::state::State;
 
 /// A command with its whole project.
@@ -18,37 +19,12 @@ pub struct ProjectRequest<'a> {
     pub source: Option<&'a StackSource>,
     /// What the client has seen.
     pub facts: &'a ProjectFacts,
-    /// The command.
-    pub command: ProjectCommand<'a>,
-}
-
-/// What a command does to its stack.
-#[derive(Debug, Clone, Copy)]
-pub enum ProjectCommand<'a> {
-    /// Creates and changes services.
-    Deploy {
-        /// The selected services, and the options.
-        stack: &'a StackSpec,
-        /// Whether the services that it neither sends nor keeps are removed.
-        prune: bool,
-    },
-    /// Stops, starts, enters or removes deployed services.
-    Operate {
-        /// Whether the client goes on to delete volumes.
-        removes_volumes: bool,
-        /// Whether all services are removed, also those that the files lack.
-        removes_stack: bool,
-        /// Whether the history of the stack is deleted.
-        purge: bool,
-    },
-}
-
-/// Whether a command runs where the stack got its data.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum CommandOrigin {
-    Same,
-    Other,
-    Unknown,
+    /// The selected services and the options of a deploy; absent: the command stops, starts, enters or removes services.
+    pub deploy: Option<&'a StackSpec>,
+    /// Whether the services that the files lack are removed.
+    pub removes_orphans: bool,
+    /// Whether the client goes on to delete volumes.
+    pub removes_volumes: bool,
 }
 
 /// The input of each guard.
@@ -56,24 +32,27 @@ pub(super) struct ProjectCase<'a> {
     pub(super) state: &'a State,
     pub(super) request: ProjectRequest<'a>,
     /// The source of the last deploy.
-    pub(super) known: Option<&'a StackSource>,
-    /// The services of the stack, without the jobs of `compose run`.
-    pub(super) deployed: Vec<Arc<Service>>,
+    pub(super) known: Option<&'a Arc<StackSource>>,
+    /// The services that the stack has, or had until it was removed.
+    pub(super) last: Vec<Arc<ServiceSpec>>,
     /// Also the services in its history, because their data may still exist.
     pub(super) remembered: Vec<Arc<ServiceSpec>>,
 }
 
 impl<'a> ProjectCase<'a> {
     pub(super) fn new(state: &'a State, request: ProjectRequest<'a>) -> Self {
-        let known = state.stack(request.name).and_then(|stack| stack.source());
-        let objects = state.stack_objects(request.name).filter(|o| !o.is_one_off());
         Self {
             state,
             request,
-            known: known.map(|source| &**source),
-            deployed: objects.filter_map(Service::of).collect(),
+            known: state.stack(request.name).and_then(|stack| stack.source()),
+            last: last_services(state, request.name),
             remembered: remembered_services(state, request.name),
         }
+    }
+
+    /// Whether the stack lacks this service.
+    pub(super) fn is_new(&self, name: &str) -> bool {
+        self.last.iter().all(|old| old.name != name)
     }
 
     /// Whether no profile of the files has this service.
@@ -81,53 +60,27 @@ impl<'a> ProjectCase<'a> {
         self.request.facts.services.iter().all(|own| own.name != name)
     }
 
-    /// Whether the last deploy had Compose's reading.
-    pub(super) fn is_project(&self) -> bool {
-        let record = self.state.stack(self.request.name);
-        record.is_some_and(|stack| stack.reading() == Reading::Compose)
-    }
-
-    /// Compares the sources. Where an earlier release has told none, the mounted folders take its place.
-    pub(super) fn origin(&self) -> CommandOrigin {
-        match (self.known, self.request.source, self.request.command) {
-            (Some(known), Some(here), _) if known.place_of_data().has_place_of(here) => CommandOrigin::Same,
-            (Some(_), Some(_), _) => CommandOrigin::Other,
-            (None, Some(here), _) => by_folders(self.remembered.iter().map(|spec| &**spec), here),
-            (Some(known), None, ProjectCommand::Deploy { stack, .. }) => {
-                by_folders(stack.services.iter(), known)
-            }
-            (_, None, _) => CommandOrigin::Unknown,
-        }
-    }
-}
-
-/// Whether services were made from the folder of `source`, as far as their nodes and paths show it.
-fn by_folders<'a>(specs: impl Iterator<Item = &'a ServiceSpec>, source: &StackSource) -> CommandOrigin {
-    let mut origin = CommandOrigin::Unknown;
-    for spec in specs {
-        let Some(node) = spec.task.placement.bound_node() else {
-            continue;
+    /// Whether the command has another origin than the stack's data. A stack without a source comes from the folder that it mounts.
+    pub(super) fn is_foreign(&self) -> bool {
+        let Some(here) = self.request.source else {
+            return false;
         };
-        for path in spec.task.host_paths() {
-            if is_on_node(source, node) && Path::new(&path).starts_with(&source.folder) {
-                return CommandOrigin::Same;
-            }
-            origin = CommandOrigin::Other;
+        if let Some(known) = self.known {
+            return !known.place_of_data().has_place_of(here);
         }
+        let mounts_here = self.remembered.iter().filter_map(|old| {
+            let is_here = is_on_node(here, old.task.placement.bound_node()?);
+            let is_inside = |path: &String| is_here && Path::new(path).starts_with(&here.folder);
+            old.task.host_paths().iter().map(is_inside).max()
+        });
+        // At a lower level no project can get a source, so each `down -v` would be refused.
+        let reading = self.state.stack(self.request.name).map(|stack| stack.reading());
+        let is_trusted = self.state.level() < Level::SOURCES && reading == Some(Reading::Compose);
+        !mounts_here.max().unwrap_or(is_trusted)
     }
-    origin
-}
-
-pub(super) fn is_on_node(source: &StackSource, node: &str) -> bool {
-    matches!(&source.origin, StackOrigin::Node { id, .. } if id.to_string() == node)
 }
 
 /// Whether a deploy leaves this service of its files as it is.
 pub(super) fn is_kept(stack: &StackSpec, name: &String) -> bool {
     stack.starts.iter().any(|starts| starts.kept.contains(name))
-}
-
-/// The last part of an image's name, which stays with another tag or registry.
-pub(super) fn repository(image: &str) -> &str {
-    ImageRef::parse(image).name.rsplit('/').next().unwrap_or_default()
 }

@@ -1,30 +1,63 @@
 //! The guard "no empty start": a service gets no new, empty place while data loses its mount, or lies elsewhere.
 
-use std::collections::BTreeMap;
+use std::path::Path;
 
-use model::object::{Object, SourceRole, WorkKind};
-use model::spec::{Reading, ServiceSpec, StackSpec};
+use model::object::WorkKind;
+use model::spec::{Reading, ServiceSpec};
 
-use super::case::{CommandOrigin, ProjectCase, ProjectCommand, is_kept};
+use super::case::{ProjectCase, is_kept};
 use super::places::{self, DataPlace};
 use crate::admit::anonymous_volumes::is_anonymous;
+use crate::state::Kind;
 
 pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
-    let ProjectCommand::Deploy { stack, prune } = case.request.command else {
+    let (state, facts) = (case.state, case.request.facts);
+    let Some(stack) = case.request.deploy.filter(|stack| !stack.starts_empty) else {
         return Vec::new();
     };
-    let elsewhere = case.request.facts.elsewhere.iter();
-    let mut reasons =
-        Vec::from_iter(elsewhere.filter_map(|data| data.refusal(stack.starts_empty, stack.changes_origin)));
-    if stack.starts_empty {
-        return reasons;
+    let written_by = |spec| places::written(state, stack, spec);
+    let mut data = Vec::from_iter(case.remembered.iter().map(|old| &**old).flat_map(written_by));
+    data.retain(|was| !(was.is_empty(state, facts) || (stack.changes_origin && was.is_folder())));
+    let kept = case.remembered.iter().filter(|old| is_kept(stack, &old.name));
+    let written = Vec::from_iter(kept.map(|old| &**old).chain(&stack.services).flat_map(written_by));
+    let is_foreign = case.is_foreign();
+    let mut reasons = facts.reasons_against_empty_start();
+    let is_project = stack.reading == Reading::Compose;
+    for new in stack.services.iter().filter(|new| is_project || has_claims(new)) {
+        let name = new.one_off_of().unwrap_or(&new.name);
+        let old = case.remembered.iter().find(|old| old.name == name);
+        let had = old.map_or(Vec::new(), |old| places::of(state, stack, old));
+        let mounted = places::of(state, stack, new);
+        let gained = Vec::from_iter(mounted.iter().filter(|is| !is.is_among(&had)));
+        for was in data.iter().filter(|was| !was.is_kept_in(&mounted)) {
+            let writer = &was.service.name;
+            // The folder of a clone is at best a copy of unknown age.
+            let is_copy = is_foreign && was.is_folder();
+            let empty = gained.iter().find(|is| {
+                replaces(case, (was, is), &written)
+                    && (is.is_empty(state, facts) || is.is_made_unseen() || (is_copy && is.is_folder()))
+            });
+            let instead = match empty {
+                Some(is) => is.describe(state),
+                None if *writer == new.name && gained.is_empty() && is_needed(was, &mounted) => {
+                    format!("an empty {}", was.mount.target)
+                }
+                None => continue,
+            };
+            let way_on = if is_copy {
+                "Run the command in the folder that has the data; or stop the service, copy the data with `rsync -a`, and add --change-origin"
+            } else {
+                "Keep the earlier name, path or image; or stop the service, and copy the data on its node: `rswarm run --rm -v OLD:/from -v NEW:/to busybox cp -a /from/. /to`"
+            };
+            reasons.push(format!(
+                "service {writer} has its data in {}, and {name} would start with {instead} instead. {way_on}. --start-empty starts without the data, and leaves it where it is",
+                was.describe(state)
+            ));
+        }
+        if old.is_none() && has_claims(new) {
+            reasons.extend(half_restored(case, &mounted));
+        }
     }
-    let guard = EmptyStart::new(case, stack, prune);
-    let checked = stack
-        .services
-        .iter()
-        .filter(|new| stack.reading == Reading::Compose || has_claims(new));
-    reasons.extend(checked.flat_map(|new| guard.check_service(new)));
     reasons
 }
 
@@ -33,139 +66,52 @@ fn has_claims(spec: &ServiceSpec) -> bool {
     spec.slots.is_ordered() || !spec.discovery.namespace.is_empty()
 }
 
-/// The names of the services that were removed since the last whole deploy, as by `down`. Only the files of that deploy can drop them.
-fn taken_down<'a>(case: &ProjectCase<'a>) -> Vec<&'a str> {
-    let sources = case.known.zip(case.request.source);
-    if sources.is_some_and(|(known, here)| known.compose_files.first() != here.compose_files.first()) {
-        return Vec::new();
-    }
-    let record = case.state.stack(case.request.name);
-    let revisions = record.into_iter().flat_map(|stack| stack.history.iter().rev());
-    let recent = revisions.take_while(|revision| revision.source_role == SourceRole::Bypassed);
-    let objects = recent.flat_map(|revision| &revision.before);
-    let services = objects.filter(|object| matches!(object, Object::Service(_)));
-    services.map(Object::name).collect()
+/// Whether the new place `is` stands for the data in `was`. The services of the files go on writing to the places `written`.
+fn replaces(
+    case: &ProjectCase<'_>,
+    (was, is): (&DataPlace<'_>, &DataPlace<'_>),
+    written: &[DataPlace<'_>],
+) -> bool {
+    let (writer, new) = (&was.service.name, is.service);
+    let name = new.one_off_of().unwrap_or(&new.name);
+    let has_target = is.mount.target == was.mount.target;
+    // A renamed workload of a chart takes the clients of the old one, also if that stays.
+    let is_dropped = match case.state.named(Kind::Service, writer) {
+        Some(_) => case.request.removes_orphans || (has_claims(new) && has_target),
+        None => has_target,
+    };
+    let inherits = is_dropped && case.is_new(name) && case.is_orphan(writer) && !was.is_kept_in(written);
+    // The other mounts of a job are those of `run --volume`.
+    let is_for_data = !is.mount.read_only && (has_target || new.one_off_of().is_none());
+    let is_same_project_path = case.known.zip(case.request.source).is_some_and(|(known, here)| {
+        let inside = Path::new(&is.name).strip_prefix(&here.folder);
+        is.is_in_sight
+            && inside.is_ok()
+            && inside == Path::new(&was.name).strip_prefix(known.place_of_data().folder)
+    });
+    (is_for_data && (writer == name || inherits)) || is_same_project_path
 }
 
-struct EmptyStart<'a> {
-    case: &'a ProjectCase<'a>,
-    stack: &'a StackSpec,
-    /// The services that are deployed, or were until a `down`, each with whether it stays if the files lack it.
-    present: BTreeMap<&'a str, bool>,
-    /// The places with data, each with the service that wrote it.
-    data: Vec<(&'a str, DataPlace<'a>)>,
-    /// The places to which the services of the files write after the deploy.
-    written: Vec<DataPlace<'a>>,
+/// Whether a service still writes at the target of a lost volume: that of a slot's claim, or that of an image inside another mount.
+fn is_needed(was: &DataPlace<'_>, mounted: &[DataPlace<'_>]) -> bool {
+    let is_of_slot = was.mount.disk_volume().is_some_and(|v| v.is_named_by_slot());
+    let covers = |is: &DataPlace<'_>| Path::new(&was.mount.target).starts_with(&is.mount.target);
+    (has_claims(was.service) && is_of_slot && !is_anonymous(&was.name))
+        || (was.mount.is_of_image() && mounted.iter().any(covers))
 }
 
-impl<'a> EmptyStart<'a> {
-    fn new(case: &'a ProjectCase<'a>, stack: &'a StackSpec, prune: bool) -> Self {
-        let written_by = |spec: &'a ServiceSpec| places::written(case.state, stack, spec);
-        let mut present = BTreeMap::from_iter(taken_down(case).into_iter().map(|name| (name, false)));
-        present.extend(case.deployed.iter().map(|s| (s.spec.name.as_str(), !prune)));
-        let mut written = Vec::from_iter(stack.services.iter().flat_map(written_by));
-        let mut data = Vec::new();
-        for old in &case.remembered {
-            data.extend(written_by(old).into_iter().map(|was| (old.name.as_str(), was)));
-            if is_kept(stack, &old.name) {
-                written.extend(written_by(old));
-            }
-        }
-        data.retain(|(_, was)| !(was.is_empty(case) || (stack.changes_origin && was.is_folder())));
-        Self {
-            case,
-            stack,
-            present,
-            data,
-            written,
-        }
-    }
-
-    fn check_service(&self, new: &ServiceSpec) -> Vec<String> {
-        let (case, state, stack) = (self.case, self.case.state, self.stack);
-        // A job of `compose run` would fill the new place, and the next `up` would take that for the data.
-        let name = new.one_off_of().unwrap_or(&new.name);
-        let old = case.remembered.iter().find(|old| old.name == name);
-        let had = old.map_or(Vec::new(), |old| places::of(state, stack, old));
-        let mounted = places::of(state, stack, new);
-        let mut gained = Vec::from_iter(mounted.iter().filter(|is| !is.is_among(&had)));
-        if new.one_off_of().is_some() {
-            // The user has chosen the volumes of `--volume` for this run alone.
-            let declared = &case.request.facts.services;
-            gained.retain(|is| is.is_folder() || declared.iter().any(|own| own.volumes.contains(&is.name)));
-        }
-        let lacked = self.data.iter().filter(|(_, was)| !was.is_kept_in(&mounted));
-        // A job has anonymous volumes of its own, unless the files now mount something else there.
-        let lacked = lacked.filter(|(_, was)| {
-            new.one_off_of().is_none()
-                || !is_anonymous(&was.name)
-                || gained.iter().any(|is| is.mount.target == was.mount.target)
-        });
-        let mut reasons = Vec::new();
-        for (writer, was) in lacked {
-            // The folder of a clone is at best a copy of unknown age.
-            let is_foreign = || was.is_folder() && case.origin() == CommandOrigin::Other;
-            let mut successors = gained.iter().filter(|is| self.replaces((writer, was), (new, is)));
-            let empty = successors
-                .find(|is| is.is_empty(case) || is.is_made_unseen(stack) || (is.is_folder() && is_foreign()));
-            // Without its claim, a slot writes into its container.
-            let is_of_slot = || {
-                was.mount
-                    .disk_volume()
-                    .is_some_and(|v| v.is_named_by_slot() && !is_anonymous(v.name))
-            };
-            if empty.is_some() || (*writer == name && gained.is_empty() && has_claims(new) && is_of_slot()) {
-                let way_on = if is_foreign() {
-                    "Run the command in the folder that has the data; or stop the service, copy the data with `rsync -a`, and add --change-origin"
-                } else {
-                    "Keep the earlier name or path; or stop the service, and copy the data on its node: `rswarm run --rm -v OLD:/from -v NEW:/to busybox cp -a /from/. /to`"
-                };
-                reasons.push(format!(
-                    "service {writer} has its data in {}, and {name} would start with {} instead. {way_on}. --start-empty starts without the data, and leaves it where it is",
-                    was.describe(state),
-                    empty.map_or("no volume".into(), |is| is.describe(state))
-                ));
-            }
-        }
-        if old.is_none() && has_claims(new) {
-            reasons.extend(self.half_restored(name, &gained));
-        }
-        reasons
-    }
-
-    /// Whether the new place `is` stands for the data that `writer` has in `was`.
-    fn replaces(
-        &self,
-        (writer, was): (&str, &DataPlace<'_>),
-        (new, is): (&ServiceSpec, &DataPlace<'_>),
-    ) -> bool {
-        let name = new.one_off_of().unwrap_or(&new.name);
-        // A renamed workload of a chart takes the clients of the old one, also if that stays.
-        let is_dropped = self.present.get(writer) == Some(&false)
-            || (has_claims(new) && is.mount.target == was.mount.target);
-        let succeeds = is_dropped
-            && !self.present.contains_key(name)
-            && self.case.is_orphan(writer)
-            && !was.is_kept_in(&self.written);
-        (!is.mount.read_only && (writer == name || succeeds)) || is.has_project_path_of(was, self.case)
-    }
-
-    /// The data of a missing volume beside a restored one is in the same backup. A new cluster does not know the groups of its backups.
-    fn half_restored(&self, service: &str, gained: &[&DataPlace<'_>]) -> Option<String> {
-        let state = self.case.state;
-        let restored = gained
-            .iter()
-            .filter_map(|place| state.volume(&place.name))
-            .find(|volume| {
-                let ended = volume.upkeep.outcomes.iter().map(|outcome| outcome.kind);
-                let mut works = ended.chain(volume.upkeep.handover.iter().map(|handover| handover.kind));
-                !volume.is_removed() && works.any(|kind| kind == WorkKind::Restore)
-            })?;
-        let mut unknown = gained.iter().filter(|place| state.volume(&place.name).is_none());
-        let missing = &unknown.find(|place| place.is_empty(self.case))?.name;
-        Some(format!(
-            "service {service} would start with the restored volume {} and the empty volume {missing}. Run `rswarm volume restore {missing} ID` with the same ID, --from and --secret, also for its other volumes and slots, or add --start-empty",
-            restored.name
-        ))
-    }
+/// The data of a missing volume beside a restored one is in the same backup. A new cluster does not know the groups of its backups.
+fn half_restored(case: &ProjectCase<'_>, mounted: &[DataPlace<'_>]) -> Option<String> {
+    let mut known = mounted.iter().filter_map(|place| case.state.volume(&place.name));
+    let restored = known.find(|volume| {
+        let ended = volume.upkeep.outcomes.iter().map(|outcome| outcome.kind);
+        let mut works = ended.chain(volume.upkeep.handover.iter().map(|handover| handover.kind));
+        !volume.is_removed() && works.any(|kind| kind == WorkKind::Restore)
+    })?;
+    let mut unknown = mounted.iter().filter(|is| case.state.volume(&is.name).is_none());
+    let DataPlace { name, service, .. } = unknown.find(|is| is.is_empty(case.state, case.request.facts))?;
+    Some(format!(
+        "service {} would start with the restored volume {} and the empty volume {name}. Run `rswarm volume restore {name} ID` with the same ID, --from and --secret, also for its other volumes and slots, or add --start-empty",
+        service.name, restored.name
+    ))
 }

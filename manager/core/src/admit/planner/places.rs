@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use model::object::VolumeContent;
-use model::spec::{Mount, MountKind, ServiceSpec, StackSpec};
+use model::spec::{Mount, MountKind, ProjectFacts, ServiceSpec, StackOrigin, StackSource, StackSpec};
 use model::{ServiceId, template};
 
-use super::case::{ProjectCase, is_on_node};
 use crate::admit::anonymous_volumes::without_renewal;
 use crate::schedule::filter;
 use crate::state::State;
@@ -14,6 +13,7 @@ use crate::state::volumes::host_name;
 
 /// A volume of the first slot, or a path of a node.
 pub(super) struct DataPlace<'a> {
+    pub(super) service: &'a ServiceSpec,
     pub(super) mount: &'a Mount,
     /// The name of the volume, or the path.
     pub(super) name: String,
@@ -21,38 +21,37 @@ pub(super) struct DataPlace<'a> {
     identity: String,
     /// The id of the node that has the path; absent: any node.
     node: Option<String>,
-    /// Whether the client could look at the place.
-    is_in_sight: bool,
+    /// Whether the client could look at the place. The console and a rollback see no folder.
+    pub(super) is_in_sight: bool,
 }
 
 /// The places of a service. Paths such as `/etc/localtime` hold no data, and are left out.
 pub(super) fn of<'a>(state: &State, stack: &StackSpec, spec: &'a ServiceSpec) -> Vec<DataPlace<'a>> {
     let paths = spec.task.host_paths();
-    let place = |mount: &'a Mount| match (mount.node_path(), &mount.kind) {
-        (Some(path), _) if paths.contains(&path) => {
-            let node = only_node(state, spec);
-            let pair = stack.source.as_ref().zip(node.as_ref());
-            let is_in_sight = pair.is_some_and(|(source, node)| is_on_node(source, node));
-            let real = stack.real_paths.get(&path).filter(|_| is_in_sight);
-            Some(DataPlace {
-                mount,
-                identity: real.unwrap_or(&path).trim_end_matches('/').to_owned(),
-                name: path,
-                node,
-                is_in_sight,
-            })
-        }
-        (None, MountKind::Volume { name, .. }) if !name.is_empty() => {
-            let name = template::volume_name_in(name, ServiceId::NIL, spec, 1)?;
-            Some(DataPlace {
-                mount,
-                identity: without_renewal(&name),
-                name,
-                node: None,
-                is_in_sight: true,
-            })
-        }
-        _ => None,
+    let source = stack.source.as_ref().filter(|source| !source.is_edited);
+    let place = |mount: &'a Mount| {
+        let (identity, name, node, is_in_sight) = match (mount.node_path(), &mount.kind) {
+            (Some(path), _) if paths.contains(&path) => {
+                let node = only_node(state, spec);
+                let is_in_sight = source.is_some_and(|here| node.iter().any(|id| is_on_node(here, id)));
+                let real = stack.real_paths.get(&path).filter(|_| is_in_sight);
+                let identity = real.unwrap_or(&path).trim_end_matches('/').to_owned();
+                (identity, path, node, is_in_sight)
+            }
+            (None, MountKind::Volume { name, .. }) if !name.is_empty() => {
+                let name = of_first_slot(name, spec)?;
+                (without_renewal(&name), name, None, true)
+            }
+            _ => return None,
+        };
+        Some(DataPlace {
+            service: spec,
+            mount,
+            name,
+            identity,
+            node,
+            is_in_sight,
+        })
     };
     spec.task.mounts().filter_map(place).collect()
 }
@@ -62,6 +61,14 @@ pub(super) fn written<'a>(state: &State, stack: &StackSpec, spec: &'a ServiceSpe
     let mut all = of(state, stack, spec);
     all.retain(|place| !place.mount.read_only);
     all
+}
+
+pub(super) fn of_first_slot(volume: &str, spec: &ServiceSpec) -> Option<String> {
+    template::volume_name_in(volume, ServiceId::NIL, spec, 1)
+}
+
+pub(super) fn is_on_node(source: &StackSource, node: &str) -> bool {
+    matches!(&source.origin, StackOrigin::Node { id, .. } if id.to_string() == node)
 }
 
 /// The only node on which a service may run. Different constraints can name the same one.
@@ -95,14 +102,6 @@ impl DataPlace<'_> {
         old.iter().any(|was| was.is_kept_by(self))
     }
 
-    /// Follows a path of the project from its `earlier` folder to the folder of the deploy.
-    pub(super) fn follow_move(&mut self, earlier: &str, stack: &StackSpec) {
-        if let (Ok(inside), Some(here)) = (Path::new(&self.name).strip_prefix(earlier), &stack.source) {
-            self.name = Path::new(&here.folder).join(inside).display().to_string();
-            self.identity = stack.real_paths.get(&self.name).unwrap_or(&self.name).clone();
-        }
-    }
-
     /// Whether two places may have a file in common.
     pub(super) fn overlaps(&self, other: &DataPlace<'_>) -> bool {
         let (a, b) = (Path::new(&self.identity), Path::new(&other.identity));
@@ -110,40 +109,15 @@ impl DataPlace<'_> {
         nodes.is_none_or(|(a, b)| a == b) && (a.starts_with(b) || b.starts_with(a))
     }
 
-    /// Whether this place is `./NAME` for the command, and `was` is `./NAME` for an earlier origin.
-    pub(super) fn has_project_path_of(&self, was: &DataPlace<'_>, case: &ProjectCase<'_>) -> bool {
-        let Some((known, here)) = case.known.zip(case.request.source).filter(|_| self.is_in_sight) else {
-            return false;
-        };
-        let first = known
-            .data_origin
-            .as_ref()
-            .map_or(&known.folder, |first| &first.folder);
-        let inside = Path::new(&self.name).strip_prefix(&here.folder);
-        inside.is_ok()
-            && [first, &known.folder]
-                .iter()
-                .any(|folder| Path::new(&was.name).strip_prefix(folder) == inside)
-    }
-
     /// Whether the place is known to have no data. Nobody sees into the storage of a driver.
-    pub(super) fn is_empty(&self, case: &ProjectCase<'_>) -> bool {
-        (self.is_in_sight && case.request.facts.empty.contains(&self.name))
-            || (self.mount.disk_volume().is_some() && !may_have_data(case.state, &self.name))
+    pub(super) fn is_empty(&self, state: &State, facts: &ProjectFacts) -> bool {
+        (self.is_in_sight && facts.empty.contains(&self.name))
+            || (self.mount.disk_volume().is_some() && !may_have_data(state, &self.name))
     }
 
-    /// Whether a node would make this folder, and the client could not look at it. An earlier release does not tell what it could see.
-    pub(super) fn is_made_unseen(&self, stack: &StackSpec) -> bool {
-        let is_edit = stack.source.as_ref().is_some_and(|source| source.is_edited);
-        let is_unseen = is_edit || (stack.facts.is_some() && !self.is_in_sight);
-        is_unseen
-            && matches!(
-                self.mount.kind,
-                MountKind::Bind {
-                    create_source: true,
-                    ..
-                }
-            )
+    /// Whether a node would make this folder, and the client could not look at it.
+    pub(super) fn is_made_unseen(&self) -> bool {
+        !self.is_in_sight && matches!(self.mount.kind, MountKind::Bind { create_source, .. } if create_source)
     }
 
     pub(super) fn describe(&self, state: &State) -> String {

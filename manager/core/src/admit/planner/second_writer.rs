@@ -2,73 +2,59 @@
 //!
 //! The lock file of a database does not prevent that, because each container has its own process IDs.
 
+use std::sync::Arc;
+
+use model::Timestamp;
 use model::object::{ObjectKind, Service};
 use model::spec::Reading;
 
-use super::case::{ProjectCase, ProjectCommand, repository};
-use super::{origin, places};
+use super::case::{ProjectCase, is_kept};
+use super::places;
 
 pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
-    let ProjectCommand::Deploy { stack, prune } = case.request.command else {
+    let (state, request) = (case.state, case.request);
+    let project = request.deploy.filter(|stack| stack.reading == Reading::Compose);
+    let Some(stack) = project.filter(|_| !request.removes_orphans) else {
         return Vec::new();
     };
-    let state = case.state;
-    let own = case
-        .deployed
-        .iter()
-        .filter(|service| !prune && case.is_orphan(&service.spec.name));
-    let mut orphans = Vec::from_iter(own.map(|service| (service.clone(), None)));
-    // The new name of a folder renames all its services.
-    let earlier_stacks = origin::before_renaming(case);
-    for earlier in &earlier_stacks {
-        let services = state.stack_objects(earlier.0).filter_map(Service::of);
-        orphans.extend(services.map(|service| (service, Some(earlier))));
-    }
-    orphans.retain(|(service, _)| state.tasks_of_service(service.id).any(|task| task.is_live()));
-    if stack.reading != Reading::Compose || orphans.is_empty() {
-        return Vec::new();
-    }
+    let mut writers = Vec::from_iter(stack.services.iter().filter(|spec| spec.one_off_of().is_none()));
     // `--no-recreate` starts a service without sending it.
-    let started = case.deployed.iter().map(|service| &*service.spec).filter(|spec| {
-        let mut starts = stack.starts.iter();
-        starts.any(|starts| starts.started.contains(&spec.name) && starts.kept.contains(&spec.name))
-    });
-    let sent = stack.services.iter().filter(|spec| spec.one_off_of().is_none());
+    let is_started = |name| stack.starts.iter().any(|starts| starts.started.contains(name));
+    let kept = case.last.iter().filter(|spec| is_kept(stack, &spec.name));
+    writers.extend(kept.filter(|spec| is_started(&spec.name)).map(|spec| &**spec));
     let mut reasons = Vec::new();
-    for new in sent.chain(started) {
-        let runs = case
-            .deployed
-            .iter()
-            .any(|old| old.spec.name == new.name && !old.is_stopped);
-        for (orphan, earlier) in &orphans {
-            // A service may return to its places, unless the orphan is that service after a rename which the files take back.
-            let may_return =
-                repository(&orphan.spec.task.container.image) != repository(&new.task.container.image);
-            let old = case
-                .remembered
-                .iter()
-                .find(|old| old.name == new.name && (runs || may_return));
-            let had = old.map_or(Vec::new(), |old| places::written(state, stack, old));
+    let objects = state.stack_objects(request.name).filter(|o| !o.is_one_off());
+    for orphan in objects.filter_map(Service::of) {
+        if !case.is_orphan(&orphan.spec.name) || !state.tasks_of_service(orphan.id).any(|t| t.is_live()) {
+            continue;
+        }
+        let theirs = places::written(state, stack, &orphan.spec);
+        for new in &writers {
             let mut begun = places::written(state, stack, new);
-            begun.retain(|is| !is.is_among(&had));
-            let mut theirs = places::written(state, stack, &orphan.spec);
-            let way_on = if let Some((name, was)) = earlier {
-                theirs
-                    .iter_mut()
-                    .for_each(|place| place.follow_move(&was.folder, stack));
-                format!("Keep the project's name with `name: {name}`, or run `rswarm down -p {name}` first")
-            } else {
-                "If the service was renamed, add --remove-orphans; if both are meant to run, deploy their files together".to_owned()
-            };
-            if let Some(place) = theirs.iter().find(|was| begun.iter().any(|is| was.overlaps(is))) {
-                reasons.push(format!(
-                    "service {} would write to {} beside service {}, which runs and is not in these files. Two writers can destroy the data. {way_on}",
-                    new.name,
-                    place.describe(state),
-                    orphan.spec.name
-                ));
+            begun.retain(|is| theirs.iter().any(|was| was.overlaps(is)));
+            if !begun.is_empty()
+                && let Some(old) = running_after(case, &new.name, orphan.meta.created_at)
+            {
+                let had = places::written(state, stack, &old.spec);
+                begun.retain(|is| !is.is_among(&had));
             }
+            reasons.extend(begun.first().map(|place| format!(
+                "service {} would write to {} beside service {}, which runs and is not in these files. Two writers can destroy the data. If the service was renamed, add --remove-orphans; if both are meant to run, deploy their files together",
+                new.name,
+                place.describe(state),
+                orphan.spec.name
+            )));
         }
     }
     reasons
+}
+
+/// The last state of a service, unless it was stopped or removed by that `time`.
+fn running_after(case: &ProjectCase<'_>, name: &str, time: Timestamp) -> Option<Arc<Service>> {
+    let history = case.state.stack(case.request.name).map(|stack| &stack.history);
+    let later = history.into_iter().flatten().filter(|r| r.origin.at > time);
+    let replaced = later.rev().flat_map(|revision| revision.before.iter().cloned());
+    let objects = case.state.stack_objects(case.request.name).chain(replaced);
+    let last = objects.filter_map(Service::of).find(|s| s.spec.name == name)?;
+    (!last.is_stopped || last.meta.updated_at > time).then_some(last)
 }

@@ -254,18 +254,10 @@ fn try_edits(guards: &[(Guard, RefusalKind)]) -> Result<BTreeMap<&'static str, u
                 service.role == named || (service.is_active && named > 3)
             });
             let has_volumes = first.data.iter().any(|place| !place.contains(':'));
-            let down = ProjectCommand::Operate {
-                removes_volumes: true,
-                removes_stack: true,
-                purge: false,
-            };
-            for (command, harm) in [
+            for (deploy, harm) in [
+                (Some(&stack), harm_of_up(running, &world, &stack.services, prune)),
                 (
-                    ProjectCommand::Deploy { stack: &stack, prune },
-                    harm_of_up(running, &world, &stack.services, prune),
-                ),
-                (
-                    down,
+                    None,
                     (world.is_copy && has_volumes).then_some("the deletion of foreign data"),
                 ),
             ] {
@@ -273,7 +265,9 @@ fn try_edits(guards: &[(Guard, RefusalKind)]) -> Result<BTreeMap<&'static str, u
                     name: "shop",
                     source: stack.source.as_deref(),
                     facts: stack.facts.as_ref().unwrap(),
-                    command,
+                    deploy,
+                    removes_orphans: prune || deploy.is_none(),
+                    removes_volumes: deploy.is_none(),
                 };
                 let verdict = judge(&ProjectCase::new(&sim.state, request), guards);
                 // A clone that only changes options is a second laptop. Nothing tells which of two new folders has the moved data.
@@ -383,10 +377,7 @@ fn one_refusal_has_all_reasons_and_each_option_takes_its_own_away() {
             .as_mut()
             .unwrap()
             .elsewhere
-            .push(model::spec::DataElsewhere {
-                holder: model::spec::DataHolder::Docker,
-                description: "Docker has data".into(),
-            });
+            .push("Docker has data".into());
         let refusal = deploy_stack(&sim.state, stack, prune, sim.now, &mut sim.ids).err();
         let said = refusal.map(|why| why.to_string()).unwrap_or_default();
         let found = ["Docker has", "/a/shop/saved on n1", "--remove-orphans"].map(|part| said.contains(part));

@@ -129,11 +129,9 @@ fn judge(
         name,
         source: Some(&source),
         facts: &facts,
-        command: admit::ProjectCommand::Operate {
-            removes_volumes: project.removes_volumes,
-            removes_stack: removal.is_some(),
-            purge: removal.is_some_and(|request| request.purge),
-        },
+        deploy: None,
+        removes_orphans: removal.is_some(),
+        removes_volumes: project.removes_volumes,
     };
     admit::judge_project(state, request)
 }
