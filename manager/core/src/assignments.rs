@@ -417,7 +417,7 @@ fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceE
             .endpoint
             .ports
             .iter()
-            .filter(|p| p.mode == PublishMode::Ingress)
+            .filter(|p| p.mode == PublishMode::Ingress && !service.is_ended_one_off())
             .cloned()
             .collect(),
         backends,

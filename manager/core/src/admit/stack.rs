@@ -464,7 +464,7 @@ impl<'a> StackUpdate<'a> {
         let name = &holder.spec.name;
         let text = if kept.contains(name) {
             format!(
-                "{refusal}. Service {name} keeps its ports also while it is stopped: `rswarm compose down SERVICE` frees them, and keeps its volumes"
+                "{refusal}. While service {name} is stopped, only its own `compose run` can have its ports: `rswarm compose down SERVICE` frees them, and keeps its volumes"
             )
         } else {
             format!(

@@ -215,6 +215,7 @@ pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Res
     else {
         return Ok(());
     };
+    crate::allocate::check_not_lent(scratch, &found)?;
     let (mut runs, mut update) = (found.job.clone(), found.update.clone());
     if let Some(runs) = &mut runs {
         // A schedule does not make up for the time of the stop.

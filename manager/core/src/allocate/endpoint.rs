@@ -3,10 +3,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::ServiceId;
 use model::check::{self, KnownNetwork, SpecProblem};
 use model::object::{Endpoint, NameVip, Node, Service};
-use model::spec::{Family, PortSpec, Protocol, PublishMode, ServiceSpec};
+use model::spec::{Family, PortSpec, Protocol, PublishMode, STACK_LABEL, ServiceSpec};
+use model::{Level, ServiceId};
 
 use super::address::free_address_except;
 use super::port::free_port;
@@ -24,7 +24,7 @@ pub(crate) enum EndpointError {
     )]
     NoPort { service: String },
     #[error(
-        "E_PORT_IN_USE: service {service}: port {port}/{} is already published by service {holder}: choose another port",
+        "E_PORT_IN_USE: service {service}: port {port}/{} is already published by service {holder}: {way_out}",
         protocol.as_str()
     )]
     Taken {
@@ -32,6 +32,7 @@ pub(crate) enum EndpointError {
         port: u16,
         protocol: Protocol,
         holder: String,
+        way_out: &'static str,
     },
     #[error(
         "E_PORT_IN_USE: service {service}: port {port}/tcp is used by the rswarm daemon of node {node}: choose another port"
@@ -100,8 +101,55 @@ fn holder<'a>(
     };
     state
         .services()
-        .filter(|s| s.id != id)
+        .filter(|s| s.id != id && !lends_ports(state, s, spec))
         .find(|s| s.endpoint.ports.iter().any(|p| clash(s, p)) || by_tasks(s))
+}
+
+/// Whether two specs are those of a service and of its job of `compose run`, or of two such jobs.
+fn are_related(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let [one, other] = [one, other].map(|spec| {
+        (
+            spec.labels.get(STACK_LABEL),
+            spec.one_off_of().unwrap_or(&spec.name),
+        )
+    });
+    one == other
+}
+
+/// Whether `spec` may publish the ports of `holder`. A service and its jobs take turns, and no other service gets their ports.
+fn lends_ports(state: &State, holder: &Service, spec: &ServiceSpec) -> bool {
+    (holder.is_stopped || holder.is_ended_one_off())
+        && are_related(&holder.spec, spec)
+        && state.level() >= Level::LENT_PORTS
+}
+
+/// Checks that a service which starts has not lent a port.
+pub(crate) fn check_not_lent(state: &State, service: &Service) -> Result<(), EndpointError> {
+    for port in &service.endpoint.ports {
+        if let Some(user) = holder(state, &service.spec, service.id, port)
+            .filter(|user| are_related(&user.spec, &service.spec))
+        {
+            return Err(taken(&service.spec, port, user));
+        }
+    }
+    Ok(())
+}
+
+fn taken(spec: &ServiceSpec, port: &PortSpec, holder: &Service) -> EndpointError {
+    EndpointError::Taken {
+        service: spec.name.clone(),
+        port: port.published,
+        protocol: port.protocol,
+        holder: holder.spec.name.clone(),
+        way_out: match (
+            are_related(spec, &holder.spec),
+            holder.is_stopped || holder.is_ended_one_off(),
+        ) {
+            (true, false) => "stop it first, or choose another port",
+            (true, true) => "raise the feature level with `rswarm swarm update --level newest`",
+            (false, _) => "choose another port",
+        },
+    }
 }
 
 /// Checks that the nodes do not need a port themselves: for the rswarm daemon, or for the networks between them.
@@ -181,12 +229,7 @@ pub(crate) fn endpoint(
     for port in &ports {
         check_not_of_cluster(state, spec, port)?;
         if let Some(holder) = holder(state, spec, id, port) {
-            return Err(EndpointError::Taken {
-                service: service(),
-                port: port.published,
-                protocol: port.protocol,
-                holder: holder.spec.name.clone(),
-            });
+            return Err(taken(spec, port, holder));
         }
     }
     for at in 0..ports.len() {

@@ -642,3 +642,49 @@ fn the_cluster_removes_an_ended_one_off_job_that_asks_for_it() {
         );
     }
 }
+
+#[test]
+fn a_service_and_its_one_off_jobs_take_turns_with_a_port() {
+    use crate::admit::{Switch, create_service, switch_services};
+    use model::spec::{ONE_OFF_LABEL, Protocol, PublishMode, STACK_LABEL};
+    for (is_stopped, stack, beside, image, runs, starts_again) in [
+        (true, "shop", "web", "exit", true, true),
+        (true, "shop", "web", "a", true, false),
+        (false, "shop", "web", "a", false, true),
+        (true, "shop", "db", "a", false, true),
+        (true, "blog", "web", "a", false, true),
+    ] {
+        let (mut sim, mut web, mut run) = (sim(1), spec("a", 1), job(image, 1, 1));
+        for (spec, stack) in [(&mut web, "shop"), (&mut run, stack)] {
+            spec.labels.insert(STACK_LABEL.into(), stack.into());
+            spec.endpoint.ports.push(model::spec::PortSpec {
+                name: String::new(),
+                protocol: Protocol::Tcp,
+                published: 8080,
+                target: 80,
+                mode: PublishMode::Ingress,
+                host_ip: String::new(),
+                proxy: false,
+            });
+        }
+        run.name = "run".into();
+        run.labels.insert(ONE_OFF_LABEL.into(), beside.into());
+        sim.create(web);
+        let switch = |sim: &Sim, how| switch_services(&sim.state, &["web".to_owned()], how, sim.now);
+        if is_stopped {
+            sim.admit(switch(&sim, Switch::Stop));
+        }
+        let (made, row) = (
+            create_service(&sim.state, run, sim.now, &mut sim.ids),
+            format!("{stack} {beside} {image}"),
+        );
+        assert_eq!(made.is_ok(), runs, "{row}");
+        if runs {
+            sim.admit(made);
+        }
+        sim.run(30);
+        for how in [Switch::Start, Switch::Restart] {
+            assert_eq!(switch(&sim, how).is_ok(), starts_again, "{row}");
+        }
+    }
+}

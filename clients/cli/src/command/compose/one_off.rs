@@ -54,7 +54,7 @@ pub(super) struct OneOffFlags {
     /// Publish a port (repeatable)
     #[arg(long, short, value_name = "[PUBLISHED:]TARGET")]
     publish: Vec<String>,
-    /// Publish the ports of the service, which must not be deployed
+    /// Publish the ports of the service, which must not run
     #[arg(long, short = 'P', conflicts_with = "publish")]
     service_ports: bool,
     /// Give the container the names that the service has in its networks
