@@ -51,7 +51,7 @@ mod policy;
 pub use api::{api_url, update_api};
 pub use backups::{backups_hidden_before, check_backup};
 pub use check_write::check_write;
-pub use confine::confine;
+pub use confine::{confine, confine_stack};
 pub use decide::{decide_as, is_own_name};
 pub use image_proofs::{ImageQuestion, image_questions};
 pub(crate) use policy::is_guest;

@@ -9,7 +9,7 @@ use model::spec::{
 use model::{Level, SecretId, Timestamp};
 
 use super::policy_update::{ALLOWANCES_MAX, POLICIES_MAX};
-use super::{PolicyChanges, check_entry, confine, decide_as, update_policy};
+use super::{PolicyChanges, check_entry, confine, confine_stack, decide_as, update_policy};
 use crate::admit::{self, Admitted, Refusal, Steer};
 use crate::network::routes::service_named;
 use crate::orchestrate::tests::{Counter, Sim, joined, spec};
@@ -159,8 +159,7 @@ impl Sim {
     pub(super) fn deploy_as(&mut self, grants: &str, wanted: &StackSpec) -> String {
         self.ask_as(grants, Role::Deploy, |state, now, ids| {
             let mut own = wanted.clone();
-            (own.services.iter_mut())
-                .try_for_each(|spec| confine(state, &rights(grants), Some(&wanted.namespace), spec))?;
+            confine_stack(state, &rights(grants), &mut own)?;
             admit::deploy_stack(state, own, true, now, ids)
         })
     }
@@ -585,5 +584,41 @@ fn a_stack_returns_to_its_private_image_that_another_stack_runs() {
         }
         let refusal = sim.deploy_as("deploy:shop", &version("b"));
         assert_eq!(!refusal.is_empty(), is_refused, "{refusal}");
+    }
+}
+
+#[test]
+fn restrictions_stay_while_the_files_do_and_only_an_administrator_names_a_trusted_folder() {
+    let mut sim = cluster();
+    sim.write_at(Level::SOURCE_RIGHTS);
+    for (grant, text, version, is_restricted, is_trusted) in [
+        ("deploy:shop", "first", 1, true, false),
+        ("admin", "first", 1, true, true),
+        ("admin", "first", 1, true, true),
+        ("deploy:shop", "first", 1, true, true),
+        ("admin", "second", 2, false, true),
+        ("deploy:shop", "second", 3, true, false),
+        ("admin", "second", 3, true, true),
+    ] {
+        let mut shop = stack("shop");
+        shop.source = Some(std::sync::Arc::new(model::spec::StackSource {
+            files: pairs(&[("compose.yaml", text)]),
+            trusted_owner: Some(0),
+            ..Default::default()
+        }));
+        assert_eq!(sim.deploy_as(grant, &shop), "");
+        sim.run(60);
+        let web = service_named(&sim.state, "shop_web").unwrap();
+        let source = sim.state.stack("shop").unwrap().source().unwrap();
+        let has = |part| format!("{:?}", web.spec).contains(part);
+        assert_eq!(
+            (
+                web.spec_version,
+                [VOLUME_OWNER_LABEL, "node.role==worker"].map(has),
+                source.trusted_owner.is_some()
+            ),
+            (version, [is_restricted; 2], is_trusted),
+            "{grant} {text}"
+        );
     }
 }

@@ -1,9 +1,12 @@
 //! Adds to the spec of a service what keeps it inside its stack, so that an ordinary file needs no exception.
 
+use std::sync::Arc;
+
+use model::Level;
 use model::access::{Rights, Role};
 use model::object::NodeRole;
 use model::policy::{PolicySetting, VOLUME_OWNER_LABEL};
-use model::spec::{MountKind, STACK_LABEL, ServiceSpec};
+use model::spec::{Mount, MountKind, STACK_LABEL, ServiceSpec, StackSpec};
 
 use super::check_write::is_variant_of;
 use super::neighbours::Neighbourhood;
@@ -43,8 +46,45 @@ pub fn confine(
     }
     let around = Neighbourhood::new(state, state, stack);
     check_callers(&around, rights, stored.map(|stored| &*stored.spec), spec)?;
+    restrict(&around, spec, None);
+    Ok(())
+}
+
+/// As [`confine`], for a whole deploy. It also writes the rights of that deploy into the source.
+///
+/// An administrator's deploy of the same files keeps the restrictions that the services have, so that it replaces no task.
+///
+/// # Errors
+/// As for [`confine`].
+pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> Result<(), Refusal> {
+    let name = Some(stack.namespace.as_str());
+    let known = state.stack(&stack.namespace).and_then(|record| record.source());
+    let was_confined = known
+        .zip(stack.source.as_ref())
+        .is_some_and(|(old, new)| old.is_confined && !old.is_too_large && old.files == new.files);
+    let has_policy = is_confined(state, rights, name);
+    for spec in &mut stack.services {
+        if has_policy {
+            confine(state, rights, name, spec)?;
+        } else if was_confined && let Some(stored) = service_named(state, &spec.name) {
+            restrict(&Neighbourhood::new(state, state, name), spec, Some(&stored.spec));
+        }
+    }
+    if let Some(source) = stack.source.as_mut().map(Arc::make_mut) {
+        let is_stored = state.level() >= Level::SOURCE_RIGHTS;
+        source.is_confined = is_stored && (has_policy || was_confined);
+        source.trusted_owner = source.trusted_owner.filter(|_| is_stored && rights.is_admin());
+    }
+    Ok(())
+}
+
+/// Adds the owner of the volumes, and the constraint for workers. With `only_of`, it adds only those that this spec has.
+fn restrict(around: &Neighbourhood<'_>, spec: &mut ServiceSpec, only_of: Option<&ServiceSpec>) {
+    let (state, stack) = (around.state, around.stack);
+    let has_owner = |mount: &Mount, volume: &str| matches!(&mount.kind, MountKind::Volume { name, labels, .. } if name == volume && labels.contains_key(VOLUME_OWNER_LABEL));
     for mount in spec.task.mounts_mut() {
         if let (MountKind::Volume { name, labels, .. }, Some(stack)) = (&mut mount.kind, stack)
+            && only_of.is_none_or(|old| old.task.mounts().any(|own| has_owner(own, name)))
             && around.has_volume(&spec.name, name).is_ok()
             && !volumes::owner::may_be_reassigned(state, &spec.name, name)
             && !allows(state, Some(stack), PolicySetting::Volume, name)
@@ -52,11 +92,12 @@ pub fn confine(
             labels.insert(VOLUME_OWNER_LABEL.to_owned(), stack.to_owned());
         }
     }
-    let is_free = avoids_managers(&spec.task.placement) || allows(state, stack, PolicySetting::Managers, "");
+    let is_free = avoids_managers(&spec.task.placement)
+        || allows(state, stack, PolicySetting::Managers, "")
+        || only_of.is_some_and(|old| !avoids_managers(&old.task.placement));
     if !is_free && around.has_workers() && !needs_managers(state, spec) {
         spec.task.placement.constraints.push(OFF_MANAGERS.to_owned());
     }
-    Ok(())
 }
 
 /// Refuses new names in `allow_from` that the user cannot see. The answer of admission would tell whether such a service exists.

@@ -76,8 +76,8 @@ impl ControlRpc {
                     .iter()
                     .any(|name| request.built.contains(name));
                 warnings.extend(pinning.apply(state, spec).filter(|_| !is_built));
-                access::confine(state, &rights, Some(&stack.namespace), spec)?;
             }
+            access::confine_stack(state, &rights, &mut wanted)?;
             let admitted =
                 image_pins::with_warnings(deploy(state, wanted, request.prune, now, ids), warnings)?;
             if let Some(shown) = request.check_index {
