@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use model::TaskId;
-use model::compose_names::ProjectContainer;
+use model::compose_names::{ProjectContainer, slot_in};
 use model::object::{Service, SlotKey, Task};
 use model::spec::{ServiceMode, StackSpec};
 use model::task_state::DesiredState;
@@ -58,9 +58,8 @@ fn runs(task: &Task) -> bool {
 impl NamedService {
     /// The service, if `name` is its name or that of one of its containers.
     fn called(service: &Arc<Service>, name: &str) -> Option<Self> {
-        let number = name.rsplit('-').next().and_then(|end| end.parse().ok());
-        let slot = SlotKey::Replica(number.unwrap_or(1));
-        let exists = matches!(service.spec.mode, ServiceMode::Replicated { replicas } if number.is_some_and(|n| (1..=replicas).contains(&n)));
+        let slot = slot_in(name);
+        let exists = matches!((&service.spec.mode, slot), (&ServiceMode::Replicated { replicas }, SlotKey::Replica(n)) if (1..=replicas).contains(&n));
         let mut all = ProjectContainer::of_service(&service.spec).into_iter();
         let own = all.find(|own| own.is_called(slot, name) && (exists || own.given_name.is_some()));
         (own.is_some() || service.spec.name == name).then(|| Self {
@@ -78,7 +77,11 @@ impl NamedService {
     /// # Errors
     /// Several services have the name, or the managers do not answer.
     pub async fn find(client: &Client<Status>, name: &str) -> Result<Option<Self>, Status> {
-        let services = client.services(&[]).await?;
+        let services = match client.services(&[format!("container={name}")]).await {
+            // A manager of level 6 lacks the filter.
+            Err(status) if status.code() == Code::InvalidArgument => client.services(&[]).await?,
+            found => found?,
+        };
         // No project takes the name of another task, such as `web.1`.
         if let Some((start, slot)) = name.rsplit_once('.')
             && slot.parse::<u32>().is_ok()

@@ -21,7 +21,7 @@ use crate::render::{self, ListArgs};
 pub(crate) const TASK_FILTERS: &str =
     "Keys of --filter: id, name, label, service, node, desired-state, state, search, stack";
 /// Text below the help of commands that list services.
-pub(crate) const SERVICE_FILTERS: &str = "Keys of --filter: id, name, label, mode, search, stack";
+pub(crate) const SERVICE_FILTERS: &str = "Keys of --filter: id, name, label, mode, search, stack, container";
 
 /// Prints services.
 pub(crate) async fn ls(client: &Client, args: &ListArgs) -> Result<(), Fail> {

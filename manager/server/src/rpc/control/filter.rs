@@ -2,8 +2,9 @@
 
 use manager_core::access::{self, Sight};
 use manager_core::{Kind, State, admit};
+use model::compose_names::{self, ProjectContainer};
 use model::object::{Key, Network, NodeRole, Object, Task};
-use model::spec::{ATTACHMENT_LABEL, Labels};
+use model::spec::{ATTACHMENT_LABEL, Labels, ServiceSpec};
 use proto::control::Filter;
 use proto::types;
 
@@ -103,7 +104,7 @@ fn keys(kind: types::Kind) -> &'static [&'static str] {
     match kind {
         types::Kind::Cluster | types::Kind::Issuers | types::Kind::Access => &[],
         types::Kind::Node => &["id", "name", "label", "node.label", "role", "membership"],
-        types::Kind::Service => &["id", "name", "label", "mode", "search", "stack"],
+        types::Kind::Service => &["id", "name", "label", "mode", "search", "stack", "container"],
         types::Kind::Task => &[
             "id",
             "name",
@@ -189,6 +190,7 @@ fn matches(state: &State, object: &Object, key: &str, value: &str) -> bool {
         // The state contains only accepted nodes.
         "membership" => value == "accepted",
         "mode" => matches!(object, Object::Service(service) if service.spec.mode.as_str() == value),
+        "container" => matches!(object, Object::Service(service) if may_have_container(&service.spec, value)),
         "driver" => matches!(object, Object::Network(_) if value == "overlay"),
         "scope" => value == "swarm",
         "versions" => true,
@@ -209,6 +211,16 @@ fn matches(state: &State, object: &Object, key: &str, value: &str) -> bool {
         "desired-state" => matches!(object, Object::Task(task) if desired(task, value)),
         _ => false,
     }
+}
+
+/// Whether a name is that of a service, of one of its tasks such as `web.1`, or one that Compose would give to its containers.
+fn may_have_container(spec: &ServiceSpec, name: &str) -> bool {
+    let slot = compose_names::slot_in(name);
+    spec.name == name
+        || name.rsplit_once('.').is_some_and(|(start, _)| start == spec.name)
+        || ProjectContainer::of_service(spec)
+            .iter()
+            .any(|own| own.is_called(slot, name))
 }
 
 /// Whether a name, or the name of an image, contains `text` in any case.
