@@ -79,10 +79,15 @@ impl EventSubject for Task {
             ("name", self.runtime_name()),
         ];
         let mut attributes = self.spec.container.labels.clone();
+        attributes.extend(own.map(|(key, value)| (key.to_owned(), value)));
         if let Some(of_project) = model::compose_names::ProjectContainer::of_view(self) {
             of_project.add_labels(self.slot, &mut attributes);
+            attributes.extend(
+                of_project
+                    .given_name
+                    .map(|name| ("name".to_owned(), name.to_owned())),
+            );
         }
-        attributes.extend(own.map(|(key, value)| (key.to_owned(), value)));
         (self.container_number().container_id(), attributes)
     }
 }

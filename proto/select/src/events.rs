@@ -27,7 +27,10 @@ fn test(filter: &Filter) -> Result<Test<Event>, FilterError> {
         "image" => Box::new(move |e| is_about_image(e, &value)),
         // As in Docker, the kind of the object does not count.
         key if KEYS.split(", ").any(|known| known == key) => {
-            Box::new(move |e| e.id.starts_with(&value) || attribute(e, "name").starts_with(&value))
+            let names = ["name", "com.docker.swarm.task.name"];
+            Box::new(move |e| {
+                e.id.starts_with(&value) || names.iter().any(|key| attribute(e, key).starts_with(&value))
+            })
         }
         _ => return Err(unknown(filter, KEYS)),
     })

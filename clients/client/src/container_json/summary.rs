@@ -100,7 +100,7 @@ pub fn summary<'a>(
 ) -> impl Serialize + use<'a> {
     SummaryJson {
         id: &container.id,
-        names: [format!("/{}", container.name)],
+        names: [format!("/{}", select::containers::shown_name(container))],
         image: given(&container.image).unwrap_or(&container.image_id),
         image_id: &container.image_id,
         command: command(&container.command),

@@ -43,6 +43,7 @@ fn last_known(task: &Task, node: NodeId) -> Option<Container> {
     }
     Some(Container {
         compose_name: of_project.and_then(|own| own.name(task.slot)).unwrap_or_default(),
+        has_given_name: of_project.is_some_and(|own| own.given_name.is_some()),
         id: task.id.container_id(),
         name: task.container_name(),
         image: spec.image.clone(),

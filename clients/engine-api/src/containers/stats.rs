@@ -223,7 +223,10 @@ pub(crate) async fn stats(
     let mode = mode(&params)?;
     let details = daemon.container(&id).await?;
     let id = id_of(&details);
-    let name = details.container.map(|c| c.name).unwrap_or_default();
+    let name = details
+        .container
+        .map(|c| select::containers::shown_name(&c).to_owned())
+        .unwrap_or_default();
     let mut before = None;
     let mut now = measure(&daemon, &id).await?;
     if mode == Mode::Two && now.is_some() {

@@ -140,7 +140,7 @@ pub(crate) fn row(c: &Container, now: Timestamp, no_trunc: bool) -> Value {
         "State": c.state,
         "Health": c.health,
         "Ports": ports::summary(&c.ports),
-        "Names": c.name,
+        "Names": select::containers::shown_name(c),
         "Labels": c.labels,
         "Mounts": names(mounts.map(String::as_str).collect()),
         "LocalVolumes": c.mounts.iter().filter(|m| m.kind == "volume").count().to_string(),
