@@ -45,13 +45,14 @@ pub use selection::{ServiceSelection, Start};
 
 // Before and after a deploy.
 mod copies;
+mod deployed_folder;
 pub mod diff;
 mod down;
 mod outcome;
 mod remove;
 mod shown_plan;
 mod switch;
-pub use copies::{outdated_copies, read_copies};
+pub use copies::{compare_copies, outdated_copies, read_copies, read_deployed_copies};
 pub use down::{DownPlan, DownSelection};
 pub use outcome::{ServiceAddress, TaskLogTail, addresses, last_lines};
 pub use remove::{

@@ -44,7 +44,13 @@ pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
         &run("exec postgres busybox touch /own /data/rows", 0)?,
         "earlier copy of ./key",
     )?;
-    run("compose restart db", 0)?;
+    typed(
+        bed,
+        1,
+        folder.parent().ok_or("no parent")?,
+        "compose -p wiki restart db",
+        0,
+    )?;
     equal(
         "the secret",
         run("exec postgres cat /own /run/secrets/key", 0)?.as_str(),
@@ -52,9 +58,12 @@ pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
     )?;
     let listed = bed.ok(
         2,
-        "ps -aq -f name=^postgres$ -f label=com.docker.compose.service=db",
+        "ps -a --format {{.Names}} -f name=^postgres$ -f label=com.docker.compose.service=db",
     )?;
-    equal("containers with the name", listed.lines().count(), 1)?;
+    equal("containers with the name", listed.trim(), "postgres")?;
+    let labelled =
+        "volume ls -q -f label=com.docker.compose.project=wiki -f label=com.docker.compose.volume=data";
+    equal("volumes of the project", bed.ok(2, labelled)?.trim(), "wiki_data")?;
     equal(
         "runs in the list",
         bed.ok(2, "ps -aq -f name=wiki_db")?.lines().count(),
@@ -69,7 +78,7 @@ pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
 
     bed.refused(2, "stop postgres", "rswarm compose -p wiki stop db")?;
     run(&format!("stop {}", first_id.trim()), 0)?;
-    equal("containers after the stop", bed.all_containers("wiki_")?.len(), 0)?;
+    equal("containers after the stop", bed.all_containers("")?.len(), 0)?;
     bed.ok(2, &format!("inspect {}", first_id.trim()))?;
     run("cp postgres:/own own", 0)?;
 

@@ -88,7 +88,7 @@ pub(super) struct ExecOptions {
 /// Longest wait for the managers to compare copied files. An exec must work without them.
 const COMPARISON_LIMIT: std::time::Duration = std::time::Duration::from_secs(2);
 
-/// A warning if the container belongs to the project of the working folder, and has an earlier copy of a file.
+/// A warning if the container belongs to a project, and has an earlier copy of a file.
 async fn outdated_copies(client: &Client, located: &mut Located) -> Option<String> {
     let container = located
         .describe()

@@ -585,6 +585,12 @@ impl LoadedProject<'_> {
             source = source.without_texts();
         }
         if let (StackOrigin::Outside { .. }, ProjectNode::Local(id)) = (&source.origin, node) {
+            source.trusted_owner = found
+                .machine
+                .files
+                .entry(&source.folder)
+                .ok()
+                .map(|folder| folder.uid);
             source.origin = StackOrigin::Node {
                 id,
                 host: hostname.to_owned(),

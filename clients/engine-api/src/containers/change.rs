@@ -2,6 +2,8 @@
 
 use axum::Extension;
 use axum::http::StatusCode;
+use model::object::Service;
+use model::spec::StackSpec;
 use proto::host::change_container_request::Change;
 use proto::host::{
     ChangeContainerReply, ChangeContainerRequest, PauseContainer, StartContainer, StopContainer,
@@ -13,6 +15,7 @@ use crate::error::ApiError;
 use crate::http::request::{Params, Path};
 use crate::http::uninterrupted::uninterrupted;
 use client::spec;
+use client::stack::{self, StackError};
 
 /// Changes a container, also if the client disconnects in the meantime.
 pub(super) async fn change(
@@ -23,20 +26,57 @@ pub(super) async fn change(
     uninterrupted(async move {
         let found = find(&daemon, &id).await;
         // Scripts stop a name in case that this host has it. That must not reach another host.
-        let may_be_distant = matches!(change, Change::Start(_) | Change::Restart(_));
-        if let Some(named) = service_of(&daemon, &id, &found).await?
-            && (found.is_ok() || may_be_distant || named.task().is_none())
-            && let Some(reply) = named.change(&daemon.with_errors(), &change, None).await?
-        {
-            return Ok(reply);
+        let starts = matches!(change, Change::Start(_) | Change::Restart(_));
+        let named = service_of(&daemon, &id, &found).await?;
+        let named = named.filter(|named| found.is_ok() || starts || named.task().is_none());
+        let (mut copies, mut reply) = (Ok(None), None);
+        if let Some(named) = &named {
+            // The daemon reads as root.
+            if starts && daemon.rights().await.is_ok_and(|rights| rights.is_admin()) {
+                copies = stack::read_deployed_copies(&daemon, &named.service).await;
+            }
+            let project = copies.as_ref().ok().and_then(Option::as_ref);
+            reply = named.change(&daemon.with_errors(), &change, project).await?;
         }
-        let request = ChangeContainerRequest {
-            container: found?.id,
-            change: Some(change),
+        let reply = match reply {
+            Some(reply) => reply,
+            None => {
+                let request = ChangeContainerRequest {
+                    container: found?.id,
+                    change: Some(change),
+                };
+                daemon.host().change_container(request).await?.into_inner()
+            }
         };
-        Ok(daemon.host().change_container(request).await?.into_inner())
+        for warning in &reply.warnings {
+            tracing::warn!(container = id, "{warning}");
+        }
+        if let Some(named) = named.filter(|_| reply.changed) {
+            check_renewed(&daemon, &named.service, copies).await?;
+        }
+        Ok(reply)
     })
     .await
+}
+
+/// Fails if a start has kept a copy of a file of this host. The answer to a start has no place for a warning.
+async fn check_renewed(
+    daemon: &Daemon,
+    service: &Service,
+    copies: Result<Option<StackSpec>, StackError>,
+) -> Result<(), ApiError> {
+    let (project, cause) = match copies {
+        Ok(None) => return Ok(()),
+        Ok(Some(project)) => (project, String::new()),
+        Err(error) => (StackSpec::default(), format!("\n{error}")),
+    };
+    match stack::compare_copies(daemon, service, &project).await {
+        Some(kept) => Err(ApiError::new(
+            StatusCode::CONFLICT,
+            format!("the container has started, but {kept}{cause}"),
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Clients take the status 304 as success: the container already was in the wanted state.

@@ -97,8 +97,6 @@ struct CopiedMount<'a> {
     deployed: CopiedFiles<'a>,
     /// Empty: the caller has not read it.
     on_disk: CopiedFiles<'a>,
-    /// Whether a deploy would mount the path instead, as when it has grown too large for a copy.
-    is_no_longer_copied: bool,
 }
 
 impl CopiedMount<'_> {
@@ -151,13 +149,7 @@ fn compare<'a>(state: &'a State, service: &'a Service, project: &'a StackSpec) -
             let unrecorded = unrecorded.map(|path| if has_same_texts { path } else { file.1.parts().1 });
             if let Some(path) = file.1.path().or(unrecorded) {
                 let (source, target) = mount_of(old, path, &at);
-                let is_bound = new.is_some_and(|(_, new, _)| {
-                    new.mounts
-                        .iter()
-                        .any(|m| matches!(m.kind, MountKind::Bind { .. }) && Path::new(&m.target) == target)
-                });
                 let mount = mounts.entry((place, source, target)).or_default();
-                mount.is_no_longer_copied = is_bound;
                 mount.deployed.insert(at, file);
             }
         }
@@ -193,24 +185,28 @@ fn is_at_origin(state: &State, service: &Service, project: &StackSpec) -> bool {
         })
 }
 
-/// A warning if a service has a copy that differs from its file in `project`.
+/// A warning if a service has a copy that differs from its file in `project`, or whose file `project` lacks.
 pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) -> Option<String> {
-    let mounts = compare(state, service, project);
-    let paths = listed(&mounts, |mount| mount.is_outdated() || mount.is_no_longer_copied)?;
-    let name = &service.spec.name;
-    if is_at_origin(state, service, project) {
-        if mounts.values().any(|mount| mount.is_no_longer_copied) {
-            return Some(format!(
-                "service {name} has an earlier copy of {paths}: run `rswarm up`, because a restart cannot renew a path that is now too large for a copy, or writable"
-            ));
-        }
-        return Some(format!(
-            "service {name} has an earlier copy of {paths}: `rswarm compose restart` or `rswarm up` renews it"
-        ));
-    }
-    let origin = source_of(state, service).map_or_else(|| "an unknown folder".to_owned(), StackSource::place);
+    let (mounts, source) = (compare(state, service, project), source_of(state, service));
+    // Nobody edits the files of a commit or of the console in a folder.
+    let has_folder = source
+        .is_some_and(|own| matches!(own.origin, StackOrigin::Node { .. } | StackOrigin::Outside { .. }));
+    let is_unread = |mount: &CopiedMount<'_>| has_folder && mount.on_disk.is_empty();
+    let paths = listed(&mounts, |mount| mount.is_outdated() || is_unread(mount))?;
+    let way = if !is_at_origin(state, service, project) {
+        let origin = source.map_or_else(|| "an unknown folder".to_owned(), StackSource::place);
+        format!(
+            "this command has not read the project in {origin}. After an edit, run `rswarm compose restart` there with the role deploy and valid files, or `rswarm up`"
+        )
+    } else if mounts.values().any(is_unread) {
+        "run `rswarm up`, because a path is now unreadable, too large for a copy, or mounted in another way"
+            .into()
+    } else {
+        "`rswarm compose restart` or `rswarm up` renews it".into()
+    };
     Some(format!(
-        "service {name} keeps its copy of {paths} from {origin}, which differs from this folder: `rswarm up` deploys this folder"
+        "service {} has an earlier copy of {paths}: {way}",
+        service.spec.name
     ))
 }
 
@@ -247,32 +243,18 @@ pub fn switch_with_copies(
         let mounts = compare(state, old, project);
         // A new revision would give the spec of a waiting rollout to all replicas.
         let waits = new.rollout_waits() && !only_restarts(new);
-        if !starts || waits || !is_at_origin(state, old, project) {
-            warnings.extend(outdated_copies(state, old, project));
-        } else if mounts.values().any(CopiedMount::is_outdated) {
+        if starts
+            && !waits
+            && is_at_origin(state, old, project)
+            && mounts.values().any(CopiedMount::is_outdated)
+        {
             renew(scratch, old, &mounts, now, ids)?;
         }
-        // Nobody edits the files of a commit or of the console in a folder.
-        if let Some(source) = source_of(state, old).filter(|_| starts)
-            && matches!(
-                source.origin,
-                StackOrigin::Node { .. } | StackOrigin::Outside { .. }
-            )
-            && let Some(paths) = listed(&mounts, |mount| mount.on_disk.is_empty())
+        if let Some(new) = scratch
+            .service(old.id)
+            .filter(|_| starts || project.source.is_some())
         {
-            let way = if is_at_origin(state, old, project) {
-                "the path is now too large for a copy, or the files mount it in another way. Run `rswarm up`"
-                    .to_owned()
-            } else {
-                format!(
-                    "it has not read the project in {}. After an edit, run it in that folder, with the role deploy and valid files",
-                    source.place()
-                )
-            };
-            warnings.push(format!(
-                "service {} keeps its copy of {paths}, which this command could not renew: {way}",
-                old.spec.name
-            ));
+            warnings.extend(outdated_copies(scratch, new, project));
         }
     }
     Ok(switched.admitted())
@@ -446,7 +428,7 @@ mod tests {
                 edited("/clone", "conf"),
                 "12",
                 true,
-                "from laptop:/st",
+                "in laptop:/st",
             ),
             (
                 vec![Restart],
@@ -460,7 +442,7 @@ mod tests {
                 edited("/st", "other"),
                 "12",
                 true,
-                "could not renew",
+                "in another way",
             ),
             (
                 vec![Restart],

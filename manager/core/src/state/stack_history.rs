@@ -134,6 +134,9 @@ pub(super) fn next(
                 !old.has_texts_of(new)
                     || (new.commit().is_some() && !old.has_place_of(new))
                     || (old.is_edited && !new.is_edited)
+                    || (new.trusted_owner.is_some()
+                        && old.has_place_of(new)
+                        && (new.trusted_owner, &new.folder) != (old.trusted_owner, &old.folder))
                     || replaces_data_folder(after, name, old, new)
             })
     });

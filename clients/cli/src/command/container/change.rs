@@ -141,11 +141,12 @@ pub(super) async fn change_service(
             ..ProjectOptions::default()
         };
         let mut copies = None;
-        if matches!(wanted, Change::Start(_) | Change::Restart(_)) {
-            copies = read_copies(client, &here, std::slice::from_ref(&named.service)).await;
-        }
+        let starts = matches!(wanted, Change::Start(_) | Change::Restart(_));
         // A signal such as SIGHUP asks the program to read its files again.
-        if matches!(wanted, Change::Kill(signal) if !is_kill(signal))
+        let reloads = matches!(wanted, Change::Kill(signal) if !is_kill(signal));
+        if starts && named.is_whole() {
+            copies = read_copies(client, &here, std::slice::from_ref(&named.service)).await;
+        } else if (starts || reloads)
             && let Some(warning) = outdated_copies(client, &here, &named.service).await
         {
             render::warn(&warning);
