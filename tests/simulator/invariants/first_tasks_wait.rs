@@ -1,5 +1,8 @@
 //! If no task of a service is running, its first task starts only when all dependencies of the service are satisfied.
 //! A spec that has run before may start again without them, except in a job.
+//!
+//! The user of a Compose project expects three more things. A restart is no first start. A program that has crashed has started.
+//! An optional dependency holds nothing back once `ps` shows it as stopped, failed or not ready.
 
 use std::collections::BTreeSet;
 
@@ -26,21 +29,8 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         {
             continue;
         }
-        let has_run = |t: &Task| {
-            let mut spec = (*after.spec).clone();
-            let is_of_compose = spec.life() == Life::Compose;
-            if is_of_compose
-                && seen
-                    .after
-                    .service(after.service)
-                    .is_some_and(|s| s.restart_version == Some(s.spec_version))
-            {
-                spec.force_update = t.spec.force_update;
-            }
-            (t.running_at.is_some() || (is_of_compose && t.has_started()))
-                && t.desired != DesiredState::Remove
-                && t.spec.runs_like(&spec)
-        };
+        let has_run =
+            |t: &Task| t.has_started() && t.desired != DesiredState::Remove && has_same_settings(t, after);
         if after.iteration == 0 && (seen.before.tasks_of_service(after.service)).any(|t| has_run(t)) {
             continue;
         }
@@ -54,6 +44,15 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Whether the user has written the same for both tasks. No Compose file contains the number of restarts.
+fn has_same_settings(earlier: &Task, new: &Task) -> bool {
+    let mut written = (*new.spec).clone();
+    if written.life() == Life::Compose {
+        written.force_update = earlier.spec.force_update;
+    }
+    earlier.spec.runs_like(&written)
 }
 
 /// Whether a dependency is satisfied.
@@ -80,20 +79,20 @@ fn holds(state: &State, dependency: &Dependency) -> bool {
             && t.desired == DesiredState::Running
     };
     let ended = |t: &Task| t.status.state == TaskState::Complete;
-    let has_failed = |t: &Task| {
+    let is_of_project = service.spec.task.life() == Life::Compose;
+    let crashed = |t: &Task| is_of_project && t.status.state == TaskState::Failed && t.has_started();
+    let shows_trouble = |t: &Task| {
         matches!(t.status.state, TaskState::Failed | TaskState::Rejected)
-            || t.is_unhealthy()
+            || (t.is_live() && t.status.unready)
             || (t.iteration > 0 && t.status.state.is_terminal() && !ended(t))
     };
-    if service.spec.task.life() == Life::Compose {
-        let has_crashed = slots(&|t| has_failed(t) && t.has_started()) > 0;
-        let is_skipped = dependency.optional && (service.is_stopped || slots(&has_failed) > 0);
-        if is_skipped || (dependency.condition == DependencyCondition::Started && has_crashed) {
-            return true;
-        }
+    if is_of_project && dependency.optional && (service.is_stopped || slots(&shows_trouble) > 0) {
+        return true;
     }
     match dependency.condition {
-        DependencyCondition::Started => slots(&|t| runs(t) || starts(t) || (ends && ended(t))) > 0,
+        DependencyCondition::Started => {
+            slots(&|t| runs(t) || starts(t) || crashed(t) || (ends && ended(t))) > 0
+        }
         DependencyCondition::Healthy => wanted > 0 && slots(&|t| runs(t) && !t.status.unready) >= wanted,
         DependencyCondition::Completed => match service.job.as_ref() {
             Some(job) => job.runs.last().is_some_and(|r| r.state == RunState::Completed),

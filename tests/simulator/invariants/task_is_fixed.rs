@@ -1,15 +1,16 @@
-//! A task never changes its spec, service labels, service or slot, apart from the start rules of a Compose service.
-//! Once it has a node, it stays on this node (I14, I15).
+//! A task never changes its node, service, slot, labels or the settings of its containers (I14, I15). A user can edit only `restart` and
+//! `depends_on` of a running Compose service, and its tasks then get what the user has written.
+
+use model::object::Task;
+use model::spec::{Life, TaskSpec};
 
 use super::Seen;
 
 pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
     for (before, after) in seen.tasks() {
         let moved = before.node.is_some() && before.node != after.node;
-        let has_same_containers = before.spec.life() == model::spec::Life::Compose
-            && before.spec.runs_like(&after.spec)
-            && before.service_labels == after.service_labels;
-        let changed = !(before.has_spec_of(after) || has_same_containers)
+        let changed = (before.spec != after.spec && !is_edit_of_user(seen, before, after))
+            || before.service_labels != after.service_labels
             || before.spec_version != after.spec_version
             || (before.service, before.slot) != (after.service, after.slot);
         if moved || changed {
@@ -20,4 +21,24 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+fn is_edit_of_user(seen: &Seen<'_>, before: &Task, after: &Task) -> bool {
+    let explains = |written: &TaskSpec| {
+        let mut edited = (*before.spec).clone();
+        (edited.restart, edited.depends_on) = (written.restart.clone(), written.depends_on.clone());
+        for (own, written) in edited.companions.iter_mut().zip(&written.companions) {
+            own.own_restart = written.own_restart;
+        }
+        edited == *after.spec
+    };
+    // The user may have changed or removed the service again, while the plan was on its way.
+    before.spec.life() == Life::Compose
+        && seen.after.service(after.service).map_or_else(
+            || explains(&after.spec),
+            |service| {
+                let earlier = service.history.iter().map(|revision| &revision.spec);
+                earlier.chain([&service.spec]).any(|spec| explains(&spec.task))
+            },
+        )
 }
