@@ -117,6 +117,10 @@ impl Level {
     pub const PROJECT_FACTS: Self = Self(7);
     /// Lowest level whose clients give a Compose service no restart policy that its file lacks.
     pub const UNWRITTEN_RESTART: Self = Self(7);
+    /// Lowest level at which a command gives its own grace period to the tasks that it stops. An older agent would ignore it.
+    pub const STOP_TIMEOUTS: Self = Self(7);
+    /// Lowest level at which a service records that its users know the rule for unhealthy containers.
+    pub const HEALTH_NOTICE: Self = Self(7);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(7);
 

@@ -238,8 +238,9 @@ classify! {
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled,
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
-        restart_version
+        restart_version, stop_timeout, is_health_rule_known
     }
+    types::StopTimeout { grace_ns, spec_version }
     types::NameVip { name, network, ip }
     types::LoginMove { is_of_route, name, url, earlier_url, earlier_headers, has_failed }
     types::RouteHandover { earlier_service, route, is_switched, until_ms, is_whole }
@@ -261,7 +262,7 @@ classify! {
     types::Task {
         id, meta, service, service_name, slot, spec, spec_version, node, desired, run_at_ms, status, addresses, host_ports,
         running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, crashed_at_ms, service_labels, volumes, loss, spec_of,
-        was_lost, must_pass_check, keeps_files, files_from
+        was_lost, must_pass_check, keeps_files, files_from, stop_grace_ns
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, message_output: nothing, error_output: nothing }
     types::ServiceSlot { service, slot }
@@ -360,6 +361,7 @@ classify! {
         binds, tmpfs, volumes, security, ipc_shareable, cpu_period_us, cpu_quota_us, annotations, network_mode, volume_driver,
         isolation
     }
+    host::WaitContainerReply { ended, exit_code, error }
     host::RestartPolicy { when, max_retries }
     host::ContainerDetails {
         container, config, is_task, restarts, error, oom_killed, image_id, endpoints, ports, mounts, health_log, failing_streak,

@@ -98,7 +98,9 @@ pub fn grace(task: &Task) -> Duration {
     if task.status.state.is_terminal() {
         return SETTLE;
     }
-    task.spec.container.stop_grace_or_default()
+    // A longer timeout is for the program, so it must not delay the stop signal.
+    let own = task.spec.container.stop_grace_or_default();
+    task.stop_grace.map_or(own, |asked| asked.min(own))
 }
 
 /// The next step of a connection drain.

@@ -241,7 +241,6 @@ impl Agent {
             kept_logs: KeptLogs::new(private(data("kept-logs"))?, config.logs),
             cache: AssignmentCache::new(data("assigned")),
             workers: TaskTracker::new(),
-            postponed_kills: Mutex::default(),
             start_limits: StartLimits::default(),
             host: HostSettings {
                 keychain: keychain.clone(),

@@ -595,6 +595,12 @@ impl<E: CallError> Client<E> {
         }
     }
 
+    /// Whether the release of each manager knows this level. Any of them may be the next leader.
+    pub(crate) async fn all_managers_know(&self, level: model::Level) -> Result<bool, E> {
+        let managers = self.nodes(&["role=manager".into()]).await?;
+        Ok(managers.iter().all(|(node, _)| node.description.level >= level))
+    }
+
     /// Returns the message for the creation or the update of a service.
     pub async fn service_message(&self, spec: &ServiceSpec) -> spec::Spec {
         let mut specs = [spec.clone()];

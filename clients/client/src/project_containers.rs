@@ -261,18 +261,18 @@ impl NamedService {
         let (changed, warnings) = match change {
             _ if !self.is_whole() => return Ok(None),
             Change::Start(_) if was_running => (false, Vec::new()),
-            Change::Start(_) => (true, self.start(client, Switch::Start, copies).await?),
-            Change::Restart(how) if *how == StopContainer::default() => {
-                (true, self.start(client, Switch::RestartAlone, copies).await?)
+            Change::Start(_) => (true, self.start(client, Switch::Start, None, copies).await?),
+            Change::Restart(how) if how.signal.is_empty() => {
+                let timeout = self.timeout(client, how).await?;
+                (
+                    true,
+                    self.start(client, Switch::RestartAlone, timeout, copies).await?,
+                )
             }
             Change::Restart(how) => {
-                // A container that was killed too early must still start again.
-                let stopped = match self.stop(client, how).await {
-                    Err(status) if status.code() != Code::Aborted => return Err(status),
-                    stopped => stopped,
-                };
-                let started = self.start(client, Switch::RestartAlone, copies).await?;
-                (true, [stopped?, started].concat())
+                let stopped = self.stop(client, how).await?;
+                let started = self.start(client, Switch::RestartAlone, None, copies).await?;
+                (true, [stopped, started].concat())
             }
             Change::Stop(_) | Change::Kill(_) if self.is_replaced() => return Ok(None),
             Change::Stop(how) => (was_running, self.stop(client, how).await?),
@@ -291,11 +291,28 @@ impl NamedService {
         Ok(Some(ChangeContainerReply { changed, warnings }))
     }
 
-    async fn stop(&self, client: &Client<Status>, how: &StopContainer) -> Result<Vec<String>, Status> {
-        let name = &self.service.spec.name;
-        let limit = how
+    /// Refuses a timeout before whose end the cluster would kill the program, because Docker's clients show no warning.
+    async fn timeout(
+        &self,
+        client: &Client<Status>,
+        how: &StopContainer,
+    ) -> Result<Option<Duration>, Status> {
+        let timeout = how
             .timeout_s
             .map(|s| u64::try_from(s).map_or(Duration::MAX, Duration::from_secs));
+        let longer = timeout.filter(|time| *time > self.service.spec.task.longest_stop());
+        match stack::timeout_warning(client, longer).await? {
+            Some(why) => Err(Status::failed_precondition(format!(
+                "E_LEVEL: service {} is not stopped, because it could be killed too early. {why}",
+                self.service.spec.name
+            ))),
+            None => Ok(timeout),
+        }
+    }
+
+    async fn stop(&self, client: &Client<Status>, how: &StopContainer) -> Result<Vec<String>, Status> {
+        let name = &self.service.spec.name;
+        let limit = self.timeout(client, how).await?;
         stack::stop_with(client, std::slice::from_ref(name), &how.signal, limit).await
     }
 
@@ -304,10 +321,12 @@ impl NamedService {
         &self,
         client: &Client<Status>,
         how: Switch,
+        timeout: Option<Duration>,
         copies: Option<&StackSpec>,
     ) -> Result<Vec<String>, Status> {
         let name = &self.service.spec.name;
-        let warnings = stack::switch_with_copies(client, std::slice::from_ref(name), how, copies).await?;
+        let warnings =
+            stack::switch_with_copies(client, std::slice::from_ref(name), how, timeout, copies).await?;
         let is_new = |task: &Task| {
             !self
                 .tasks
@@ -316,7 +335,13 @@ impl NamedService {
         };
         let (began, limit) = (
             Instant::now(),
-            START_LIMIT.saturating_add(self.service.spec.task.longest_stop()),
+            START_LIMIT.saturating_add(
+                self.service
+                    .spec
+                    .task
+                    .longest_stop()
+                    .max(timeout.unwrap_or_default()),
+            ),
         );
         while began.elapsed() < limit {
             for task in tasks_of(client, &self.service).await? {

@@ -25,7 +25,6 @@ mod images;
 mod left_out;
 mod manifests;
 mod node_volumes;
-mod older_nodes;
 mod per_container;
 mod prepare;
 mod project;
@@ -59,7 +58,9 @@ pub use remove::{
     StackVolumes, declared_volumes, preview_volumes, remove_from_cluster, remove_volumes, wait_until_gone,
 };
 pub use shown_plan::ShownPlan;
-pub use switch::{drop_files, is_kill, kill, restart, start, stop, stop_with, switch_with_copies};
+pub use switch::{
+    drop_files, is_kill, kill, restart, start, stop, stop_with, switch_with_copies, timeout_warning,
+};
 
 use std::sync::Arc;
 

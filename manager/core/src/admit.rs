@@ -11,6 +11,7 @@ pub mod duplicate;
 mod first_home;
 mod floating;
 mod generated_secrets;
+mod health_notice;
 mod hook_jobs;
 mod job;
 mod join;

@@ -20,6 +20,7 @@ pub(crate) mod sleep;
 mod slot_order;
 mod slots;
 mod start_rules;
+pub(crate) mod stop_timeout;
 mod update;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,6 +55,12 @@ pub(crate) fn reconcile(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Option<Timestamp> {
+    let wake_at = drive(scratch, id, now, ids);
+    stop_timeout::hand_down(scratch, id);
+    wake_at
+}
+
+fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp, ids: &mut dyn IdSource) -> Option<Timestamp> {
     sleep::enforce(scratch, id, now);
     lost::review_service(scratch, id);
     let Some(service) = scratch.service(id).cloned() else {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{EarlierAuthority, LoginMove, Meta, RouteHandover, SlotKey, Task};
 use crate::fields::EncodedSize;
@@ -53,6 +54,10 @@ pub struct Service {
     pub started_at: Option<Timestamp>,
     /// Number of the spec that a user's last restart has made. Its first tasks take over the files of those that they replace.
     pub restart_version: Option<u64>,
+    /// The `-t` of the last command that has stopped the service or replaced its tasks.
+    pub stop_timeout: Option<StopTimeout>,
+    /// Whether no deploy needs to announce that unhealthy containers keep running. Releases before level 7 replaced them.
+    pub is_health_rule_known: bool,
     /// The routes that the service is taking from other services or giving another kind, each at most once.
     pub route_handovers: Vec<RouteHandover>,
     /// The replaced authorities that its routes still trust, the oldest first.
@@ -63,6 +68,15 @@ pub struct Service {
     pub endpoint: Endpoint,
     /// The runs of the job; absent: the service is not a job.
     pub job: Option<JobStatus>,
+}
+
+/// The grace period that one command gives to the tasks that it stops or replaces.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StopTimeout {
+    /// Time between the stop signal and the kill.
+    pub grace: Duration,
+    /// Number of the spec after the command. The timeout ends with the next spec.
+    pub spec_version: u64,
 }
 
 /// An earlier spec of a service.
@@ -133,6 +147,8 @@ impl Service {
             is_stopped: false,
             started_at: None,
             restart_version: None,
+            stop_timeout: None,
+            is_health_rule_known: false,
             route_handovers: Vec::new(),
             earlier_authorities: Vec::new(),
             login_moves: Vec::new(),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::quoted_text::{QuotedText, StatusOutput};
 use super::{Meta, VolumeClaim};
@@ -82,6 +83,8 @@ pub struct Task {
     pub keeps_files: bool,
     /// The task whose files this one takes over, with its host name.
     pub files_from: Option<TaskId>,
+    /// The grace period of the command that stops the task. It replaces those of all containers.
+    pub stop_grace: Option<Duration>,
 }
 
 /// How a task is lost with its node. Only from [`crate::Level::SILENT_DAEMONS`] on.
@@ -128,6 +131,7 @@ impl Default for Task {
             must_pass_check: false,
             keeps_files: false,
             files_from: None,
+            stop_grace: None,
         }
     }
 }
@@ -136,7 +140,10 @@ impl Task {
     /// Whether the program of the task has been started. It may have ended.
     pub fn has_started(&self) -> bool {
         let container = self.status.container.as_ref();
-        self.running_at.is_some() || container.is_some_and(|c| c.pid != 0 || c.exit_code.is_some())
+        // A node names a container from its start on. After a reboot, it knows neither a process nor an exit code.
+        let is_lost = |c: &ContainerStatus| self.status.state == TaskState::Failed && !c.id.is_empty();
+        self.running_at.is_some()
+            || container.is_some_and(|c| c.pid != 0 || c.exit_code.is_some() || is_lost(c))
     }
 
     /// [`ContainerStatus::broken_companion`] of a live task.

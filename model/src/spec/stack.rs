@@ -119,6 +119,10 @@ pub struct StackSpec {
     pub external_configs: Vec<String>,
     /// Whether this deploy takes its routes and logins from other services that have them. It is not stored, so no rollback does so.
     pub takes_routes: bool,
+    /// The grace period of the tasks that this deploy replaces; absent: that of their specs.
+    pub stop_grace: Option<std::time::Duration>,
+    /// Whether the client has given its own restart policy to services whose files name none. The leader sets it.
+    pub has_default_restarts: bool,
     /// What this deploy of a Compose project starts and leaves alone; absent: it starts the services that have failed for good. It is
     /// not stored.
     pub starts: Option<Starts>,

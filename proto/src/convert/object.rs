@@ -29,7 +29,8 @@ checked_messages! {
 
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
-        is_asleep, is_stopped, restart_version, oldest_revision, route_handovers, earlier_authorities, login_moves;
+        is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known,
+        oldest_revision, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
     write {
@@ -61,7 +62,8 @@ checked_messages! {
     t: m::Task, w::Task {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
         host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, must_pass_check, keeps_files, files_from;
-        run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, crashed_at: crashed_at_ms, ended_at: ended_at_ms
+        run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, crashed_at: crashed_at_ms, ended_at: ended_at_ms,
+        stop_grace: stop_grace_ns
     }
     write { spec_of: String::new() };
 
@@ -138,6 +140,7 @@ messages! {
     };
 
     o: m::RevisionOrigin, w::Made { by, cause; at: at_ms };
+    t: m::StopTimeout, w::StopTimeout { spec_version; grace: grace_ns };
     s: m::Scaled, w::Scaled { from, to, why; at: at_ms };
     c: m::ContainerStatus, w::ContainerStatus { id, pid, exit_code, oom_killed, check, has_earlier_files, crashes, crashed_container, failed_companion, broken_companion, ended_companions }
     write { exposed_port: c.exposed_port.map_or(0, u32::from), route_ports: c.route_ports.as_ref().map(write_route_ports) }

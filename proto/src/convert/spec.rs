@@ -83,8 +83,10 @@ checked_messages! {
 
     s: m::StackSpec, w::StackSpec {
         namespace, reading, starts, services, networks, secrets, configs, external_networks, external_secrets, external_configs, takes_routes,
-        source, changes_origin, starts_empty, real_paths, renews_volumes, facts
-    };
+        source, changes_origin, starts_empty, real_paths, renews_volumes, facts;
+        stop_grace: stop_grace_ns
+    }
+    read { has_default_restarts: false };
 }
 
 messages! {

@@ -1,6 +1,6 @@
 //! Finds containers, with or without a service, and answers simple questions about them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,23 +122,34 @@ impl HostContainers {
         found
     }
 
-    /// The container as which an ended container of a Compose service was started again.
-    pub(crate) fn next_run(&self, info: &ContainerInfo) -> Option<ContainerInfo> {
-        if !matches!(info.state, ContainerState::Exited(_)) {
-            return None;
+    /// Returns a function that finds the container as which an ended container of a Compose service was started again.
+    pub(crate) fn next_runs(&self) -> impl Fn(&ContainerInfo) -> Option<ContainerInfo> + '_ {
+        let successors = std::cell::LazyCell::new(move || {
+            let (set, mut all) = (self.tasks.cache.last_known(), BTreeMap::<_, Vec<_>>::new());
+            for task in set.iter().flat_map(|set| set.tasks.values()) {
+                if let Some(earlier) = task.files_from.filter(|_| task.spec.life() == Life::Compose) {
+                    all.entry(earlier).or_default().push(task.id);
+                }
+            }
+            all
+        });
+        move |info: &ContainerInfo| {
+            if !matches!(info.state, ContainerState::Exited(_)) {
+                return None;
+            }
+            let (id, companion) = model::TaskId::of_runtime_id(&info.id)?;
+            (*successors)
+                .get(&id)?
+                .iter()
+                .filter_map(|task| self.tasks.runtime.inspect(&task.runtime_id(companion)))
+                .find(|next| !matches!(next.state, ContainerState::Created))
         }
-        let (id, companion) = model::TaskId::of_runtime_id(&info.id)?;
-        let set = self.tasks.cache.last_known()?;
-        set.tasks
-            .values()
-            .filter(|task| task.files_from == Some(id) && task.spec.life() == Life::Compose)
-            .filter_map(|task| self.tasks.runtime.inspect(&task.id.runtime_id(companion)))
-            .find(|next| !matches!(next.state, ContainerState::Created))
     }
 
-    /// Follows [`Self::next_run`] to its end. A task continues only an older one, so there is no circle.
+    /// Follows [`Self::next_runs`] to the end. A task continues only an older one, so there is no circle.
     pub(crate) fn newest_run(&self, mut info: ContainerInfo) -> ContainerInfo {
-        while let Some(next) = self.next_run(&info) {
+        let next_run = self.next_runs();
+        while let Some(next) = next_run(&info) {
             info = next;
         }
         info
@@ -163,21 +174,6 @@ impl HostContainers {
         }
         let only = found.pop().filter(|_| found.is_empty())?;
         Some(self.newest_run(only))
-    }
-
-    /// Extends the grace period of a Compose task with one container, which the managers stop. Returns whether it did.
-    pub(crate) fn extend_stop(&self, container: &str, grace: Duration) -> bool {
-        let extends = self.task(container).is_some_and(|task| {
-            task.spec.life() == Life::Compose
-                && !task.is_live()
-                && task.viewed_name().is_empty()
-                && !task.spec.is_pod()
-                && grace > task.spec.longest_stop()
-        });
-        if extends {
-            self.tasks.postpone_kill(container, grace);
-        }
-        extends
     }
 
     /// The spec of a container, also of one that belongs to a task.

@@ -142,7 +142,8 @@ impl HostService {
         let mut candidates: Vec<&ContainerInfo> = all.iter().filter(begin).collect();
         // All runs of a container have its first ID as their host name.
         if candidates.len() > 1 {
-            candidates.retain(|c| self.containers.next_run(c).is_none());
+            let next_run = self.containers.next_runs();
+            candidates.retain(|c| next_run(c).is_none());
         }
         if candidates.len() > 1 {
             candidates.retain(running);

@@ -169,12 +169,7 @@ async fn change_task(
         Change::Stop(_) | Change::Restart(_) if !is_running => return Ok(false),
         Change::Stop(options) | Change::Restart(options) => {
             let (signal, grace) = host.containers.stop_options(&info.id, stop_options(&options)?);
-            if options.signal.is_empty() && host.containers.extend_stop(&info.id, grace) {
-                // The task sends the signal. Many programs take a second one as the order to end at once.
-                host.runtime.wait(&info.id).await.map(drop)
-            } else {
-                host.runtime.stop(&info.id, signal, grace).await.map(drop)
-            }
+            host.runtime.stop(&info.id, signal, grace).await.map(drop)
         }
         Change::Kill(text) if is_running => host.runtime.signal(&info.id, signal(&text)?.unwrap_or(SIGKILL)),
         Change::Kill(_) => return Err(ContainerError::state("kill", name, Refusal::NotRunning).into()),

@@ -23,9 +23,10 @@ pub(super) fn containers(
     host: &HostService,
     r: &w::ListContainersRequest,
 ) -> Result<w::ListContainersReply, Status> {
+    let next_run = host.containers.next_runs();
     // Filters can name any container.
     let mut containers = containers_where(host, r.all || !r.filters.is_empty(), |info| {
-        host.containers.next_run(info).is_none()
+        next_run(info).is_none()
     });
     let unreadable = Cell::new(None);
     let image_id = |name: &str| {

@@ -64,8 +64,6 @@ pub(crate) struct TaskContext {
     /// The workers of all tasks. When the agent stops, each worker ends after its current step.
     pub(crate) workers: TaskTracker,
     pub(crate) start_limits: StartLimits,
-    /// The times before which users do not want stopping containers to be killed.
-    pub(crate) postponed_kills: Mutex<std::collections::BTreeMap<String, tokio::time::Instant>>,
     pub(crate) host: HostSettings,
 }
 

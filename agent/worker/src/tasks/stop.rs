@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use model::spec::ContainerSpec;
-use runtime::StopError;
-use tokio::time::Instant;
 
 use super::container_config;
 use super::context::TaskContext;
@@ -35,40 +33,5 @@ impl StopOptions {
         };
         let grace = self.grace.unwrap_or_else(|| spec.stop_grace_or_default());
         (self.signal.unwrap_or_else(own), grace.min(NO_LIMIT))
-    }
-}
-
-impl TaskContext {
-    /// Gives a container that its task stops `grace` from now. This holds also if the caller leaves.
-    pub(crate) fn postpone_kill(&self, container: &str, grace: Duration) {
-        let mut all = self.postponed_kills.lock();
-        all.retain(|id, _| self.runtime.has_folder(id));
-        all.insert(container.to_owned(), Instant::now() + grace.min(NO_LIMIT));
-    }
-
-    /// Sends the stop signal, and kills the container after `grace` or at the time of [`Self::postpone_kill`], whichever is later.
-    pub(super) async fn stop_patiently(
-        &self,
-        container: &str,
-        signal: i32,
-        grace: Duration,
-    ) -> Result<(), StopError> {
-        let postponed = || self.postponed_kills.lock().remove(container);
-        let overdue = async {
-            tokio::time::sleep(grace).await;
-            while let Some(until) = postponed() {
-                tokio::time::sleep_until(until).await;
-            }
-        };
-        if !grace.is_zero() {
-            tokio::select! {
-                ended = self.runtime.stop(container, signal, NO_LIMIT) => return ended.map(drop),
-                () = overdue => {}
-            }
-        }
-        self.runtime
-            .stop(container, signal, Duration::ZERO)
-            .await
-            .map(drop)
     }
 }

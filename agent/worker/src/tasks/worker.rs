@@ -304,6 +304,10 @@ impl Worker {
             has_earlier_files: self.task.has_earlier_files(),
             ..ContainerStatus::default()
         });
+        // The managers take a reported container for one that has started.
+        if info.state == ContainerState::Created && self.task.status.container.is_none() {
+            self.container = None;
+        }
         match info.state {
             // The config of this container was only in the memory of the earlier agent, so the container is created
             // again.
@@ -366,7 +370,11 @@ impl Worker {
             if has_lost_changes(&self.task, &task) {
                 self.reported = None;
             }
+            let is_hurried = self.local.seen == Seen::Stopping && task.stop_grace != self.task.stop_grace;
             self.task = task;
+            if is_hurried {
+                self.stop();
+            }
         }
     }
 
@@ -671,19 +679,14 @@ impl Worker {
         }
         self.checks = Checks::default();
         self.end_post_start();
-        let (signal, grace) = StopOptions::default().or_those_of(
-            &self.context,
-            &self.task.runtime_id(),
-            &self.task.spec.container,
-        );
+        let asked = StopOptions {
+            signal: None,
+            grace: self.task.stop_grace,
+        };
+        let (signal, grace) =
+            asked.or_those_of(&self.context, &self.task.runtime_id(), &self.task.spec.container);
         let grace = self.local.stop_grace(grace, now);
-        // A user may postpone the kill. Its time is then unknown, so a host that is cut off stops the task again, with a firm limit.
-        let is_patient = self.task.spec.life() == Life::Compose
-            && self.seat.is_none()
-            && !self.is_pod()
-            && !hurried
-            && !self.local.cut_off(now);
-        self.local.killed_by = (!is_patient).then_some(now + grace);
+        self.local.killed_by = Some(now + grace);
         if self.is_pod() {
             return;
         }
@@ -707,11 +710,7 @@ impl Worker {
                 context.events.program(&task, Event::Kill { signal });
             }
             // `watch_end` reports the end of the program.
-            let stopped = match is_patient {
-                true => context.stop_patiently(&name, signal, grace).await,
-                false => context.runtime.stop(&name, signal, grace).await.map(drop),
-            };
-            if let Err(error) = stopped {
+            if let Err(error) = context.runtime.stop(&name, signal, grace).await {
                 tracing::error!(%error, task = name, "cannot stop a task");
             }
         });

@@ -281,7 +281,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
         C::Start(args) => lifecycle::start(client, &deployed.await?, &project, args).await,
         C::Stop(args) => lifecycle::stop_in_time(client, &deployed.await?, args).await,
         C::Restart { no_deps, stop } => {
-            lifecycle::restart(client, &deployed.await?, &project, &stop.into_keys(), !no_deps).await
+            lifecycle::restart(client, &deployed.await?, &project, &stop, !no_deps).await
         }
         C::Kill {
             signal,

@@ -71,6 +71,7 @@ pub(super) async fn up(client: &Client, mut project: ProjectOptions, args: UpOpt
         .waiting
         .timeout
         .or(limit.map(std::time::Duration::from_secs));
+    deploy.change.stop_timeout = args.flags.stop_timeout.map(std::time::Duration::from_secs);
     (project.selection, deploy.change.start) = args.flags.choices()?;
     apply::deploy(client, project, deploy).await
 }

@@ -56,16 +56,9 @@ pub(crate) struct UpFlags {
     /// Refused: the command ends when the services run
     #[arg(long, short, hide = true)]
     watch: bool,
-    /// Has no effect: the files give the time for a stop
-    #[arg(long, short = 't', hide = true, value_name = "SECONDS")]
-    stop_timeout: Option<u64>,
-}
-
-/// Says that the `-t` of Compose has no effect, if it is given.
-pub(super) fn warn_of_stop_timeout(seconds: Option<u64>) {
-    if seconds.is_some() {
-        crate::render::warn("-t has no effect: each service has the stop_grace_period of its file");
-    }
+    /// Kill replaced containers after this number of seconds [default: stop_grace_period]
+    #[arg(long, short = 't', value_name = "SECONDS")]
+    pub(crate) stop_timeout: Option<u64>,
 }
 
 pub(super) fn parse_scale(text: &str) -> Result<(String, u32), String> {
@@ -102,7 +95,6 @@ impl UpFlags {
         if let Some((_, text)) = refused.into_iter().find(|(is_given, _)| *is_given) {
             return Err(Fail::new(text));
         }
-        warn_of_stop_timeout(self.stop_timeout);
         let selection = ServiceSelection {
             keys: self.services,
             no_deps: self.no_deps,

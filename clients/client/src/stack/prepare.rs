@@ -48,6 +48,8 @@ pub struct DeployOptions {
     pub start_empty: bool,
     /// Whether the stack takes its routes and logins from other services that have them.
     pub take_routes: bool,
+    /// The grace period of the tasks that the deploy replaces; absent: that of their specs.
+    pub stop_timeout: Option<std::time::Duration>,
     /// The index of the plan that the user has seen.
     pub check_index: Option<u64>,
     /// Whether the request is only for a plan. Then nothing is built, pulled or stored, and no cluster is made.
@@ -214,7 +216,16 @@ pub async fn prepare<F: Frontend>(
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;
     if reading == Reading::Compose {
-        if let Some(text) = super::older_nodes::keep_restarts(&info, &mut converted.stack.services, &stored) {
+        if let Some(text) = super::timeout_warning(client, options.stop_timeout).await? {
+            frontend.warn(&text);
+        }
+        // The leader applies this rule. An older one would replace each container that loses its policy.
+        if (1..Level::UNWRITTEN_RESTART.number()).contains(&info.level)
+            && !client.all_managers_know(Level::UNWRITTEN_RESTART).await?
+            && let Some(text) = converted
+                .stack
+                .keep_restarts(|name| stored.iter().find(|old| old.name == name).map(|old| &old.task))
+        {
             frontend.warn(text);
         }
         converted.stack.changes_origin = options.change_origin;
@@ -675,6 +686,7 @@ impl<F: Frontend> Deploy<'_, F> {
     fn request(&self, built: &BTreeSet<usize>) -> DeployStackRequest {
         let mut stack = self.stack.clone();
         stack.services = per_container::joined(stack.services);
+        stack.stop_grace = self.options.stop_timeout;
         let mut request = DeployStackRequest {
             stack: Some(proto::types::StackSpec {
                 takes_routes: self.options.take_routes,

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Node, Service, Task};
-use model::spec::{Life, StackSpec};
+use model::spec::StackSpec;
 use model::task_state::TaskState;
 use proto::control::{Switch, SwitchServicesRequest};
+use proto::host::ChangeContainerRequest;
 use proto::host::change_container_request::Change;
-use proto::host::{ChangeContainerRequest, StopContainer};
 use tonic::{Code, Status};
 
 use crate::calls::{CallError, Client};
@@ -19,18 +19,32 @@ const POLL: Duration = Duration::from_millis(100);
 const STOP_MARGIN: Duration = Duration::from_secs(60);
 /// Time between two looks at the nodes of these tasks. A daemon that only restarts is back before the first one.
 const NODE_POLL: Duration = Duration::from_secs(5);
-/// Exit code of a program that SIGKILL has ended.
-const KILLED: i32 = 137;
 
 async fn switch<E: CallError>(
     client: &Client<E>,
     services: &[String],
     switch: Switch,
 ) -> Result<Vec<String>, E> {
-    switch_with_copies(client, services, switch, None).await
+    switch_with_copies(client, services, switch, None, None).await
 }
 
-/// Switches services. Those that start get the files of `copies`, from [`super::read_copies`]. Does not wait for their tasks.
+/// The warning for a timeout that the cluster cannot give to its tasks.
+///
+/// # Errors
+/// The daemon does not answer.
+pub async fn timeout_warning<E: CallError>(
+    client: &Client<E>,
+    timeout: Option<Duration>,
+) -> Result<Option<String>, E> {
+    let is_ignored =
+        timeout.is_some() && (1..model::Level::STOP_TIMEOUTS.number()).contains(&client.info().await?.level);
+    Ok(is_ignored.then(|| {
+        "-t has no effect below feature level 7, so stop_grace_period holds: upgrade all hosts, and run `rswarm swarm update --level newest`".to_owned()
+    }))
+}
+
+/// Switches services. Those that start get the files of `copies`, from [`super::read_copies`]. `timeout` replaces the grace periods.
+/// Does not wait for their tasks.
 ///
 /// # Errors
 /// The manager refuses.
@@ -38,6 +52,7 @@ pub async fn switch_with_copies<E: CallError>(
     client: &Client<E>,
     services: &[String],
     switch: Switch,
+    timeout: Option<Duration>,
     copies: Option<&StackSpec>,
 ) -> Result<Vec<String>, E> {
     if matches!(switch, Switch::Start | Switch::Restart | Switch::RestartAlone) {
@@ -46,19 +61,16 @@ pub async fn switch_with_copies<E: CallError>(
     let request = |project: Option<&StackSpec>| SwitchServicesRequest {
         references: services.to_vec(),
         switch: switch.into(),
+        stop_grace_ns: timeout.map(|time| time.as_nanos().try_into().unwrap_or(u64::MAX)),
         project: project.map(Into::into),
     };
-    let mut warnings = Vec::new();
-    if copies.is_some() && client.info().await?.level < model::Level::RENEWED_COPIES.number() {
-        let nodes = client.nodes(&["role=manager".to_owned()]).await?;
-        if nodes
-            .iter()
-            .any(|(node, _)| node.description.level < model::Level::RENEWED_COPIES)
-        {
-            warnings.push(
-                "a manager is too old to renew copied files: after an edit, run `rswarm up`".to_owned(),
-            );
-        }
+    let mut warnings = Vec::from_iter(timeout_warning(client, timeout).await?);
+    if copies.is_some()
+        && client.info().await?.level < model::Level::RENEWED_COPIES.number()
+        && !client.all_managers_know(model::Level::RENEWED_COPIES).await?
+    {
+        warnings
+            .push("a manager is too old to renew copied files: after an edit, run `rswarm up`".to_owned());
     }
     let mut reply = client.control().switch_services(request(copies)).await;
     // A policy may allow the restart of a service, and refuse new files for it. The manager then names the copies that stay.
@@ -96,6 +108,9 @@ pub fn is_kill(signal: &str) -> bool {
 /// # Errors
 /// As for [`stop`].
 pub async fn kill<E: CallError>(client: &Client<E>, services: &[String]) -> Result<Vec<String>, E> {
+    if client.info().await?.level < model::Level::STOP_TIMEOUTS.number() {
+        return stop_with(client, services, "KILL", None).await;
+    }
     stop_with(client, services, "", Some(Duration::ZERO)).await
 }
 
@@ -135,73 +150,10 @@ async fn hasten<E: CallError>(
     Ok(warnings)
 }
 
-/// The running tasks whose grace period is shorter than `limit`.
-async fn short_of_time<E: CallError>(
-    client: &Client<E>,
-    services: &[Arc<Service>],
-    limit: Option<Duration>,
-) -> Result<Vec<Arc<Task>>, E> {
-    let mut tasks = Vec::new();
-    for service in services {
-        if limit > Some(service.spec.task.longest_stop()) {
-            tasks.extend(client.tasks(&[format!("service={}", service.id)]).await?);
-        }
-    }
-    tasks.retain(|task| task.has_started() && !task.status.state.is_terminal());
-    Ok(tasks)
-}
-
-/// Asks the node of a stopped task to kill it only after `limit`. The node keeps that time, so the call need not last.
-async fn extend_grace<E: CallError>(client: &Client<E>, task: &Task, limit: Duration) {
-    if task.spec.life() != Life::Compose || task.spec.is_pod() {
-        return;
-    }
-    let request = ChangeContainerRequest {
-        container: task.id.to_string(),
-        change: Some(Change::Stop(StopContainer {
-            timeout_s: Some(limit.as_secs().try_into().unwrap_or(-1)),
-            signal: String::new(),
-        })),
-    };
-    let asked = async {
-        let mut host = client.host_of(task.node);
-        // The node refuses until it has learnt of the stop.
-        while host
-            .change_container(request.clone())
-            .await
-            .is_err_and(|status| status.code() == Code::FailedPrecondition)
-        {
-            tokio::time::sleep(POLL).await;
-        }
-    };
-    // A failure counts only if the task is killed, which `killed_early` finds.
-    let _ = tokio::time::timeout(NODE_POLL, asked).await;
-}
-
-/// The names of those `tasks` that were killed at the end of their own grace period, in a stop that has taken the time `waited`.
-async fn killed_early<E: CallError>(
-    client: &Client<E>,
-    tasks: &[Arc<Task>],
-    waited: Duration,
-) -> Result<Vec<String>, E> {
-    let mut names = Vec::new();
-    for task in tasks {
-        if waited < task.spec.longest_stop() {
-            continue;
-        }
-        let all = client.tasks(&[format!("service={}", task.service)]).await?;
-        let ended = all.iter().find(|own| own.id == task.id);
-        if ended.and_then(|own| own.status.container.as_ref()?.exit_code) == Some(KILLED) {
-            names.push(task.name());
-        }
-    }
-    Ok(names)
-}
-
 /// As [`stop`]. The containers also get `signal`, unless it is empty, and are killed after `limit`.
 ///
 /// # Errors
-/// As for [`stop`], or the signal does not exist. ABORTED if all have stopped, but a task was killed before `limit`.
+/// As for [`stop`], or the signal does not exist.
 pub async fn stop_with<E: CallError>(
     client: &Client<E>,
     services: &[String],
@@ -211,7 +163,8 @@ pub async fn stop_with<E: CallError>(
     if !signal.is_empty() && model::signal::parse(signal).is_none() {
         return Err(Status::invalid_argument(format!("Invalid signal: {signal:.50}")).into());
     }
-    let (mut left, mut warnings, mut killed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut warnings = Vec::from_iter(timeout_warning(client, limit).await?);
+    let (mut left, limit) = (Vec::new(), limit.filter(|_| warnings.is_empty()));
     for name in services {
         left.push(client.service(name).await?);
     }
@@ -221,48 +174,19 @@ pub async fn stop_with<E: CallError>(
         let is_circle = left.iter().all(|s| needed.contains(&s.spec.name));
         let next = Vec::from_iter(left.extract_if(.., |s| is_circle || !needed.contains(&s.spec.name)));
         let names = Vec::from_iter(next.iter().map(|s| s.spec.name.clone()));
-        let short = short_of_time(client, &next, limit).await?;
-        let began = std::time::Instant::now();
-        warnings.extend(switch(client, &names, Switch::Stop).await?);
+        warnings.extend(switch_with_copies(client, &names, Switch::Stop, limit, None).await?);
         if !signal.is_empty() {
             warnings.extend(hasten(client, &next, signal).await?);
         }
-        if let Some(limit) = limit {
-            let ended = async {
-                let calls = Vec::from_iter(short.iter().map(|task| extend_grace(client, task, limit)));
-                futures::future::join_all(calls).await;
-                for service in &next {
-                    wait_until_ended(client, service, limit).await?;
-                }
-                Ok::<_, E>(())
-            };
-            let waited = tokio::time::timeout(limit, ended).await;
-            if waited.ok().transpose()?.is_none() {
-                warnings.extend(hasten(client, &next, "KILL").await?);
-            } else if began.elapsed() < limit {
-                killed.extend(killed_early(client, &short, began.elapsed()).await?);
-            }
-        }
         for service in &next {
-            warnings.extend(wait_until_ended(client, service, Duration::ZERO).await?);
+            warnings.extend(wait_until_ended(client, service).await?);
         }
-    }
-    if !killed.is_empty() {
-        return Err(Status::aborted(format!(
-            "the stop has killed {} before the timeout: raise stop_grace_period. A timeout extends only a period above 0 of a Compose service without companions, and needs the role admin and an upgraded node",
-            killed.join(", ")
-        )).into());
     }
     Ok(warnings)
 }
 
 /// Returns warnings about the tasks that the managers have given up.
-async fn wait_until_ended<E: CallError>(
-    client: &Client<E>,
-    service: &Service,
-    grace: Duration,
-) -> Result<Vec<String>, E> {
-    let limit = STOP_MARGIN.saturating_add(service.spec.task.longest_stop().max(grace));
+async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -> Result<Vec<String>, E> {
     let (began, filter) = (std::time::Instant::now(), [format!("service={}", service.id)]);
     let mut next_look = NODE_POLL;
     loop {
@@ -294,7 +218,8 @@ async fn wait_until_ended<E: CallError>(
                 return Err(Status::failed_precondition(text).into());
             }
         }
-        if began.elapsed() > limit {
+        let grace = task.spec.longest_stop().max(task.stop_grace.unwrap_or_default());
+        if began.elapsed() > STOP_MARGIN.saturating_add(grace) {
             let (task, name) = (task.name(), &service.spec.name);
             let text = format!(
                 "{task} has not ended, so the services that it depends on are not stopped: `rswarm service ps {name}` shows its node"

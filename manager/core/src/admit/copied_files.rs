@@ -211,7 +211,7 @@ pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) ->
 }
 
 /// As [`super::switch_services`]. The services that get new tasks also get new copies from `project`, or a warning. A caller that cannot
-/// read the project gives an empty one.
+/// read the project gives an empty one. `timeout` replaces the grace periods of the tasks that end.
 ///
 /// # Errors
 /// Also a [`Refusal`] if a file is not valid. Then no service changes.
@@ -219,6 +219,7 @@ pub fn switch_with_copies(
     state: &State,
     references: &[String],
     switch: Switch,
+    timeout: Option<std::time::Duration>,
     project: &StackSpec,
     now: Timestamp,
     ids: &mut dyn IdSource,
@@ -229,6 +230,7 @@ pub fn switch_with_copies(
         named,
         warnings,
     } = &mut switched;
+    crate::orchestrate::stop_timeout::record(state, scratch, named, timeout);
     for old in state.services() {
         let Some(new) = scratch.service(old.id).filter(|new| !new.is_stopped) else {
             continue;
@@ -470,6 +472,7 @@ mod tests {
                     &sim.state,
                     &["web".to_owned()],
                     *switch,
+                    None,
                     &sent,
                     sim.now,
                     &mut sim.ids,

@@ -151,19 +151,23 @@ fn replace(spec: &mut ServiceSpec, whole: ServiceSpec) -> String {
 }
 
 /// Checks that the deploy of a client loses no field that the client does not know. Its specs come from files, so they have no mark; but
-/// only a client of level 5 leaves out the monitor time. That the user wrote stop-first is kept.
+/// only a client of level 5 leaves out the monitor time. That the user wrote stop-first is kept. Returns warnings.
 ///
 /// # Errors
 /// [`Refusal`] with the fields. They are not kept, because the files may have changed or removed them.
-pub fn complete_deploy(state: &State, client: Option<Level>, stack: &mut StackSpec) -> Result<(), Refusal> {
+pub fn complete_deploy(
+    state: &State,
+    client: Option<Level>,
+    stack: &mut StackSpec,
+) -> Result<Vec<String>, Refusal> {
     route_keys::check_deploy(state, client, stack)?;
-    restart::keep(state, client, stack)?;
+    let warnings = restart::complete(state, client, stack);
     let is_newer = |spec: &ServiceSpec| {
         spec.update.monitor.is_none() || spec.rollback.monitor.is_none() || has_newer_fields(spec)
     };
     let seems_newer = || stack.reading == Reading::Compose || stack.services.iter().any(is_newer);
     if client.map_or_else(seems_newer, |level| level >= LAST_FIELDS) {
-        return Ok(());
+        return Ok(warnings);
     }
     for spec in &mut stack.services {
         let key = state.named(Kind::Service, &spec.name);
@@ -177,7 +181,7 @@ pub fn complete_deploy(state: &State, client: Option<Level>, stack: &mut StackSp
             return Err(refusal(spec, &whole));
         }
     }
-    Ok(())
+    Ok(warnings)
 }
 
 #[cfg(test)]

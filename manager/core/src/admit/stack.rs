@@ -17,7 +17,7 @@ use super::{
     Admitted, Refusal, RefusalKind, dependencies, level, network, owner, secrets_and_configs, service, switch,
 };
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
-use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision};
+use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision, stop_timeout};
 use crate::state::{Kind, Scratch, State, is_used_by_handover, references, refers_to, user_of_object};
 use crate::txn::{Action, StackChange, StackVerdict};
 use crate::volumes::admission::{mounts, protection};
@@ -85,9 +85,9 @@ pub fn deploy_stack(
             let old =
                 (state.named(Kind::Service, &spec.name)).and_then(|key| Service::of(state.object(key)?));
             let is_forced = is_forced
-                || old
-                    .as_ref()
-                    .is_some_and(|old| names_other_restart(&old.spec.task, &spec.task));
+                || old.as_ref().is_some_and(|old| {
+                    !stack.has_default_restarts && names_other_restart(&old.spec.task, &spec.task)
+                });
             change
                 .warnings
                 .extend(old.iter().flat_map(|old| lost_restart(&old.spec, spec)));
@@ -363,6 +363,13 @@ impl<'a> StackUpdate<'a> {
             }
         }
         self.start_services(&namespace, &starts, now)?;
+        let named = self.services();
+        stop_timeout::record(self.state, &mut self.scratch, &named, stack.stop_grace);
+        self.warnings.extend(super::health_notice::announce(
+            self.state,
+            &mut self.scratch,
+            &named,
+        ));
         if stack.reading == Reading::Compose {
             let lost = super::joined_services::check(
                 self.state,

@@ -160,7 +160,9 @@ pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Resu
         let state: &State = scratch;
         runs.replace(now, |_| true, |run| job::completed(state, id, run));
     }
-    scratch.edit_service(id, |s| (s.is_stopped, s.is_asleep, s.job) = (true, false, runs));
+    scratch.edit_service(id, |s| {
+        (s.is_stopped, s.is_asleep, s.job, s.stop_timeout) = (true, false, runs, None)
+    });
     Ok(())
 }
 
@@ -240,7 +242,8 @@ pub(super) fn start(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Res
         update.started_at = now;
     }
     scratch.edit_service(id, |s| {
-        (s.is_stopped, s.started_at, s.job, s.update) = (false, Some(now), runs, update)
+        (s.is_stopped, s.started_at, s.job, s.update) = (false, Some(now), runs, update);
+        s.stop_timeout = None;
     });
     Ok(())
 }

@@ -15,16 +15,8 @@ use crate::state::{Scratch, State};
 pub(super) fn holder<'a>(tasks: impl IntoIterator<Item = &'a Arc<Task>>) -> Option<&'a Arc<Task>> {
     let started = tasks
         .into_iter()
-        .filter(|t| has_had_process(t) && t.desired != DesiredState::Remove);
+        .filter(|t| t.has_started() && t.desired != DesiredState::Remove);
     started.max_by_key(|t| (t.meta.created_at, t.fence))
-}
-
-/// After a reboot, a task that was never healthy has neither a process ID nor an exit code.
-fn has_had_process(task: &Task) -> bool {
-    task.has_started()
-        || (task.spec.life() == Life::Compose
-            && task.status.container.is_some()
-            && has_died_with_its_host(task))
 }
 
 /// The task of a Compose slot that kept serving while an update started another container, which never became ready.

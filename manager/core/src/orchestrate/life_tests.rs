@@ -12,7 +12,7 @@ use model::spec::{
 use model::task_state::TaskState;
 
 use super::tests::{Sim, spec};
-use crate::admit::{Switch, deploy_stack, older_client, switch_services};
+use crate::admit::{Switch, deploy_stack, older_client, switch_services, switch_with_copies};
 use crate::txn::{Action, Txn};
 
 fn service(name: &str, image: &str) -> ServiceSpec {
@@ -104,7 +104,8 @@ fn crash(status: &mut TaskStatus) {
 
 fn reboot(status: &mut TaskStatus) {
     status.state = TaskState::Failed;
-    status.container.get_or_insert_default().pid = 0;
+    let container = status.container.get_or_insert_default();
+    (container.id, container.pid) = ("lost".into(), 0);
 }
 
 fn unhealthy(status: &mut TaskStatus) {
@@ -134,13 +135,101 @@ fn only_a_written_restart_policy_replaces_a_container() {
 }
 
 #[test]
-fn an_older_client_does_not_bring_its_default_restart_back() {
-    let mut sim = project(&[service("web", "v1")]);
-    sim.write_at(Level::OURS);
-    for (client, is_accepted) in [(Level::STOPPED, false), (Level::OURS, true)] {
-        let mut sent = stack(&[web_with(RestartCondition::OnFailure)]);
-        let done = older_client::complete_deploy(&sim.state, Some(client), &mut sent);
-        assert_eq!(done.is_ok(), is_accepted);
+fn an_older_client_or_level_gives_the_default_restart_and_keeps_the_container() {
+    let (old, new) = (Level::STOPPED, Level::OURS);
+    let (plain, restarted) = (service("web", "v1"), web_with(RestartCondition::OnFailure));
+    for (level, client, before, sent, stays) in [
+        (new, old, &plain, &restarted, true),
+        (new, new, &plain, &restarted, false),
+        (old, new, &restarted, &plain, true),
+    ] {
+        let mut sim = project(std::slice::from_ref(before));
+        sim.write_at(level);
+        let (first, mut sent) = (sim.running()[0].id, stack(std::slice::from_ref(sent)));
+        let warnings = older_client::complete_deploy(&sim.state, Some(client), &mut sent).unwrap();
+        let made = deploy_stack(&sim.state, sent, true, sim.now, &mut sim.ids);
+        sim.admit(made);
+        sim.run(15);
+        assert_eq!(
+            (sim.running()[0].id == first, warnings.len() == 1),
+            (stays, stays)
+        );
+        assert_eq!(sim.running()[0].spec.restart, restarted.task.restart);
+    }
+}
+
+#[test]
+fn a_timeout_holds_only_for_the_tasks_that_its_command_ends() {
+    let timeout = Some(Duration::from_secs(90));
+    for (level, command, wanted) in [
+        (Level::OURS, Some(Switch::Stop), timeout),
+        (Level::OURS, Some(Switch::Restart), timeout),
+        (Level::OURS, None, timeout),
+        (Level::STOPPED, Some(Switch::Stop), None),
+    ] {
+        let mut sim = project(&[service("web", "v1")]);
+        sim.write_at(level);
+        let (first, names) = (sim.running()[0].id, ["web".to_owned()]);
+        let mut next = stack(&[service("web", "v2")]);
+        next.stop_grace = timeout;
+        let made = match command {
+            Some(how) => switch_with_copies(
+                &sim.state,
+                &names,
+                how,
+                timeout,
+                &stack(&[]),
+                sim.now,
+                &mut sim.ids,
+            ),
+            None => deploy_stack(&sim.state, next, true, sim.now, &mut sim.ids),
+        };
+        sim.admit(made);
+        sim.run(15);
+        assert_eq!(sim.state.task(first).unwrap().stop_grace, wanted, "{command:?}");
+        for later in [Switch::Stop, Switch::Restart] {
+            switch(&mut sim, "web", Switch::Start);
+            let task = sim.running()[0].id;
+            switch(&mut sim, "web", later);
+            assert_eq!(sim.state.task(task).unwrap().stop_grace, None, "{command:?}");
+        }
+    }
+}
+
+#[test]
+fn a_project_of_an_earlier_release_learns_that_unhealthy_containers_stay() {
+    let (old, new) = (Level::STOPPED, Level::OURS);
+    for (check, levels, wanted) in [
+        ("CMD true", [old, old, new, new], [false, true, true, false]),
+        ("CMD true", [new; 4], [false; 4]),
+        ("NONE", [old, old, new, new], [false; 4]),
+    ] {
+        let (mut sim, mut web) = (Sim::new(1), [service("web", "v1")]);
+        web[0].task.container.healthcheck.get_or_insert_default().test =
+            check.split(' ').map(String::from).collect();
+        let told = levels.map(|level| {
+            sim.write_at(level);
+            let made = deploy_stack(&sim.state, stack(&web), true, sim.now, &mut sim.ids);
+            sim.admit(made).warnings.concat().contains("no longer replaced")
+        });
+        assert_eq!(told, wanted, "{check} {levels:?}");
+    }
+}
+
+#[test]
+fn a_recreated_container_waits_for_its_dependency_and_a_restarted_one_does_not() {
+    for is_recreated in [false, true] {
+        let mut services = [service("db", "db"), web_after_db(Healthy)];
+        let mut sim = project(&services);
+        report(&mut sim, "db", unhealthy);
+        if is_recreated {
+            report(&mut sim, "web", crash);
+            services[1].task.force_update = 1;
+            up(&mut sim, &services);
+        } else {
+            switch(&mut sim, "web", Switch::Restart);
+        }
+        assert_eq!(sim.running().iter().any(|t| t.spec_version > 1), !is_recreated);
     }
 }
 
@@ -329,9 +418,17 @@ fn a_reboot_after_a_failed_update_continues_the_container_that_served() {
 
 #[test]
 fn a_container_that_was_never_healthy_keeps_its_files_at_a_reboot() {
-    let mut sim = project(&[service("web", "unready")]);
-    let first = sim.tasks("web")[0].id;
-    report(&mut sim, "web", reboot);
-    sim.run(15);
-    assert!(sim.tasks("web").iter().any(|t| t.files_from == Some(first)));
+    let mut with_sidecar = service("web", "unready");
+    with_sidecar.task.companions.push(model::spec::Companion {
+        name: "side".into(),
+        container: with_sidecar.task.container.clone(),
+        ..Default::default()
+    });
+    for web in [service("web", "unready"), with_sidecar] {
+        let mut sim = project(&[web]);
+        let first = sim.tasks("web")[0].id;
+        report(&mut sim, "web", reboot);
+        sim.run(15);
+        assert!(sim.tasks("web").iter().any(|t| t.files_from == Some(first)));
+    }
 }

@@ -96,7 +96,7 @@ pub(super) fn has_died_with_its_host(task: &Task) -> bool {
         Some(container) => {
             // A container of Compose may run for months without being healthy.
             let has_run =
-                task.running_at.is_some() || (task.spec.life() == Life::Compose && !task.spec.is_pod());
+                task.running_at.is_some() || (task.spec.life() == Life::Compose && task.has_started());
             container.exit_code.is_none() && (task.was_lost || has_run)
         }
         None => task.was_lost,

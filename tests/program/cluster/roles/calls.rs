@@ -25,7 +25,7 @@ const WORKER: u8 = 3;
 const OF_ADMINS: &str = "InitCluster JoinCluster Unlock UpdateCluster UpdateAcme JoinToken UnlockKey RotateAuthority Backup RestoreCluster \
     LeaveCluster RehomeVolume ListAccess UpdateApi CreateToken RevokeTokens PutProvider RemoveProviders AddBinding RemoveBindings \
     UpdatePolicy LoadImage SaveImages ImportImage CompareContext BuildImage ForwardSshAgent PullImage PushImage PruneBuilds \
-    ImageHistory TagImage RemoveImages PruneImages Prune CreateVolume CreateContainer ChangeContainer RemoveContainer WaitContainer \
+    ImageHistory TagImage RemoveImages PruneImages Prune CreateVolume CreateContainer ChangeContainer RemoveContainer \
     CommitContainer CreateHostNetwork RemoveHostNetwork ConnectContainer DisconnectContainer ImportVolumes";
 /// Everybody makes these calls, also without a token.
 const OF_VISITORS: &str = "AcceptInvitation ListLoginProviders BeginLogin FinishLogin BeginDeviceLogin PollDeviceLogin ExchangeIdToken";
@@ -117,6 +117,7 @@ fn on_hosts(aim: &Aim) -> Vec<Row> {
         row("ListContainers", Any(Read), (), "shop_web"),
         row("FindContainer", In(Read), container(), "_web"),
         row("InspectContainer", In(Read), container(), "KEY="),
+        row("WaitContainer", In(Read), container(), ""),
         row("Top", In(Read), container(), "sleep"),
         row("Stats", Any(Read), (), "shop_web"),
         row("Stats", In(Read), m!(h::StatsRequest { containers: [task.into()] }), "_web"),
@@ -272,9 +273,8 @@ impl Port {
                 Ok(piece) => data.extend(piece),
                 Err(frame) => status = frame.trailers_ref().and_then(Status::from_header_map),
             }
-            // This stream has no end.
-            if name == "Watch"
-                && data.len() > 5
+            // These streams have no end.
+            if (name == "Watch" && data.len() > 5 || name == "WaitContainer" && data.len() >= 5)
                 && data.len() - 5 >= u32::from_be_bytes(data[1..5].try_into()?) as usize
             {
                 return Ok((Code::Ok, data));

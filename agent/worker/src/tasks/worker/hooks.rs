@@ -116,9 +116,12 @@ impl Worker {
             self.local.away_since = self.absence.borrow().since;
             let now = boottime();
             if !self.local.wanted(now) {
-                let grace = self
-                    .local
-                    .stop_grace(self.task.spec.container.stop_grace_or_default(), now);
+                let grace = self.local.stop_grace(
+                    self.task
+                        .stop_grace
+                        .unwrap_or(self.task.spec.container.stop_grace_or_default()),
+                    now,
+                );
                 let _ = context.runtime.stop(name, libc::SIGTERM, grace).await;
                 return Preparation::NotWanted;
             }

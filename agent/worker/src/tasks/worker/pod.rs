@@ -34,6 +34,8 @@ pub(super) struct Pod {
     board: watch::Receiver<PodBoard>,
     phase: PodPhase,
     stop_began: Option<Timestamp>,
+    /// The [`Task::stop_grace`] that counts from `stop_began`.
+    stop_grace: Option<std::time::Duration>,
     /// The name and the last report of the member whose end is the end of the task.
     end: Option<(String, MemberReport)>,
     /// Whether the pod had ended before this agent started.
@@ -71,18 +73,30 @@ impl Pod {
     /// Passes an order for the task on to the members, with the state that each should reach.
     fn steer(&mut self, board: &PodBoard, order: &TaskOrder) {
         let (states, now) = (states(board), boottime());
+        let asked = order
+            .task
+            .as_ref()
+            .map_or(self.stop_grace, |task| task.stop_grace);
+        let is_hurried = asked != self.stop_grace;
+        if is_hurried {
+            (self.stop_grace, self.stop_began) = (asked, None);
+        }
         if self.phase == PodPhase::Stopping {
             self.stop_began.get_or_insert(now);
         }
         for (index, (view, orders)) in self.members.iter_mut().enumerate() {
-            let desired = desired_of(&states, index, self.phase);
-            let is_news = view.desired != desired && view.desired.is_live();
+            let desired = if view.desired.is_live() {
+                desired_of(&states, index, self.phase)
+            } else {
+                view.desired
+            };
+            let is_news = view.desired != desired || is_hurried;
             if is_news {
                 let view = Arc::make_mut(view);
                 view.desired = desired;
                 if let Some(began) = self.stop_began.filter(|_| !desired.is_live()) {
-                    let own = &mut Arc::make_mut(&mut view.spec).container;
-                    own.stop_grace = Some(rest_of_grace(own.stop_grace_or_default(), now.since(began)));
+                    let grace = asked.unwrap_or(view.spec.container.stop_grace_or_default());
+                    view.stop_grace = Some(rest_of_grace(grace, now.since(began)));
                 }
             }
             if let Some(task) = order.task.as_ref().filter(|task| task.volumes != view.volumes) {
@@ -273,6 +287,7 @@ impl Worker {
             board,
             phase,
             stop_began: None,
+            stop_grace: None,
             end: None,
             was_lost: pid == 0,
             _holder_watch: AbortOnDropHandle::new(holder_watch),

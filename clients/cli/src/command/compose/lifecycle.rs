@@ -15,7 +15,7 @@ use crate::render;
 /// The services that a command stops.
 #[derive(clap::Args)]
 pub(super) struct ComposeStopArgs {
-    /// With stop, kill the containers after this number of seconds [default: stop_grace_period]
+    /// Kill the containers after this number of seconds [default: stop_grace_period]
     #[arg(long, short, value_name = "SECONDS")]
     timeout: Option<u64>,
     /// Keys of services [default: all]
@@ -24,9 +24,15 @@ pub(super) struct ComposeStopArgs {
 }
 
 impl ComposeStopArgs {
+    pub(super) fn timeout(&self) -> Option<Duration> {
+        self.timeout.map(Duration::from_secs)
+    }
+
     /// Returns the keys, and warns about a timeout.
     pub(super) fn into_keys(self) -> Vec<String> {
-        crate::command::up_flags::warn_of_stop_timeout(self.timeout);
+        if self.timeout.is_some() {
+            render::warn("-t has no effect: each service has the stop_grace_period of its file");
+        }
         self.services
     }
 }
@@ -66,7 +72,7 @@ pub(super) async fn stop_in_time(
     args: ComposeStopArgs,
 ) -> Result<u8, Fail> {
     let services = names(&project.active(&args.services, false)?);
-    warn(&stack::stop_with(client, &services, "", args.timeout.map(Duration::from_secs)).await?);
+    warn(&stack::stop_with(client, &services, "", args.timeout()).await?);
     Ok(0)
 }
 
@@ -95,6 +101,7 @@ async fn switch(
     options: &ProjectOptions,
     members: &[&Member],
     how: Switch,
+    timeout: Option<Duration>,
 ) -> Result<(), Fail> {
     let all = Vec::from_iter(
         project
@@ -103,7 +110,7 @@ async fn switch(
             .map(|member| member.service.clone()),
     );
     let copies = stack::read_copies(client, options, &all).await;
-    warn(&stack::switch_with_copies(client, &names(members), how, copies.as_ref()).await?);
+    warn(&stack::switch_with_copies(client, &names(members), how, timeout, copies.as_ref()).await?);
     Ok(())
 }
 
@@ -217,7 +224,7 @@ pub(super) async fn start(
     if members.is_empty() {
         return outcome(0);
     }
-    switch(client, project, options, &members, Switch::Start).await?;
+    switch(client, project, options, &members, Switch::Start, None).await?;
     let limit = args
         .wait_timeout
         .filter(|seconds| *seconds > 0)
@@ -234,9 +241,10 @@ pub(super) async fn restart(
     client: &Client,
     project: &Deployed,
     options: &ProjectOptions,
-    keys: &[String],
+    args: &ComposeStopArgs,
     with_dependents: bool,
 ) -> Result<u8, Fail> {
+    let keys = &args.services;
     let mut members = existing(project, options, keys)?;
     if members.is_empty() {
         return Ok(0);
@@ -264,7 +272,7 @@ pub(super) async fn restart(
         Switch::RestartAlone
     };
     let watched = with_awaited(client, project, &members).await?;
-    switch(client, project, options, &members, how).await?;
+    switch(client, project, options, &members, how, args.timeout()).await?;
     wait(client, &watched, None, OnCrashes::GiveUpUnlessStarted).await
 }
 

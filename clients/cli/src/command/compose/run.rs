@@ -327,6 +327,8 @@ pub(super) async fn up_until_end(
     key: String,
 ) -> Result<u8, Fail> {
     up.flags.abort_on_container_exit = false;
+    let timeout = up.flags.stop_timeout.map(std::time::Duration::from_secs);
+    up.deploy.change.stop_timeout = timeout;
     options.selection = up.flags.choices()?.0;
     if options.selection.keys.is_empty() {
         options.selection.keys = active_keys(&options)?;
@@ -359,7 +361,7 @@ pub(super) async fn up_until_end(
         words: vec![key],
     };
     let code = run(client, options, args).await?;
-    for warning in stack::stop(client, &others).await? {
+    for warning in stack::stop_with(client, &others, "", timeout).await? {
         render::warn(&warning);
     }
     Ok(code)

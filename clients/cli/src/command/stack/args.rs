@@ -189,6 +189,8 @@ fn no_name() -> Fail {
 pub(crate) struct ChangeArgs {
     #[arg(skip = stack::Start::Failed)]
     pub(crate) start: stack::Start,
+    #[arg(skip)]
+    pub(crate) stop_timeout: Option<std::time::Duration>,
     /// Build the image of each service that has `build`, also if it has `image` and that image exists
     #[arg(long)]
     pub(crate) build: bool,
@@ -266,6 +268,7 @@ impl ChangeArgs {
             },
             prune: self.prune,
             start: self.start,
+            stop_timeout: self.stop_timeout,
             force_recreate: self.force_recreate,
             change_reading: self.change_reading,
             change_origin: self.change_origin,

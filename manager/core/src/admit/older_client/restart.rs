@@ -1,22 +1,29 @@
-//! Keeps a Compose service without a restart policy. An older client sends a default of its own, which looks like a written policy.
+//! Decides the restart policy of a Compose service whose file names none, while older clients or nodes take part.
 
 use model::Level;
-use model::object::{ObjectKind, Service};
-use model::spec::{Life, RestartCondition, RestartPolicy, StackSpec};
+use model::object::Key;
+use model::spec::{Life, RestartCondition, RestartPolicy, StackSpec, TaskSpec};
 
-use crate::admit::{Refusal, owner};
+use crate::admit::owner;
 use crate::state::{Kind, State};
 
-/// Keeps the stored policies if the files are those of the last deploy. Other variables add no key to them.
+/// Completes the policies of a deploy, and returns warnings.
 ///
-/// # Errors
-/// [`Refusal`] if other files would replace a container for such a default. Until the level is raised, the older meaning holds instead.
-pub(super) fn keep(state: &State, client: Option<Level>, stack: &mut StackSpec) -> Result<(), Refusal> {
+/// An older client sends a default that looks like a written policy. With the files of the last deploy, the stored policies stay: other
+/// variables add no key to them. With other files, its policies hold, but replace no container.
+pub(super) fn complete(state: &State, client: Option<Level>, stack: &mut StackSpec) -> Vec<String> {
+    let namespace = stack.namespace.clone();
+    let stored = |name: &str| stored_task(state, &namespace, name);
+    let mut warnings = Vec::new();
     if client >= Some(Level::UNWRITTEN_RESTART) {
-        return Ok(());
+        if state.level() < Level::UNWRITTEN_RESTART {
+            warnings.extend(stack.keep_restarts(stored).map(str::to_owned));
+        }
+        return warnings;
     }
-    let stored = state.stack(&stack.namespace).and_then(|record| record.source());
-    let has_same_files = stored
+    stack.has_default_restarts = true;
+    let source = state.stack(&namespace).and_then(|record| record.source());
+    let has_same_files = source
         .zip(stack.source.as_ref())
         .is_some_and(|(old, new)| (&old.files, &old.compose_files) == (&new.files, &new.compose_files));
     for spec in stack
@@ -24,13 +31,10 @@ pub(super) fn keep(state: &State, client: Option<Level>, stack: &mut StackSpec) 
         .iter_mut()
         .filter(|s| s.task.life() == Life::Compose)
     {
-        let key = state
-            .named(Kind::Service, &spec.name)
-            .filter(|key| owner::belongs(state, *key, &stack.namespace));
-        let Some(old) = key.and_then(|key| Service::of(state.object(key)?)) else {
+        let Some(old) = stored(&spec.name) else {
             continue;
         };
-        let is_unwritten = old.spec.task.restart == RestartPolicy::UNWRITTEN;
+        let is_unwritten = old.restart == RestartPolicy::UNWRITTEN;
         if has_same_files {
             if is_unwritten {
                 spec.task.restart = RestartPolicy::UNWRITTEN;
@@ -38,8 +42,6 @@ pub(super) fn keep(state: &State, client: Option<Level>, stack: &mut StackSpec) 
             for sent in &mut spec.task.companions {
                 let never = Some(RestartCondition::None);
                 if old
-                    .spec
-                    .task
                     .companions
                     .iter()
                     .any(|own| own.name == sent.name && own.own_restart == never)
@@ -47,15 +49,21 @@ pub(super) fn keep(state: &State, client: Option<Level>, stack: &mut StackSpec) 
                     sent.own_restart = never;
                 }
             }
-        } else if state.level() >= Level::UNWRITTEN_RESTART
-            && is_unwritten
-            && spec.task.restart.condition != RestartCondition::None
-        {
-            return Err(Refusal::invalid(format!(
-                "E_LEVEL: service {} has no restart policy, and this command would replace its containers to give it one: repeat the change with rswarm 0.7 or newer",
-                spec.name
-            )));
+        } else if is_unwritten && spec.task.restart.condition != RestartCondition::None {
+            warnings.push(format!(
+                "service {} gets the restart condition {}: if its file names none, write `restart: \"no\"`, or deploy with rswarm 0.7 or newer",
+                spec.name,
+                spec.task.restart.condition.as_str()
+            ));
         }
     }
-    Ok(())
+    warnings
+}
+
+fn stored_task<'a>(state: &'a State, stack: &str, name: &str) -> Option<&'a TaskSpec> {
+    let key = state
+        .named(Kind::Service, name)
+        .filter(|key| owner::belongs(state, *key, stack));
+    let Key::Service(id) = key? else { return None };
+    Some(&state.service(id)?.spec.task)
 }

@@ -22,8 +22,9 @@ pub(super) fn switch_decision(
         .project
         .filter(|project| rights.has(Role::Deploy, Some(&project.namespace)));
     let project = project.map(StackSpec::try_from).transpose()?.unwrap_or_default();
+    let timeout = request.stop_grace_ns.map(std::time::Duration::from_nanos);
     Ok(Box::new(move |state, now, ids| {
-        admit::switch_with_copies(state, &request.references, switch, &project, now, ids)
+        admit::switch_with_copies(state, &request.references, switch, timeout, &project, now, ids)
     }))
 }
 

@@ -62,8 +62,8 @@ impl ControlRpc {
         };
         Ok(Box::new(move |state, now, ids| {
             Sight::new(state, &rights).require(Role::Deploy, Some(&stack.namespace))?;
-            let (mut wanted, mut warnings) = (stack.clone(), Vec::new());
-            admit::older_client::complete_deploy(state, client, &mut wanted)?;
+            let mut wanted = stack.clone();
+            let mut warnings = admit::older_client::complete_deploy(state, client, &mut wanted)?;
             for spec in &mut wanted.services {
                 let pinning = if keep_images.contains(&spec.name) {
                     &keeping

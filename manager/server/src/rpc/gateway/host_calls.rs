@@ -210,6 +210,9 @@ impl HostCall<'_> {
                     self.name_task(&mut r.container)
                 })
             }
+            HostRpc::WaitContainer => edit(message, |r: &mut w::WaitContainerRequest| {
+                self.name_task(&mut r.container)
+            }),
             HostRpc::Stats => edit(message, |r: &mut w::StatsRequest| {
                 r.containers.iter_mut().try_for_each(|name| self.name_task(name))
             }),
@@ -290,14 +293,10 @@ impl HostCall<'_> {
 
     fn enter(&self, start: &mut w::ExecStart) -> Result<(), Status> {
         self.name_task(&mut start.container)?;
-        let state = self.sight.state;
-        let task = start.container.parse().ok().and_then(|id| state.task(id));
-        let service = task.and_then(|task| state.service(task.service));
-        // The streams of `compose run` give no more than an exec in its container does.
-        let is_one_off = service.is_some_and(|service| service.spec.one_off_of().is_some());
-        if start.privileged || (start.attach && !is_one_off) {
+        // The streams of the main program give no more than an exec in its container does.
+        if start.privileged {
             return Err(refused(&Refusal::forbidden(
-                "E_ROLE: attach and exec --privileged need the role admin: use exec without --privileged",
+                "E_ROLE: exec --privileged needs the role admin: use exec without --privileged",
             )));
         }
         Ok(())
