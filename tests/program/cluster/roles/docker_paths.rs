@@ -75,10 +75,10 @@ admin:all   -   POST /containers/{id}/pause $C
 admin:all   -   POST /containers/{id}/unpause $C
 admin:all   -   POST /containers/{id}/rename $C?name=other
 admin:all   -   POST /containers/{id}/update $C {}
-deploy:in   200 POST /containers/{id}/attach $C?stream=1&stdout=1
+admin:all   -   POST /containers/{id}/attach $C?stream=1&stdout=1
 admin:all   -   GET /containers/{id}/attach/ws $C
 admin:all   -   POST /containers/{id}/resize $C?h=1&w=1
-read:in     200 POST /containers/{id}/wait $C
+admin:all   -   POST /containers/{id}/wait $C
 admin:all   200 POST /containers/prune
 operate:in  200 GET /containers/{id}/logs $C?stdout=1
 read:in     200 GET /containers/{id}/stats $C?stream=0&one-shot=1
@@ -170,13 +170,6 @@ fn ask(
             "head".into()
         } else {
             format!("request = {method}")
-        };
-        // The body of these answers lasts as long as the container, so curl reads only their head.
-        let is_endless = path.ends_with("/wait") || path.contains("/attach?");
-        let method = if is_endless {
-            format!("head\nheader = \"Connection: close\"\n{method}")
-        } else {
-            method
         };
         writeln!(
             config,
