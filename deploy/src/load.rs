@@ -402,11 +402,6 @@ impl Compose {
         )
     }
 
-    /// The volumes that these files give to the stack `namespace`.
-    pub fn own_volumes(&self, namespace: &str) -> crate::ProjectVolumes {
-        crate::ProjectVolumes::of(&ComposeFile::read(&self.tree), namespace)
-    }
-
     /// Warnings for the user, for example about ignored keys and unset variables.
     pub fn warnings(&self) -> &[Problem] {
         &self.warnings

@@ -8,7 +8,7 @@ use model::spec::{
 
 use super::literal::quote;
 use super::mount::{OWN_SLOT, slot_volume};
-use crate::compose::{ComposeFile, ComposeMountKind, ComposeService};
+use crate::compose::ComposeService;
 
 /// Makes the mounts that keep the volumes of a service's image, like anonymous volumes of the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -86,21 +86,6 @@ pub struct ProjectVolumes {
 }
 
 impl ProjectVolumes {
-    pub(crate) fn of(file: &ComposeFile, namespace: &str) -> Self {
-        let objects = file.volumes.iter().map(|volume| &volume.object);
-        let named = (objects.filter(|object| !object.external))
-            .map(|object| (object.name.clone()).unwrap_or_else(|| format!("{namespace}_{}", object.key)));
-        let anonymous = file.containers().flat_map(|service| {
-            let mounts = service.volumes.iter();
-            let own = mounts.filter(|m| m.source.is_empty() && matches!(m.kind, ComposeMountKind::Volume(_)));
-            own.map(|mount| slot_volume(namespace, &service.key, &mount.target, OWN_SLOT))
-        });
-        Self {
-            names: named.chain(anonymous).collect(),
-            services: file.containers().map(|service| service.key.clone()).collect(),
-        }
-    }
-
     /// Whether a volume of the stack is one of these.
     pub fn has(&self, name: &str, labels: &Labels) -> bool {
         (labels.get(IMAGE_VOLUME_LABEL)).is_some_and(|key| self.services.contains(key))

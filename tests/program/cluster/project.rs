@@ -222,8 +222,8 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
         &typed(bed, 1, &other, "down -v --change-origin", 0)?,
         "These services stay",
     )?;
-    contains(&run("down -p app -f missing.yaml", 1)?, "nothing was removed")?;
-    contains(&run("down db", 0)?, "Removing service app_db")?;
+    contains(&run("down -p app -f missing.yaml", 1)?, "nothing was done")?;
+    contains(&run("compose down -t 1 db", 0)?, "Removing service app_db")?;
     run("service inspect app_once", 0)?;
     run("up", 0)?;
     bed.ok(1, "exec app_db.1 cat /db/rows")?;

@@ -47,6 +47,15 @@ fn operators_keep_what_they_cannot_see(team: &Team<'_>) -> Outcome {
         let line = format!("service update -d --env-add KEY={value} shop_idle");
         team.refused("operate:shop", &line, "needs the role deploy:shop")?;
     }
+    let preview = team.ok("read:shop", "compose -p shop --dry-run down")?;
+    contains(&preview, "Would remove service shop_web")?;
+    team.refused(
+        "operate:shop",
+        "compose -p shop down -t 0",
+        "needs the role deploy",
+    )?;
+    team.ok("operate:shop", "compose -p shop down idle")?;
+    team.ok("operate:shop", "compose -p shop start idle")?;
     team.refused("read:shop", "service logs shop_web", "needs the role operate")?;
     contains(&team.bed.ok(team.entry, "audit --refused --stack shop")?, "user0")?;
     team.refused("operate:shop", "restart shop_web", "service update --force")?;

@@ -3,6 +3,7 @@
 mod config;
 mod containers;
 mod deployed;
+pub(super) mod down;
 mod events;
 mod files;
 mod lifecycle;
@@ -19,10 +20,10 @@ use clap::ValueEnum;
 use client::stack::ProjectOptions;
 
 use self::deployed::Deployed;
+use self::down::DownOptions;
 use self::lifecycle::ComposeStopArgs;
 use crate::client::{Client, Fail};
 use crate::command::build::Progress;
-use crate::command::down::{self, DownOptions};
 use crate::command::help_headings;
 use crate::command::stack::apply::DeployArgs;
 use crate::command::stats::StatsOptions;
@@ -268,11 +269,16 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
             options.flags.no_start = true;
             up::up(client, project, *options).await
         }
-        C::Down { options, rmi, stop } => {
+        C::Down {
+            mut options,
+            rmi,
+            stop,
+        } => {
             if rmi.is_some() {
                 render::warn("--rmi has no effect: `rswarm image prune` removes unused images");
             }
-            down::run(client, project, &stop.into_keys(), options).await
+            options.timeout = stop.timeout();
+            down::run(client, project, &stop.services, options).await
         }
         C::Ps(args) => list::ps(client, &deployed.await?, args).await,
         C::Logs(args) => containers::logs(client, &deployed.await?, args).await,
@@ -301,7 +307,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
             }
             None => lifecycle::kill(client, &deployed.await?, &services, remove_orphans).await,
         },
-        C::Rm(args) => remove::remove(client, &deployed.await?, &project, args).await,
+        C::Rm(args) => remove::remove(client, &deployed.await?, args).await,
         C::Pull(args) => files::pull(client, project, args).await,
         C::Build(mut build) => {
             let general = args

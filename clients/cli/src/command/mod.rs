@@ -10,7 +10,6 @@ pub(crate) mod container;
 mod container_options;
 mod context;
 pub(crate) mod cp;
-mod down;
 pub(crate) mod events;
 pub(crate) mod exec;
 pub(crate) mod file;
@@ -60,7 +59,7 @@ pub(crate) enum Command {
     #[command(mut_args(help_headings::under_heading))]
     Up(Box<up::UpArgs>),
     #[command(mut_args(help_headings::without_deploy))]
-    Down(down::DownArgs),
+    Down(compose::down::DownArgs),
     Compose(Box<compose::ComposeArgs>),
     Status(status::Args),
     Console(console::Args),
@@ -177,7 +176,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     let client = lenient.as_ref().unwrap_or(client);
     match command {
         Command::Up(a) => up::up(client, a.project.options()?, a.options).await,
-        Command::Down(a) => down::run(client, a.project.options()?, &a.services, a.options).await,
+        Command::Down(a) => compose::down::run(client, a.project.options()?, &a.services, a.options).await,
         Command::Compose(a) => Box::pin(compose::run(client, *a)).await,
         Command::Status(a) => status::run(client, a).await,
         Command::PortForward(a) => Box::pin(port_forward::run(client, a)).await,

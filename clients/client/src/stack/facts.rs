@@ -52,10 +52,7 @@ pub(super) fn declared(
 }
 
 /// The source of a stack, also of a removed one. It is empty if the last revision has none, and absent if the stack has no history.
-pub(super) async fn last_source<E: CallError>(
-    client: &Client<E>,
-    name: &str,
-) -> Result<Option<StackSource>, E> {
+pub async fn last_source<E: CallError>(client: &Client<E>, name: &str) -> Result<Option<StackSource>, E> {
     let request = GetStackSourceRequest {
         namespace: name.to_owned(),
         ..GetStackSourceRequest::default()

@@ -12,7 +12,6 @@ use super::frontend::{Messages, StackError};
 use super::machine::Machine;
 use super::manifests::{self, ManifestChoices, ProjectTexts, problem_of};
 use super::recorder::SourceRecorder;
-use super::remove::StackVolumes;
 use super::selection::ServiceSelection;
 use crate::calls::{CallError, Client};
 
@@ -62,11 +61,9 @@ pub struct ProjectOptions {
 }
 
 impl ProjectOptions {
-    /// The name of the stack, if the user has given it without files and profiles. As in Compose, that means all its services.
-    pub fn stack_as_a_whole(&self) -> Option<&String> {
-        self.name
-            .as_ref()
-            .filter(|_| self.files.is_empty() && self.profiles.is_empty())
+    /// Whether the user has named the stack and no file. As in Compose, that means all its services, whatever the profiles.
+    pub fn stack_as_a_whole(&self) -> bool {
+        self.name.is_some() && self.files.is_empty()
     }
 }
 
@@ -438,8 +435,7 @@ impl LoadedProject<'_> {
     pub fn may_be_unrelated(&self) -> bool {
         let found = &self.found;
         found.texts.are_manifests
-            && found.options.name.is_some()
-            && found.options.files.is_empty()
+            && found.options.stack_as_a_whole()
             && found.variable("COMPOSE_FILE").is_none()
     }
 
@@ -451,15 +447,6 @@ impl LoadedProject<'_> {
     /// The services of all profiles.
     pub fn outline(&self) -> Vec<ServiceOutline> {
         self.compose.outline(&self.name, &self.found.profiles())
-    }
-
-    /// The volumes that the files declare.
-    pub fn volumes(&self) -> StackVolumes {
-        StackVolumes {
-            external: self.compose.external_volumes().into_iter().collect(),
-            of_files: Some(self.compose.own_volumes(&self.name)),
-            ..StackVolumes::default()
-        }
     }
 
     /// What the files and the command tell the planner. `specs` are the converted services, and `node` has the paths of the project.

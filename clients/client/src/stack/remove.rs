@@ -85,139 +85,73 @@ struct VolumePlan {
     notes: Vec<String>,
 }
 
-fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[ClusterVolume]) -> VolumePlan {
-    let mut plan = VolumePlan::default();
-    let is_owned = |volume: &ClusterVolume| {
-        let owner = volume.owner.parse::<VolumeOwner>();
-        owner.is_ok_and(|owner| owner.borrowed().stack() == Some(stack))
-    };
-    let (mut foreign, mut others, mut used) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
-    for (number, node) in nodes.iter().enumerate() {
-        for volume in node.volumes.iter().flatten() {
-            let labels = Labels::from_iter(volume.labels.clone());
-            let is_own = match labels.get(STACK_LABEL) {
-                Some(owner) => owner == stack,
-                // The user has made the folder, as with `run -v`. A namesake on another node is not the stack's.
-                None => {
-                    known.iter().any(|own| {
-                        own.name == volume.name
-                            && is_owned(own)
-                            && (own.home == node.host || own.copies.contains(&node.host))
-                    }) && names.of_files.is_some()
-                }
-            };
-            if is_own && names.includes(&volume.name, &labels) {
-                plan.remove.entry(volume.name.clone()).or_default().push(number);
-            } else if names.in_use.has(&volume.name, &labels) {
-                used.extend(names.declared.get(&volume.name).cloned());
-            } else if is_own {
-                others.insert(&volume.name);
-            } else if names.declared.contains(&volume.name) {
-                foreign.insert(&volume.name);
-            }
-        }
-    }
-    // The managers may know a volume that has no folder yet.
-    for volume in known.iter().filter(|volume| {
-        names.declared.contains(&volume.name) && names.includes(&volume.name, &Labels::new())
-    }) {
-        plan.remove.entry(volume.name.clone()).or_default();
-    }
-    plan.remove.retain(|name, _| !foreign.contains(name));
-    let mut given_away = BTreeSet::new();
-    for volume in known.iter().filter(|volume| volume.is_reassigned) {
-        if !is_owned(volume) && plan.remove.remove(&volume.name).is_some() {
-            given_away.insert(&volume.name);
-        }
-    }
-    for (kept, why) in [
-        (&given_away, "it has another owner now"),
-        (&foreign, "the stack did not make it"),
-        (&others, "no service of this command mounts it"),
-    ] {
-        let kept = kept.iter().filter(|name| !names.external.contains(**name));
-        plan.notes.extend(kept.map(|name| {
-            format!("Volume {name} stays, because {why}: `rswarm volume rm --cluster {name}` removes it")
-        }));
-    }
-    plan.notes.extend(
-        used.iter()
-            .map(|name| format!("Volume {name} stays, because another service uses it")),
-    );
-    for ClusterVolume {
-        name, home, copies, ..
-    } in known.iter().filter(|volume| {
-        !names.external.contains(&volume.name) && !names.in_use.has(&volume.name, &Labels::new())
-    }) {
-        let may_be_own = plan.remove.contains_key(name) || name.starts_with(&format!("{stack}_"));
-        let silent = nodes.iter().filter(|node| node.volumes.is_none() && may_be_own);
-        for NodeVolumeList { host, .. } in
-            silent.filter(|node| node.host == *home || copies.contains(&node.host))
-        {
-            plan.stay.push(format!(
-                "volume {name} stays on {host}, which does not answer: run this command again when it is back"
-            ));
-            // Without its home, the next deploy would begin with an empty volume beside the old one.
-            if host == home {
-                plan.remove.remove(name);
-            }
-        }
-    }
-    plan
-}
-
-/// What is known about the volumes of a stack, apart from the labels that they have on their nodes.
+/// The volumes that a command may delete.
 #[derive(Debug, Default)]
 pub struct StackVolumes {
-    /// The result of [`declared_volumes`].
-    pub declared: BTreeSet<String>,
-    /// Volumes that the files mark as external. They stay, even if the stack once made them.
-    pub external: BTreeSet<String>,
-    /// The volumes of the files: no others go, because another project may have had the same name. Absent: there are no files.
-    pub of_files: Option<ProjectVolumes>,
-    /// The volumes of the services that stay.
-    pub in_use: ProjectVolumes,
+    /// The volumes of its services.
+    pub named: ProjectVolumes,
+    /// Whether it also means all others that the stack has made.
+    pub takes_all: bool,
+    /// External volumes, and those of the services that stay. They stay, even if they are named.
+    pub kept: ProjectVolumes,
 }
 
-impl StackVolumes {
-    /// Whether a volume of the stack is to be removed.
-    pub(super) fn includes(&self, name: &str, labels: &Labels) -> bool {
-        let is_named = self.of_files.as_ref().is_none_or(|own| own.has(name, labels));
-        is_named && !self.external.contains(name) && !self.in_use.has(name, labels)
-    }
-
-    /// The volumes that the managers know, and that the files do not exclude.
-    ///
-    /// # Errors
-    /// The manager does not answer.
-    pub async fn known<E: CallError>(&self, client: &Client<E>) -> Result<Vec<String>, E> {
-        let all = cluster_volumes(client).await?.into_iter();
-        let mut names = Vec::from_iter(all.map(|volume| volume.name));
-        names.retain(|name| self.includes(name, &Labels::new()));
-        Ok(names)
-    }
-
-    /// Whether a volume is one of [`Self::declared`], whose names may be templates.
-    pub fn declares(&self, name: &str) -> bool {
-        let own = ProjectVolumes {
-            names: self.declared.iter().cloned().collect(),
-            ..ProjectVolumes::default()
-        };
-        own.has(name, &Labels::new())
-    }
-
-    /// Counts the volumes of a deployed service as those of the files. A chart shows them only with the values of its deploy.
-    pub fn add_deployed(&mut self, stack: &str, service: &ServiceSpec) {
-        let own = declared_volumes(stack, std::iter::once(service));
-        for mount in service.task.mounts() {
-            if let MountKind::Volume { name, .. } = &mount.kind
-                && !own.contains(name)
-            {
-                self.external.insert(name.clone());
-            }
+/// A volume goes if the command means it, it is the stack's own on each node, and its home answers.
+fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[ClusterVolume]) -> VolumePlan {
+    let mut plan = VolumePlan::default();
+    // The managers may know a volume that has no folder yet.
+    let mut all = BTreeMap::from_iter(known.iter().map(|own| (&own.name, (Some(own), Vec::new()))));
+    for (number, node) in nodes.iter().enumerate() {
+        for volume in node.volumes.iter().flatten() {
+            let (_, folders) = all.entry(&volume.name).or_default();
+            folders.push((number, Labels::from_iter(volume.labels.clone())));
         }
-        self.of_files.get_or_insert_default().names.extend(own);
     }
+    for (name, (record, folders)) in all {
+        let labels = Labels::from_iter(folders.iter().flat_map(|(_, labels)| labels.clone()));
+        let owner = record.and_then(|record| record.owner.parse::<VolumeOwner>().ok());
+        let is_owner = owner.is_some_and(|owner| owner.borrowed().stack() == Some(stack));
+        let is_on = |host: &String| record.is_some_and(|own| own.home == *host || own.copies.contains(host));
+        let is_own = folders.iter().all(|(at, labels)| match labels.get(STACK_LABEL) {
+            Some(maker) => maker == stack,
+            // The user has made the folder, as with `run -v`.
+            None => is_owner && is_on(&nodes[*at].host) && !names.takes_all,
+        });
+        let is_made = labels.get(STACK_LABEL).is_some_and(|maker| maker == stack);
+        let is_meant = names.named.has(name, &labels) || (names.takes_all && is_made);
+        if names.kept.has(name, &labels) {
+            if is_meant && is_made {
+                plan.notes
+                    .push(format!("Volume {name} stays, because it is external or in use"));
+            }
+            continue;
+        }
+        let may_be_meant = is_meant || name.starts_with(&format!("{stack}_"));
+        let mut silent = Vec::from_iter(nodes.iter().filter(|n| n.volumes.is_none()).map(|n| &n.host));
+        silent.retain(|host| may_be_meant && is_on(host));
+        plan.stay.extend(silent.iter().map(|host| {
+            format!(
+                "volume {name} stays on {host}, which does not answer: run this command again when it is back"
+            )
+        }));
+        let why = match record {
+            // Without its home, the next deploy would begin with an empty volume beside the old one.
+            Some(record) if silent.contains(&&record.home) => continue,
+            _ if !is_meant && !is_made => continue,
+            _ if !is_meant => "this command does not name it",
+            _ if !is_own => "the stack did not make it",
+            Some(record) if !is_owner && (record.is_reassigned || !is_made) => "it has another owner",
+            _ => {
+                let holders = folders.iter().map(|(at, _)| *at);
+                plan.remove.insert(name.clone(), holders.collect());
+                continue;
+            }
+        };
+        plan.notes.push(format!(
+            "Volume {name} stays, because {why}: `rswarm volume rm --cluster {name}` removes it"
+        ));
+    }
+    plan
 }
 
 /// Returns the volumes that [`remove_volumes`] would remove, and tells why others would stay.
@@ -227,9 +161,10 @@ impl StackVolumes {
 pub async fn preview_volumes<E: CallError>(
     client: &Client<E>,
     stack: &str,
-    names: &StackVolumes,
+    names: Option<&StackVolumes>,
     out: &impl Messages,
 ) -> Result<Vec<String>, E> {
+    let Some(names) = names else { return Ok(Vec::new()) };
     let (nodes, known) = tokio::try_join!(node_volumes(client), cluster_volumes(client))?;
     let plan = plan(stack, names, &nodes, &known);
     plan.notes
@@ -452,20 +387,23 @@ mod tests {
             ("kept", "shop"),
             ("shop_old", ""),
             ("shop_filled", ""),
+            ("shop_twice", "shop"),
             ("shop_far", "shop"),
             ("shop_other", "shop"),
             ("shop_given", "shop"),
         ];
         let nodes = [
             node(1, Some(&first)),
-            node(2, Some(&[("shop_cache", "shop"), ("shop_filled", "")])),
+            node(2, Some(&[("shop_cache", "shop"), ("shop_twice", "")])),
             node(3, None),
         ];
         let names = StackVolumes {
-            declared: ["shop_old".into(), "shop_new".into()].into(),
-            in_use: ProjectVolumes::default(),
-            external: ["kept".into()].into(),
-            of_files: Some(ProjectVolumes {
+            takes_all: false,
+            kept: ProjectVolumes {
+                names: ["kept".into()].into(),
+                ..ProjectVolumes::default()
+            },
+            named: ProjectVolumes {
                 names: [
                     "shop_cache",
                     "shop_far",
@@ -473,21 +411,27 @@ mod tests {
                     "shop_new",
                     "shop_given",
                     "shop_filled",
+                    "shop_twice",
+                    "kept",
+                    "theirs",
                 ]
                 .map(String::from)
                 .into(),
                 ..ProjectVolumes::default()
-            }),
+            },
+        };
+        let owned = |name: &str| ClusterVolume {
+            owner: "stack:shop".into(),
+            ..at(name, "h1")
         };
         let known = [
             at("shop_far", "h3"),
             at("other", "h3"),
-            at("shop_new", "h1"),
+            owned("shop_new"),
+            at("theirs", "h1"),
             at("shop_old", "h1"),
-            ClusterVolume {
-                owner: "stack:shop".into(),
-                ..at("shop_filled", "h1")
-            },
+            owned("shop_filled"),
+            owned("shop_twice"),
             ClusterVolume {
                 owner: "stack:hr".into(),
                 is_reassigned: true,
@@ -505,6 +449,9 @@ mod tests {
             Vec::from_iter(lines.iter().filter_map(|line| line.split(' ').nth(1))).join(" ")
         };
         assert_eq!(named(&plan.stay), "shop_far");
-        assert_eq!(named(&plan.notes), "shop_given shop_old shop_other");
+        assert_eq!(
+            named(&plan.notes),
+            "kept shop_given shop_old shop_other shop_twice theirs"
+        );
     }
 }

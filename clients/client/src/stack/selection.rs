@@ -1,6 +1,6 @@
-//! Chooses the services of a Compose project that a deploy changes and starts.
+//! Reduces a deploy to the selected services, and applies the options of `up` to them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use deploy::Converted;
@@ -8,6 +8,7 @@ use model::object::Service;
 use model::spec::{RouteAuth, ServiceMode, ServiceSpec, StackSpec, Starts};
 
 use super::frontend::StackError;
+use super::outline::{CommandWords, ProjectOutline};
 
 /// What the deploy of a Compose project starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -59,47 +60,10 @@ impl ServiceSelection {
         (start, is_forced): (Start, bool),
     ) -> Result<Vec<ServiceSpec>, StackError> {
         let services = &mut converted.stack.services;
-        let position = |key: &String| keys.iter().position(|known| known == key);
-        // A service with `network_mode: service:NAME` is a container of that service.
-        let has_sidecar =
-            |key: &String, spec: &ServiceSpec| spec.task.companions.iter().any(|other| other.name == *key);
-        for key in self
-            .scale
-            .iter()
-            .map(|(key, _)| key)
-            .chain(&self.job)
-            .filter(|key| position(key).is_none())
-        {
-            if let Some((host, _)) = keys
-                .iter()
-                .zip(&*services)
-                .find(|(_, spec)| has_sidecar(key, spec))
-            {
-                return Err(StackError::Refused(format!(
-                    "{key} is a container of the service {host}, and cannot run by itself: name {host}"
-                )));
-            }
-        }
-        let number = |key: &String| {
-            position(key).ok_or_else(|| {
-                StackError::Refused(format!(
-                    "the files have no service {key}: choose from {}",
-                    keys.join(", ")
-                ))
-            })
-        };
-        let named = self.keys.iter().map(|key| {
-            number(key).or_else(|error| {
-                services
-                    .iter()
-                    .position(|spec| has_sidecar(key, spec))
-                    .ok_or(error)
-            })
-        });
-        let named = named.collect::<Result<BTreeSet<_>, _>>()?;
+        let exactly = |key| CommandWords::of(std::slice::from_ref(key));
         let mut scaled = BTreeSet::new();
         for (key, wanted) in &self.scale {
-            let at = number(key)?;
+            let at = positions(services, keys, exactly(key))?[0];
             let (ServiceMode::Replicated { replicas }
             | ServiceMode::ReplicatedJob {
                 completions: replicas,
@@ -119,8 +83,19 @@ impl ServiceSelection {
                     .for_each(|s| s.task.depends_on.retain(|d| d.service != name));
             }
         }
-        let job = self.job.as_ref().map(number).transpose()?;
-        let chosen = self.with_dependencies(services, &named, job);
+        let job = match &self.job {
+            Some(key) => positions(services, keys, exactly(key))?.pop(),
+            None => None,
+        };
+        let mut words = CommandWords::of(&self.keys);
+        words.companions = Some(|_| true);
+        let named = positions(services, keys, words)?;
+        let needs = |spec: &ServiceSpec, other: &ServiceSpec| {
+            spec.task.depends_on.iter().any(|d| d.service == other.name)
+                || (job.is_none_or(|at| services[at].name != spec.name) && asks_for_login(spec, other))
+        };
+        words.brings = if self.no_deps { None } else { Some(&needs) };
+        let chosen = positions(services, keys, words)?;
         if !self.no_recreate {
             let mut changed = chosen.clone();
             changed.retain(|at| Some(*at) != job);
@@ -128,7 +103,7 @@ impl ServiceSelection {
         }
         let (mut starts, mut only_scaled, mut is_sent) = (Starts::default(), Vec::new(), Vec::new());
         for (at, spec) in services.iter_mut().enumerate() {
-            let is_named = named.is_empty() || named.contains(&at);
+            let is_named = named.contains(&at);
             spec.task.force_update = u64::from(if is_named {
                 is_forced || self.renews_volumes
             } else {
@@ -198,36 +173,23 @@ impl ServiceSelection {
         }
         paths
     }
+}
 
-    fn with_dependencies(
-        &self,
-        services: &[ServiceSpec],
-        named: &BTreeSet<usize>,
-        job: Option<usize>,
-    ) -> BTreeSet<usize> {
-        if named.is_empty() {
-            return (0..services.len()).collect();
-        }
-        let numbers: BTreeMap<&String, usize> = services.iter().map(|s| &s.name).zip(0..).collect();
-        let (mut chosen, mut open) = (BTreeSet::new(), Vec::from_iter(named.iter().copied()));
-        while let Some(at) = open.pop() {
-            if chosen.insert(at) && !self.no_deps {
-                open.extend(
-                    services[at]
-                        .task
-                        .depends_on
-                        .iter()
-                        .filter_map(|d| numbers.get(&d.service).copied()),
-                );
-                if Some(at) != job {
-                    open.extend(
-                        (0..services.len()).filter(|other| asks_for_login(&services[at], &services[*other])),
-                    );
-                }
-            }
-        }
-        chosen
-    }
+/// The positions of the services that the words mean. A conversion has only active services.
+fn positions(
+    services: &[ServiceSpec],
+    keys: &[String],
+    words: CommandWords<'_>,
+) -> Result<Vec<usize>, StackError> {
+    let outline = ProjectOutline {
+        is_whole: true,
+        ..ProjectOutline::default()
+    };
+    let specs = Vec::from_iter(keys.iter().map(String::as_str).zip(services));
+    let chosen = outline.select(&specs, words)?;
+    Ok((0..specs.len())
+        .filter(|at| chosen.contains(specs[*at].0))
+        .collect())
 }
 
 /// Whether the files give a service another number of replicas. As in Compose, that also counts with `--no-recreate`.
@@ -271,22 +233,15 @@ fn check_moves(
     services: &[ServiceSpec],
     keys: &[String],
     stored: &[Arc<ServiceSpec>],
-    changed: &BTreeSet<usize>,
+    changed: &[usize],
 ) -> Result<(), StackError> {
-    let mut takers = BTreeMap::new();
-    for (at, spec) in services
-        .iter()
-        .enumerate()
-        .filter(|(at, _)| !changed.contains(at))
-    {
-        takers.extend(claims(spec).into_iter().map(|claim| (claim, at)));
-    }
     for &at in changed {
         let old = stored.iter().find(|old| old.name == services[at].name);
         let had = old.map(|old| claims(old)).unwrap_or_default();
         for claim in had.difference(&claims(&services[at])) {
-            if let Some(taker) = takers.get(claim) {
-                let (from, to) = (&keys[at], &keys[*taker]);
+            let mut others = (0..services.len()).filter(|other| !changed.contains(other));
+            if let Some(taker) = others.find(|other| claims(&services[*other]).contains(claim)) {
+                let (from, to) = (&keys[at], &keys[taker]);
                 return Err(StackError::Refused(format!(
                     "the files move {claim} from service {from} to {to}, and this command would only remove it: deploy both with `rswarm up {from} {to}`"
                 )));
@@ -307,6 +262,18 @@ mod tests {
 
     use super::*;
 
+    fn stack_of(services: &[ServiceSpec]) -> Converted {
+        Converted {
+            stack: StackSpec {
+                services: services.to_vec(),
+                ..StackSpec::default()
+            },
+            images: Vec::new(),
+            image_mounts: Vec::new(),
+            path_nodes: Default::default(),
+        }
+    }
+
     #[test]
     fn a_route_brings_its_login_and_moves_only_as_a_whole() {
         let keys = ["a", "b", "c"].map(String::from);
@@ -324,16 +291,24 @@ mod tests {
             headers: Vec::new(),
         };
         services[1].logins.insert("staff".into(), login);
-        for (job, wanted) in [(None, 3), (Some(0), 1)] {
-            let chosen = ServiceSelection::default().with_dependencies(&services, &BTreeSet::from([0]), job);
-            assert_eq!(chosen.len(), wanted, "{job:?}");
+        for (job, wanted) in [(None, 3), (Some("a"), 1)] {
+            let selection = ServiceSelection {
+                keys: vec!["a".into()],
+                job: job.map(String::from),
+                ..ServiceSelection::default()
+            };
+            let mut converted = stack_of(&services);
+            selection
+                .apply(&mut converted, &keys, &[], (Start::All, false))
+                .unwrap();
+            assert_eq!(converted.stack.services.len(), wanted, "{job:?}");
         }
         let stored = [Arc::new(ServiceSpec {
             name: "c".into(),
             ..services[0].clone()
         })];
         for (changed, wanted) in [([1, 2], false), ([0, 2], true)] {
-            let checked = check_moves(&services, &keys, &stored, &BTreeSet::from(changed));
+            let checked = check_moves(&services, &keys, &stored, &changed);
             assert_eq!(checked.is_ok(), wanted, "{changed:?}");
         }
     }
@@ -388,15 +363,7 @@ mod tests {
                 job: (named == "b").then(|| named.to_owned()),
                 ..ServiceSelection::default()
             };
-            let mut converted = Converted {
-                stack: StackSpec {
-                    services: services.to_vec(),
-                    ..StackSpec::default()
-                },
-                images: Vec::new(),
-                image_mounts: Vec::new(),
-                path_nodes: BTreeMap::new(),
-            };
+            let mut converted = stack_of(&services);
             let applied = selection.apply(&mut converted, &keys, &stored, (Start::All, false));
             let sent = String::from_iter(converted.stack.services.into_iter().map(|s| s.name));
             let starts = applied.ok().and(converted.stack.starts);

@@ -3,11 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use client::stack::{self, FoundProject, Machine, NoMessages, ProjectOptions, StackError, UnreadProject};
+use client::stack::{
+    self, CommandWords, FileState, FoundProject, LoadedProject, Machine, Messages, NoMessages,
+    ProjectOptions, ProjectOutline,
+};
 use model::access::{Rights, Role};
 use model::object::{Service, SlotKey, Task};
-use model::spec::StackSource;
-use proto::control::GetStackSourceRequest;
+use model::spec::{Companion, Labels, ServiceSpec};
+use proto::control::RemovedProject;
 use tonic::Code;
 
 use crate::client::{Client, Fail};
@@ -16,20 +19,8 @@ use crate::locate::{has_process, joined_name};
 /// The label of a job that `up --exit-code-from` runs in place of its service.
 pub(super) const STAND_IN_LABEL: &str = "compose.stand-in";
 
-/// The keys of the services in the active profiles.
-pub(super) fn active_keys(options: &ProjectOptions) -> Result<Vec<String>, Fail> {
-    let machine = Machine::of_process()?;
-    let project = FoundProject::find(&machine, options, &NoMessages)?.load()?;
-    Ok(project.compose.service_names())
-}
-
-/// Whether the user has named the project and no file. As in Compose, that means all deployed services, whatever the profiles.
-pub(super) fn means_all_deployed(options: &ProjectOptions) -> bool {
-    options.name.is_some() && options.files.is_empty()
-}
-
 /// Whether an error is an answer: there is no such thing, or none for this level, release, node or user.
-fn means_none(code: Code) -> bool {
+pub(super) fn means_none(code: Code) -> bool {
     matches!(
         code,
         Code::NotFound | Code::FailedPrecondition | Code::Unimplemented | Code::PermissionDenied
@@ -41,18 +32,6 @@ pub(super) async fn known_rights(client: &Client) -> Result<Rights, Fail> {
     match client.rights().await {
         Err(error) if error.code.is_some_and(means_none) => Ok(Rights::everywhere(Role::Admin)),
         rights => rights,
-    }
-}
-
-/// The source of a stack, if it has one.
-pub(super) async fn stored_source(client: &Client, stack: &str) -> Result<Option<StackSource>, Fail> {
-    let request = GetStackSourceRequest {
-        namespace: stack.to_owned(),
-        ..GetStackSourceRequest::default()
-    };
-    match client.control().get_stack_source(request).await {
-        Err(status) if means_none(status.code()) => Ok(None),
-        reply => Ok(reply?.into_inner().source.map(StackSource::from)),
     }
 }
 
@@ -99,44 +78,53 @@ pub(super) struct Deployed {
     pub(super) name: String,
     /// The keys of the files, in all profiles; none without files.
     pub(super) keys: Vec<String>,
-    /// The keys of the active profiles, or the mistakes of the files that hide them; absent: the command means all services.
-    active: Result<Option<BTreeSet<String>>, StackError>,
-    members: Vec<Member>,
+    pub(super) outline: ProjectOutline,
+    pub(super) members: Vec<Member>,
+    /// Whether the user has the role that removes services and asks the planner.
+    pub(super) may_deploy: bool,
+    /// The files as the planner judges them.
+    origin: Option<RemovedProject>,
+    /// Whether the command has `-p`.
+    is_named: bool,
+}
+
+/// Whether the files count. Manifests that the folder of a named stack happens to have do only if they guard some data.
+async fn is_related(client: &Client, project: &LoadedProject<'_>) -> Result<bool, Fail> {
+    if !project.may_be_unrelated() {
+        return Ok(true);
+    }
+    let mut own = deploy::ProjectVolumes::default();
+    own.names
+        .extend(project.outline().into_iter().flat_map(|s| s.volumes));
+    let known = stack::cluster_volumes(client).await?;
+    Ok(known.iter().any(|volume| own.has(&volume.name, &Labels::new())))
 }
 
 impl Deployed {
-    /// Reads the services. If the command or a variable names the project, it needs no files. A command that `acts` refuses a namesake.
+    /// Opens the project. A command that `acts` refuses a namesake.
     pub(super) async fn read(client: &Client, options: &ProjectOptions, acts: bool) -> Result<Self, Fail> {
+        let project = Self::open(client, options, acts, options.stack_as_a_whole(), &NoMessages).await?;
+        project.ask_planner(client, project.origin(false)).await?;
+        Ok(project)
+    }
+
+    /// Reads the files and the services. Without readable files, `-p` must name the stack; for reading, a variable may.
+    pub(super) async fn open(
+        client: &Client,
+        options: &ProjectOptions,
+        acts: bool,
+        is_whole: bool,
+        out: &impl Messages,
+    ) -> Result<Self, Fail> {
         let machine = Machine::of_process()?;
-        let loaded = FoundProject::load_whole(&machine, options, &NoMessages);
-        let may_be_namesake = acts && options.name.is_none();
-        let (name, keys, active, here) = match loaded {
-            Ok(mut project) => {
-                let here = if may_be_namesake {
-                    Some(project.for_removal(client, false).await?)
-                } else {
-                    None
-                };
-                let (keys, inactive) = (project.compose.service_names(), project.inactive_services());
-                let files_select = !means_all_deployed(options) && !project.has_manifests();
-                let active = files_select.then(|| &BTreeSet::from_iter(keys.clone()) - &inactive);
-                (project.name, keys, Ok(active), here)
-            }
-            Err(UnreadProject {
-                name: None, error, ..
-            }) => return Err(error.into()),
-            Err(UnreadProject {
-                name: Some(name),
-                has_files,
-                error,
-            }) => {
-                if may_be_namesake {
-                    return Err(Fail::new(format!(
-                        "{error}\nnothing was done: correct the files, or add -p {name} if you mean that stack"
-                    )));
-                }
-                let active = if has_files { Err(error) } else { Ok(None) };
-                (name, Vec::new(), active, None)
+        let loaded = FoundProject::load_whole(&machine, options, out);
+        let name = match &loaded {
+            Ok(project) => project.name.clone(),
+            Err(unread) => {
+                let name = if acts { &options.name } else { &unread.name };
+                let advice = "nothing was done: correct the files, or name the stack with -p NAME";
+                name.clone()
+                    .ok_or_else(|| Fail::new(format!("{}\n{advice}", unread.error)))?
             }
         };
         let rights = known_rights(client).await?;
@@ -145,15 +133,30 @@ impl Deployed {
             let role = if acts { Role::Deploy } else { Role::Read };
             return Err(Fail::new(rights.refusal(role, Some(&name))));
         }
-        if let Some(project) = here.filter(|_| rights.has(Role::Deploy, Some(&name))) {
-            stack::ask_planner(client, &name, project).await?;
+        let services = stack::services_on_manager(client, &name).await?;
+        let (mut outline, mut keys, mut origin) = (ProjectOutline::default(), Vec::new(), None);
+        outline.is_whole = is_whole;
+        match loaded {
+            Ok(mut project) => {
+                keys = project.compose.service_names();
+                outline.services = project.outline();
+                outline.external = project.compose.external_volumes();
+                outline.is_whole |= project.has_manifests();
+                if acts && is_related(client, &project).await? {
+                    origin = Some(project.for_removal(client, false).await?);
+                    outline.files = match project.depends_on_options() {
+                        true => FileState::Partial,
+                        false => FileState::Complete,
+                    };
+                }
+            }
+            Err(unread) if is_whole && !unread.has_files && options.folder.is_none() => {}
+            Err(unread) => outline.files = FileState::Unread(unread.error),
         }
-        let by_name = BTreeMap::from_iter(
-            keys.iter()
-                .map(|key| (deploy::service_name(&name, key), key.as_str())),
-        );
+        let declared = outline.services.iter().map(|own| own.key.as_str());
+        let by_name = BTreeMap::from_iter(declared.map(|key| (deploy::service_name(&name, key), key)));
         let (mut members, prefix) = (Vec::new(), format!("{name}_"));
-        for service in stack::services_on_manager(client, &name).await? {
+        for service in services {
             let own = service.spec.one_off_of().unwrap_or(&service.spec.name);
             let key = by_name.get(own).copied().or(own.strip_prefix(&prefix));
             let key = key.unwrap_or(own).to_owned();
@@ -161,87 +164,89 @@ impl Deployed {
         }
         members.sort_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
         Ok(Self {
+            is_named: options.name.is_some(),
+            may_deploy: rights.has(Role::Deploy, Some(&name)),
             name,
             keys,
-            active,
+            outline,
             members,
+            origin,
         })
     }
 
-    /// As [`Self::choose`], but an orphan or a service of an inactive profile must be named, unless the command means the whole stack.
-    pub(super) fn active(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
-        let mut members = self.choose(keys, one_offs)?;
-        if keys.is_empty() {
-            let active = self.active.as_ref().map_err(|error| {
-                Fail::new(format!(
-                    "{error}\nnothing was done, because the profiles of project {} are unknown: correct the files, or name the services, as in `rswarm compose -p {0} COMMAND SERVICE`",
-                    self.name
-                ))
-            })?;
-            members.retain(|member| active.as_ref().is_none_or(|keys| keys.contains(&member.key)));
+    /// The files, if the planner must judge them. Those of a named stack only guard its volumes.
+    pub(super) fn origin(&self, removes_volumes: bool) -> Option<RemovedProject> {
+        let mut files = self.origin.clone()?;
+        files.removes_volumes = removes_volumes;
+        (removes_volumes || !self.is_named).then_some(files)
+    }
+
+    /// Fails if the planner refuses these files.
+    pub(super) async fn ask_planner(
+        &self,
+        client: &Client,
+        files: Option<RemovedProject>,
+    ) -> Result<(), Fail> {
+        match files.filter(|_| self.may_deploy) {
+            Some(files) => stack::ask_planner(client, &self.name, files).await,
+            None => Ok(()),
         }
+    }
+
+    /// The keys that the words mean, also of services that are not deployed.
+    pub(super) fn select(&self, words: CommandWords<'_>) -> Result<BTreeSet<&str>, Fail> {
+        let specs = Vec::from_iter(self.members.iter().map(|m| (m.key.as_str(), &*m.service.spec)));
+        Ok(self.outline.select(&specs, words)?)
+    }
+
+    /// The services that the words mean, or all without words. With `one_offs`, also their jobs of `compose run`.
+    fn members(&self, words: Option<CommandWords<'_>>, one_offs: bool) -> Result<Vec<&Member>, Fail> {
+        let keys = words.map(|words| self.select(words)).transpose()?;
+        let mut members = Vec::from_iter(self.members.iter().filter(|m| one_offs || !m.is_one_off()));
+        members.retain(|m| keys.as_ref().is_none_or(|keys| keys.contains(m.key.as_str())));
         Ok(members)
     }
 
-    fn is_known(&self, key: &str) -> bool {
-        self.keys.iter().any(|own| own == key) || self.members.iter().any(|m| m.key == key)
+    /// The services with these keys, or the active ones.
+    pub(super) fn active(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
+        self.members(Some(CommandWords::of(keys)), one_offs)
     }
 
-    /// The services that have a companion with this name.
-    fn hosts_of(&self, name: &str) -> Vec<&Member> {
-        let has_it = |m: &&Member| {
-            !m.is_one_off()
-                && m.service
-                    .spec
-                    .task
-                    .companions
-                    .iter()
-                    .any(|other| other.name == name)
-        };
-        self.members.iter().filter(has_it).collect()
-    }
-
-    /// The key of the service that a name means. The name of a companion also chooses the `container`, unless the user has.
-    pub(super) fn resolve(&self, name: &str, container: &mut Option<String>) -> String {
-        match self.hosts_of(name)[..] {
-            [host] if !self.is_known(name) => {
-                container.get_or_insert_with(|| name.to_owned());
-                host.key.clone()
-            }
-            _ => name.to_owned(),
-        }
-    }
-
-    /// Returns the services with these keys, or all without keys. With `one_offs`, also their jobs of `compose run`.
+    /// The services with these keys, or all.
     pub(super) fn choose(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
-        if let Some(key) = keys.iter().find(|key| !self.is_known(key)) {
-            if let Some(host) = self.hosts_of(key).first() {
-                return Err(Fail::new(format!(
-                    "{key} is a container of the service {0}: name {0}; logs, exec and cp choose it with --container {key}",
-                    host.key
-                )));
-            }
-            return Err(Fail::new(format!(
-                "no such service: {key}: `rswarm compose config --services` lists those of project {}",
-                self.name
-            )));
-        }
-        let members = self.members.iter().filter(|m| one_offs || !m.is_one_off());
-        Ok(members
-            .filter(|m| keys.is_empty() || keys.contains(&m.key))
-            .collect())
+        self.members((!keys.is_empty()).then(|| CommandWords::of(keys)), one_offs)
     }
 
     /// As [`Self::choose`], but the key of a joined service means the service that has its container.
     pub(super) fn with_hosts(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
-        let of_hosts = keys.iter().map(|key| {
-            let has_it = |m: &&Member| m.service.spec.task.joined_services().any(|own| own.name == *key);
-            let host = self.members.iter().find(has_it);
-            host.filter(|_| !self.is_known(key))
-                .map_or(key, |m| &m.key)
-                .clone()
-        });
-        self.choose(&Vec::from_iter(of_hosts), one_offs)
+        let mut words = CommandWords::of(keys);
+        words.companions = Some(Companion::is_joined);
+        self.members((!keys.is_empty()).then_some(words), one_offs)
+    }
+
+    /// As [`Self::active`], with the services that restart with them.
+    pub(super) fn with_dependents(&self, keys: &[String]) -> Result<Vec<&Member>, Fail> {
+        let restarts = |spec: &ServiceSpec, other: &ServiceSpec| {
+            let mut needs = other.task.depends_on.iter();
+            let is_service = other.schedule.is_none() && other.one_off_of().is_none();
+            is_service && needs.any(|d| d.restart && d.service == spec.name)
+        };
+        let mut words = CommandWords::of(keys);
+        words.brings = Some(&restarts);
+        self.members(Some(words), false)
+    }
+
+    /// The key of the service that a name means. The name of a companion also chooses the `container`, unless the user has.
+    pub(super) fn resolve(&self, name: &str, container: &mut Option<String>) -> String {
+        let keys = [name.to_owned()];
+        let mut words = CommandWords::of(&keys);
+        words.companions = Some(|_| true);
+        // The command fails for an unknown name when it looks for the tasks.
+        let key = self.select(words).unwrap_or_default().pop_first().unwrap_or(name);
+        if key != name {
+            container.get_or_insert_with(|| name.to_owned());
+        }
+        key.to_owned()
     }
 
     /// As [`Self::choose`], but begins with the jobs of `up --exit-code-from` whose services have not changed since.
@@ -317,7 +322,10 @@ mod tests {
         let project = Deployed {
             name: "shop".into(),
             keys: Vec::new(),
-            active: Ok(None),
+            outline: ProjectOutline::default(),
+            may_deploy: true,
+            is_named: true,
+            origin: None,
             members: vec![member("vpn", ["app", "log"]), member("db", ["vpn", "log"])],
         };
         for (name, key, wanted) in [
@@ -361,18 +369,6 @@ mod tests {
     }
 
     #[test]
-    fn with_broken_files_the_services_must_be_named() {
-        let project = Deployed {
-            name: "shop".into(),
-            keys: vec!["web".into()],
-            active: Err(StackError::Problems(Vec::new())),
-            members: Vec::new(),
-        };
-        assert!(project.active(&[], false).is_err());
-        assert!(project.active(&project.keys, false).is_ok());
-    }
-
-    #[test]
     fn a_profile_is_inactive_also_if_no_service_is_left() {
         let options = ProjectOptions {
             files: vec![stack::STANDARD_INPUT.into()],
@@ -390,6 +386,6 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let client = Client::new(folder.path().join("absent"));
         assert!(known_rights(&client).await.is_err());
-        assert!(stored_source(&client, "shop").await.is_err());
+        assert!(stack::last_source(&client, "shop").await.is_err());
     }
 }

@@ -7,7 +7,7 @@ use model::spec::{DependencyCondition, Life, ServiceMode};
 use proto::control::Switch;
 use proto::types::Kind;
 
-use super::deployed::{Deployed, Member, means_all_deployed};
+use super::deployed::{Deployed, Member};
 use crate::client::{Client, Fail};
 use crate::progress::{self, OnCrashes, ProgressOutput, Target, last_rollout};
 use crate::render;
@@ -27,14 +27,6 @@ impl ComposeStopArgs {
     pub(super) fn timeout(&self) -> Option<Duration> {
         self.timeout.map(Duration::from_secs)
     }
-
-    /// Returns the keys, and warns about a timeout.
-    pub(super) fn into_keys(self) -> Vec<String> {
-        if self.timeout.is_some() {
-            render::warn("-t has no effect: each service has the stop_grace_period of its file");
-        }
-        self.services
-    }
 }
 
 #[derive(clap::Args)]
@@ -50,14 +42,14 @@ pub(super) struct ComposeStartArgs {
     pub(super) services: Vec<String>,
 }
 
-fn names(members: &[&Member]) -> Vec<String> {
+pub(super) fn names(members: &[&Member]) -> Vec<String> {
     members
         .iter()
         .map(|member| member.service.spec.name.clone())
         .collect()
 }
 
-fn warn(warnings: &[String]) {
+pub(super) fn warn(warnings: &[String]) {
     warnings.iter().for_each(|text| render::warn(text));
 }
 
@@ -122,6 +114,9 @@ fn existing<'a>(
 ) -> Result<Vec<&'a Member>, Fail> {
     let mut members = project.active(keys, false)?;
     // An orphan may be a database under its old name, which would be a second writer.
+    if keys.is_empty() {
+        project.outline.require_files()?;
+    }
     if keys.is_empty() && members.iter().any(|member| project.keys.contains(&member.key)) {
         members.retain(|member| {
             let key = &member.key;
@@ -136,7 +131,7 @@ fn existing<'a>(
         .iter()
         .filter(|key| members.iter().all(|member| member.key != **key))
     {
-        if means_all_deployed(options) {
+        if options.stack_as_a_whole() {
             return Err(Fail::new(not_deployed("service", key)));
         }
         render::warn(&not_deployed("service", key));
@@ -151,26 +146,19 @@ fn not_deployed(kind: &str, name: &str) -> String {
     format!("{kind} {name} is not deployed: `rswarm compose up -d` creates and starts it")
 }
 
-/// The services of a `start` that wait for the health or the end of a service which is not deployed, each with that service. Absent:
-/// no files tell.
+/// The services of a `start` that wait for the health or the end of a service which is not deployed, each with that service.
 fn missing_dependencies(
     options: &ProjectOptions,
     keys: &[String],
     deployed: &[String],
-) -> Option<Vec<(String, String)>> {
-    if means_all_deployed(options) {
-        return None;
+) -> Result<Vec<(String, String)>, Fail> {
+    if options.stack_as_a_whole() {
+        return Ok(Vec::new());
     }
-    let (machine, mut options) = (Machine::of_process().ok()?, options.clone());
+    let (machine, mut options) = (Machine::of_process()?, options.clone());
     options.selection.keys = keys.to_vec();
-    let mut project = FoundProject::find(&machine, &options, &NoMessages)
-        .ok()?
-        .load()
-        .ok()?;
-    let services = stack::chosen_services(&mut project, &NoMessages)
-        .ok()?
-        .stack
-        .services;
+    let mut project = FoundProject::find(&machine, &options, &NoMessages)?.load()?;
+    let services = stack::chosen_services(&mut project, &NoMessages)?.stack.services;
     let mut missing = Vec::new();
     for spec in services.iter().filter(|spec| spec.task.life() == Life::Compose) {
         let mut awaited = spec
@@ -181,7 +169,7 @@ fn missing_dependencies(
         let absent = awaited.find(|d| !deployed.contains(&d.service));
         missing.extend(absent.map(|d| (spec.name.clone(), d.service.clone())));
     }
-    Some(missing)
+    Ok(missing)
 }
 
 pub(super) async fn start(
@@ -202,7 +190,12 @@ pub(super) async fn start(
             project.name
         )));
     }
-    let missing = missing_dependencies(options, &args.services, &names(&others)).unwrap_or_default();
+    let mut members = existing(project, options, &args.services)?;
+    // A start needs no files: its user may be unable to read a secret.
+    let missing = missing_dependencies(options, &args.services, &names(&others)).unwrap_or_else(|error| {
+        render::warn(&format!("the dependencies were not checked: {}", error.message));
+        Vec::new()
+    });
     let outcome = |code: u8| match missing.first() {
         Some((name, other)) => Err(Fail::new(format!(
             "service {name} was not started, because {}",
@@ -210,7 +203,6 @@ pub(super) async fn start(
         ))),
         None => Ok(code),
     };
-    let mut members = existing(project, options, &args.services)?;
     // Compose also starts a dependency that has ended, such as a migration.
     others.retain(|other| other.service.is_stopped || other.service.spec.task.life() == Life::Compose);
     others.retain(|other| members.iter().all(|m| m.key != other.key));
@@ -253,24 +245,12 @@ pub(super) async fn restart(
     let is_compose = members
         .iter()
         .all(|m| m.service.spec.task.life() == Life::Compose);
-    let active = project.active(&[], false).ok().filter(|_| is_compose);
-    let mut others = active
-        .clone()
-        .filter(|_| with_dependents && !keys.is_empty())
-        .unwrap_or_default();
-    others
-        .retain(|other| other.service.spec.schedule.is_none() && members.iter().all(|m| m.key != other.key));
-    while let Some(dependent) = others.iter().position(|other| {
-        let mut needs = other.service.spec.task.depends_on.iter();
-        needs.any(|d| d.restart && members.iter().any(|m| m.service.spec.name == d.service))
-    }) {
-        members.push(others.remove(dependent));
+    let mut how = Switch::RestartAlone;
+    match project.with_dependents(keys).ok().filter(|_| is_compose) {
+        Some(all) if with_dependents && !keys.is_empty() => members = all,
+        None if with_dependents => how = Switch::Restart,
+        Some(_) | None => {}
     }
-    let how = if with_dependents && active.is_none() {
-        Switch::Restart
-    } else {
-        Switch::RestartAlone
-    };
     let watched = with_awaited(client, project, &members).await?;
     switch(client, project, options, &members, how, args.timeout()).await?;
     wait(client, &watched, None, OnCrashes::GiveUpUnlessStarted).await

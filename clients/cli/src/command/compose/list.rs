@@ -260,9 +260,11 @@ pub(super) async fn images(
 
 /// The paths of the compose files of a stack; absent if it has no source, or after a warning.
 async fn config_files(client: &Client, stack: &str) -> Option<String> {
-    let source = super::deployed::stored_source(client, stack).await;
+    let source = client::stack::last_source(client, stack).await;
     let source = source.unwrap_or_else(|error| {
-        render::warn(&format!("the files of {stack} are unknown: {}", error.message));
+        if !error.code.is_some_and(super::deployed::means_none) {
+            render::warn(&format!("the files of {stack} are unknown: {}", error.message));
+        }
         None
     })?;
     let paths = source

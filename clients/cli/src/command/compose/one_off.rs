@@ -96,16 +96,9 @@ pub(super) fn mounted_volumes<'a>(
     mounts.filter_map(with_key).collect()
 }
 
-/// The name of the volume of a mount, if it is an anonymous one of the service `key`.
-pub(super) fn anonymous_name<'a>(mount: &'a Mount, stack: &str, key: &str) -> Option<&'a str> {
-    let name = mount.disk_volume()?.name;
-    name.starts_with(&deploy::slot_volume(stack, key, &mount.target, ""))
-        .then_some(name)
-}
-
-/// Takes the names from the anonymous volumes of the service `key`, so that its job gets new ones, which go with it. A volume that a
+/// Takes the names from the anonymous volumes of a service, so that its job gets new ones, which go with it. A volume that a
 /// companion shares needs its name. Returns the paths.
-pub(super) fn renew_anonymous_volumes(service: &mut ServiceSpec, stack: &str, key: &str) -> Vec<String> {
+pub(super) fn renew_anonymous_volumes(service: &mut ServiceSpec) -> Vec<String> {
     let shared = service
         .task
         .companions
@@ -114,7 +107,9 @@ pub(super) fn renew_anonymous_volumes(service: &mut ServiceSpec, stack: &str, ke
     let shared = Vec::from_iter(shared.filter_map(Mount::disk_volume).map(|volume| volume.name));
     let mut paths = Vec::new();
     for mount in &mut service.task.container.mounts {
-        if anonymous_name(mount, stack, key).is_some_and(|name| !shared.contains(&name))
+        if mount
+            .anonymous_volume()
+            .is_some_and(|name| !shared.contains(&name))
             && let MountKind::Volume { name, labels, .. } = &mut mount.kind
         {
             name.clear();
@@ -406,7 +401,7 @@ mod tests {
             let mut web = ServiceSpec::default();
             web.task.container.mounts =
                 vec![deploy::grammar::parse_mount(&format!("source={name},target=/d")).unwrap()];
-            renew_anonymous_volumes(&mut web, "shop", "web");
+            renew_anonymous_volumes(&mut web);
             assert_eq!(
                 web.task.container.mounts[0].disk_volume().is_none(),
                 is_renewed,

@@ -1,15 +1,12 @@
 //! `compose rm`: removes the services that do not run, so that only `up` brings them back.
 
-use client::stack::{self, ProjectOptions, StackVolumes};
-use deploy::ProjectVolumes;
-use model::access::Role;
-use model::spec::{DependencyCondition, Life};
+use std::collections::BTreeSet;
 
-use super::deployed::{Deployed, Member, known_rights};
-use super::{lifecycle, one_off, run};
+use model::spec::{DependencyCondition, Life, Mount};
+
+use super::deployed::{Deployed, Member};
+use super::{down, lifecycle, run};
 use crate::client::{Client, Fail};
-use crate::command::down;
-use crate::command::stack::terminal::Terminal;
 use crate::render;
 
 #[derive(clap::Args)]
@@ -31,12 +28,7 @@ pub(super) struct ComposeRemoveArgs {
     services: Vec<String>,
 }
 
-pub(super) async fn remove(
-    client: &Client,
-    project: &Deployed,
-    options: &ProjectOptions,
-    args: ComposeRemoveArgs,
-) -> Result<u8, Fail> {
+pub(super) async fn remove(client: &Client, project: &Deployed, args: ComposeRemoveArgs) -> Result<u8, Fail> {
     let mut resting = Vec::new();
     for member in project.active(&args.services, false)? {
         if args.stop || member.service.is_stopped || has_ended(client, member).await? {
@@ -44,39 +36,35 @@ pub(super) async fn remove(
         }
     }
     // Only a new commit would bring a followed service back.
-    let may_remove = !resting.is_empty()
-        && known_rights(client).await?.has(Role::Deploy, Some(&project.name))
-        && !run::is_followed(client, project.name.clone()).await?;
+    let may_remove =
+        !resting.is_empty() && project.may_deploy && !run::is_followed(client, project.name.clone()).await?;
     let mut others = project.choose(&[], false)?;
     others.retain(|other| resting.iter().all(|member| member.key != other.key));
     let (removed, kept): (Vec<&Member>, Vec<&Member>) = resting.into_iter().partition(|member| {
         let has_result = !args.stop && !member.service.is_stopped && is_awaited(member, &others);
         member.service.spec.task.life() == Life::Compose && may_remove && !has_result
     });
-    let volumes = anonymous_volumes(&project.name, &removed);
-    let deletes = args.volumes && !volumes.declared.is_empty();
-    if deletes && !args.change_origin {
-        down::check_origin_of_volumes(client, options).await?;
-    }
-    if deletes && !args.force && !render::confirm("This deletes the anonymous volumes of these services.")? {
-        return Ok(1);
+    let mounts = removed.iter().flat_map(|m| m.service.spec.task.mounts());
+    let anonymous = BTreeSet::from_iter(mounts.filter_map(Mount::anonymous_volume).map(str::to_owned));
+    let mut volumes = None;
+    if args.volumes && !anonymous.is_empty() {
+        let (outline, staying) = (&project.outline, down::specs(&others));
+        let own = volumes.insert(outline.volumes(&project.name, &BTreeSet::new(), &[], &staying)?);
+        own.named.names = anonymous;
+        // The name of a volume in the files may look like an anonymous one.
+        let named = outline.services.iter().flat_map(|own| own.volumes.clone());
+        own.kept.names.extend(named);
+        let origin = project.origin(true).filter(|_| !args.change_origin);
+        project.ask_planner(client, origin).await?;
+        if !args.force && !render::confirm("This deletes the anonymous volumes of these services.")? {
+            return Ok(1);
+        }
     }
     lifecycle::remove_jobs(client, project, &args.services, args.stop).await?;
-    let kept = Vec::from_iter(kept.iter().map(|member| member.service.spec.name.clone()));
-    for warning in stack::drop_files(client, &kept).await? {
-        render::warn(&warning);
-    }
-    if !kept.is_empty() {
-        render::warn(&format!(
-            "the stack keeps {}, with all volumes: `rswarm down SERVICE` removes a service",
-            kept.join(", ")
-        ));
-    }
+    down::keep_without_files(client, &lifecycle::names(&kept)).await?;
     if !removed.is_empty() {
-        let services = Vec::from_iter(removed.iter().map(|member| member.service.clone()));
-        down::remove_part(client, &services).await?;
-        stack::wait_until_gone(client, &project.name, &Terminal::default()).await?;
-        down::finish_volumes(client, &project.name, &volumes, deletes).await?;
+        down::remove_part(client, &removed).await?;
+        down::finish(client, &project.name, &removed, volumes).await?;
     }
     Ok(0)
 }
@@ -100,18 +88,4 @@ fn is_awaited(member: &Member, others: &[&Member]) -> bool {
         .flat_map(|other| &other.service.spec.task.depends_on);
     dependencies
         .any(|d| d.service == member.service.spec.name && d.condition == DependencyCondition::Completed)
-}
-
-fn anonymous_volumes(stack: &str, members: &[&Member]) -> StackVolumes {
-    let mut own = ProjectVolumes::default();
-    for member in members {
-        let mounts = member.service.spec.task.mounts();
-        let names = mounts.filter_map(|mount| one_off::anonymous_name(mount, stack, &member.key));
-        own.names.extend(names.map(str::to_owned));
-    }
-    StackVolumes {
-        declared: own.names.clone(),
-        of_files: Some(own),
-        ..StackVolumes::default()
-    }
 }

@@ -12,7 +12,7 @@ use model::spec::{NAME_MAX, STACK_LABEL, ServiceSpec};
 use proto::control::{Change, ListFollowsRequest, StackChange};
 use proto::types::Kind;
 
-use super::deployed::{Deployed, Member, STAND_IN_LABEL, active_keys};
+use super::deployed::{Deployed, Member, STAND_IN_LABEL};
 use super::files;
 use super::one_off::{self, OneOffFlags, Surroundings};
 use super::terminal::{is_at_terminal, on_by_default};
@@ -85,15 +85,9 @@ impl ComposeRunArgs {
         }
     }
 
-    fn job(
-        &self,
-        mut service: ServiceSpec,
-        stack: &str,
-        name: String,
-        around: &Surroundings<'_>,
-    ) -> ServiceSpec {
+    fn job(&self, mut service: ServiceSpec, name: String, around: &Surroundings<'_>) -> ServiceSpec {
         if !self.shares_anonymous_volumes {
-            let paths = one_off::renew_anonymous_volumes(&mut service, stack, around.key).join(", ");
+            let paths = one_off::renew_anonymous_volumes(&mut service).join(", ");
             // A backup would otherwise be empty without a word.
             if around.service.is_some() && !paths.is_empty() {
                 render::warn(&format!(
@@ -208,12 +202,7 @@ pub(super) async fn run(
         volumes: named.map_err(|unread| unread.error)?.0,
     };
     let how = args.follow();
-    let mut spec = args.job(
-        ServiceSpec::try_from(sent.clone())?,
-        &wanted.namespace,
-        name.clone(),
-        &around,
-    );
+    let mut spec = args.job(ServiceSpec::try_from(sent.clone())?, name.clone(), &around);
     spec.task.depends_on.retain(|_| !args.no_deps);
     args.flags.apply(&mut spec, &args.words, &around)?;
     if args.stands_in {
@@ -273,7 +262,7 @@ async fn run_as_deployed(
         volumes,
     };
     let (name, how) = (args.job_name(&project.name, &service.spec.name), args.follow());
-    let mut spec = args.job((*service.spec).clone(), &project.name, name, &around);
+    let mut spec = args.job((*service.spec).clone(), name, &around);
     spec.labels.insert(STACK_LABEL.into(), project.name.clone());
     // Nothing starts the dependencies, so the job could wait for them without end.
     let needed = std::mem::take(&mut spec.task.depends_on);
@@ -331,7 +320,12 @@ pub(super) async fn up_until_end(
     up.deploy.change.stop_timeout = timeout;
     options.selection = up.flags.choices()?.0;
     if options.selection.keys.is_empty() {
-        options.selection.keys = active_keys(&options)?;
+        let machine = Machine::of_process()?;
+        let keys = FoundProject::find(&machine, &options, &NoMessages)?
+            .load()?
+            .compose
+            .service_names();
+        options.selection.keys = keys;
     }
     options.selection.keys.push(key.clone());
     let no_deps = options.selection.no_deps;

@@ -1,0 +1,220 @@
+//! `down`: removes the services of the working folder's project, and on request their volumes.
+
+use std::time::Duration;
+
+use client::stack::{self, CommandWords, FileState, NoMessages, ProjectOptions, StackVolumes};
+use model::spec::{ServiceSpec, anonymous_parts};
+use proto::control::{RemoveRequest, RemoveStacksRequest};
+use proto::types::Kind;
+
+use super::deployed::{Deployed, Member};
+use super::lifecycle::{names, warn};
+use crate::client::{Client, Fail};
+use crate::command::stack::removal::{self, PurgeArgs};
+use crate::command::stack::terminal::Terminal;
+use crate::command::up::ProjectArgs;
+use crate::render;
+
+/// Remove the Compose project of this folder from the cluster
+#[derive(clap::Args)]
+#[command(
+    after_help = "The command removes the services of the files and their active profiles, and ends when their tasks are gone. Networks, secrets and configs go with the last service. Images stay. With --project-name and without --file and --profile, it removes the whole stack, and needs no files."
+)]
+pub(crate) struct DownArgs {
+    #[command(flatten)]
+    pub(crate) project: ProjectArgs,
+    #[command(flatten)]
+    pub(crate) options: DownOptions,
+    /// Remove only these services, by their keys in the files [default: all of the active profiles]
+    #[arg(value_name = "SERVICE")]
+    pub(crate) services: Vec<String>,
+}
+
+/// The options that `down` and `compose down` share.
+#[derive(clap::Args, Default)]
+pub(crate) struct DownOptions {
+    /// Also remove the volumes of these services, with their data, on all nodes. External volumes, volumes in use and folders stay
+    #[arg(long, short)]
+    volumes: bool,
+    /// Also remove the services that the files do not have, and the running jobs of `compose run`
+    #[arg(long)]
+    remove_orphans: bool,
+    /// Show what the command would remove, and change nothing
+    #[arg(long)]
+    pub(super) dry_run: bool,
+    #[command(flatten)]
+    purge: PurgeArgs,
+    /// Go on although the stack seems to be another project, or has its volumes from another folder
+    #[arg(long)]
+    change_origin: bool,
+    /// The `-t` of `compose down`.
+    #[arg(skip)]
+    pub(super) timeout: Option<Duration>,
+}
+
+impl DownOptions {
+    pub(super) fn with_orphans() -> Self {
+        Self {
+            remove_orphans: true,
+            ..Self::default()
+        }
+    }
+}
+
+/// Removes the services with these `keys`, or all of the active profiles.
+pub(crate) async fn run(
+    client: &Client,
+    mut options: ProjectOptions,
+    keys: &[String],
+    args: DownOptions,
+) -> Result<u8, Fail> {
+    options.selection.keys = keys.to_vec();
+    // Unlike Compose, `down` never ignores a profile.
+    let has_profile = options.profiles.iter().any(|profile| profile != "*");
+    let is_whole = options.stack_as_a_whole() && !has_profile;
+    let project = Deployed::open(client, &options, true, is_whole, &Terminal::default()).await?;
+    let (name, outline) = (&project.name, &project.outline);
+    let mut words = CommandWords::of(keys);
+    words.orphans = args.remove_orphans;
+    words.may_be_gone = true;
+    let chosen = project.select(words)?;
+    let (removed, staying): (Vec<_>, Vec<_>) = project.members.iter().partition(|member| {
+        let is_chosen = chosen.contains(member.key.as_str());
+        if member.service.is_ended_one_off() {
+            return is_chosen || keys.is_empty();
+        }
+        is_chosen && (!member.is_one_off() || args.remove_orphans || outline.is_whole)
+    });
+    let mut volumes = None;
+    if args.volumes {
+        let own = volumes.insert(outline.volumes(name, &chosen, &specs(&removed), &specs(&staying))?);
+        own.takes_all = keys.is_empty() && matches!(outline.files, FileState::Absent);
+    }
+    let origin = project.origin(args.volumes).filter(|_| !args.change_origin);
+    // The removal of a whole stack is judged in its own transaction.
+    if args.dry_run || args.timeout.is_some() || !staying.is_empty() {
+        project.ask_planner(client, origin.clone()).await?;
+    }
+    let others = names(&staying).join(", ");
+    if args.purge.purge && !staying.is_empty() {
+        return Err(Fail::new(format!(
+            "nothing was removed: --purge forgets the whole stack, and {others} would stay. `rswarm down -p {name} --purge` removes all services"
+        )));
+    }
+    for key in keys.iter().filter(|key| removed.iter().all(|m| m.key != **key)) {
+        render::warn(&format!("service {key} is not deployed"));
+    }
+    let is_part = !keys.is_empty() || (has_profile && !staying.is_empty());
+    let only_stops = !project.may_deploy && is_part && !args.volumes && !args.purge.purge;
+    if args.dry_run {
+        for service in names(&removed) {
+            render::line(format!(
+                "Would {} service {service}",
+                if only_stops { "stop" } else { "remove" }
+            ));
+        }
+        for volume in stack::preview_volumes(client, name, volumes.as_ref(), &Terminal::default()).await? {
+            render::line(format!("Would remove volume {volume}"));
+        }
+    } else if only_stops {
+        keep_without_files(client, &stop(client, &removed, args.timeout).await?).await?;
+    } else {
+        if let Some(text) = stack::timeout_warning(client, args.timeout).await? {
+            render::warn(&text);
+        } else if args.timeout.is_some() && project.may_deploy {
+            stop(client, &removed, args.timeout).await?;
+        }
+        if staying.is_empty() {
+            let request = RemoveStacksRequest {
+                namespaces: vec![name.clone()],
+                purge: args.purge.purge,
+                project: origin,
+                leaving_volumes: stack::preview_volumes(client, name, volumes.as_ref(), &NoMessages).await?,
+                is_down: true,
+            };
+            match removal::send(client, request).await {
+                Err(error) if error.code == Some(tonic::Code::NotFound) => {
+                    render::progress(&format!("Stack {name} is not deployed"))
+                }
+                sent => sent?,
+            }
+        } else if !removed.is_empty() {
+            remove_part(client, &removed).await?;
+        }
+        finish(client, name, &removed, volumes).await?;
+    }
+    if keys.is_empty() && !staying.is_empty() {
+        render::progress(&format!(
+            "These services stay, because the files and profiles do not name them: {others}. `rswarm down -p {name}` removes all"
+        ));
+    }
+    Ok(0)
+}
+
+pub(super) fn specs<'a>(members: &[&'a Member]) -> Vec<&'a ServiceSpec> {
+    members.iter().map(|member| &*member.service.spec).collect()
+}
+
+/// Stops the services, but not their jobs. Returns their names.
+async fn stop(client: &Client, members: &[&Member], limit: Option<Duration>) -> Result<Vec<String>, Fail> {
+    let mut services = members.to_vec();
+    services.retain(|member| !member.is_one_off());
+    warn(&stack::stop_with(client, &names(&services), "", limit).await?);
+    Ok(names(&services))
+}
+
+/// Drops the containers of stopped services that the command cannot remove.
+pub(super) async fn keep_without_files(client: &Client, services: &[String]) -> Result<(), Fail> {
+    if !services.is_empty() {
+        warn(&stack::drop_files(client, services).await?);
+        render::warn(&format!(
+            "the stack keeps {}, without containers and with all volumes: with the role deploy, `rswarm down SERVICE` removes a service",
+            services.join(", ")
+        ));
+    }
+    Ok(())
+}
+
+/// Removes these services in one transaction. It names their IDs, so that no leader of any release removes more.
+pub(super) async fn remove_part(client: &Client, members: &[&Member]) -> Result<(), Fail> {
+    let request = RemoveRequest {
+        kind: Kind::Service.into(),
+        references: members.iter().map(|m| m.service.id.to_string()).collect(),
+        force: false,
+    };
+    let reply = client.control().remove(request).await?.into_inner();
+    for service in names(members) {
+        render::line(format!("Removing service {service}"));
+    }
+    warn(&reply.warnings);
+    Ok(())
+}
+
+/// Waits for the tasks of the `removed` services. Then deletes the `volumes`, or says that all stay.
+pub(super) async fn finish(
+    client: &Client,
+    name: &str,
+    removed: &[&Member],
+    volumes: Option<StackVolumes>,
+) -> Result<(), Fail> {
+    stack::wait_until_gone(client, name, &Terminal::default()).await?;
+    if let Some(volumes) = volumes {
+        let print = |volume: &str| render::line(format!("Removing volume {volume}"));
+        let stay = stack::remove_volumes(client, name, &volumes, &Terminal::default(), print).await?;
+        return if stay.is_empty() {
+            Ok(())
+        } else {
+            Err(Fail::new(stay.join("\n")))
+        };
+    }
+    let declared = stack::declared_volumes(name, specs(removed).into_iter());
+    if !declared.is_empty() {
+        render::progress("The volumes keep their data: `down -v` with the same arguments removes them");
+    }
+    if declared.iter().any(|name| anonymous_parts(name).is_some()) {
+        render::progress(
+            "Unlike in Compose, the next `up` uses anonymous volumes again: `rswarm up -V SERVICE` makes new ones",
+        );
+    }
+    Ok(())
+}
