@@ -180,7 +180,7 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     let runs = || Ok::<_, Failed>(fs::read_to_string(own.join("scripts/log"))?.lines().count());
 
     contains(&run("up", 1)?, "is declared as external, but no node has it")?;
-    contains(&run("up web", 1)?, "no service web")?;
+    contains(&run("up web", 1)?, "no such service: web")?;
     bed.ok(
         1,
         "run --rm --network none -v old:/old web:v1 busybox touch /old/rows",
@@ -218,6 +218,9 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
     }
     contains(&run("stack source app", 0)?, "WORD=new")?;
     contains(&typed(bed, 1, &other, "down -v", 1)?, "-v would delete")?;
+    let said = typed(bed, 1, &other, "compose down -t 0 --remove-orphans", 1)?;
+    contains(&said, "another project")?;
+    bed.ok(1, "exec app_db.1 cat /db/rows")?;
     contains(
         &typed(bed, 1, &other, "down -v --change-origin", 0)?,
         "These services stay",

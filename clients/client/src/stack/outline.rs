@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use deploy::ServiceOutline;
+use model::object::Service;
 use model::spec::{Companion, MountKind, ServiceSpec};
 
 use super::frontend::StackError;
@@ -125,6 +126,15 @@ impl ProjectOutline {
             (_, []) => Err(StackError::Refused(format!(
                 "no such service: {name}: `rswarm compose config --services` lists those of the files"
             ))),
+        }
+    }
+
+    /// Whether `down` removes a service or a job of `compose run`. A job that runs counts as an orphan.
+    pub fn removes(&self, service: &Service, is_selected: bool, words: CommandWords<'_>) -> bool {
+        match service.spec.one_off_of() {
+            Some(_) if service.is_ended_one_off() => is_selected || words.keys.is_empty(),
+            Some(_) => is_selected && (words.orphans || self.is_whole),
+            None => is_selected,
         }
     }
 

@@ -611,6 +611,7 @@ impl LoadedProject<'_> {
             source: Some((&source).into()),
             images,
             removes_volumes,
+            removes_orphans: false,
             facts: Some((&facts).into()),
         })
     }

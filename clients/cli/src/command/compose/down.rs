@@ -78,19 +78,19 @@ pub(crate) async fn run(
     words.orphans = args.remove_orphans;
     words.may_be_gone = true;
     let chosen = project.select(words)?;
-    let (removed, staying): (Vec<_>, Vec<_>) = project.members.iter().partition(|member| {
-        let is_chosen = chosen.contains(member.key.as_str());
-        if member.service.is_ended_one_off() {
-            return is_chosen || keys.is_empty();
-        }
-        is_chosen && (!member.is_one_off() || args.remove_orphans || outline.is_whole)
-    });
+    let (removed, staying): (Vec<_>, Vec<_>) = project
+        .members
+        .iter()
+        .partition(|member| outline.removes(&member.service, chosen.contains(member.key.as_str()), words));
     let mut volumes = None;
     if args.volumes {
         let own = volumes.insert(outline.volumes(name, &chosen, &specs(&removed), &specs(&staying))?);
         own.takes_all = keys.is_empty() && matches!(outline.files, FileState::Absent);
     }
-    let origin = project.origin(args.volumes).filter(|_| !args.change_origin);
+    let mut origin = project.origin(args.volumes).filter(|_| !args.change_origin);
+    if let Some(files) = &mut origin {
+        files.removes_orphans = args.remove_orphans || staying.is_empty();
+    }
     // The removal of a whole stack is judged in its own transaction.
     if args.dry_run || args.timeout.is_some() || !staying.is_empty() {
         project.ask_planner(client, origin.clone()).await?;
@@ -107,11 +107,9 @@ pub(crate) async fn run(
     let is_part = !keys.is_empty() || (has_profile && !staying.is_empty());
     let only_stops = !project.may_deploy && is_part && !args.volumes && !args.purge.purge;
     if args.dry_run {
+        let verb = if only_stops { "stop" } else { "remove" };
         for service in names(&removed) {
-            render::line(format!(
-                "Would {} service {service}",
-                if only_stops { "stop" } else { "remove" }
-            ));
+            render::line(format!("Would {verb} service {service}"));
         }
         for volume in stack::preview_volumes(client, name, volumes.as_ref(), &Terminal::default()).await? {
             render::line(format!("Would remove volume {volume}"));

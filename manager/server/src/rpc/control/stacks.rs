@@ -130,7 +130,7 @@ fn judge(
         source: Some(&source),
         facts: &facts,
         deploy: None,
-        removes_orphans: removal.is_some(),
+        removes_orphans: removal.is_some() || project.removes_orphans,
         removes_volumes: project.removes_volumes,
     };
     admit::judge_project(state, request)
