@@ -419,6 +419,7 @@ impl DataplaneWorker {
             let (uplink, tables) = (&worker.uplink, &mut worker.host_tables);
             uplink::set_up_host_end_ipv6(&mut worker.host_links, uplink)?;
             kernel_state::make_host_table(tables, uplink, Family::V6)?;
+            firewall::open(tables, uplink)?;
             ipv6::keep_router_advertisements()?;
             forwarding::enable(tables, uplink, Family::V6, &worker.config.state_dir)
         })?;
@@ -454,6 +455,7 @@ impl DataplaneWorker {
         self.lost_servers = lost.filter_map(|servers| servers.unfinished(is_back)).collect();
         let (before, after) = overlay_plan::steps(&overlay, &self.overlay);
         self.take_steps(&before, &mut done);
+        self.add_target_ports(&wanted)?;
         self.apply_elements(&wanted, old.as_deref(), &mut done)?;
         let forwarded = self.forward_ipv6(&wanted);
         done.note_unreachable(forwarded);
@@ -525,16 +527,37 @@ impl DataplaneWorker {
     ) -> Result<(), NetError> {
         (done.left_to_programs, done.shadowed) = self.ports.used_by_programs(wanted, &self.host_elements);
         let hosts = overlay.plain.hosts.keys().copied();
-        let elements = plan::wanted_host_elements(wanted, hosts, &done.left_to_programs);
+        let mut elements = plan::wanted_host_elements(wanted, hosts, &done.left_to_programs);
+        elements.extend(plan::target_ports(wanted, &self.host_elements));
         let changes = plan::changes(&elements, &self.host_elements);
         let udp_ports = plan::changed_udp_ports(&changes);
+        done.changed += self.change_host_sets(changes)?;
+        let dataplane = [Family::V4, Family::V6].map(|family| self.uplink.addresses(family).1);
+        done.forgotten
+            .extend(self.host_conntrack.forget_ports(udp_ports, dataplane));
+        Ok(())
+    }
+
+    /// The host's firewall must see the port of a container before the first client can reach it.
+    fn add_target_ports(&mut self, wanted: &Wanted) -> Result<(), NetError> {
+        let mut elements = self.host_elements.clone();
+        for (set, targets) in plan::target_ports(wanted, &self.host_elements) {
+            elements.entry(set).or_default().extend(targets);
+        }
+        self.change_host_sets(plan::changes(&elements, &self.host_elements))
+            .map(drop)
+    }
+
+    /// Returns the number of changed elements.
+    fn change_host_sets(&mut self, changes: plan::Changes) -> Result<usize, NetError> {
+        let mut changed = 0;
         for ((family, set), change) in changes {
             // A host that does not forward IPv6 has no IPv6 table.
             if !self.host_elements.contains_key(&(family, set)) {
                 continue;
             }
             let mut batch = Batch::new(family, &self.uplink.table);
-            done.changed += change.0.len() + change.1.len();
+            changed += change.0.len() + change.1.len();
             batch.remove(set, &change.0);
             batch.add(set, &change.1);
             batch
@@ -542,10 +565,7 @@ impl DataplaneWorker {
                 .map_err(failed_to(format!("change the host's set {set}")))?;
             plan::record(&mut self.host_elements, &[((family, set), change)].into());
         }
-        let dataplane = [Family::V4, Family::V6].map(|family| self.uplink.addresses(family).1);
-        done.forgotten
-            .extend(self.host_conntrack.forget_ports(udp_ports, dataplane));
-        Ok(())
+        Ok(changed)
     }
 
     /// Binds a socket to each published port, so that a program that wants to listen on the port gets an error.

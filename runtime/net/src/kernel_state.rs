@@ -158,6 +158,8 @@ pub(crate) fn read_host_sets(
     }
     let sets = host_sets(family).iter();
     sets.map(|(set, _)| read_set(tables, &uplink.table, (family, set)))
+        // The IPv6 table of another version stays until IPv6 is needed, and may lack a set.
+        .filter(|read| !matches!(read, Err(NetError::Step { source, .. }) if source.kind() == std::io::ErrorKind::NotFound))
         .collect()
 }
 

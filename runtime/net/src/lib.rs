@@ -58,7 +58,7 @@ pub use dataplane::Dataplane;
 pub use dns::stand_in::run_name_stand_in;
 pub use error::NetError;
 pub use floating::{FloatingLink, LinkObstacle};
-pub use host::docker_user::docker_user_limits;
+pub use host::docker_user::DockerUserRules;
 pub use host::firewall::BlockingFirewall;
 pub use namespace::{inside, tcp_socket_in};
 pub use overlay::fast_probes::FastProber;

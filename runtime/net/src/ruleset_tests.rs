@@ -11,7 +11,7 @@ use crate::host::firewall::{self, FIREWALLD_FORWARD, FIREWALLD_INPUT, IPTABLES_F
 use crate::host::uplink::Uplink;
 use crate::sys::nft::{self, Batch, Chain, HookPoint};
 use crate::tables::loss_rules::loss_rules;
-use crate::tables::{dataplane_rules, host_rules, name_server_rules};
+use crate::tables::{dataplane_rules, docker_view, host_rules, name_server_rules};
 
 const FOLDER: &str = "tests/rulesets";
 
@@ -23,6 +23,7 @@ const DATAPLANE: &str = "\
 const HOST: &str = "\
 # This table is in the namespace of the host. It leads published ports to the dataplane, protects the traffic
 # between hosts, and keeps the host from forwarding packets between its own networks.
+# The chains as-docker and as-before exist only if the host has the chain DOCKER-USER.
 ";
 const FIREWALLS: &str = "\
 # These rules let packets of containers pass the firewalls of other programs. They stand before all other rules of
@@ -55,7 +56,9 @@ fn opening(uplink: &Uplink, family: i32, (table, name): (&str, &str), hook: Hook
 
 fn host_table(uplink: &Uplink, family: Family) -> Batch {
     let dataplane = uplink.addresses(family).1;
-    host_rules(&uplink.table, &uplink.host_end, dataplane, uplink.has_overlay)
+    let mut table = host_rules(&uplink.table, &uplink.host_end, dataplane, uplink.has_overlay);
+    docker_view::add(&mut table, dataplane);
+    table
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 mod access;
 mod dataplane_rules;
+pub(crate) mod docker_view;
 mod expressions;
 mod host_rules;
 pub(crate) mod loss_rules;
@@ -17,7 +18,7 @@ mod slots;
 
 pub(crate) use dataplane_rules::{DataplaneAddresses, dataplane_rules};
 pub(crate) use expressions::interface_name;
-pub(crate) use host_rules::{NOT_ROUTED, host_rules};
+pub(crate) use host_rules::{FORWARDED, NOT_ROUTED, host_rules};
 pub(crate) use name_server_rules::{NAME_SERVER_PORT, NAME_SERVER_TABLE, name_server_rules};
 
 /// The name of the nftables table in the dataplane's namespace.

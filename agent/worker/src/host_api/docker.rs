@@ -93,8 +93,10 @@ pub(super) fn inspect(
     request: w::InspectDockerRequest,
 ) -> Result<w::DockerProject, Status> {
     let docker = open(&request.data_root, request.volumes.len())?;
+    let rules = net::DockerUserRules::of_host(docker.is_some());
     let mut reply = w::DockerProject {
-        firewall_warning: net::docker_user_limits(docker.is_some()).unwrap_or_default(),
+        firewall_warning: rules.gap.unwrap_or_default(),
+        has_firewall_rules: rules.exist,
         ..w::DockerProject::default()
     };
     let Some(docker) = docker else { return Ok(reply) };

@@ -57,7 +57,7 @@ pub(super) async fn gather(socket: &Path, data_dir: Option<&Path>) -> Facts {
         facts.apparmor = runtime::prepare_apparmor().map(|loaded| loaded.map_err(|e| e.to_string()));
         facts.container = Some(container().await);
         facts.network = Some(network().await);
-        facts.docker_user = net::docker_user_limits(agent_worker::may_have_docker());
+        facts.docker_user = net::DockerUserRules::of_host(agent_worker::may_have_docker()).gap;
     }
     facts
 }

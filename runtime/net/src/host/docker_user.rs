@@ -1,10 +1,16 @@
 //! Leads the clients of published ports through `DOCKER-USER`, the chain in which operators limit who reaches the ports of Docker.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
 
 use crate::family::Family;
+use crate::host::uplink::Uplink;
 use crate::sys::netlink::Socket;
-use crate::sys::nft::{self, Expression};
+use crate::sys::nft::{self, Batch, Chain, Expression, RuleMatches};
+use crate::tables::{FORWARDED, docker_view};
 
 pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
 /// The table of iptables that has the chain.
@@ -28,30 +34,125 @@ pub(crate) fn jump(interface: &str, has_conntrack_match: bool) -> Vec<Expression
     rule
 }
 
-fn has_rules() -> io::Result<bool> {
-    let mut tables = Socket::netfilter()?;
-    for family in Family::ALL {
-        // Docker itself adds a rule that only returns.
-        let rules = nft::rules(&mut tables, family.number(), TABLE, DOCKER_USER)?;
-        if rules.iter().any(|rule| !rule.returns) {
-            return Ok(true);
+/// Adds the rules of [`docker_view`] around the chain `forward`, unless they exist.
+pub(super) fn show_as_docker(tables: &mut Socket, forward: &Chain, uplink: &Uplink) -> io::Result<()> {
+    for family in Family::ALL
+        .iter()
+        .filter(|family| family.number() == forward.family)
+    {
+        if nft::table_exists(tables, *family, &uplink.table)?
+            && nft::rules(tables, forward.family, &uplink.table, docker_view::SHOW)?.is_empty()
+        {
+            let mut batch = Batch::new(*family, &uplink.table);
+            docker_view::add(&mut batch, uplink.addresses(*family).1);
+            batch.commit(tables)?;
         }
     }
-    Ok(false)
+    Ok(())
 }
 
-/// Says where the rules in `DOCKER-USER` of this host do not protect what they protect in Docker. `None`: there are no such rules. Blocks.
-pub fn docker_user_limits(has_docker: bool) -> Option<String> {
-    match has_rules() {
-        Ok(true) => Some(
-            "a port that DOCKER-USER closes in Docker may be open here. The chain holds for the published ports of this host, \
-             but not for routes, other nodes or outgoing connections. \
-             --dport means the published port, and a rule with an address or a bridge of Docker, as those of ufw-docker, matches nothing".into(),
-        ),
-        Ok(false) => (has_docker && has_legacy_filter()).then(|| {
-            "this host has iptables-legacy, where rswarm cannot lead published ports through DOCKER-USER: \
-             its rules hold only while FORWARD jumps there before it accepts the interfaces rs-*, and never for routes".into()
-        }),
-        Err(error) => has_docker.then(|| format!("cannot read the chain DOCKER-USER, so its rules may not hold: {error}")),
+/// The match of a rule for clients that names a bridge, a network or a container of Docker. No packet for our containers has it.
+fn match_of_docker(rule: &RuleMatches) -> Option<String> {
+    let is_bridge = |name: &str| name.starts_with("docker") || name.starts_with("br-");
+    let is_part_of_private_range = |network: &IpNet| match network {
+        IpNet::V4(network) => network
+            .supernet()
+            .is_some_and(|wider| wider.network().is_private() && wider.broadcast().is_private()),
+        IpNet::V6(network) => network.addr().is_unique_local() && network.prefix_len() > 8,
+    };
+    if is_bridge(&rule.input) {
+        return None;
+    }
+    if is_bridge(&rule.output) {
+        return Some(format!("-o {}", rule.output));
+    }
+    let network = rule.destination.filter(is_part_of_private_range)?;
+    (!network.contains(&IpAddr::V4(docker_view::SHOWN_ADDRESS))).then(|| format!("-d {network}"))
+}
+
+/// The operator's rules in `DOCKER-USER` of this host.
+#[derive(Debug, Default)]
+pub struct DockerUserRules {
+    /// Whether there are any.
+    pub exist: bool,
+    /// Why some of them do not hold for the published ports of this host.
+    pub gap: Option<String>,
+}
+
+impl DockerUserRules {
+    /// Reads the rules. Blocks.
+    pub fn of_host(has_docker: bool) -> Self {
+        let gap = match Self::read() {
+            Ok(rules) if rules.exist || !has_legacy_filter() => return rules,
+            Ok(_) => "a port that DOCKER-USER closes may be open, because rswarm cannot add rules to iptables-legacy".into(),
+            Err(error) => format!("cannot read the chain DOCKER-USER, so its rules may not hold: {error}"),
+        };
+        Self {
+            exist: false,
+            gap: has_docker.then_some(gap),
+        }
+    }
+
+    fn read() -> io::Result<Self> {
+        let mut tables = Socket::netfilter()?;
+        let (mut exist, mut unmatched) = (false, BTreeSet::new());
+        let hooked = nft::chains(&mut tables)?;
+        for family in Family::ALL.iter().map(|family| family.number()) {
+            let has_chain = |name: &str| {
+                hooked
+                    .iter()
+                    .any(|chain| chain.family == family && chain.name == name)
+            };
+            let (mut open, mut seen, mut decides) = (vec![DOCKER_USER.to_owned()], BTreeSet::new(), false);
+            while let Some(chain) = open.pop() {
+                for rule in nft::rules(&mut tables, family, TABLE, &chain)? {
+                    // Docker itself adds a rule that only returns.
+                    decides |= !rule.returns;
+                    unmatched.extend(match_of_docker(&rule.matches));
+                    if !rule.jumps_to.is_empty() && seen.insert(rule.jumps_to.clone()) {
+                        open.push(rule.jumps_to);
+                    }
+                }
+            }
+            if decides && has_chain(FORWARDED) && !has_chain(docker_view::SHOW) {
+                unmatched.insert(
+                    "the port or address of a container (the kernel refuses to rewrite packets)".into(),
+                );
+            }
+            exist |= decides;
+        }
+        let list = Vec::from_iter(unmatched).join(", ");
+        let gap = (exist && !list.is_empty()).then(|| format!(
+            "a port that DOCKER-USER closes in Docker may be open here, or the reverse, because its rules with {list:.500} match no container of rswarm. Repeat them without that part"
+        ));
+        Ok(Self { exist, gap })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_rule_for_one_network_of_docker_is_reported() {
+        for (input, output, destination, is_reported) in [
+            ("eth0", "docker0", "", true),
+            ("docker0", "docker0", "", false),
+            ("", "", "172.18.0.0/16", true),
+            ("", "", "10.5.0.2/32", true),
+            ("", "", "fd00:1::/64", true),
+            ("", "", "172.17.0.0/16", false),
+            ("", "", "10.0.0.0/8", false),
+            ("", "", "192.168.0.0/16", false),
+            ("", "", "fd00::/8", false),
+            ("", "eth0", "192.0.2.1/32", false),
+        ] {
+            let rule = RuleMatches {
+                input: input.into(),
+                output: output.into(),
+                destination: destination.parse().ok(),
+            };
+            assert_eq!(match_of_docker(&rule).is_some(), is_reported, "{rule:?}");
+        }
     }
 }

@@ -77,6 +77,10 @@ fn open_chain(tables: &mut Socket, chain: &Chain, uplink: &Uplink) -> io::Result
         // One for each direction.
         HookPoint::Forward => (2, nft::has_sibling(tables, chain, DOCKER_USER)?),
     };
+    if jumps {
+        // A kernel may refuse this in a user namespace. The other rules must still hold, and `DockerUserRules` reports the gap.
+        let _ = docker_user::show_as_docker(tables, chain, uplink);
+    }
     let found = nft::rules(tables, chain.family, &chain.table, &chain.name)?;
     let is_ours = |rule: &&FoundRule| rule.comment == comment;
     let before_docker = found.iter().take_while(|rule| !is_jump_of_docker(rule));

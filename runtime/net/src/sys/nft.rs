@@ -9,7 +9,7 @@ use std::io;
 use super::netlink::{ACK, APPEND, CREATE, DUMP, Message, REQUEST, Socket, attributes, find, short};
 use crate::family::Family;
 use crate::stable_hash::stable_hash;
-pub(crate) use expression::{Expression, R1, W0, W1, W2, W3, W4};
+pub(crate) use expression::{Expression, R1, RuleMatches, W0, W1, W2, W3, W4};
 
 /// Attributes (linux/netfilter/nf_tables.h). Every object names its table in attribute 1.
 pub(crate) const NFTA_TABLE_NAME: u16 = 1;
@@ -350,6 +350,7 @@ pub(crate) struct FoundRule {
     pub(crate) jumps_to: String,
     /// Whether its verdict is `return`.
     pub(crate) returns: bool,
+    pub(crate) matches: RuleMatches,
 }
 
 impl FoundRule {
@@ -367,6 +368,7 @@ impl FoundRule {
             comment: text(data.get(2..).unwrap_or_default()),
             jumps_to: text(&chain.unwrap_or_default()),
             returns: code == libc::NFT_RETURN,
+            matches: RuleMatches::read(&expressions),
         })
     }
 }

@@ -21,7 +21,7 @@ const RECEIVED: &str = "first";
 /// Chain for sent packets, before the kernel tracks their connections.
 const SENT: &str = "sent";
 /// Chain for forwarded packets.
-const FORWARDED: &str = "through";
+pub(crate) const FORWARDED: &str = "through";
 /// Chain that rewrites the destination address of received packets.
 const DESTINATION: &str = "pre";
 /// Chain that rewrites the destination address of packets that the host itself sends.

@@ -7,8 +7,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::sets::{
     CHOSEN_PORT, ENDPOINTS, Elements, FACE, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS,
-    INTERNAL, MAPPED, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS, Set, SetElements,
-    UNMASQUERADED, VIPS, address_of, host_sets, port_key, port_of, port_word, ranges, word,
+    HOST_TARGETS, INTERNAL, MAPPED, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS,
+    Set, SetElements, UNMASQUERADED, VIPS, address_of, host_sets, port_key, port_of, port_word, ranges, word,
 };
 use super::{access, slots};
 use crate::family::{Family, octets};
@@ -194,6 +194,23 @@ pub(crate) fn wanted_host_elements(
         }
     }
     all
+}
+
+/// Returns the elements of [`HOST_TARGETS`]. A port without backends keeps its entry of `now`, because its last connections go on.
+pub(crate) fn target_ports(wanted: &Wanted, now: &Elements) -> Elements {
+    let of_family = |family: &Family| {
+        let set = (*family, HOST_TARGETS);
+        let elements = wanted.ports.iter().filter_map(|((protocol, port), backends)| {
+            let key = port_key(*protocol, *port);
+            let target = match backends.first() {
+                Some((_, target)) => Some(port_word(*target).to_vec()),
+                None => now.get(&set)?.get(&key)?.clone(),
+            };
+            Some((key, target))
+        });
+        (set, elements.collect())
+    };
+    Family::ALL.iter().map(of_family).collect()
 }
 
 /// The elements to remove from one set, and then to add to it. An element with a new value is in both lists.

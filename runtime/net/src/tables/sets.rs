@@ -100,12 +100,14 @@ pub(crate) const HOST_PORTS: &str = "ports";
 pub(crate) const HOST_BOUND: &str = "bound";
 /// A map: published ports that are open on one address of the host, each with its port in the dataplane.
 pub(crate) const HOST_INNER: &str = "inner";
+/// A map: the port of the containers behind each port of the dataplane.
+pub(crate) const HOST_TARGETS: &str = "targets";
 /// Ports of hosts that containers must not reach.
 pub(crate) const HOST_GUARDED: &str = "guarded";
 /// The addresses of the other hosts of the cluster.
 pub(crate) const HOST_PEERS: &str = "hosts";
 
-/// The sets of the host's table of a family: the name and the layout of a key. Only [`HOST_INNER`] is a map. Hosts
+/// The sets of the host's table of a family: the name and the layout of a key. Hosts
 /// reach each other over IPv4, so only the IPv4 table has a set of other hosts.
 pub(crate) const fn host_sets(family: Family) -> &'static [(&'static str, Layout)] {
     match family {
@@ -113,6 +115,7 @@ pub(crate) const fn host_sets(family: Family) -> &'static [(&'static str, Layout
             (HOST_PORTS, (0, 8)),
             (HOST_BOUND, (1, 8)),
             (HOST_INNER, (1, 8)),
+            (HOST_TARGETS, (0, 8)),
             (HOST_GUARDED, (0, 4)),
             (HOST_PEERS, (1, 0)),
             (CHOSEN_PORT, (0, 4)),
@@ -121,6 +124,7 @@ pub(crate) const fn host_sets(family: Family) -> &'static [(&'static str, Layout
             (HOST_PORTS, (0, 8)),
             (HOST_BOUND, (1, 8)),
             (HOST_INNER, (1, 8)),
+            (HOST_TARGETS, (0, 8)),
             (HOST_GUARDED, (0, 4)),
         ],
     }
@@ -145,8 +149,14 @@ pub(crate) fn shapes(family: Family) -> Vec<Shape> {
 /// The sets of the host's table of a family.
 pub(crate) fn host_shapes(family: Family) -> Vec<Shape> {
     let sets = host_sets(family).iter();
-    sets.map(|(set, key)| (*set, bytes(*key, family), (*set == HOST_INNER).then_some(4)))
-        .collect()
+    sets.map(|(set, key)| {
+        (
+            *set,
+            bytes(*key, family),
+            [HOST_INNER, HOST_TARGETS].contains(set).then_some(4),
+        )
+    })
+    .collect()
 }
 
 /// Declares the sets of a table.

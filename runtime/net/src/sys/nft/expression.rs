@@ -1,7 +1,11 @@
 //! The expressions of a rule: each loads, compares or changes something, or decides about the packet.
 
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+
 use crate::family::Family;
-use crate::sys::netlink::{Message, find};
+use crate::sys::netlink::{Message, attributes, find};
 
 /// The first register of 16 bytes.
 pub(crate) const R1: u32 = libc::NFT_REG_1.cast_unsigned();
@@ -24,6 +28,10 @@ const NFTA_PAYLOAD_DREG: u16 = 1;
 const NFTA_PAYLOAD_BASE: u16 = 2;
 const NFTA_PAYLOAD_OFFSET: u16 = 3;
 const NFTA_PAYLOAD_LEN: u16 = 4;
+const NFTA_PAYLOAD_SREG: u16 = 5;
+const NFTA_PAYLOAD_CSUM_TYPE: u16 = 6;
+const NFTA_PAYLOAD_CSUM_OFFSET: u16 = 7;
+const NFTA_PAYLOAD_CSUM_FLAGS: u16 = 8;
 const NFTA_META_DREG: u16 = 1;
 const NFTA_META_KEY: u16 = 2;
 const NFTA_META_SREG: u16 = 3;
@@ -81,6 +89,12 @@ pub(crate) enum Expression {
         len: u32,
         to: u32,
     },
+    /// Writes the IPv4 destination address of this packet alone.
+    SetDestination { from: u32 },
+    /// Writes the destination port of this packet alone.
+    SetDestinationPort { from: u32 },
+    /// Loads the destination port of the connection after it was rewritten.
+    RedirectedPort { to: u32 },
     /// Loads a fact about the packet; `key` is one of libc's `NFT_META_…`.
     Meta { key: i32, to: u32 },
     /// Stores the mark of the packet.
@@ -144,11 +158,12 @@ pub(crate) enum Expression {
 impl Expression {
     pub(super) fn put(&self, m: &mut Message) {
         let name = match self {
-            Self::Payload { .. } => "payload",
+            Self::Payload { .. } | Self::SetDestination { .. } | Self::SetDestinationPort { .. } => "payload",
             Self::Meta { .. } | Self::SetMark { .. } => "meta",
             Self::DestinationType { .. } | Self::ReversePathInterface { .. } => "fib",
             Self::Connection { .. }
             | Self::OriginalDestination { .. }
+            | Self::RedirectedPort { .. }
             | Self::ConnectionSource { .. }
             | Self::SetConnectionMark { .. } => "ct",
             Self::FromRedirectedClient => "match",
@@ -185,6 +200,24 @@ impl Expression {
                     .be32(NFTA_PAYLOAD_BASE, base.cast_unsigned())
                     .be32(NFTA_PAYLOAD_OFFSET, *offset)
                     .be32(NFTA_PAYLOAD_LEN, *len);
+            }
+            Self::SetDestination { from } => {
+                const IPV4_CHECKSUM_AT: u32 = 10;
+                put_write(m, *from, libc::NFT_PAYLOAD_NETWORK_HEADER, 16, 4);
+                m.be32(
+                    NFTA_PAYLOAD_CSUM_TYPE,
+                    libc::NFT_PAYLOAD_CSUM_INET.cast_unsigned(),
+                )
+                .be32(NFTA_PAYLOAD_CSUM_OFFSET, IPV4_CHECKSUM_AT);
+            }
+            Self::SetDestinationPort { from } => {
+                put_write(m, *from, libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2, 2)
+            }
+            Self::RedirectedPort { to } => {
+                const REPLY_DIRECTION: u8 = 1;
+                m.be32(NFTA_CT_DREG, *to)
+                    .be32(NFTA_CT_KEY, libc::NFT_CT_PROTO_SRC.cast_unsigned())
+                    .put(NFTA_CT_DIRECTION, &[REPLY_DIRECTION]);
             }
             Self::Meta { key, to } => {
                 m.be32(NFTA_META_DREG, *to)
@@ -304,6 +337,72 @@ impl Expression {
             Self::Accept => put_verdict(m, libc::NF_ACCEPT, None),
             Self::Drop => put_verdict(m, libc::NF_DROP, None),
         }
+    }
+}
+
+/// Writes a register into a header. The kernel corrects the checksum of TCP or UDP.
+fn put_write(m: &mut Message, from: u32, base: i32, offset: u32, len: u32) {
+    const NFT_PAYLOAD_L4CSUM_PSEUDOHDR: u32 = 1;
+    m.be32(NFTA_PAYLOAD_SREG, from)
+        .be32(NFTA_PAYLOAD_BASE, base.cast_unsigned())
+        .be32(NFTA_PAYLOAD_OFFSET, offset)
+        .be32(NFTA_PAYLOAD_LEN, len)
+        .be32(NFTA_PAYLOAD_CSUM_FLAGS, NFT_PAYLOAD_L4CSUM_PSEUDOHDR);
+}
+
+/// The values of `-i`, `-o` and `-d` in a rule of iptables. Negated ones are left out.
+#[derive(Debug, Default)]
+pub(crate) struct RuleMatches {
+    pub(crate) input: String,
+    pub(crate) output: String,
+    pub(crate) destination: Option<IpNet>,
+}
+
+impl RuleMatches {
+    /// iptables writes each match as a load, perhaps a mask, and a comparison.
+    pub(super) fn read(expressions: &[u8]) -> Self {
+        let (mut found, mut fact, mut field, mut bits) = (Self::default(), None, None, None);
+        for (_, expression) in attributes(expressions) {
+            let data = find(expression, NFTA_EXPR_DATA).unwrap_or_default();
+            let number = |kind| Some(i32::from_be_bytes(find(&data, kind)?.try_into().ok()?));
+            let bytes = |kind| {
+                find(&data, kind)
+                    .and_then(|all| find(&all, NFTA_DATA_VALUE))
+                    .unwrap_or_default()
+            };
+            match find(expression, NFTA_EXPR_NAME).unwrap_or_default().as_slice() {
+                b"meta\0" => fact = number(NFTA_META_KEY),
+                b"payload\0" => field = number(NFTA_PAYLOAD_BASE).zip(number(NFTA_PAYLOAD_OFFSET)),
+                b"bitwise\0" => {
+                    bits = Some(
+                        bytes(NFTA_BITWISE_MASK)
+                            .iter()
+                            .map(|byte| byte.count_ones() as usize)
+                            .sum::<usize>(),
+                    )
+                }
+                b"cmp\0" if number(NFTA_CMP_OP) == Some(libc::NFT_CMP_EQ) => {
+                    let value = bytes(NFTA_CMP_DATA);
+                    let name = || String::from_utf8_lossy(&value).trim_end_matches('\0').to_owned();
+                    let prefix = bits.take().unwrap_or(value.len() * 8);
+                    let network = |address: IpAddr| IpNet::new(address, prefix.try_into().ok()?).ok();
+                    let octet = |at: usize| value.get(at).copied().unwrap_or(0);
+                    match (fact.take(), field.take()) {
+                        (Some(libc::NFT_META_IIFNAME), _) => found.input = name(),
+                        (Some(libc::NFT_META_OIFNAME), _) => found.output = name(),
+                        (_, Some((libc::NFT_PAYLOAD_NETWORK_HEADER, 16))) => {
+                            found.destination = network(std::array::from_fn::<u8, 4, _>(octet).into())
+                        }
+                        (_, Some((libc::NFT_PAYLOAD_NETWORK_HEADER, 24))) => {
+                            found.destination = network(std::array::from_fn::<u8, 16, _>(octet).into())
+                        }
+                        _ => {}
+                    }
+                }
+                _ => (fact, field, bits) = (None, None, None),
+            }
+        }
+        found
     }
 }
 

@@ -293,6 +293,15 @@ impl<'a> Rule<'a> {
                 let field = self.header_field(*base, *offset, *len);
                 self.load(*to, field);
             }
+            Expression::SetDestination { from } => {
+                let address = self.operand(*from, &[Type::Address]);
+                self.say(format!("ip daddr set {address}"));
+            }
+            Expression::SetDestinationPort { from } => {
+                let port = self.operand(*from, &[Type::Port]);
+                self.say(format!("th dport set {port}"));
+            }
+            Expression::RedirectedPort { to } => self.load(*to, ("ct reply proto-src", Type::Port, 2)),
             Expression::Meta { key, to } => {
                 let fact = match *key {
                     libc::NFT_META_IIFNAME => ("iifname", Type::InterfaceName, 16),
