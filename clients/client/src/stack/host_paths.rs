@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use deploy::Converted;
 use model::NodeId;
-use model::object::Availability;
-use model::spec::{MountKind, ServiceSpec};
+use model::object::{Availability, Service};
+use model::spec::{MountKind, ServiceMode, ServiceSpec};
+use model::task_state::TaskState;
 use proto::control::Info;
 
 use super::frontend::Messages;
@@ -46,6 +47,43 @@ pub(super) async fn find_for_commit<E: CallError>(
             here.filter(|_| is_made || spec.task.host_paths().iter().any(|path| Path::new(path).exists()));
     }
     Ok(())
+}
+
+/// The specs of the `deployed` services. A single replica that writes to a path and has no constraint gets one for the node of its last task.
+pub(super) async fn tied_to_their_nodes<E: CallError>(
+    client: &Client<E>,
+    deployed: &[Arc<Service>],
+) -> Result<Vec<Arc<ServiceSpec>>, E> {
+    let mut specs = Vec::new();
+    for service in deployed {
+        let mut spec = service.spec.clone();
+        let paths = spec.task.host_paths();
+        let writes = spec
+            .task
+            .mounts()
+            .any(|mount| !mount.read_only && mount.node_path().is_some_and(|path| paths.contains(&path)));
+        if writes
+            && spec.task.placement.constraints.is_empty()
+            && spec.mode == (ServiceMode::Replicated { replicas: 1 })
+        {
+            let tasks = client.tasks(&[format!("service={}", service.id)]).await?;
+            let last = tasks
+                .iter()
+                .filter(|task| task.running_at.is_some())
+                .max_by_key(|task| task.running_at);
+            // A new constraint would repeat a finished migration.
+            let node = last
+                .filter(|task| service.is_stopped || task.status.state != TaskState::Complete)
+                .and_then(|task| task.node);
+            Arc::make_mut(&mut spec)
+                .task
+                .placement
+                .constraints
+                .extend(node.map(|id| format!("node.id=={id}")));
+        }
+        specs.push(spec);
+    }
+    Ok(specs)
 }
 
 /// Gives a constraint to each service that only its paths place. `earlier` has the specs of the deployed services, then of the removed ones.

@@ -155,11 +155,14 @@ pub async fn prepare<F: Frontend>(
     } else {
         existing?
     };
-    if is_commit {
+    let placed = if is_commit {
         host_paths::find_for_commit(client, &info, &mut converted).await?;
-    }
+        host_paths::tied_to_their_nodes(client, &deployed).await?
+    } else {
+        stored.clone()
+    };
     let removed = removed_services(client, &converted.stack, &stored).await?;
-    let earlier = [stored.as_slice(), &removed].concat();
+    let earlier = [placed.as_slice(), &removed].concat();
     host_paths::place(client, frontend, &mut converted, &earlier).await?;
     let job = project.options().selection.job.as_ref().and_then(|key| {
         let at = project
