@@ -25,6 +25,7 @@ mod images;
 mod left_out;
 mod manifests;
 mod node_volumes;
+mod open_ports;
 mod outline;
 mod per_container;
 mod prepare;

@@ -1,7 +1,5 @@
 //! Asks the nodes what Docker has of a project, and pairs the volumes of Docker with those of the stack.
 
-use std::fmt;
-
 use proto::host::{DockerProject, DockerVolume, InspectDockerRequest};
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -133,74 +131,40 @@ pub(super) async fn ask_hosts<E: CallError>(
         .collect())
 }
 
-/// Data that a deploy would leave behind in Docker.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum DockerData {
-    Named {
-        name: String,
-        host: String,
-    },
-    /// `name` is that of the volume in rswarm, and `service` is the key in the files.
-    Anonymous {
-        name: String,
-        service: String,
-        target: String,
-        host: String,
-    },
-    Unreadable {
-        host: String,
-        why: String,
-    },
-}
-
-impl fmt::Display for DockerData {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Named { name, host } => write!(f, "Docker has the data of volume {name} on {host}")?,
-            Self::Anonymous {
-                service,
-                target,
-                host,
-                ..
-            } => write!(
-                f,
-                "on {host}, Docker has an anonymous volume of service {service} at {target}"
-            )?,
-            Self::Unreadable { host, why } => {
-                return write!(f, "Docker may have data of this project on {host}: {why}");
-            }
+/// Describes the data that Docker has, or may have, for the volumes with these `names` and the anonymous ones, and that no copy has.
+/// A volume without a copy counts only if it `is_new` to the cluster.
+pub(super) fn left_in_docker(
+    (host, answer): &DockerAnswer,
+    project: &str,
+    names: &[String],
+    is_new: impl Fn(&VolumePair<'_>) -> bool,
+) -> Vec<String> {
+    let docker = match answer {
+        Ok(docker) => docker,
+        Err(why) => {
+            return vec![format!(
+                "Docker may run this project or have its data on {host}: {why}"
+            )];
         }
-        f.write_str(": `rswarm migrate compose` on that host takes it over")
-    }
-}
-
-/// The data that was not taken over: in the volumes with these `names`, and in the anonymous volumes of the project.
-pub(super) fn left_in_docker(answers: &[DockerAnswer], project: &str, names: &[String]) -> Vec<DockerData> {
-    let mut left = Vec::new();
-    for (host, answer) in answers.iter().cloned() {
-        match answer {
-            Ok(docker) => left.extend(left_on(&host, volume_pairs(&docker, project, names))),
-            Err(why) => left.push(DockerData::Unreadable { host, why }),
-        }
-    }
-    left
-}
-
-fn left_on(host: &str, mut pairs: Vec<VolumePair<'_>>) -> Vec<DockerData> {
-    pairs.retain(|pair| pair.source.has_data && !pair.is_taken_over());
-    let describe = |VolumePair { name, anonymous, .. }| match anonymous {
-        None => DockerData::Named {
-            name,
-            host: host.into(),
-        },
-        Some((service, target)) => DockerData::Anonymous {
-            name,
-            service: service.into(),
-            target: target.into(),
-            host: host.into(),
-        },
     };
-    pairs.into_iter().map(describe).collect()
+    let describe = |pair: &VolumePair<'_>| {
+        let name = &pair.name;
+        if pair.is_outdated() {
+            return Some(format!(
+                "on {host}, volume {name} has changed in Docker since it was copied. If Docker has the right data, run `rswarm down`, `rswarm volume rm --cluster {name}` and `rswarm migrate compose`"
+            ));
+        }
+        let data = match pair.anonymous {
+            Some((service, target)) => format!("an anonymous volume of service {service} at {target}"),
+            None => format!("the data of volume {name}"),
+        };
+        (pair.source.has_data && !pair.is_taken_over() && is_new(pair))
+            .then(|| format!("on {host}, Docker has {data}: `rswarm migrate compose` there takes it over"))
+    };
+    volume_pairs(docker, project, names)
+        .iter()
+        .filter_map(describe)
+        .collect()
 }
 
 #[cfg(test)]
@@ -228,13 +192,20 @@ mod tests {
             volumes: ["a", "b", "empty", "taken"].map(volume).into(),
             ..DockerProject::default()
         };
-        let pairs = volume_pairs(&docker, "shop", &["empty".into(), "taken".into()]);
-        let anonymous = |slot| DockerData::Anonymous {
-            name: deploy::slot_volume("shop", "db", "/data", slot),
-            service: "db".into(),
-            target: "/data".into(),
-            host: "h1".into(),
-        };
-        assert_eq!(left_on("h1", pairs), ["2", "1"].map(anonymous));
+        let second = deploy::slot_volume("shop", "db", "/data", "2");
+        assert_eq!(volume_pairs(&docker, "shop", &[])[0].name, second);
+        for (answer, is_new, count) in [
+            (Ok(docker.clone()), true, 2),
+            (Ok(docker), false, 0),
+            (Err("unreadable".into()), false, 1),
+        ] {
+            let left = left_in_docker(
+                &("h1".into(), answer),
+                "shop",
+                &["empty".into(), "taken".into()],
+                |_| is_new,
+            );
+            assert_eq!(left.len(), count, "{left:?}");
+        }
     }
 }

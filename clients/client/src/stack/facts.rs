@@ -1,4 +1,4 @@
-//! Gathers the facts for the planner that the leader cannot see: the whole project, empty volumes, and the data of Docker.
+//! Gathers the facts for the planner that the leader cannot see: the whole project, and empty volumes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,9 +8,8 @@ use model::spec::{DeclaredService, Mount, ServiceMode, ServiceSpec, StackSource,
 use model::{NodeId, ServiceId, template};
 use proto::control::GetStackSourceRequest;
 
-use super::docker_data::{DockerAnswer, DockerData, left_in_docker};
 use super::frontend::StackError;
-use super::node_volumes::{cluster_volumes, node_volumes, wait_until_known};
+use super::node_volumes::{node_volumes, wait_until_known};
 use crate::calls::{CallError, Client};
 
 /// The services of all profiles. Those without one of the `specs` would follow their written paths to the node `here`.
@@ -63,22 +62,6 @@ pub async fn last_source<E: CallError>(client: &Client<E>, name: &str) -> Result
     }
 }
 
-/// Adds to a deploy what is known about the data in its old and new volumes. A deploy that changes no mount asks no node.
-pub(super) async fn add_data<E: CallError + From<StackError>>(
-    client: &Client<E>,
-    stack: &mut StackSpec,
-    (stored, earlier): (&[Arc<ServiceSpec>], &[Arc<ServiceSpec>]),
-    docker: &[DockerAnswer],
-) -> Result<(), E> {
-    let (empty, elsewhere) = tokio::try_join!(
-        empty_volumes(client, stack, earlier),
-        in_docker(client, stack, stored, docker)
-    )?;
-    let facts = stack.facts.get_or_insert_default();
-    (facts.empty, facts.elsewhere) = (empty, elsewhere);
-    Ok(())
-}
-
 /// The names of those volumes of a service that all its tasks share.
 fn volume_names(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     let is_single = spec.mode == ServiceMode::Replicated { replicas: 1 };
@@ -89,7 +72,7 @@ fn volume_names(spec: &ServiceSpec) -> impl Iterator<Item = String> {
 }
 
 /// The volumes that the services of a deploy mount, and did not mount with the `earlier` specs.
-fn new_volumes(stack: &StackSpec, earlier: &[Arc<ServiceSpec>]) -> BTreeSet<String> {
+pub(super) fn new_volumes(stack: &StackSpec, earlier: &[Arc<ServiceSpec>]) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for new in &stack.services {
         let old = earlier.iter().filter(|old| old.name == new.name);
@@ -100,7 +83,7 @@ fn new_volumes(stack: &StackSpec, earlier: &[Arc<ServiceSpec>]) -> BTreeSet<Stri
 }
 
 /// The old and new volumes that have no files on any node. Waits until the managers know a new volume that the user has just filled.
-async fn empty_volumes<E: CallError + From<StackError>>(
+pub(super) async fn empty_volumes<E: CallError + From<StackError>>(
     client: &Client<E>,
     stack: &StackSpec,
     earlier: &[Arc<ServiceSpec>],
@@ -126,34 +109,4 @@ async fn empty_volumes<E: CallError + From<StackError>>(
     Ok(names
         .filter(|name| have_all_answered && has_files(name) == Some(false))
         .collect())
-}
-
-/// The data that Docker has for volumes which the cluster does not know.
-async fn in_docker<E: CallError>(
-    client: &Client<E>,
-    stack: &StackSpec,
-    stored: &[Arc<ServiceSpec>],
-    docker: &[DockerAnswer],
-) -> Result<Vec<String>, E> {
-    let mut added = Vec::from_iter(stack.services.iter());
-    added.retain(|new| stored.iter().all(|old| old.name != new.name));
-    let mut names = Vec::from_iter(new_volumes(stack, stored));
-    if added.is_empty() && names.is_empty() {
-        return Ok(Vec::new());
-    }
-    let known = cluster_volumes(client).await?;
-    let is_unknown = |name: &String| known.iter().all(|volume| volume.name != *name);
-    names.retain(is_unknown);
-    let mut left = left_in_docker(docker, &stack.namespace, &names);
-    left.retain(|data| match data {
-        DockerData::Anonymous { name, service, .. } => {
-            let own = deploy::service_name(&stack.namespace, service);
-            let runs_it = |new: &&ServiceSpec| {
-                new.name == own || new.task.joined_services().any(|joined| joined.name == *service)
-            };
-            is_unknown(name) && added.iter().any(runs_it)
-        }
-        DockerData::Named { .. } | DockerData::Unreadable { .. } => true,
-    });
-    Ok(left.iter().map(DockerData::to_string).collect())
 }

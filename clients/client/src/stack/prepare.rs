@@ -211,10 +211,10 @@ pub async fn prepare<F: Frontend>(
         check_link(frontend, &info, known.as_ref(), project.link_advice())?;
     }
     let mut in_docker = Vec::new();
-    if reading == Reading::Compose
-        && takeover::opens_data(&converted.stack, &deployed, matches!(options.start, Start::All))
-    {
-        in_docker = takeover::check(client, frontend, &converted.stack, &stored, options.start_empty).await?;
+    if reading == Reading::Compose {
+        let starts_stopped = matches!(options.start, Start::All);
+        in_docker =
+            takeover::add_facts(client, frontend, &mut converted.stack, &deployed, starts_stopped).await?;
     }
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;
@@ -232,7 +232,8 @@ pub async fn prepare<F: Frontend>(
             frontend.warn(text);
         }
         converted.stack.changes_origin = options.change_origin;
-        facts::add_data(client, &mut converted.stack, (&stored, &earlier), &in_docker).await?;
+        let empty = facts::empty_volumes(client, &converted.stack, &earlier).await?;
+        converted.stack.facts.get_or_insert_default().empty = empty;
         folder_facts::add(&mut converted.stack, &earlier, known.as_ref());
         // The advice to create a missing external volume would hide its data in Docker.
         if !has_data_elsewhere(&info, &converted.stack, options)? {
@@ -257,9 +258,12 @@ pub async fn prepare<F: Frontend>(
     let mut request = deploy.with_images(&converted.images, &stored).await?;
     if let Some(stack) = &mut request.stack {
         // A dry run builds no image, and so does not know all mounts.
-        if !in_docker.is_empty() && !options.start_empty && !options.is_dry_run {
-            let complete = StackSpec::try_from(stack.clone())?;
-            takeover::check_copies_are_mounted(&in_docker, &complete, &earlier)?;
+        if !in_docker.is_empty() && !options.is_dry_run {
+            let mut complete = StackSpec::try_from(stack.clone())?;
+            takeover::add_unmounted_copies(&in_docker, &mut complete, &earlier);
+            if has_data_elsewhere(&info, &complete, options)? {
+                *stack = (&complete).into();
+            }
         }
         stack
             .services

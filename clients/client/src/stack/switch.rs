@@ -55,8 +55,9 @@ pub async fn switch_with_copies<E: CallError>(
     timeout: Option<Duration>,
     copies: Option<&StackSpec>,
 ) -> Result<Vec<String>, E> {
+    let mut warnings = Vec::from_iter(timeout_warning(client, timeout).await?);
     if matches!(switch, Switch::Start | Switch::Restart | Switch::RestartAlone) {
-        super::takeover::check_start(client, services).await?;
+        warnings.extend(super::takeover::check_start(client, services).await?);
     }
     let request = |project: Option<&StackSpec>| SwitchServicesRequest {
         references: services.to_vec(),
@@ -64,7 +65,6 @@ pub async fn switch_with_copies<E: CallError>(
         stop_grace_ns: timeout.map(|time| time.as_nanos().try_into().unwrap_or(u64::MAX)),
         project: project.map(Into::into),
     };
-    let mut warnings = Vec::from_iter(timeout_warning(client, timeout).await?);
     if copies.is_some()
         && client.info().await?.level < model::Level::RENEWED_COPIES.number()
         && !client.all_managers_know(model::Level::RENEWED_COPIES).await?

@@ -13,26 +13,20 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::docker_data::{
-    DockerAnswer, ask_hosts, docker_restart_warning, docker_stop_command, volume_pairs,
+    DockerAnswer, VolumePair, ask_hosts, docker_restart_warning, docker_stop_command, left_in_docker,
+    volume_pairs,
 };
 use super::frontend::{Frontend, StackError};
-use super::node_volumes::{ANSWER_LIMIT, wait_until_known};
+use super::node_volumes::{ANSWER_LIMIT, cluster_volumes, wait_until_known};
+use super::{facts, open_ports};
 use crate::calls::{CallError, Client};
 
 const FOLDER_LABEL: &str = "com.docker.compose.project.working_dir";
 
-/// Whether a deploy gives a service a mount that it does not use now. No other deploy asks the hosts.
-pub(super) fn opens_data(stack: &StackSpec, deployed: &[Arc<Service>], starts_stopped: bool) -> bool {
-    deployed.is_empty()
-        || stack.services.iter().any(|new| {
-            deployed
-                .iter()
-                .find(|old| old.spec.name == new.name)
-                .is_none_or(|old| {
-                    let is_new = |mount: &Mount| old.spec.task.mounts().all(|had| had != mount);
-                    (old.is_stopped && starts_stopped) || new.task.mounts().any(is_new)
-                })
-        })
+/// Whether a service of the stack `project` has the container of this key in the files.
+fn runs_service(spec: &ServiceSpec, project: &str, key: &str) -> bool {
+    spec.name == deploy::service_name(project, key)
+        || spec.task.joined_services().any(|joined| joined.name == key)
 }
 
 /// The names of the volumes of services, and the paths of the host to which they write.
@@ -53,77 +47,94 @@ fn data_places(services: &[ServiceSpec]) -> (Vec<String>, Vec<String>) {
     (names, paths)
 }
 
-/// Refuses a deploy while the project belongs to Docker, and a new stack while Compose runs it at the Docker socket of rswarm. Returns what
-/// Docker has on each host.
-pub(super) async fn check<F: Frontend>(
+/// Adds the data that Docker has to the facts of a deploy, and refuses a second writer. Returns the answers of the hosts. They are asked only
+/// if the deploy opens a mount or a port.
+pub(super) async fn add_facts<F: Frontend>(
     client: &Client<F::Error>,
     out: &F,
-    stack: &StackSpec,
-    stored: &[Arc<ServiceSpec>],
-    starts_empty: bool,
+    stack: &mut StackSpec,
+    deployed: &[Arc<Service>],
+    starts_stopped: bool,
 ) -> Result<Vec<DockerAnswer>, F::Error> {
-    let (names, paths) = data_places(&stack.services);
-    let places = [names.as_slice(), paths.as_slice()].concat();
-    let asked = ask_hosts(client, &stack.namespace, &places);
-    let answers = if stored.is_empty() {
-        futures::future::try_join(asked, check_own_socket(client, out, stack))
-            .await?
-            .0
-    } else {
-        asked.await?
+    let before = |new: &ServiceSpec| deployed.iter().find(|old| old.spec.name == new.name);
+    let opens_data = stack.services.iter().any(|new| {
+        before(new).is_none_or(|old| {
+            let is_new = |mount: &Mount| old.spec.task.mounts().all(|had| had != mount);
+            (old.is_stopped && starts_stopped) || new.task.mounts().any(is_new)
+        })
+    });
+    let opened = open_ports::NewPorts::of(&stack.services, deployed);
+    if !opens_data && opened.is_empty() {
+        return Ok(Vec::new());
+    }
+    if deployed.is_empty() {
+        check_own_socket(client, out, stack).await?;
+    }
+    let (project, (names, paths)) = (&stack.namespace, data_places(&stack.services));
+    let answers = ask_hosts(client, project, &[&names[..], &paths[..]].concat()).await?;
+    opened.warnings(&answers).iter().for_each(|text| out.warn(text));
+    if !opens_data {
+        return Ok(answers);
+    }
+    let known = cluster_volumes(client).await?;
+    let added = facts::new_volumes(
+        stack,
+        &Vec::from_iter(deployed.iter().map(|old| old.spec.clone())),
+    );
+    let is_new = |pair: &VolumePair<'_>| {
+        let is_added = |(key, _)| {
+            stack
+                .services
+                .iter()
+                .any(|new| before(new).is_none() && runs_service(new, project, key))
+        };
+        (added.contains(&pair.name) || pair.anonymous.is_some_and(is_added))
+            && known.iter().all(|volume| volume.name != pair.name)
     };
     let folder = stack.source.as_ref().map(|source| source.folder.as_str());
-    let is_public = stack
-        .services
-        .iter()
-        .any(|service| !service.endpoint.ports.is_empty() || !service.routes.is_empty());
-    for (host, answer) in answers.clone() {
-        // The guard against an empty start names a host whose files cannot be read.
-        let Ok(docker) = answer else { continue };
-        if let Some(why) = second_writer(&docker, &paths, folder) {
+    let mut elsewhere = Vec::new();
+    for answer in &answers {
+        elsewhere.extend(left_in_docker(answer, project, &names, is_new));
+        let (host, Ok(docker)) = answer else { continue };
+        if let Some(why) = second_writer(docker, &paths, folder) {
             return Err(StackError::Refused(format!("nothing was deployed: on {host}, {why}")).into());
         }
         // Projects may share a folder on purpose.
         for shared in docker.volumes.iter().filter(|place| paths.contains(&place.name)) {
+            let (writers, path) = (shared.writers.join(", "), &shared.name);
             out.warn(&format!(
-                "on {host}, Docker runs {}, which also writes to {}",
-                shared.writers.join(", "),
-                shared.name
+                "on {host}, Docker runs {writers}, which also writes to {path}"
             ));
         }
-        if let Some(why) = docker_conflict(&docker, &stack.namespace, &names) {
-            if !starts_empty {
-                return Err(StackError::Refused(format!(
-                    "nothing was deployed: on {host}, {why}. --start-empty goes on without Docker's data"
-                ))
-                .into());
-            }
-            out.warn(&format!("on {host}, {why}"));
-        } else if let Some(text) = docker_restart_warning(&docker) {
-            out.warn(&format!("on {host}, {text}"));
+        match docker.containers.iter().find(|container| container.is_running) {
+            Some(running) if deployed.is_empty() => elsewhere.push(format!(
+                "on {host}, Docker runs {} of a project {project} from {}. After `{}`, `rswarm migrate compose` in that folder takes its data over",
+                running.name, running.folder, docker_stop_command(docker)
+            )),
+            Some(_) => {}
+            None => docker_restart_warning(docker).iter().for_each(|text| out.warn(&format!("on {host}, {text}"))),
         }
         // Only then do the tasks go to the copies.
-        let mut copied = volume_pairs(&docker, &stack.namespace, &names);
+        let mut copied = volume_pairs(docker, project, &names);
         copied.retain(|pair| {
             pair.is_taken_over()
                 && !pair.is_outdated()
                 && pair.source.has_data
                 && !pair.source.folder.is_empty()
         });
-        let awaited = BTreeSet::from_iter(copied.iter().map(|pair| pair.name.as_str()));
-        wait_until_known(client, awaited).await?;
-        if is_public && !docker.firewall_warning.is_empty() {
-            out.warn(&format!(
-                "on {host}, {}: see docs/networking/firewalls.md",
-                docker.firewall_warning
-            ));
-        }
+        wait_until_known(client, copied.iter().map(|pair| pair.name.as_str()).collect()).await?;
     }
+    stack.facts.get_or_insert_default().elsewhere.extend(elsewhere);
     Ok(answers)
 }
 
-/// Refuses to start those of the `services` that are stopped, while their project belongs to Docker.
-pub(super) async fn check_start<E: CallError>(client: &Client<E>, services: &[String]) -> Result<(), E> {
+/// Refuses to start a stopped service as the second writer of a folder. Its deploy has chosen its volumes, so other data in Docker gives
+/// only the returned warnings.
+pub(super) async fn check_start<E: CallError>(
+    client: &Client<E>,
+    services: &[String],
+) -> Result<Vec<String>, E> {
+    let mut warnings = Vec::new();
     let mut projects = BTreeMap::<String, Vec<ServiceSpec>>::new();
     for name in services {
         let service = client.service(name).await?;
@@ -143,48 +154,43 @@ pub(super) async fn check_start<E: CallError>(client: &Client<E>, services: &[St
         if places.is_empty() {
             continue;
         }
-        for (host, answer) in ask_hosts(client, &project, &places).await? {
-            let Ok(docker) = answer else { continue };
-            let conflict = docker_conflict(&docker, &project, &names)
-                .map(|why| format!("{why}. `rswarm up --start-empty` goes on without Docker's data"));
-            if let Some(why) = second_writer(&docker, &paths, None).or(conflict) {
+        for answer in ask_hosts(client, &project, &places).await? {
+            warnings.extend(left_in_docker(&answer, &project, &names, |_| false));
+            if let (host, Ok(docker)) = answer
+                && let Some(why) = second_writer(&docker, &paths, None)
+            {
                 return Err(
                     Status::failed_precondition(format!("nothing was started: on {host}, {why}")).into(),
                 );
             }
         }
     }
-    Ok(())
+    Ok(warnings)
 }
 
-/// Refuses the first deploy of a service that would not mount the copy of its anonymous volume. The `stack` has the mounts of its images.
-/// The planner guards each later deploy.
-pub(super) fn check_copies_are_mounted(
+/// Adds to the facts each copy of an anonymous volume that the first deploy of its service would not mount. The `stack` has the mounts of its images.
+pub(super) fn add_unmounted_copies(
     answers: &[DockerAnswer],
-    stack: &StackSpec,
+    stack: &mut StackSpec,
     earlier: &[Arc<ServiceSpec>],
-) -> Result<(), StackError> {
+) {
     let hosts = answers.iter().filter_map(|(_, answer)| answer.as_ref().ok());
     let (project, (mounted, _)) = (&stack.namespace, data_places(&stack.services));
     for pair in hosts.flat_map(|docker| volume_pairs(docker, project, &[])) {
         let Some((key, target)) = pair.anonymous else {
             continue;
         };
-        let runs_it = |spec: &ServiceSpec| {
-            spec.name == deploy::service_name(project, key)
-                || spec.task.joined_services().any(|joined| joined.name == key)
-        };
+        let runs_it = |spec: &ServiceSpec| runs_service(spec, project, key);
         let is_first = stack.services.iter().any(runs_it) && !earlier.iter().any(|old| runs_it(old));
         let is_mounted = mounted.contains(&deploy::slot_volume(project, key, target, deploy::OWN_SLOT))
             || pair.source.copies.keys().any(|copy| mounted.contains(copy));
         if is_first && pair.source.has_data && pair.is_taken_over() && !is_mounted {
-            return Err(StackError::Refused(format!(
-                "nothing was deployed: service {key} would not mount volume {}, which has its data of {target} from Docker. Use the image and the mounts that ran in Docker, or fill a named volume with `rswarm migrate volume {} {project}_NAME`. --start-empty goes on without that data",
+            stack.facts.get_or_insert_default().elsewhere.push(format!(
+                "service {key} would not mount volume {}, which has its data of {target} from Docker. Use the image and the mounts that ran in Docker, or fill a named volume with `rswarm migrate volume {} {project}_NAME`",
                 pair.name, pair.source.name
-            )));
+            ));
         }
     }
-    Ok(())
 }
 
 /// Names one of the `paths` that a project with this name or `folder` uses in Docker. Such a path does not start empty, so no flag passes.
@@ -203,25 +209,6 @@ fn second_writer(docker: &DockerProject, paths: &[String], folder: Option<&str>)
             "Docker runs the project, and both systems would write to {path}: mount another folder, or run `docker stop {names}`. `rswarm migrate compose` takes a stopped project over"
         ))
     })
-}
-
-/// Why the project still belongs to Docker: it runs there, or has run there since its volumes were copied.
-fn docker_conflict(docker: &DockerProject, project: &str, names: &[String]) -> Option<String> {
-    if let Some(running) = docker.containers.iter().find(|container| container.is_running) {
-        return Some(format!(
-            "Docker runs {} of a project {project} from {}. After `{}`, `rswarm migrate compose` in that folder takes its data over",
-            running.name,
-            running.folder,
-            docker_stop_command(docker)
-        ));
-    }
-    let outdated = volume_pairs(docker, project, names)
-        .into_iter()
-        .find(|pair| pair.is_outdated())?;
-    Some(format!(
-        "volume {0} has changed in Docker since it was copied. If Docker has the right data, run `rswarm down`, `rswarm volume rm --cluster {0}` and `rswarm migrate compose`",
-        outdated.name
-    ))
 }
 
 /// Refuses the containers that Compose has made through rswarm. Waits until the managers know the volumes that such a project has left, so
