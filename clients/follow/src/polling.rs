@@ -22,6 +22,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::answers::{NewestVersion, SharedAnswer, SharedAnswers, VersionQuestion};
 use crate::builds::CommitFrontend;
+use crate::checkout::Checkout;
 use crate::git::{AddressRule, Git, GitAccess, KeptHistory};
 use crate::pace::{self, PollEnd, PollPace};
 use crate::setback::Setback;
@@ -421,7 +422,7 @@ impl Poller {
             history: Some(history),
             ..git_access(seen, &credentials)
         };
-        let mut checkout = self
+        let checkout = self
             .git
             .check_out(
                 &repository.url,
@@ -438,9 +439,11 @@ impl Poller {
                 seen.command("resume")
             )));
         }
-        if let Some(identity) = credentials.age_identity {
-            checkout = checkout.with_identity(identity);
-        }
+        let with_key = |checkout: Checkout| match credentials.age_identity {
+            Some(identity) => checkout.with_identity(identity),
+            None => checkout,
+        };
+        let checkout = with_key(checkout);
         let frontend = CommitFrontend {
             follower: &self.follower,
             seen,
@@ -455,7 +458,22 @@ impl Poller {
             built: RefCell::default(),
             warnings: RefCell::default(),
         };
-        let deployed = up::deploy(&self.client(&credentials), &frontend, repository, commit).await;
+        let check_out = async |other: String| {
+            let access = git_access(seen, &credentials);
+            Ok::<_, Setback>(with_key(
+                self.git
+                    .check_out(&repository.url, &other, &other, &[], &access)
+                    .await?,
+            ))
+        };
+        let deployed = up::deploy(
+            &self.client(&credentials),
+            &frontend,
+            repository,
+            commit,
+            check_out,
+        )
+        .await;
         // A warning often explains the failure.
         deployed.map_err(|mut error| {
             error.is_passing |= checkout.disk_error().is_some();

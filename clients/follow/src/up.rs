@@ -1,10 +1,12 @@
 //! Does for a checkout what `rswarm up` does for a folder.
 
+use std::collections::BTreeSet;
+
 use base64::Engine;
 use client::calls::Client;
 use client::stack::{
-    DeployOptions, FoundProject, ImageOptions, LoadedProject, Machine, ManifestChoices, ProjectOptions,
-    StackError, Start, prepare,
+    DeployOptions, FoundProject, ImageOptions, LoadedProject, Machine, ManifestChoices, NoMessages,
+    ProjectOptions, StackError, Start, prepare,
 };
 use deploy::{Converted, ProjectNode, PullPolicy, ReadError};
 use model::object::{Follow, FollowedRepository};
@@ -51,28 +53,10 @@ fn check_env_files(machine: &Machine, names: &[String]) -> Result<(), Setback> {
     })
 }
 
-/// Refuses a commit that has a blank in place of a variable. `up` only warns, but nobody watches this deploy.
-fn check_variables(project: &LoadedProject<'_>) -> Result<(), Setback> {
-    let names = Vec::from_iter(project.unset_variables().map(String::as_str)).join(", ");
-    if names.is_empty() {
-        return Ok(());
-    }
-    Err(Setback::lasting(format!(
-        "these variables are not set: {names:.1000}. To go on, {WAYS_TO_SET}. For a blank, write ${{NAME:-}} or `-e NAME=`"
-    )))
-}
-
-/// Deploys a commit. It blocks while it reads files.
-pub(crate) async fn deploy(
-    client: &Client<Setback>,
-    frontend: &CommitFrontend<'_>,
-    repository: &FollowedRepository,
-    commit: &str,
-) -> Result<(), Setback> {
-    let (seen, machine) = (frontend.seen, machine(repository, commit, frontend.checkout));
-    let project = ProjectOptions {
+fn project_options(name: &str, repository: &FollowedRepository) -> ProjectOptions {
+    ProjectOptions {
         reading: Reading::Compose,
-        name: Some(seen.name.clone()),
+        name: Some(name.to_owned()),
         files: repository.files.clone(),
         env_files: repository.env_files.clone(),
         profiles: repository.profiles.clone(),
@@ -85,11 +69,74 @@ pub(crate) async fn deploy(
             new_secrets: repository.new_secrets.clone(),
         },
         ..ProjectOptions::default()
+    }
+}
+
+/// The variables that a project uses without a value.
+fn blanks(project: &mut LoadedProject<'_>) -> BTreeSet<String> {
+    // Only the conversion reads each `env_file`. The deploy reports its problems.
+    let _ = project.convert(ProjectNode::Repository, &[]);
+    project.unset_variables().cloned().collect()
+}
+
+/// The blanks of the last deployed commit, with the options of that time. The stored source cannot tell them, because it lacks secret values.
+async fn deployed_blanks(
+    seen: &Follow,
+    check_out: impl AsyncFnOnce(String) -> Result<Checkout, Setback>,
+) -> Result<BTreeSet<String>, Setback> {
+    let last = seen.earlier.as_deref().unwrap_or(seen);
+    let Some(repository) = last.repository.as_ref().filter(|_| !last.deployed.is_empty()) else {
+        return Ok(BTreeSet::new());
     };
+    let machine = machine(
+        repository,
+        &last.deployed,
+        &check_out(last.deployed.clone()).await?,
+    );
+    let options = project_options(&seen.name, repository);
+    let found = FoundProject::find(&machine, &options, &NoMessages);
+    Ok(blanks(&mut found.and_then(FoundProject::load)?))
+}
+
+/// Refuses a blank that the deployed commit did not have. `up` only warns, but nobody watches this deploy.
+async fn check_variables(
+    mut names: BTreeSet<String>,
+    deployed: impl Future<Output = Result<BTreeSet<String>, Setback>>,
+) -> Result<(), Setback> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let deployed = deployed.await;
+    names.retain(|name| !deployed.as_ref().is_ok_and(|known| known.contains(name)));
+    let cause = format!(
+        "these variables are not set: {:.1000}. To go on, {WAYS_TO_SET}. For a blank, write ${{NAME:-}} or `-e NAME=`",
+        Vec::from_iter(names.iter().map(String::as_str)).join(", ")
+    );
+    match deployed {
+        Ok(_) if names.is_empty() => Ok(()),
+        Ok(_) => Err(Setback::lasting(cause)),
+        // That error may quote a decrypted file.
+        Err(error) => Err(Setback {
+            cause: format!("the deployed commit cannot be read, and {cause}"),
+            ..error
+        }),
+    }
+}
+
+/// Deploys a commit. It blocks while it reads files. `check_out` gets another commit of the repository.
+pub(crate) async fn deploy(
+    client: &Client<Setback>,
+    frontend: &CommitFrontend<'_>,
+    repository: &FollowedRepository,
+    commit: &str,
+    check_out: impl AsyncFnOnce(String) -> Result<Checkout, Setback>,
+) -> Result<(), Setback> {
+    let (seen, machine) = (frontend.seen, machine(repository, commit, frontend.checkout));
+    let project = project_options(&seen.name, repository);
     check_env_files(&machine, &repository.env_files)?;
     let found = FoundProject::find(&machine, &project, frontend);
     let mut project = found.and_then(FoundProject::load).map_err(Setback::lasting)?;
-    check_variables(&project)?;
+    check_variables(blanks(&mut project), Box::pin(deployed_blanks(seen, check_out))).await?;
     let options = DeployOptions {
         images: ImageOptions {
             build: repository.build.then_some(true),
@@ -115,8 +162,6 @@ pub(crate) async fn deploy(
     let mut converted = project
         .convert(ProjectNode::Repository, &mounts)
         .map_err(StackError::Problems)?;
-    // Only the conversion reads each `env_file`.
-    check_variables(&project)?;
     // Otherwise each commit would seem to change the stack.
     for secret in &mut converted.stack.secrets {
         let is_mixed = secret.labels.remove(RANDOM_PARTS_LABEL).is_some();
@@ -165,4 +210,24 @@ fn digest_of_specs(converted: &Converted, builds: &Labels, prepared: &StackSpec)
         }
     }
     base64::engine::general_purpose::STANDARD.encode(sum.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_blank_that_the_deployed_commit_lacks_fails_a_commit() {
+        let names = |text: &str| BTreeSet::from_iter(text.split_whitespace().map(str::to_owned));
+        for (new, deployed, wanted) in [
+            ("A", Some("A B"), "Ok"),
+            ("A B", Some("A"), "not set: B."),
+            ("A", None, "is_passing: true"),
+            ("", None, "Ok"),
+        ] {
+            let deployed = deployed.map(names).ok_or_else(|| Setback::passing("no answer"));
+            let found = format!("{:?}", check_variables(names(new), async { deployed }).await);
+            assert!(found.contains(wanted), "{found}");
+        }
+    }
 }
