@@ -431,6 +431,33 @@ async fn only_an_image_for_this_platform_is_pulled_unless_another_is_requested()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_new_image_for_one_platform_leaves_the_others_unchanged() {
+    let (server, (_dir, store)) = (Server::start(Gate::Open), store());
+    let entry = |architecture: &str, content: &[u8]| {
+        format!(
+            r#"{{"mediaType":"{MANIFEST}","size":1,"digest":"{}","platform":{{"os":"linux","architecture":"{architecture}"}}}}"#,
+            digest(content)
+        )
+    };
+    let [earlier, _] = [b"old", b"new"].map(|content| {
+        let entries = [entry("amd64", b"same"), entry("arm64", content)].join(",");
+        server.manifest(
+            "shop/web",
+            "1",
+            INDEX,
+            &format!(r#"{{"schemaVersion":2,"manifests":[{entries}]}}"#),
+        )
+    });
+    let name = server.name("shop/web:1").parse().unwrap();
+    let registries = Registries::new(RegistrySettings::default());
+    let new = registries.resolve(&name, None).await.unwrap();
+    for (present, wanted) in [(earlier, "amd64"), (digest(b"deleted"), "")] {
+        let same = registries.unchanged_architectures(&store, &name, (&present, &new), None);
+        assert_eq!(same.await.unwrap().join(","), wanted);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_registry_tells_the_platforms_of_an_image() {
     let server = Server::start(Gate::Open);
     let image = publish(&server, "riscv64", 1_000);

@@ -13,7 +13,7 @@ services:
     build: .
     ports: ['8080:8080']
     environment: [WORD=$WORD]
-    volumes: ['../conf:/www/conf:ro']
+    volumes: ['../conf:/www/conf:ro', 'FOLDER:/data']
     deploy: {update_config: {monitor: 1ms}}
 ";
 const DOCKERFILE: &str = "FROM web:v1\nCOPY page /www/\n";
@@ -53,8 +53,12 @@ pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
             &format!("stack follow {options} '{}#main:app' shop", git.url("shop")),
         )
     };
+    let folder = bed.hosts.dir().join("written");
+    fs::create_dir(&folder)?;
+    let project = PROJECT.replace("FOLDER", &folder.to_string_lossy());
+    let untied = project.replace("deploy: {", "deploy: {placement: {max_replicas_per_node: 2}, ");
     git.push(&[
-        ("app/compose.yaml", PROJECT),
+        ("app/compose.yaml", &untied),
         ("app/Dockerfile", DOCKERFILE),
         ("app/page", "one"),
         ("conf/word", "travels"),
@@ -97,8 +101,9 @@ pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
     bed.ok(1, "stack follow --interval 1s --unset webhook-secret shop")?;
     contains(&bed.ok(1, "service inspect shop_web")?, "WORD=kept")?;
     hook("right", " 403")?;
-    git.push(&[("app/page", "three")])?;
+    git.push(&[("app/page", "three"), ("app/compose.yaml", &project)])?;
     page("three")?;
+    contains(&bed.ok(1, "service inspect shop_web")?, "node.id==")?;
     bed.ok(1, "stack unfollow shop")?;
     let checkouts = bed.host(1).data().join("checkouts");
     until("no checkout is left", PATIENCE, || {

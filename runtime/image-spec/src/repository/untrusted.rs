@@ -293,3 +293,30 @@ fn set_modes(root: &Path) -> io::Result<()> {
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Git knows this setting from 2.47 on.
+    #[test]
+    fn a_repository_has_sha1_also_with_the_default_of_git_3() {
+        let folder = tempfile::tempdir().unwrap();
+        let settings = folder.path().join("settings");
+        fs::write(&settings, "[init]\ndefaultObjectFormat = sha256\n").unwrap();
+        let fetch = CommitFetch {
+            address: "",
+            commit: "",
+            reference: None,
+            ancestors: &[],
+            settings: settings.to_str().unwrap(),
+            limits: CommitLimits { bytes: 1, files: 1 },
+            into: folder.path(),
+            history: folder.path(),
+            cancelled: &|| false,
+        };
+        fetch.init().unwrap();
+        let format = fetch.git(&["rev-parse", "--show-object-format"], CommitError::Refused);
+        assert_eq!(io::read_to_string(format.unwrap()).unwrap(), "sha1\n");
+    }
+}
