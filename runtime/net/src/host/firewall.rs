@@ -340,11 +340,36 @@ mod tests {
         // An operator closes the ports of Docker, which does not run.
         let mut closed = Batch::new(Family::V4, table);
         closed.chain(DOCKER_USER);
-        closed.rule(DOCKER_USER, &[nft::Expression::Drop]);
+        let has = |base, offset, value: [u8; 2]| {
+            [
+                nft::Expression::Payload {
+                    base,
+                    offset,
+                    len: 2,
+                    to: nft::W0,
+                },
+                nft::Expression::Compare {
+                    from: nft::W0,
+                    equal: true,
+                    value: value.into(),
+                },
+            ]
+        };
+        // -d 172.17.0.0/16 --dport 80
+        let (network, port) = (
+            has(libc::NFT_PAYLOAD_NETWORK_HEADER, 16, [172, 17]),
+            has(libc::NFT_PAYLOAD_TRANSPORT_HEADER, 2, [0, 80]),
+        );
+        closed.rule(
+            DOCKER_USER,
+            &[&network[..], &port, &[nft::Expression::Drop]].concat(),
+        );
         closed.commit(&mut tables).unwrap();
         assert_eq!(again(&mut tables), (BTreeSet::new(), 3));
         assert!(ask(1).is_err());
         iptables().replacing_table().commit(&mut tables).unwrap();
+        again(&mut tables);
+        assert_eq!(ask(10).unwrap(), "a", "the packets are restored");
         // A chain that only its owner may change.
         dropping(("own", "forward"), libc::NF_INET_FORWARD)
             .commit(&mut tables)
