@@ -1,6 +1,8 @@
 //! The command `volume`: creates, lists and removes the volumes of this host.
 
 use model::Timestamp;
+use model::compose_names::PROJECT_LABEL;
+use model::spec::{Labels, STACK_LABEL, anonymous_parts};
 use proto::host as w;
 use tonic::Status;
 
@@ -28,11 +30,26 @@ fn volume(volumes: &Volumes, servers: &FileServers, record: VolumeRecord, users:
         users,
         mountpoint: volumes.path(&record.name).display().to_string(),
         driver: record.driver_name(),
+        labels: with_compose_labels(&record.name, record.labels),
         name: record.name,
         options: record.options,
-        labels: record.labels,
         created_at_ms: record.created_ms,
     }
+}
+
+/// Adds the labels that Compose gives to a named volume. They are not stored, so no task restarts to get them.
+fn with_compose_labels(name: &str, mut labels: Labels) -> Labels {
+    if let Some(stack) = labels.get(STACK_LABEL).cloned()
+        && anonymous_parts(name).is_none()
+    {
+        if let Some(key) = name.strip_prefix(&format!("{stack}_")) {
+            labels
+                .entry("com.docker.compose.volume".into())
+                .or_insert_with(|| key.into());
+        }
+        labels.entry(PROJECT_LABEL.into()).or_insert(stack);
+    }
+    labels
 }
 
 fn no_volume(name: &str) -> Status {

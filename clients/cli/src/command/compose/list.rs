@@ -118,7 +118,7 @@ async fn row(
         row["Status"] = format!("{} ({why})", row["Status"].as_str().unwrap_or_default()).into();
     }
     row["Publishers"] = publishers.collect();
-    row["Name"] = found.name.into();
+    row["Name"] = select::containers::shown_name(&found).into();
     row["Service"] = task.viewed().map_or(&member.key, |own| &own.name).as_str().into();
     row["Project"] = json!(member.service.spec.labels.get(STACK_LABEL));
     row["ExitCode"] = found.exit_code.unwrap_or(0).into();
