@@ -170,7 +170,7 @@ pub fn inspection_text(
         hostname_path: "",
         hosts_path: "",
         log_path: &details.log_path,
-        name: format!("/{}", select::containers::shown_name(container)),
+        name: format!("/{}", select::containers::shown_name(&container)),
         restart_count: details.restarts,
         driver: "overlay2",
         platform: "linux",

@@ -100,7 +100,7 @@ async fn row(
         ReplicaState::Unknown => found.state = "unknown".into(),
     }
     let ports = || published(&member.service, task);
-    found.name = name;
+    (found.name, found.has_given_name) = (name, false);
     found.ports = ports().map(proto::types::PortSpec::from).collect();
     let publishers = ports().map(|port| {
         let address = if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip };
@@ -118,7 +118,7 @@ async fn row(
         row["Status"] = format!("{} ({why})", row["Status"].as_str().unwrap_or_default()).into();
     }
     row["Publishers"] = publishers.collect();
-    row["Name"] = select::containers::shown_name(&found).into();
+    row["Name"] = found.name.into();
     row["Service"] = task.viewed().map_or(&member.key, |own| &own.name).as_str().into();
     row["Project"] = json!(member.service.spec.labels.get(STACK_LABEL));
     row["ExitCode"] = found.exit_code.unwrap_or(0).into();
