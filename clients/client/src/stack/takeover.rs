@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use model::compose_names::PROJECT_LABEL;
-use model::object::Service;
+use model::object::{Service, VolumeOwner};
 use model::spec::{Life, Mount, MountKind, STACK_LABEL, ServiceSpec, StackSpec};
 use proto::control::Filter;
 use proto::host::{Container, DockerProject, ListContainersRequest, ListVolumesRequest};
@@ -257,11 +257,10 @@ async fn check_own_socket<F: Frontend>(
                         status.message()
                     ))
                 })?;
-                let own = volumes
-                    .into_inner()
-                    .volumes
-                    .into_iter()
-                    .filter(|v| v.is_reported && v.labels.get(PROJECT_LABEL) == Some(name));
+                let own = volumes.into_inner().volumes.into_iter().filter(|v| {
+                    v.is_reported
+                        && VolumeOwner::of_labels(&v.labels) == Some(VolumeOwner::Project(name.as_str()))
+                });
                 filled.extend(own.map(|volume| volume.name));
             }
             Some(Err(status)) if status.code() == Code::PermissionDenied => {}
