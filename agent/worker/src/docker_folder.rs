@@ -114,7 +114,6 @@ struct DockerRunState {
     restarting: bool,
     pid: u32,
     exit_code: i64,
-    started_at: String,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -130,6 +129,13 @@ struct DockerMountPoint {
     source: PathBuf,
     #[serde(rename = "RW")]
     is_writable: bool,
+}
+
+impl DockerMountPoint {
+    /// Whether it mounts a volume, by its name or by its folder.
+    fn shows(&self, volume: &str, folder: &Path) -> bool {
+        self.name == volume || self.source.starts_with(folder)
+    }
 }
 
 impl StoredDockerContainer {
@@ -173,20 +179,17 @@ impl StoredDockerContainer {
             }
     }
 
-    /// The time of its last start, in milliseconds since 1970; 0: never.
-    pub(crate) fn started_ms(&self) -> u64 {
-        let time = chrono::DateTime::parse_from_rfc3339(&self.state.started_at);
-        time.map_or(0, |time| time.timestamp_millis().try_into().unwrap_or(0))
-    }
-
     fn mounts(&self) -> impl Iterator<Item = (&String, &DockerMountPoint)> {
         self.mount_points.iter().flatten()
     }
 
-    /// Whether it can write to a volume, by its name or by its folder.
+    pub(crate) fn uses(&self, volume: &str, folder: &Path) -> bool {
+        self.mounts().any(|(_, mount)| mount.shows(volume, folder))
+    }
+
     pub(crate) fn writes_to(&self, volume: &str, folder: &Path) -> bool {
         self.mounts()
-            .any(|(_, mount)| mount.is_writable && (mount.name == volume || mount.source.starts_with(folder)))
+            .any(|(_, mount)| mount.is_writable && mount.shows(volume, folder))
     }
 
     /// Path → name of each volume that Docker has named itself, except for those that `volumes_from` takes from one of `all`.
@@ -265,8 +268,8 @@ impl DockerFolder {
         }))
     }
 
-    /// The paths of the host to which a container can write, also through a volume that shows a folder.
-    pub(crate) fn written_paths(&self, container: &StoredDockerContainer) -> Vec<PathBuf> {
+    /// The paths of the host to which a container can write, also through a volume that shows a folder, by their paths in the container.
+    pub(crate) fn written_paths(&self, container: &StoredDockerContainer) -> BTreeMap<String, PathBuf> {
         let path = |mount: &DockerMountPoint| {
             if mount.name.is_empty() {
                 return Some(mount.source.clone());
@@ -278,8 +281,21 @@ impl DockerFolder {
         };
         let written = container.mounts().filter(|(_, mount)| mount.is_writable);
         written
-            .filter_map(|(_, mount)| path(mount))
-            .filter(|path| path.is_absolute())
+            .filter_map(|(target, mount)| Some((target.clone(), path(mount)?)))
+            .filter(|(_, path)| path.is_absolute())
+            .collect()
+    }
+
+    /// Those of the [`Self::written_paths`] that are folders with files, or whose file server is silent.
+    pub(crate) fn data_folders(&self, container: &StoredDockerContainer) -> BTreeMap<String, String> {
+        let has_data = |path: &PathBuf| {
+            file_servers::check(std::slice::from_ref(path), LONG_PATIENCE).is_err()
+                || (path.is_dir() && !files::lacks_data(path))
+        };
+        self.written_paths(container)
+            .into_iter()
+            .filter(|(_, path)| has_data(path))
+            .map(|(target, path)| (target, path.display().to_string()))
             .collect()
     }
 

@@ -71,7 +71,7 @@ fn folder_writers(
             let overlaps = |theirs: &Path| {
                 (theirs.starts_with(ours) && theirs.is_dir()) || (ours.starts_with(theirs) && ours.is_dir())
             };
-            if written.iter().any(|theirs| overlaps(theirs)) {
+            if written.values().any(|theirs| overlaps(theirs)) {
                 found.push(w::DockerVolume {
                     name: name.clone(),
                     folder: container
@@ -119,6 +119,7 @@ pub(super) fn inspect(
             is_running: container.is_running(),
             starts_with_docker: container.starts_with_docker(),
             anonymous_volumes,
+            data_folders: docker.data_folders(container),
         });
     }
     reply.volumes = folder_writers(&docker, &all, &names);
@@ -127,14 +128,17 @@ pub(super) fn inspect(
         let Some(found) = docker.volume(&name)? else {
             continue;
         };
-        let writers = all.iter().filter(|c| c.writes_to(&name, &found.folder));
-        let last_start = writers.map(StoredDockerContainer::started_ms).max().unwrap_or(0);
+        let others = all
+            .iter()
+            .filter(|c| !c.is_of(&request.project) && c.uses(&name, &found.folder));
+        let other_users = others.map(|c| c.name().to_owned()).collect();
         let copies = imports.iter().filter(|(_, origin)| origin.folder == found.folder);
         let is_mount = !found.options.is_empty();
         let namesake = volumes
             .get(&name)
             .filter(|own| is_mount && own.options == found.options);
-        let copies = copies.map(|(own, origin)| (own.clone(), origin.is_outdated(last_start)));
+        let copies =
+            copies.map(|(own, origin)| (own.clone(), !request.skips_comparison && origin.is_outdated()));
         reply.volumes.push(w::DockerVolume {
             folder: if is_mount {
                 String::new()
@@ -142,6 +146,8 @@ pub(super) fn inspect(
                 found.folder.display().to_string()
             },
             has_data: found.has_data,
+            device: found.options.get("device").cloned().unwrap_or_default(),
+            other_users,
             writers: running_writers(&all, &name, &found.folder),
             copies: copies.chain(namesake.map(|own| (own.name, false))).collect(),
             name,
@@ -204,17 +210,22 @@ fn import_all(
         ));
     }
     for (is_needed, record, source, folder) in checked {
-        if !is_needed {
-            report(&record.name, w::ImportStage::Present);
-            continue;
+        let end = match (record.is_mount(), is_needed) {
+            (true, _) => w::ImportStage::Shared,
+            (false, true) => w::ImportStage::Imported,
+            (false, false) => w::ImportStage::Present,
+        };
+        if end == w::ImportStage::Imported {
+            report(&record.name, w::ImportStage::Copying);
         }
-        report(&record.name, w::ImportStage::Copying);
-        let imported = host.volumes.import(&record, &folder, progress, || {
-            check_no_writer(&docker, &source, &folder)
-        });
-        imported.map_err(|why| refused(&record.name, why))?;
-        super::volumes::report(host, "create", &record.name);
-        report(&record.name, w::ImportStage::Imported);
+        if is_needed {
+            let imported = host.volumes.import(&record, &folder, progress, || {
+                check_no_writer(&docker, &source, &folder)
+            });
+            imported.map_err(|why| refused(&record.name, why))?;
+            super::volumes::report(host, "create", &record.name);
+        }
+        report(&record.name, end);
     }
     Ok(())
 }

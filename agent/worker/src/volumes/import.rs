@@ -17,23 +17,17 @@ use crate::records;
 pub(crate) const IMPORT_FOLDER: &str = ".import";
 /// The file with the [`ImportRecord`], in the folder of a volume.
 const IMPORT_RECORD: &str = "imported.json";
-/// Most names that a deploy looks at to find a change in a folder of Docker. They take a few seconds on a slow disk.
-const COMPARED_NAMES_MAX: usize = 50_000;
 
 /// Where the first files of a volume came from.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ImportRecord {
     pub(crate) folder: PathBuf,
     contents: ChangeTimes,
-    at_ms: u64,
 }
 
 impl ImportRecord {
-    /// Whether the folder has changed since the copy. Of a very large folder, only the last start of a writer tells this in time.
-    pub(crate) fn is_outdated(&self, last_start_ms: u64) -> bool {
-        if self.contents.names > COMPARED_NAMES_MAX {
-            return last_start_ms > self.at_ms;
-        }
+    /// Whether the folder has changed since the copy. Looks at each of its files.
+    pub(crate) fn is_outdated(&self) -> bool {
         !change_times(&self.folder, self.contents.names).is_ok_and(|sum| sum.as_ref() == Some(&self.contents))
     }
 }
@@ -96,7 +90,6 @@ impl Volumes {
             let origin = ImportRecord {
                 folder: from.to_owned(),
                 contents: contents_of(from)?,
-                at_ms: record.created_ms,
             };
             // An operator may have replaced the folder by a link to another disk.
             let real = from.canonicalize().map_err(failed)?;
@@ -157,9 +150,9 @@ mod tests {
         assert_eq!(volumes.needs_import(&record, from), Ok(false));
 
         let (_, origin) = volumes.imports().unwrap().remove(0);
-        assert!(!origin.is_outdated(0));
+        assert!(!origin.is_outdated());
         write("123").unwrap();
-        assert!(origin.is_outdated(0));
+        assert!(origin.is_outdated());
         volumes.needs_import(&record, from).unwrap_err();
         volumes.import(&record, from, &running, || Ok(())).unwrap_err();
         assert_eq!(fs::read(volumes.path("data").join("rows")).unwrap(), b"12");

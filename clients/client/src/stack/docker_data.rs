@@ -99,7 +99,7 @@ pub(super) async fn ask_hosts<E: CallError>(
         let request = InspectDockerRequest {
             project: project.into(),
             volumes: names.to_vec(),
-            data_root: String::new(),
+            ..InspectDockerRequest::default()
         };
         let (mut host, hostname) = (client.host_of(Some(node.id)), node.description.hostname.clone());
         let is_called = node.id.to_string() == called;

@@ -127,6 +127,8 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
         project: project.clone(),
         volumes: names.clone(),
         data_root: args.docker.data_root.unwrap_or_default(),
+        // The import compares by itself.
+        skips_comparison: !args.way_back,
     };
     let docker = client.host().inspect_docker(request).await?.into_inner();
     if docker.containers.is_empty() && docker.volumes.is_empty() {
@@ -233,6 +235,9 @@ async fn import(client: &Client, data_root: String, volumes: Vec<VolumeImport>) 
             ImportStage::Copying => render::progress(&format!("Copying volume {name}")),
             ImportStage::Imported => render::line(format!("Copied volume {name}")),
             ImportStage::Present => render::line(format!("Volume {name} was copied before")),
+            ImportStage::Shared => render::line(format!(
+                "Volume {name} needs no copy: rswarm mounts the same files as Docker"
+            )),
             ImportStage::Working => {
                 let percent = report
                     .done_bytes
