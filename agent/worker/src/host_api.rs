@@ -561,10 +561,7 @@ impl Host for HostService {
         &self,
         request: Request<w::InspectDockerRequest>,
     ) -> Result<Response<w::DockerProject>, Status> {
-        let (volumes, request) = (self.volumes.clone(), request.into_inner());
-        blocking(move || docker::inspect(&volumes, request))
-            .await?
-            .map(Response::new)
+        docker::inspect(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn import_volumes(

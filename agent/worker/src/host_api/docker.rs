@@ -14,6 +14,7 @@ use super::{Events, HostService, QUEUE};
 use crate::blocking::blocking;
 use crate::clock::now;
 use crate::docker_folder::{DockerFileError, DockerFolder, StoredDockerContainer};
+use crate::manager_session::VOLUME_ANSWER_LIMIT;
 use crate::volumes::{IMPORT_FOLDER, VolumeRecord, Volumes};
 
 /// Time between two reports of a copy. A copy ends this long after its client has left.
@@ -87,11 +88,30 @@ fn folder_writers(
     found
 }
 
-/// Blocks.
-pub(super) fn inspect(
-    volumes: &Volumes,
+/// The other node with the data of each of these volumes of rswarm.
+async fn holders(host: &HostService, names: Vec<String>) -> Result<BTreeMap<String, String>, Status> {
+    match host.images.manager.find_volumes(names, VOLUME_ANSWER_LIMIT).await {
+        Ok(found) => Ok(found.holders),
+        Err(status) => Err(Status::failed_precondition(format!(
+            "nothing was copied, because no manager answered ({}), and another node may have newer data: try again",
+            status.message()
+        ))),
+    }
+}
+
+pub(super) async fn inspect(
+    host: &HostService,
     request: w::InspectDockerRequest,
 ) -> Result<w::DockerProject, Status> {
+    let names = request.finds_holders.then(|| request.volumes.clone());
+    let volumes = host.volumes.clone();
+    let mut reply = blocking(move || read_project(&volumes, request)).await??;
+    reply.holders = holders(host, names.unwrap_or_default()).await?;
+    Ok(reply)
+}
+
+/// Blocks.
+fn read_project(volumes: &Volumes, request: w::InspectDockerRequest) -> Result<w::DockerProject, Status> {
     let docker = open(&request.data_root, request.volumes.len())?;
     let rules = net::DockerUserRules::of_host(docker.is_some());
     let mut reply = w::DockerProject {
@@ -239,6 +259,12 @@ async fn run_import(
         turn = host.volumes.turn(IMPORT_FOLDER) => turn,
         () = reports.closed() => return Ok(()),
     };
+    let names = request.volumes.iter().map(|volume| volume.name.clone()).collect();
+    if let Some((name, node)) = holders(&host, names).await?.pop_first() {
+        return Err(Status::failed_precondition(format!(
+            "nothing was copied, because rswarm has a volume {name} on {node}. If Docker has the right data, delete rswarm's with `rswarm volume rm --cluster {name}`, and try again"
+        )));
+    }
     let progress = Arc::new(CopyProgress::default());
     let (shared, stages) = (progress.clone(), reports.clone());
     let mut work = std::pin::pin!(blocking(move || {

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use client::stack::{self, FoundProject, Machine, ProjectOptions, StackError, VolumePair};
 use deploy::ProjectNode;
 use model::spec::{IMAGE_VOLUME_LABEL, Labels, MountKind, STACK_LABEL};
-use proto::control::ClusterVolume;
 use proto::host::{
     DockerProject, ImportStage, ImportVolumesRequest, InspectDockerRequest, ListVolumesRequest, VolumeImport,
 };
@@ -129,6 +128,7 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
         data_root: args.docker.data_root.unwrap_or_default(),
         // The import compares by itself.
         skips_comparison: !args.way_back,
+        finds_holders: false,
     };
     let docker = client.host().inspect_docker(request).await?.into_inner();
     if docker.containers.is_empty() && docker.volumes.is_empty() {
@@ -201,28 +201,7 @@ pub(super) async fn volume(client: &Client, args: MigrateVolumeArgs) -> Result<u
     Ok(0)
 }
 
-/// The volumes of the cluster whose data is on another node. `None`: this host is no manager, and cannot tell.
-async fn on_other_nodes(client: &Client) -> Result<Option<Vec<ClusterVolume>>, Fail> {
-    let info = client.info().await?;
-    if !info.active || !info.manager {
-        return Ok(None);
-    }
-    let mut all = stack::cluster_volumes(client).await?;
-    all.retain(|volume| !volume.home_id.is_empty() && volume.home_id != info.node_id);
-    Ok(Some(all))
-}
-
 async fn import(client: &Client, data_root: String, volumes: Vec<VolumeImport>) -> Result<(), Fail> {
-    let elsewhere = on_other_nodes(client).await?;
-    if let Some(ClusterVolume { name, home, .. }) = elsewhere
-        .iter()
-        .flatten()
-        .find(|other| volumes.iter().any(|own| own.name == other.name))
-    {
-        return Err(Fail::new(format!(
-            "nothing was copied, because rswarm has a volume {name} on {home}. If Docker has the right data, delete rswarm's with `rswarm volume rm --cluster {name}`, and try again"
-        )));
-    }
     let mut reports = client
         .host()
         .import_volumes(ImportVolumesRequest { volumes, data_root })
@@ -281,7 +260,15 @@ async fn way_back(
             "Docker has no container of the project, and so no place for its anonymous volumes: run `docker compose up --no-start` first",
         ));
     }
-    let elsewhere = on_other_nodes(client).await?.unwrap_or_default();
+    let names = wanted.labels.keys().chain(pairs.iter().map(|pair| &pair.name));
+    let request = InspectDockerRequest {
+        project: wanted.project.clone(),
+        volumes: names.cloned().collect(),
+        data_root: docker.data_root.clone(),
+        skips_comparison: true,
+        finds_holders: true,
+    };
+    let elsewhere = client.host().inspect_docker(request).await?.into_inner().holders;
     let ours = client
         .host()
         .list_volumes(ListVolumesRequest::default())
@@ -293,9 +280,7 @@ async fn way_back(
         ours.iter()
             .filter(|own| own.is_reported && own.options.is_empty())
     };
-    let mut all = filled()
-        .map(|own| &own.name)
-        .chain(elsewhere.iter().map(|other| &other.name));
+    let mut all = filled().map(|own| &own.name).chain(elsewhere.keys());
     if let Some(name) = all.find(|name| wanted.labels.contains_key(*name) && has_no_place(name)) {
         return Err(Fail::new(format!(
             "volume {name} cannot go back, because Docker has no such volume: run `docker volume create {name}` and `docker compose up --no-start` first"
@@ -317,9 +302,9 @@ async fn way_back(
                 "volume {name} cannot go back to Docker, because {why}"
             )))
         };
-        if let Some(ClusterVolume { home, .. }) = elsewhere.iter().find(|volume| volume.name == *name) {
+        if let Some(home) = elsewhere.get(name) {
             return refuse(&format!(
-                "it is on {home}: bring it here with `rswarm volume move`"
+                "it is on {home}: bring it here with `rswarm volume move {name} NODE` on a manager"
             ));
         }
         if let Some(writer) = pair.source.writers.first() {
@@ -346,7 +331,7 @@ async fn way_back(
                 commands.push(command);
             }
             None => render::warn(&format!(
-                "Docker keeps its files of volume {name}, because rswarm has none on this host"
+                "Docker keeps its files of volume {name}, because rswarm has none"
             )),
         }
     }
