@@ -20,12 +20,18 @@ pub(super) fn belongs(state: &State, key: Key, stack: &str) -> bool {
 }
 
 fn foreign(kind: Kind, name: &str, owner: Option<&str>, stack: &str) -> Refusal {
-    let owner = owner.map_or_else(|| "no stack".to_owned(), |owner| format!("stack {owner}"));
+    let external = "declare it with `external: true` to use the existing one";
     let other_way = if kind == Kind::Service {
-        "remove the existing service first"
+        "remove the existing service first".to_owned()
+    } else if owner.is_none() {
+        format!(
+            "{external}, or let the stack make its own after `rswarm {} rm {name}`",
+            kind.as_str()
+        )
     } else {
-        "declare it with `external: true` to use the existing one"
+        external.to_owned()
     };
+    let owner = owner.map_or_else(|| "no stack".to_owned(), |owner| format!("stack {owner}"));
     let kind = kind.as_str();
     Refusal::new(
         RefusalKind::AlreadyExists,

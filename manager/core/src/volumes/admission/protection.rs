@@ -202,7 +202,7 @@ pub(super) fn check_secret(state: &State, volume: &str, backup: &BackupSpec) -> 
         None => Err(Refusal::new(
             RefusalKind::NotFound,
             format!(
-                "volume {volume}: the secret {name} for its backups does not exist: create it with `rswarm secret create {name} FILE`, from a file with the line RESTIC_PASSWORD=…"
+                "volume {volume}: the secret {name} for its backups does not exist. If a project declares it, `rswarm up --no-start` brings it back. Otherwise create it with `rswarm secret create {name} FILE`, from a file with the line RESTIC_PASSWORD=…"
             ),
         )),
         Some(secret) if secret.spec.driver.is_some() || secret.spec.is_template => {
