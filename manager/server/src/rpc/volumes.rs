@@ -178,6 +178,40 @@ impl VolumesRpc {
         Ok(join_all(collected).await.into_iter().collect())
     }
 
+    /// Adds the snapshots of the user's other volumes that the snapshot of a restore may cover.
+    async fn with_former_mates(
+        &self,
+        call: &VolumeCall,
+        request: &RestoreRequest,
+        histories: Result<VolumeHistories, Refusal>,
+    ) -> Result<VolumeHistories, Refusal> {
+        let mut all = histories?;
+        let lines = all.get(&request.name).into_iter().flat_map(|own| &own.saved);
+        let nodes = Vec::from_iter(
+            lines
+                .filter(|line| line.id == request.id)
+                .filter_map(|line| line.node),
+        );
+        let mut names = request.former_mates(&call.state, &call.volumes(request));
+        names.retain(|name| permit(Sight::new(&call.state, &call.rights), name, Role::Read).is_ok());
+        for name in names {
+            let sources = HistorySources {
+                nodes: nodes.clone(),
+                ..HistorySources::default()
+            };
+            let history = self
+                .histories
+                .collect(&call.cluster.log, &call.state, &name, sources)
+                .await;
+            let is_silent = !history.problems.is_empty();
+            all.insert(name, history.into());
+            if is_silent {
+                break;
+            }
+        }
+        Ok(all)
+    }
+
     /// Adds the generated secrets of the backup that a restore will choose.
     async fn with_secrets(
         &self,
@@ -439,6 +473,7 @@ impl Volumes for VolumesRpc {
         // A snapshot does not wait for a repository.
         if histories.is_ok() && request.id != admit::LATEST && request.backups == BackupChoice::default() {
             histories = self.histories(&call, needs(), &request, without_backups).await;
+            histories = self.with_former_mates(&call, &request, histories).await;
         }
         let has_id = |all: &VolumeHistories| {
             all.get(&request.name)

@@ -12,9 +12,12 @@ use super::restore_secrets;
 use super::work::{BegunWork, WorkDecision, begun, group};
 use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
 use crate::state::State;
-use crate::state::volumes::host_name;
+use crate::state::volumes::{host_name, owner};
 use crate::volumes::replication::{Group, VolumeReports};
 use crate::volumes::users::Users;
+
+/// Most volumes outside a group in which a restore looks for its snapshot. Each costs a call to the node.
+const FORMER_MATES_MAX: usize = 64;
 
 /// A request to give a volume earlier contents.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -49,6 +52,26 @@ impl RestoreRequest {
             .flat_map(|group| group.names())
             .filter(|name| *name != self.name);
         [self.name.clone()].into_iter().chain(others).collect()
+    }
+
+    /// The volumes beside the group `names` that its snapshots may cover too, because a group ends with its services.
+    pub fn former_mates(&self, state: &State, names: &[String]) -> Vec<String> {
+        let Some(own) = state
+            .volume(&self.name)
+            .filter(|_| self.to.is_empty() && !self.only)
+        else {
+            return Vec::new();
+        };
+        let (users, stack) = (Users::of(state), owner::of(state, &own.name).stack());
+        let is_idle = |volume: &Volume| users.of_volume(state, &volume.name).is_empty();
+        let beside = state
+            .volumes()
+            .filter(|other| (other.home, other.scope) == (own.home, own.scope));
+        let parted = beside.filter(|other| !names.contains(&other.name) && (is_idle(own) || is_idle(other)));
+        let mut mates = Vec::from_iter(parted.map(|other| other.name.clone()));
+        mates.sort_by_cached_key(|name| owner::of(state, name).stack() != stack);
+        mates.truncate(FORMER_MATES_MAX);
+        mates
     }
 
     /// restic's ID of the backup whose generated secrets the decision needs. `names` are those of [`Self::volumes`].
@@ -114,6 +137,35 @@ impl<'a> ContentsChoice<'a> {
         self.lines(name).find(|own| {
             (&own.id, own.node, &own.life) == (&line.id, line.node, &line.life) && is_of_same_time(own)
         })
+    }
+
+    /// Refuses a snapshot that also covers volumes outside the group `names`. Only its ID and time say so, which is too little to replace them.
+    fn check_whole(&self, names: &[String], line: &SavedVolume) -> Result<(), Refusal> {
+        let (name, id) = (&self.request.name, &line.id);
+        let mut others = self.request.former_mates(self.state, names);
+        let mut problems = others
+            .iter()
+            .filter_map(|other| self.histories.get(other)?.problems.first());
+        if let Some(problem) = problems.next() {
+            return Err(Refusal::not_now(format!(
+                "volume {name} was not restored, because {id} may cover other volumes, and {problem}. Try again, or add --only"
+            )));
+        }
+        others.retain(|other| self.twin(other, line).is_some_and(|twin| twin.at == line.at));
+        if others.is_empty() {
+            return Ok(());
+        }
+        let commands = Vec::from_iter(
+            names
+                .iter()
+                .chain(&others)
+                .map(|own| format!("`rswarm volume restore --only {own} {id}`")),
+        );
+        Err(Refusal::invalid(format!(
+            "volume {name} was not restored, because {id} also covers {:.500}, and no service uses these volumes together now. For one point in time, run {:.2000}",
+            others.join(", "),
+            commands.join(" and ")
+        )))
     }
 
     /// The newest backup that all of these volumes have. If there is none: the newest one of the named volume.
@@ -250,7 +302,7 @@ impl<'a> ContentsChoice<'a> {
     }
 }
 
-/// Begins a restore. `histories` has those of [`RestoreRequest::volumes`].
+/// Begins a restore. `histories` has those of [`RestoreRequest::volumes`], and for a snapshot those of [`RestoreRequest::former_mates`].
 ///
 /// # Errors
 /// [`Refusal`] if a volume lacks the contents or is busy, if the new name is taken, or if no node can take the contents.
@@ -286,6 +338,9 @@ pub fn restore_volume(
         histories,
     };
     let (line, sources) = choice.sources(&names, named)?;
+    if line.node.is_some() {
+        choice.check_whole(&names, line)?;
+    }
     let receiver = |source: &RestoreSource| {
         if is_new {
             target.clone()

@@ -230,6 +230,21 @@ fn a_restore_takes_one_point_in_time_of_the_group() {
 
 #[test]
 #[rustfmt::skip]
+fn a_snapshot_is_not_restored_in_part_after_the_end_of_its_group() {
+    let mut hosts = Hosts::with(3, database(""));
+    hosts.remove_web();
+    hosts.steps(10);
+    check(&hosts, &[
+        ("restore data s | data:s@1 wal:s@1", "`rswarm volume restore --only wal s`"),
+        ("restore data s | data:s@1 wal:?", "may cover other volumes"),
+        ("restore data s | data:s@1 wal:s+5@1", "ok data s on 1"),
+        ("restore data s only= | data:s@1 wal:s@1", "ok data s on 1"),
+        ("restore data s to=new | data:s@1 wal:s@1", "ok new s on 1"),
+    ]);
+}
+
+#[test]
+#[rustfmt::skip]
 fn volumes_that_are_restored_one_by_one_get_one_home() {
     let mut hosts = with_backups();
     carry_out(&mut hosts, "restore one latest from=/b secret=key node=n3 | one:b1");
