@@ -84,7 +84,7 @@ fn fill(source: &FileTree, to: &Path, scratch: &Path, progress: &CopyProgress) -
                 for start in (data.0..data.1).step_by(segment_length(SEGMENT, 0)) {
                     progress.check()?;
                     let length = segment_length(data.1 - start, 0);
-                    copy_range(&from.file, &file, start, length, &space).at("copy", &source.path, path)?;
+                    copy_range(&from.file, &file, start, length, &space).at("copy to", to, path)?;
                     progress.advance(length as u64);
                 }
                 (end, used) = (data.1, used + data.1 - data.0);

@@ -561,7 +561,9 @@ impl Host for HostService {
         &self,
         request: Request<w::InspectDockerRequest>,
     ) -> Result<Response<w::DockerProject>, Status> {
-        docker::inspect(self, request.into_inner()).await.map(Response::new)
+        docker::inspect(self, request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn import_volumes(

@@ -33,7 +33,10 @@ mod project;
 mod recorder;
 mod selection;
 mod takeover;
-pub use docker_data::{VolumePair, docker_restart_warning, docker_stop_command, volume_pairs};
+pub use docker_data::{
+    VolumePair, docker_restart_warning, docker_stop_command, hidden_by_options, volume_pairs,
+    volume_with_options,
+};
 pub use edit::{OpenedStack, ServiceSetting};
 pub use facts::last_source;
 pub use image_commands::{NewerImages, PullOptions, build, chosen_services, pull};

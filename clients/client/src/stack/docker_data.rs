@@ -1,5 +1,9 @@
 //! Asks the nodes what Docker has of a project, and pairs the volumes of Docker with those of the stack.
 
+use std::path::Path;
+use std::time::Duration;
+
+use model::spec::{Mount, MountKind};
 use proto::host::{DockerProject, DockerVolume, InspectDockerRequest};
 use tokio::time::timeout;
 use tonic::{Code, Status};
@@ -60,6 +64,33 @@ pub fn volume_pairs<'a>(docker: &'a DockerProject, project: &str, names: &[Strin
     pairs
 }
 
+/// The name of the volume of a mount with a driver or options, and the option `device`.
+pub fn volume_with_options(mount: &Mount) -> Option<(&String, Option<&String>)> {
+    match &mount.kind {
+        MountKind::Volume { name, options, .. } if mount.disk_volume().is_none() => {
+            Some((name, options.get("device")))
+        }
+        _ => None,
+    }
+}
+
+/// Describes the data of Docker that a mount with a driver or options would not show. Docker ignores new options of an existing volume.
+pub fn hidden_by_options(docker: &DockerProject, mount: &Mount) -> Option<String> {
+    let (name, device) = volume_with_options(mount)?;
+    let theirs = docker
+        .volumes
+        .iter()
+        .find(|volume| volume.name == *name && volume.has_data)?;
+    let place = if theirs.folder.is_empty() {
+        &theirs.device
+    } else {
+        &theirs.folder
+    };
+    (device.map(Path::new) != Some(Path::new(place))).then(|| format!(
+        "Docker has the data of volume {name} in {place}, and ignores the `driver` and `driver_opts` that the files give it: remove these keys, and run `rswarm migrate compose`"
+    ))
+}
+
 /// The command that stops the project in Docker. `docker compose stop` leaves out other profiles, orphans and containers of `run`.
 pub fn docker_stop_command(docker: &DockerProject) -> String {
     let running = docker.containers.iter().filter(|container| container.is_running);
@@ -85,11 +116,13 @@ pub fn docker_restart_warning(docker: &DockerProject) -> Option<String> {
 pub(super) type DockerAnswer = (String, Result<DockerProject, String>);
 
 /// The answer of each host. Hosts of earlier releases are left out. So is each silent host but
-/// the called one, because a lost node must not stop all deploys.
+/// the called one, because a lost node must not stop all deploys. A host with copies then gets the `comparison` time to look for changes
+/// in Docker. If that fails, its first answer is followed by an error.
 pub(super) async fn ask_hosts<E: CallError>(
     client: &Client<E>,
     project: &str,
     names: &[String],
+    comparison: Option<Duration>,
 ) -> Result<Vec<DockerAnswer>, E> {
     let (called, mut questions) = (client.info().await?.node_id, Vec::new());
     for (node, _) in client.nodes(&[]).await? {
@@ -101,27 +134,48 @@ pub(super) async fn ask_hosts<E: CallError>(
             volumes: names.to_vec(),
             ..InspectDockerRequest::default()
         };
-        let (mut host, hostname) = (client.host_of(Some(node.id)), node.description.hostname.clone());
+        let (host, hostname) = (client.host_of(Some(node.id)), node.description.hostname.clone());
         let is_called = node.id.to_string() == called;
+        let ask = move |limit: Duration, skips_comparison: bool| {
+            let (mut host, request) = (
+                host.clone(),
+                InspectDockerRequest {
+                    skips_comparison,
+                    ..request.clone()
+                },
+            );
+            async move {
+                let late = |_| {
+                    Status::deadline_exceeded(format!("its files were not read within {}s", limit.as_secs()))
+                };
+                let reply = timeout(limit, host.inspect_docker(request))
+                    .await
+                    .map_err(late)??;
+                Ok::<_, Status>(reply.into_inner())
+            }
+        };
         questions.push(async move {
-            let late = |_| {
-                Err(Status::deadline_exceeded(
-                    "its data folder was not read in time: try again",
-                ))
-            };
-            let status = match timeout(ANSWER_LIMIT, host.inspect_docker(request))
-                .await
-                .unwrap_or_else(late)
-            {
-                Ok(reply) => return Some((hostname, Ok(reply.into_inner()))),
-                Err(status) => status,
-            };
-            let counts = match status.code() {
+            let counts = |status: &Status| match status.code() {
                 Code::DataLoss => true,
                 Code::Unimplemented | Code::PermissionDenied => false,
                 _ => is_called,
             };
-            counts.then(|| (hostname, Err(status.message().to_owned())))
+            let answers = match (ask(ANSWER_LIMIT, true).await, comparison) {
+                (Err(status), _) if !counts(&status) => Vec::new(),
+                (Ok(first), Some(limit)) if first.volumes.iter().any(|volume| !volume.copies.is_empty()) => {
+                    match ask(limit, false).await {
+                        Ok(compared) => vec![Ok(compared)],
+                        failed => vec![Ok(first), failed],
+                    }
+                }
+                (first, _) => vec![first],
+            };
+            Vec::from_iter(answers.into_iter().map(|answer| {
+                (
+                    hostname.clone(),
+                    answer.map_err(|status| status.message().to_owned()),
+                )
+            }))
         });
     }
     Ok(futures::future::join_all(questions)
@@ -172,6 +226,35 @@ mod tests {
     use proto::host::DockerContainer;
 
     use super::*;
+
+    #[test]
+    fn the_options_of_a_volume_must_show_the_place_that_it_has_in_docker() {
+        // The folder and the device in Docker, and our settings.
+        for (folder, device, ours, is_hidden) in [
+            ("/docker/data", "", "", false),
+            ("/docker/data", "", ",volume-opt=device=/disk", true),
+            ("/docker/data", "", ",volume-driver=plugin", true),
+            ("", "/old", ",volume-opt=device=/disk", true),
+            ("", "/disk/", ",volume-opt=device=/disk", false),
+        ] {
+            let docker = DockerProject {
+                volumes: vec![DockerVolume {
+                    name: "data".into(),
+                    folder: folder.into(),
+                    device: device.into(),
+                    has_data: true,
+                    ..DockerVolume::default()
+                }],
+                ..DockerProject::default()
+            };
+            let mount = deploy::grammar::parse_mount(&format!("src=data,dst=/d{ours}")).unwrap();
+            assert_eq!(
+                hidden_by_options(&docker, &mount).is_some(),
+                is_hidden,
+                "{device}{ours}"
+            );
+        }
+    }
 
     #[test]
     fn replicas_get_the_slots_from_one_on_and_only_uncopied_data_is_left() {

@@ -213,8 +213,15 @@ pub async fn prepare<F: Frontend>(
     let mut in_docker = Vec::new();
     if reading == Reading::Compose {
         let starts_stopped = matches!(options.start, Start::All);
-        in_docker =
-            takeover::add_facts(client, frontend, &mut converted.stack, &deployed, starts_stopped).await?;
+        in_docker = takeover::add_facts(
+            client,
+            frontend,
+            &mut converted.stack,
+            &deployed,
+            &earlier,
+            starts_stopped,
+        )
+        .await?;
     }
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;

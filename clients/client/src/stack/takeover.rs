@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::compose_names::PROJECT_LABEL;
-use model::object::{Service, VolumeOwner};
+use model::constraint;
+use model::object::{Node, Service, VolumeOwner};
 use model::spec::{Life, Mount, MountKind, STACK_LABEL, ServiceSpec, StackSpec};
 use proto::control::Filter;
 use proto::host::{Container, DockerProject, ListContainersRequest, ListVolumesRequest};
@@ -13,8 +15,8 @@ use tokio::time::timeout;
 use tonic::{Code, Status};
 
 use super::docker_data::{
-    DockerAnswer, VolumePair, ask_hosts, docker_restart_warning, docker_stop_command, left_in_docker,
-    volume_pairs,
+    DockerAnswer, VolumePair, ask_hosts, docker_restart_warning, docker_stop_command, hidden_by_options,
+    left_in_docker, volume_pairs, volume_with_options,
 };
 use super::frontend::{Frontend, StackError};
 use super::node_volumes::{ANSWER_LIMIT, cluster_volumes, wait_until_known};
@@ -22,6 +24,10 @@ use super::{facts, open_ports};
 use crate::calls::{CallError, Client};
 
 const FOLDER_LABEL: &str = "com.docker.compose.project.working_dir";
+/// Time in which a host compares the volumes of Docker with their state at the copy. A slow disk needs minutes for millions of files.
+const COMPARISON_LIMIT: Duration = Duration::from_secs(1800);
+/// The same for a start. It gives only a warning, and the service is down meanwhile.
+const START_COMPARISON_LIMIT: Duration = Duration::from_secs(5);
 
 /// Whether a service of the stack `project` has the container of this key in the files.
 fn runs_service(spec: &ServiceSpec, project: &str, key: &str) -> bool {
@@ -54,6 +60,7 @@ pub(super) async fn add_facts<F: Frontend>(
     out: &F,
     stack: &mut StackSpec,
     deployed: &[Arc<Service>],
+    earlier: &[Arc<ServiceSpec>],
     starts_stopped: bool,
 ) -> Result<Vec<DockerAnswer>, F::Error> {
     let before = |new: &ServiceSpec| deployed.iter().find(|old| old.spec.name == new.name);
@@ -71,7 +78,18 @@ pub(super) async fn add_facts<F: Frontend>(
         check_own_socket(client, out, stack).await?;
     }
     let (project, (names, paths)) = (&stack.namespace, data_places(&stack.services));
-    let answers = ask_hosts(client, project, &[&names[..], &paths[..]].concat()).await?;
+    let was_mounted = |volume: &String| {
+        let mut had = earlier.iter().flat_map(|old| old.task.mounts());
+        had.any(|old| matches!(&old.kind, MountKind::Volume { name, .. } if name == volume))
+    };
+    let mounts = || stack.services.iter().flat_map(|new| new.task.mounts());
+    let with_options = mounts().filter_map(volume_with_options).map(|(name, _)| name);
+    let places = with_options
+        .filter(|name| !was_mounted(name))
+        .chain(&names)
+        .chain(&paths);
+    let places = Vec::from_iter(places.cloned());
+    let answers = ask_hosts(client, project, &places, opens_data.then_some(COMPARISON_LIMIT)).await?;
     opened.warnings(&answers).iter().for_each(|text| out.warn(text));
     if !opens_data {
         return Ok(answers);
@@ -98,6 +116,22 @@ pub(super) async fn add_facts<F: Frontend>(
         let (host, Ok(docker)) = answer else { continue };
         if let Some(why) = second_writer(docker, &paths, folder) {
             return Err(StackError::Refused(format!("nothing was deployed: on {host}, {why}")).into());
+        }
+        let hidden = BTreeSet::from_iter(mounts().filter_map(|mount| hidden_by_options(docker, mount)));
+        elsewhere.extend(hidden.iter().map(|why| format!("on {host}, {why}")));
+        if !docker.containers.is_empty() {
+            let nodes = Vec::from_iter(client.nodes(&[]).await?.into_iter().map(|(node, _)| node));
+            for new in &stack.services {
+                if earlier.iter().all(|old| old.name != new.name) {
+                    elsewhere.extend(left_folders(
+                        host,
+                        docker,
+                        project,
+                        new,
+                        is_tied_to(new, host, &nodes),
+                    ));
+                }
+            }
         }
         // Projects may share a folder on purpose.
         for shared in docker.volumes.iter().filter(|place| paths.contains(&place.name)) {
@@ -128,6 +162,52 @@ pub(super) async fn add_facts<F: Frontend>(
     Ok(answers)
 }
 
+/// Whether a service is sure to run on this host.
+fn is_tied_to(spec: &ServiceSpec, host: &str, nodes: &[Arc<Node>]) -> bool {
+    let fitting = nodes
+        .iter()
+        .filter(|node| constraint::all_hold(node, &spec.task.placement.constraints));
+    let hosts = Vec::from_iter(fitting.map(|node| node.description.hostname.as_str()));
+    hosts.contains(&host) && (hosts.len() == 1 || spec.mode.is_global())
+}
+
+/// Describes each folder with data of a service in Docker, in whose place the service would get another folder, or that of another host.
+fn left_folders(
+    host: &str,
+    docker: &DockerProject,
+    project: &str,
+    spec: &ServiceSpec,
+    is_on_host: bool,
+) -> BTreeSet<String> {
+    let real = |path: &str| Path::new(path).canonicalize().unwrap_or_else(|_| path.into());
+    let (host_paths, mut left) = (spec.task.host_paths(), BTreeSet::new());
+    for container in docker
+        .containers
+        .iter()
+        .filter(|own| runs_service(spec, project, &own.service))
+    {
+        for (target, folder) in &container.data_folders {
+            let mounts = spec
+                .task
+                .mounts()
+                .filter(|mount| Path::new(&mount.target) == Path::new(target));
+            let ours = Vec::from_iter(
+                mounts
+                    .filter_map(Mount::node_path)
+                    .filter(|path| host_paths.contains(path)),
+            );
+            let is_kept = is_on_host && ours.iter().any(|path| real(path) == real(folder));
+            if !ours.is_empty() && !is_kept {
+                left.insert(format!(
+                    "on {host}, Docker has data of service {} in {folder}: mount that absolute path at {target}, and give the service `deploy.placement.constraints: [node.hostname=={host}]`",
+                    container.service
+                ));
+            }
+        }
+    }
+    left
+}
+
 /// Refuses to start a stopped service as the second writer of a folder. Its deploy has chosen its volumes, so other data in Docker gives
 /// only the returned warnings.
 pub(super) async fn check_start<E: CallError>(
@@ -154,7 +234,7 @@ pub(super) async fn check_start<E: CallError>(
         if places.is_empty() {
             continue;
         }
-        for answer in ask_hosts(client, &project, &places).await? {
+        for answer in ask_hosts(client, &project, &places, Some(START_COMPARISON_LIMIT)).await? {
             warnings.extend(left_in_docker(&answer, &project, &names, |_| false));
             if let (host, Ok(docker)) = answer
                 && let Some(why) = second_writer(&docker, &paths, None)
@@ -295,6 +375,37 @@ mod tests {
     use proto::host::{DockerContainer, DockerVolume};
 
     use super::*;
+
+    #[test]
+    fn a_service_must_get_the_folder_that_it_had_in_docker_on_the_same_host() {
+        for (theirs, ours, is_on_host, count) in [
+            ("/shop/data", "src=/shop/data,dst=/d", true, 0),
+            ("/shop/data", "src=/shop/data,dst=/d", false, 1),
+            ("/shop/data", "src=/clone/data,dst=/d", true, 1),
+            ("/shop/data", "src=/clone/data,dst=/other", true, 0),
+            ("/sys", "src=/sys,dst=/d", false, 0),
+        ] {
+            let docker = DockerProject {
+                containers: vec![DockerContainer {
+                    service: "db".into(),
+                    data_folders: [("/d".into(), theirs.into())].into(),
+                    ..DockerContainer::default()
+                }],
+                ..DockerProject::default()
+            };
+            let mut spec = ServiceSpec {
+                name: "shop_db".into(),
+                ..ServiceSpec::default()
+            };
+            let mount = deploy::grammar::parse_mount(&format!("type=bind,{ours}"));
+            spec.task.container.mounts.push(mount.unwrap());
+            assert_eq!(
+                left_folders("h2", &docker, "shop", &spec, is_on_host).len(),
+                count,
+                "{ours}"
+            );
+        }
+    }
 
     #[test]
     fn a_folder_is_refused_while_the_same_project_writes_to_it_in_docker() {

@@ -1,12 +1,13 @@
 //! `migrate compose` and `migrate volume`: take volumes of Docker over, and print the way back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use client::stack::{self, FoundProject, Machine, ProjectOptions, StackError, VolumePair};
 use deploy::ProjectNode;
-use model::spec::{IMAGE_VOLUME_LABEL, Labels, MountKind, STACK_LABEL};
+use model::spec::{IMAGE_VOLUME_LABEL, Labels, Mount, MountKind, STACK_LABEL};
 use proto::host::{
-    DockerProject, ImportStage, ImportVolumesRequest, InspectDockerRequest, ListVolumesRequest, VolumeImport,
+    DockerProject, DockerVolume, ImportStage, ImportVolumesRequest, InspectDockerRequest, ListVolumesRequest,
+    VolumeImport,
 };
 
 use super::commands::quoted;
@@ -49,6 +50,8 @@ struct WantedVolumes {
     project: String,
     /// The volumes on a disk with their labels. The names of anonymous volumes have a template.
     labels: BTreeMap<String, Labels>,
+    /// The mounts of all services.
+    mounts: Vec<Mount>,
     /// The global services. Their anonymous volumes are named after nodes, and not after replicas.
     global: Vec<String>,
 }
@@ -81,7 +84,8 @@ impl WantedVolumes {
             .services
             .iter()
             .flat_map(|service| service.task.mounts());
-        let labels = mounts.filter_map(|mount| match &mount.kind {
+        let mounts = Vec::from_iter(mounts.cloned());
+        let labels = mounts.iter().filter_map(|mount| match &mount.kind {
             MountKind::Volume { labels, .. } => Some((mount.disk_volume()?.name.to_owned(), labels.clone())),
             _ => None,
         });
@@ -94,6 +98,7 @@ impl WantedVolumes {
             global: global.map(|service| service.name.clone()).collect(),
             project: project.name,
             labels: labels.collect(),
+            mounts,
         })
     }
 
@@ -122,9 +127,14 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
     let wanted = WantedVolumes::read(&args.project)?;
     let names = Vec::from_iter(wanted.labels.keys().filter(|name| !name.contains("{{")).cloned());
     let project = &wanted.project;
+    let with_options = wanted.mounts.iter().filter_map(stack::volume_with_options);
     let request = InspectDockerRequest {
         project: project.clone(),
-        volumes: names.clone(),
+        volumes: with_options
+            .map(|(name, _)| name)
+            .chain(&names)
+            .cloned()
+            .collect(),
         data_root: args.docker.data_root.unwrap_or_default(),
         // The import compares by itself.
         skips_comparison: !args.way_back,
@@ -148,6 +158,13 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
             running.name,
             stack::docker_stop_command(&docker)
         )));
+    }
+    if let Some(why) = wanted
+        .mounts
+        .iter()
+        .find_map(|mount| stack::hidden_by_options(&docker, mount))
+    {
+        return Err(Fail::new(format!("nothing was copied, because {why}")));
     }
     let pairs = stack::volume_pairs(&docker, project, &names);
     let mut anonymous = pairs.iter().filter_map(|pair| pair.anonymous);
@@ -184,20 +201,53 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
         pairs.iter().map(|pair| wanted.import(pair)).collect(),
     )
     .await?;
-    if let Some(text) = stack::docker_restart_warning(&docker) {
-        render::warn(&text);
-    }
-    render::progress("Docker keeps its data. `rswarm up` starts the project with the copies");
+    report_rest(&docker);
     Ok(0)
 }
 
+/// Tells what stays with Docker after the copy.
+fn report_rest(docker: &DockerProject) {
+    docker.volumes.iter().for_each(warn_of_other_users);
+    if let Some(text) = stack::docker_restart_warning(docker) {
+        render::warn(&text);
+    }
+    for folder in BTreeSet::from_iter(docker.containers.iter().flat_map(|own| own.data_folders.values())) {
+        render::line(format!(
+            "Folder {folder} is not copied: its services must run on this host, with this path"
+        ));
+    }
+    if docker.volumes.iter().all(|volume| volume.folder.is_empty()) {
+        render::progress("Docker has no volume of the project that needs a copy");
+    } else {
+        render::progress("Docker keeps its data. `rswarm up` starts the project with the copies");
+    }
+}
+
+fn warn_of_other_users(volume: &DockerVolume) {
+    if !volume.folder.is_empty() && !volume.other_users.is_empty() {
+        render::warn(&format!(
+            "these containers keep Docker's volume {}, and will not see changes of its copy: {}. Move them to rswarm too",
+            volume.name,
+            volume.other_users.join(", ")
+        ));
+    }
+}
+
 pub(super) async fn volume(client: &Client, args: MigrateVolumeArgs) -> Result<u8, Fail> {
+    let request = InspectDockerRequest {
+        volumes: vec![args.volume.clone()],
+        data_root: args.docker.data_root.unwrap_or_default(),
+        skips_comparison: true,
+        ..InspectDockerRequest::default()
+    };
     let volume = VolumeImport {
         name: args.new_name.unwrap_or_else(|| args.volume.clone()),
         source: args.volume,
         labels: Labels::new(),
     };
-    import(client, args.docker.data_root.unwrap_or_default(), vec![volume]).await?;
+    import(client, request.data_root.clone(), vec![volume]).await?;
+    let docker = client.host().inspect_docker(request).await?.into_inner();
+    docker.volumes.iter().for_each(warn_of_other_users);
     Ok(0)
 }
 
