@@ -12,6 +12,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
+use rustix::event::{PollFd, PollFlags, poll};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::UnixStream;
@@ -151,6 +152,8 @@ pub struct ExecConfig {
     pub tty: Option<(u16, u16)>,
     /// Whether the caller can send input to the program.
     pub stdin: bool,
+    /// Whether the program, once [`ExecSession::started`], outlives its session and the calling process. The session has no streams.
+    pub detached: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -173,6 +176,9 @@ struct ExecOrder {
     /// Whether the program becomes the parent of its descendants whose parent has ended.
     #[serde(default)]
     adopts: bool,
+    /// Whether the helper outlives its caller. With `tty`, its standard input is the outer end of the terminal.
+    #[serde(default)]
+    detached: bool,
 }
 
 /// The pipe through which a helper tells whether its program was started.
@@ -347,6 +353,7 @@ fn start(
     let order = ExecOrder {
         report: own_file(writer.as_raw_fd()),
         adopts: kind == ExecKind::Probe,
+        detached: config.detached,
         pid: running.pid,
         cgroups: identity.cgroups.clone(),
         process,
@@ -392,14 +399,17 @@ fn spawn_helper(
     running: RunningProcesses,
     config: &ExecConfig,
 ) -> std::io::Result<ExecSession> {
-    command.arg("__exec").arg(order).env_clear().kill_on_drop(true);
+    command.arg("__exec").arg(order).env_clear();
+    let is_read = !config.detached;
+    if is_read {
+        command.kill_on_drop(true);
+    } else {
+        command.process_group(0);
+    }
     let Some((rows, cols)) = config.tty else {
-        command.stdout(Stdio::piped()).stderr(Stdio::piped());
-        command.stdin(if config.stdin {
-            Stdio::piped()
-        } else {
-            Stdio::null()
-        });
+        let stream = |is_used: bool| if is_used { Stdio::piped() } else { Stdio::null() };
+        command.stdout(stream(is_read)).stderr(stream(is_read));
+        command.stdin(stream(is_read && config.stdin));
         let mut child = command.spawn()?;
         return Ok(ExecSession {
             stdin: child.stdin.take().map(|s| Box::new(s) as _),
@@ -414,7 +424,7 @@ fn spawn_helper(
     let (ours, theirs) = terminal::open_pair(terminals(running.pid, running.pid_start)?.as_fd())?;
     let copy = |fd: &OwnedFd| rustix::io::fcntl_dupfd_cloexec(fd, 3);
     command
-        .stdin(Stdio::from(copy(&theirs)?))
+        .stdin(Stdio::from(copy(if is_read { &theirs } else { &ours })?))
         .stdout(Stdio::from(copy(&theirs)?))
         .stderr(Stdio::from(theirs));
     let (stdin, stdout) = (copy(&ours)?, copy(&ours)?);
@@ -422,8 +432,8 @@ fn spawn_helper(
     terminal.resize(rows, cols);
     let session = ExecSession {
         process: WaitTarget::Helper(command.spawn()?),
-        stdin: Some(Box::new(tokio::fs::File::from_std(fs::File::from(stdin)))),
-        stdout: Some(Box::new(tokio::fs::File::from_std(fs::File::from(stdout)))),
+        stdin: is_read.then(|| Box::new(tokio::fs::File::from_std(fs::File::from(stdin))) as _),
+        stdout: is_read.then(|| Box::new(tokio::fs::File::from_std(fs::File::from(stdout))) as _),
         stderr: None,
         terminal: Some(terminal),
         order: None,
@@ -448,6 +458,26 @@ pub(crate) fn main(order: Option<OsString>) -> i32 {
     }
 }
 
+/// Takes the outer end of a terminal from the standard input, and puts the end of the program there.
+fn take_outer_end() -> rustix::io::Result<OwnedFd> {
+    let outer_end = rustix::io::fcntl_dupfd_cloexec(rustix::stdio::stdin(), 3)?;
+    rustix::io::ioctl_fionbio(&outer_end, true)?;
+    rustix::stdio::dup2_stdin(rustix::stdio::stdout())?;
+    Ok(outer_end)
+}
+
+/// Empties a terminal until `process` has ended, so that the process never waits for a reader.
+fn drop_output(terminal: &OwnedFd, process: &OwnedFd) {
+    use rustix::io::{Errno, read, retry_on_intr};
+    let mut buffer = [0_u8; 4096];
+    let mut ends = [terminal, process].map(|fd| PollFd::new(fd, PollFlags::IN));
+    while retry_on_intr(|| poll(&mut ends, None)).is_ok() && ends[1].revents().is_empty() {
+        if !matches!(read(terminal, &mut buffer[..]), Ok(1..) | Err(Errno::AGAIN)) {
+            return;
+        }
+    }
+}
+
 fn run(order: Option<PathBuf>) -> Result<i32, LaunchFailure> {
     let path = order.ok_or_else(|| "the command for the helper process is missing".to_owned())?;
     let text = fs::read(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
@@ -455,8 +485,12 @@ fn run(order: Option<PathBuf>) -> Result<i32, LaunchFailure> {
         .map_err(|e| format!("cannot parse the command for the helper process: {e}"))?;
     // Nobody may wait for the message, so its errors do not matter.
     let caller = fs::File::options().write(true).open(&order.report).ok();
-    // The helper ends with its caller, because nobody would read the output.
-    let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64);
+    if !order.detached {
+        // The helper ends with its caller, because nobody would read the output.
+        let _ = sys::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL as u64);
+    }
+    let outer_end = (order.detached && order.tty).then(take_outer_end).transpose();
+    let outer_end = outer_end.map_err(|e| format!("cannot keep the terminal open: {e}"))?;
     cgroup::enter(&order.cgroups)?;
     freezer::enter(&order.cgroups);
     // The process gets the value of the container. The daemon has another value, because it must be killed last.
@@ -496,7 +530,7 @@ fn run(order: Option<PathBuf>) -> Result<i32, LaunchFailure> {
             problem.send(report_out);
             std::process::exit(126);
         }
-        Cloned::Parent(pid, _pidfd) => {
+        Cloned::Parent(pid, process) => {
             drop(report_out);
             let problem = LaunchFailure::receive(report_in);
             if let Some(mut caller) = caller {
@@ -505,6 +539,9 @@ fn run(order: Option<PathBuf>) -> Result<i32, LaunchFailure> {
                     .map_or(vec![0], |p| [&[p.code], p.text.as_bytes()].concat());
                 message.truncate(REPORT_MAX);
                 let _ = caller.write_all(&message);
+            }
+            if let Some(outer_end) = &outer_end {
+                drop_output(outer_end, &process);
             }
             let status = sys::wait(pid, true).map_err(|e| format!("cannot wait for the process: {e}"))?;
             if let Some(problem) = problem {

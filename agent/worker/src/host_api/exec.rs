@@ -53,7 +53,7 @@ pub(super) async fn start(
         "" => None,
         id => Some(host.execs.find(id)?),
     };
-    let waits_for_start = start.wait_for_start;
+    let (waits_for_start, detached) = (start.wait_for_start || start.detach, start.detach);
     let start = match &prepared {
         Some(prepared) => w::ExecStart {
             size: start.size.or(prepared.start.size),
@@ -71,6 +71,7 @@ pub(super) async fn start(
         cwd: start.dir,
         tty: start.tty.then(|| (clip(size.rows), clip(size.cols))),
         stdin: start.stdin,
+        detached,
     };
     let (sender, receiver) = mpsc::channel(QUEUE);
     if start.attach {
@@ -152,7 +153,7 @@ pub(super) async fn start(
     } else {
         Client {
             sender,
-            keeps: start.keep_running,
+            keeps: start.keep_running || detached,
             is_attached: false,
         }
     };

@@ -140,6 +140,7 @@ pub(super) async fn run(
         privileged: how.privileged,
         keep_running: detach || how.detach_keys.is_some(),
         wait_for_start: detach,
+        detach,
         ..ExecStart::default()
     };
     let keeps_running = start.keep_running;

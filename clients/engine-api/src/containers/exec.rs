@@ -105,6 +105,7 @@ pub(crate) async fn start(
             keep_running: true,
             // Nobody reads the output, which has the reason otherwise.
             wait_for_start: options.detach,
+            detach: options.detach,
             ..ExecStart::default()
         }),
         ..ExecInput::default()
