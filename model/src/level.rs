@@ -121,6 +121,8 @@ impl Level {
     pub const STOP_TIMEOUTS: Self = Self(7);
     /// Lowest level at which a service records that its users know the rule for unhealthy containers.
     pub const HEALTH_NOTICE: Self = Self(7);
+    /// Lowest level at which a task names its companions that have not started.
+    pub const UNSTARTED_COMPANIONS: Self = Self(7);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(7);
 

@@ -160,6 +160,14 @@ impl Task {
         }
     }
 
+    /// See [`ContainerStatus::unstarted_companions`].
+    pub fn unstarted_companions(&self) -> &[String] {
+        match &self.status.container {
+            Some(status) => &status.unstarted_companions,
+            None => &[],
+        }
+    }
+
     /// The first of [`Self::ended_companions`].
     pub fn ended_companion(&self) -> Option<&str> {
         self.ended_companions().first().map(String::as_str)
@@ -422,6 +430,8 @@ pub struct ContainerStatus {
     pub broken_companion: String,
     /// Names of the independent companions that have ended for good. If any has failed, the first is `broken_companion`.
     pub ended_companions: Vec<String>,
+    /// Names of the independent companions whose programs have never started. Empty below [`crate::Level::UNSTARTED_COMPANIONS`].
+    pub unstarted_companions: Vec<String>,
 }
 
 /// What is known about the health check of a task of a Compose project. It only grows.

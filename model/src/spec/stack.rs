@@ -138,4 +138,6 @@ pub struct Starts {
     pub kept: Vec<String>,
     /// Whether services that would get new tasks are stopped.
     pub stops_changed: bool,
+    /// Whether the services of the deploy wait for none that it leaves alone, as with `--no-deps`.
+    pub skips_dependencies: bool,
 }

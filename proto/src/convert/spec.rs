@@ -90,7 +90,7 @@ checked_messages! {
 }
 
 messages! {
-    s: m::Starts, w::Starts { started, kept, stops_changed };
+    s: m::Starts, w::Starts { started, kept, stops_changed, skips_dependencies };
 
     a: m::Autoscale, w::Autoscale {
         min, max, requests;

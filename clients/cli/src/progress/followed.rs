@@ -337,9 +337,11 @@ impl Followed {
             );
         }
         let has_lost_one = |t: &&Task| {
-            service.is_current(t)
-                && t.ended_companion().is_some()
-                && t.ended_companion() == t.broken_companion()
+            let has_ended = t.ended_companion().is_some() && t.ended_companion() == t.broken_companion();
+            let cannot_start = t
+                .crashes()
+                .is_some_and(|(_, name)| t.unstarted_companions().iter().any(|own| own == name));
+            t.is_live() && service.is_current(t) && (has_ended || cannot_start)
         };
         if let Some(task) = self.tasks.values().find(has_lost_one) {
             let why = crate::render::one_line(&task.status.message);
@@ -351,8 +353,7 @@ impl Followed {
             return ended(
                 code,
                 format!(
-                    "service {name} runs only in part ({why}): correct that container, and run `rswarm up {}`",
-                    task.ended_companion().unwrap_or_default()
+                    "service {name} runs only in part ({why}): correct that container, and run `rswarm up`"
                 ),
             );
         }
@@ -443,7 +444,7 @@ impl Followed {
         }
     }
 
-    /// Whether each wanted slot has had a process with the current spec, and that spec stays.
+    /// Whether each wanted slot has had its processes with the current spec, and that spec stays.
     pub(super) fn has_started(&self) -> bool {
         let service = &self.service;
         let has_process =
@@ -453,7 +454,9 @@ impl Followed {
         let has_exited =
             |t: &Task| t.spec.life() == Life::Compose && run == 0 && has_failed(t) && t.has_started();
         started.retain(|t| {
-            t.iteration == run && (t.is_done() || has_exited(t) || (t.is_live() && has_process(t)))
+            t.iteration == run
+                && t.unstarted_companions().is_empty()
+                && (t.is_done() || has_exited(t) || (t.is_live() && has_process(t)))
         });
         !self.may_keep_earlier_spec() && !started.is_empty() && started.len() >= self.count().1
     }
@@ -467,11 +470,13 @@ impl Followed {
         self.rollback.is_some() || (service.is_between_specs() && (may_roll_back || has_earlier_task))
     }
 
-    /// Whether the program of a Compose service has failed or is unhealthy.
+    /// Whether a program of a Compose service has failed or is unhealthy.
     pub(super) fn has_failing_program(&self) -> bool {
         let newest = self.service.newest_tasks(self.tasks.values());
         self.service.spec.task.life() == Life::Compose
-            && newest.into_iter().any(|t| has_failed(t) || t.is_unhealthy())
+            && newest
+                .into_iter()
+                .any(|t| has_failed(t) || t.is_unhealthy() || t.broken_companion().is_some())
     }
 
     /// Whether a service that runs once has a task that has not ended.

@@ -557,3 +557,40 @@ fn an_update_has_started_only_when_the_earlier_spec_cannot_stay() {
         assert_eq!(followed.has_started(), wanted, "{earlier:?} {action:?}");
     }
 }
+
+#[test]
+fn up_with_detach_waits_for_the_start_of_a_sidecar() {
+    let target = Target {
+        service: "db",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    for row @ (has_run, has_failed, is_host_unhealthy, code) in [
+        (false, false, false, None),
+        (false, false, true, Some(FAILED)),
+        (false, true, false, Some(FAILED)),
+        (true, false, false, Some(0)),
+        (true, false, true, Some(0)),
+        (true, true, false, Some(0)),
+    ] {
+        let (mut db, output) = (services((Any, 0), None).remove(0), ProgressOutput::Quiet);
+        Arc::make_mut(&mut db.spec).task.available_at_start = true;
+        let mut waiting = Waiting::new([(db.id, &target)].into(), &output, OnCrashes::GiveUpUnlessStarted);
+        let mut objects = vec![task(&db, 0, Starting, 0), Object::Service(Arc::new(db))];
+        if let Object::Task(task) = &mut objects[0] {
+            let app_if = |holds: bool| Vec::from_iter(holds.then(|| "app".to_owned()));
+            let status = &mut Arc::make_mut(task).status;
+            status.unready = is_host_unhealthy;
+            status.container = Some(ContainerStatus {
+                pid: 7,
+                unstarted_companions: app_if(!has_run),
+                ended_companions: app_if(has_failed),
+                broken_companion: app_if(has_failed).concat(),
+                ..ContainerStatus::default()
+            });
+        }
+        assert!(waiting.apply(true, objects, &[]).is_ok());
+        assert_eq!(waiting.result().map(|waited| waited.code), code, "{row:?}");
+    }
+}

@@ -188,10 +188,6 @@ pub async fn prepare<F: Frontend>(
             .options()
             .selection
             .apply(&mut converted, &keys, &stored, how)?;
-        project
-            .options()
-            .selection
-            .skip_dependencies(&mut converted.stack, &deployed);
         // A followed stack has only the profiles of its record, so `--prune` removes the others.
         if !is_commit {
             selection::keep_inactive(&mut converted.stack, &stored);

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use deploy::Converted;
-use model::object::Service;
 use model::spec::{RouteAuth, ServiceMode, ServiceSpec, StackSpec, Starts};
 
 use super::frontend::StackError;
@@ -137,25 +136,12 @@ impl ServiceSelection {
             }
         }
         starts.stops_changed = start == Start::Nothing;
+        starts.skips_dependencies = self.no_deps;
         keep(services, &is_sent);
         keep(&mut converted.images, &is_sent);
         keep(&mut converted.image_mounts, &is_sent);
         converted.stack.starts = (start != Start::Failed).then_some(starts);
         Ok(only_scaled)
-    }
-
-    /// With `--no-deps`, lets no service wait for a dependency that is missing or stopped, and that this deploy does not start.
-    pub(super) fn skip_dependencies(&self, stack: &mut StackSpec, deployed: &[Arc<Service>]) {
-        let Some(starts) = stack.starts.as_ref().filter(|_| self.no_deps) else {
-            return;
-        };
-        let is_left = |name: &String| starts.kept.contains(name) && !starts.started.contains(name);
-        let runs = |name: &String| deployed.iter().any(|s| s.spec.name == *name && !s.is_stopped);
-        for spec in &mut stack.services {
-            spec.task
-                .depends_on
-                .retain(|d| !is_left(&d.service) || runs(&d.service));
-        }
     }
 
     /// The paths of those containers of a service that the command names. The name of the service includes its companions,

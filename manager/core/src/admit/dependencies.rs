@@ -5,12 +5,32 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use model::object::Key;
-use model::spec::{Life, RUNS_AT_INSTALL, RUNS_LABEL};
+use model::spec::{Life, RUNS_AT_INSTALL, RUNS_LABEL, StackSpec};
 use model::{Level, ServiceId, Timestamp};
 
 use super::{Refusal, RefusalKind, job};
+use crate::orchestrate::dependencies::holds;
 use crate::orchestrate::revision;
 use crate::state::{Kind, Scratch, State};
+
+/// Applies `--no-deps`, and returns warnings. A dependency that holds stays, because it also orders later starts and stops.
+pub(super) fn skip(state: &State, stack: &mut StackSpec) -> Vec<String> {
+    let Some(starts) = stack.starts.as_ref().filter(|starts| starts.skips_dependencies) else {
+        return Vec::new();
+    };
+    let is_left = |name: &String| starts.kept.contains(name) && !starts.started.contains(name);
+    let mut warnings = Vec::new();
+    for spec in &mut stack.services {
+        let needs = &mut spec.task.depends_on;
+        for skipped in needs.extract_if(.., |d| is_left(&d.service) && !holds(state, d)) {
+            warnings.push(format!(
+                "service {} does not depend on {} until its next deploy without --no-deps",
+                spec.name, skipped.service
+            ));
+        }
+    }
+    warnings
+}
 
 /// Checks the new dependencies of the services `ids`. The services on which they depend must exist in the new state
 /// `now`, their conditions must be able to become true, and no service may wait for itself.

@@ -60,6 +60,7 @@ pub fn deploy_stack(
     super::planner::admit_deploy(state, &mut stack, prune)?;
     let mut change = StackUpdate::new(state, "deploy");
     change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;
+    change.warnings.extend(dependencies::skip(state, &mut stack));
     let skipped = super::hook_jobs::choose(state, &mut change.scratch, &mut stack);
     change.warnings.extend(skipped);
     if stack.reading == Reading::Compose {

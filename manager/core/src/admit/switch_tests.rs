@@ -80,6 +80,28 @@ fn up_runs_a_migration_again_and_only_a_changed_dependent_follows_it() {
 }
 
 #[test]
+fn no_deps_drops_only_a_dependency_that_does_not_hold() {
+    for (migration, kept) in [("exit", 1), ("endless", 0)] {
+        let (mut sim, mut services) = (sim(), with_migration("v1"));
+        services[0].task.container.image = migration.into();
+        up(&mut sim, &services);
+        let starts = Starts {
+            kept: vec!["migrate".into()],
+            skips_dependencies: true,
+            ..Starts::default()
+        };
+        deploy(&mut sim, &services[1..], starts);
+        assert!(sim.tasks("web").iter().any(|t| t.is_running()), "{migration}");
+        assert!(
+            sim.tasks("web")
+                .iter()
+                .filter(|t| t.is_live())
+                .all(|t| t.spec.depends_on.len() == kept)
+        );
+    }
+}
+
+#[test]
 fn a_stopped_service_of_any_mode_starts_with_its_newest_spec() {
     for mode in [
         ServiceMode::Replicated { replicas: 2 },

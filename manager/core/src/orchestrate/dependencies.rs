@@ -304,6 +304,12 @@ fn check_not_changing(
     Ok(())
 }
 
+/// Whether a dependency is deployed, and would hold back neither a task nor a rollout.
+pub(crate) fn holds(state: &State, dependency: &Dependency) -> bool {
+    named(state, &dependency.service).is_some_and(|s| !s.is_stopped && !s.is_between_specs())
+        && check(state, dependency).is_ok()
+}
+
 fn waits_for(dependency: &Dependency, what: &str, why: &str) -> String {
     format!("waits for {}: {what}, {why}", dependency.service)
 }

@@ -72,6 +72,11 @@ impl TaskReports {
                 container.route_ports = None;
                 container.check = model::object::CheckStanding::Unknown;
             }
+            if let Some(container) = &mut status.container
+                && state.level() < Level::UNSTARTED_COMPANIONS
+            {
+                container.unstarted_companions.clear();
+            }
             changes_state(&state, node, task, &status).then_some(Action::TaskStatus { node, task, status })
         });
         let changes: Vec<Action> = changes.collect();

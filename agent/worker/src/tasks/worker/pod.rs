@@ -315,6 +315,11 @@ impl Worker {
             let status = self.container.get_or_insert_default();
             (status.crashes, status.crashed_container) = (count, pod.name(index).to_owned());
         }
+        if let Some(status) = &mut self.container {
+            let unstarted =
+                (0..states.len()).filter(|&index| states[index].is_independent && !states[index].has_run);
+            status.unstarted_companions = unstarted.map(|index| pod.name(index).to_owned()).collect();
+        }
         let problem = pod.first_text(&board, |report| report.problem.clone().map(QuotedText::from));
         self.secrets.problem = problem.map(|problem| problem.text);
         // Later ends are the result of the stop.
@@ -354,8 +359,13 @@ impl Worker {
                 status.broken_companion = broken.map(name).unwrap_or_default();
                 status.ended_companions = ended.iter().copied().map(name).collect();
             }
-            let shown = broken.or(ended.first().copied());
-            if let Some(index) = shown.filter(|_| waits_for.is_none()) {
+            let shown = match waits_for.map(|index| &board.reports[index]) {
+                None => broken.or(ended.first().copied()),
+                Some(own) if self.local.served || own.is_unhealthy || own.restarts.is_some() => None,
+                // A failure says more than the first start of another container.
+                Some(_) => broken.filter(|index| ended.contains(index)),
+            };
+            if let Some(index) = shown {
                 let why = trouble(&board.reports[index]);
                 let activity = if board.reports[index].is_unhealthy {
                     Activity::NotReady
