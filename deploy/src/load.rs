@@ -9,7 +9,7 @@ mod profiles;
 mod sidecars;
 
 pub use manifests::load_manifests;
-pub use profiles::PROFILES_OF;
+pub use profiles::{ONLY_SERVICE, PROFILES_OF};
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -10,6 +10,8 @@ use crate::schema::{AUTH, BACKUP, DEPENDENCY, FILE, MOUNT, ROUTE, ROUTE_TLS, SER
 
 /// In a list of active profiles, this text and the key of a service stand for the profiles of that service.
 pub const PROFILES_OF: &str = "service:";
+/// As [`PROFILES_OF`], without the other services of these profiles.
+pub const ONLY_SERVICE: &str = "service:only:";
 
 fn profiles(service: &YamlNode) -> impl Iterator<Item = &str> {
     service
@@ -39,7 +41,11 @@ impl ServiceProfiles {
         let is_active = |own: &String| {
             active.contains(own.as_str()) || active.contains("*") || (active.is_empty() && own.is_empty())
         };
-        let inactive = self.0.iter().filter(|(_, own)| !own.iter().any(is_active));
+        let single = BTreeSet::from_iter(chosen.iter().filter_map(|name| name.strip_prefix(ONLY_SERVICE)));
+        let inactive = self
+            .0
+            .iter()
+            .filter(|(key, own)| !single.contains(key.as_str()) && !own.iter().any(is_active));
         inactive.map(|(key, _)| key.clone()).collect()
     }
 }

@@ -132,7 +132,7 @@ pub struct StackSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Starts {
     /// Services that start again if they are stopped, have ended, or have a rollout that failures have paused.
-    /// An ended companion restarts its service only if the list also has `SERVICE/COMPANION`.
+    /// A completed companion restarts its service only if the list also has `SERVICE/COMPANION`.
     pub started: Vec<String>,
     /// Services of the files that the deploy does not contain. It neither changes nor removes them.
     pub kept: Vec<String>,

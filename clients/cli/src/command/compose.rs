@@ -193,6 +193,7 @@ async fn preview(
     command: &mut ComposeCommand,
 ) -> Result<bool, Fail> {
     use ComposeCommand as C;
+    let starts = matches!(command, C::Start(_) | C::Restart { .. });
     let (verb, keys) = match command {
         C::Up(options) | C::Create(options) => {
             options.deploy.preview.dry_run = true;
@@ -233,7 +234,12 @@ async fn preview(
         }
     };
     let deployed = Deployed::read(client, project, true).await?;
-    for member in deployed.active(keys, false)? {
+    let keys = if starts {
+        deployed.hosts_of(keys)
+    } else {
+        keys.clone()
+    };
+    for member in deployed.active(&keys, false)? {
         render::line(format!("Would {verb} service {}", member.service.spec.name));
     }
     Ok(true)

@@ -120,7 +120,7 @@ impl ProjectOutline {
             (Some(own), _) if own.host.is_none() || hosts.is_empty() => Ok(Some(&own.key)),
             (_, [(host, true)]) => Ok(Some(host)),
             (_, [(host, _), ..]) => Err(StackError::Refused(format!(
-                "{name} is a container of the service {host}: name {host}; logs, exec and cp choose it with --container {name}"
+                "{name} is a container of the service {host}, and this command takes only whole services: name {host} to reach all its containers, or use `rswarm compose exec {name} COMMAND`"
             ))),
             (_, []) if words.may_be_gone && self.is_whole => Ok(None),
             (_, []) => Err(StackError::Refused(format!(

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use deploy::{BuildWhen, Converted, ImageMounts, Problem, ProjectNode, PullPolicy};
 use futures::future::OptionFuture;
-use model::object::Object;
+use model::object::{Object, Service};
 use model::spec::{ImageId, ImageRef, Mount, Reading, ServiceSpec, StackSource, StackSpec};
 use model::{Level, level_needs};
 use prost::Message;
@@ -138,6 +138,9 @@ pub async fn prepare<F: Frontend>(
     // An error ends the deploy below, after the problems of the files. Only a host without a cluster, and so without secrets, goes on.
     if existing.is_ok() {
         find_certificates(client, project, &stored).await?;
+    }
+    if let (Ok(deployed), Start::All | Start::Nothing) = (&existing, options.start) {
+        keep_sidecars(client, project, deployed).await?;
     }
     if is_deployed_as_it_is(project, &stored, known.as_ref()) {
         project.compose.keep_copies();
@@ -273,6 +276,38 @@ pub async fn prepare<F: Frontend>(
             .extend(only_scaled.iter().map(proto::types::ServiceSpec::from));
     }
     Ok(Some(request))
+}
+
+/// Enables the running sidecars of active services. As in Compose, `up` ends no service of an inactive profile.
+async fn keep_sidecars<E: CallError + From<StackError>>(
+    client: &Client<E>,
+    project: &mut LoadedProject<'_>,
+    deployed: &[Arc<Service>],
+) -> Result<(), E> {
+    let (inactive, mut keys) = (project.inactive_services(), Vec::new());
+    if inactive.is_empty() {
+        return Ok(());
+    }
+    for own in project.outline().into_iter().filter(|own| !own.is_active) {
+        let host = own.host.filter(|host| !inactive.contains(host));
+        let name = host.map(|host| deploy::service_name(&project.name, &host));
+        if let Some(host) = deployed.iter().find(|s| Some(&s.spec.name) == name.as_ref())
+            && host
+                .spec
+                .task
+                .joined_services()
+                .any(|joined| joined.name == own.key)
+        {
+            let tasks = client.tasks(&[format!("service={}", host.id)]).await?;
+            if tasks
+                .iter()
+                .any(|t| t.is_live() && !t.ended_companions().contains(&own.key))
+            {
+                keys.push(own.key);
+            }
+        }
+    }
+    Ok(project.enable(keys)?)
 }
 
 /// Whether all active services are deployed, and the files are those of the `known` source, as far as it has them.

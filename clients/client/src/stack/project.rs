@@ -81,6 +81,8 @@ pub struct FoundProject<'a> {
     unset_variables: BTreeSet<String>,
     /// The env files that were read; later ones win.
     env_files: Vec<String>,
+    /// The keys of the services that take part whatever their profiles.
+    enabled: Vec<String>,
     recorder: SourceRecorder<'a>,
     texts: ProjectTexts,
 }
@@ -104,6 +106,7 @@ impl<'a> FoundProject<'a> {
             warnings: Vec::new(),
             unset_variables: BTreeSet::new(),
             env_files: options.env_files.clone(),
+            enabled: Vec::new(),
             recorder: SourceRecorder::new(machine),
             texts: ProjectTexts::default(),
         };
@@ -324,6 +327,11 @@ impl<'a> FoundProject<'a> {
         }
         let named = self.options.selection.keys.iter();
         profiles.extend(named.map(|key| format!("{}{key}", deploy::PROFILES_OF)));
+        profiles.extend(
+            self.enabled
+                .iter()
+                .map(|key| format!("{}{key}", deploy::ONLY_SERVICE)),
+        );
         profiles
     }
 
@@ -442,6 +450,15 @@ impl LoadedProject<'_> {
     /// The keys of the services whose profiles the user has not chosen.
     pub fn inactive_services(&self) -> BTreeSet<String> {
         self.compose.inactive_services(&self.found.profiles())
+    }
+
+    /// Merges the files again, with these services of inactive profiles.
+    pub(super) fn enable(&mut self, keys: Vec<String>) -> Result<(), StackError> {
+        if !keys.is_empty() {
+            self.found.enabled = keys;
+            self.compose = self.found.merge(&self.found.profiles())?;
+        }
+        Ok(())
     }
 
     /// The services of all profiles.

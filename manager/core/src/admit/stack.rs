@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 use model::ids::IdSource;
-use model::object::{Key, Network, Object, ObjectKind, STACK_HISTORY_BYTES, Service, Task};
+use model::object::{Key, Network, Object, ObjectKind, STACK_HISTORY_BYTES, Service};
 use model::spec::{
     Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading, STACK_SOURCE_BYTES,
     ServiceMode, ServiceSpec, StackSource, StackSpec, Starts, check_name,
@@ -428,8 +428,7 @@ impl<'a> StackUpdate<'a> {
                     "the rollout of service {name} has failed earlier, so it is tried again"
                 ));
             }
-            let is_named = |_: &Task, own: &str| starts.started.contains(&format!("{name}/{own}"));
-            let ended = switch::start_companion(&mut self.scratch, found, &is_named, now)?;
+            let ended = switch::start_companion(&mut self.scratch, found, &starts.started, now)?;
             self.warnings.extend(ended);
             if state.level() >= Level::STOPPED {
                 switch::start(&mut self.scratch, id, now)?;

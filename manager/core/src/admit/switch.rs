@@ -1,6 +1,6 @@
 //! Stops, starts and restarts services. Their specs, replicas and volumes stay.
 
-use model::object::{Key, Service, Task, UpdateState};
+use model::object::{Key, Service, UpdateState};
 use model::spec::{DependencyCondition, Life};
 use model::{Level, ServiceId, Timestamp};
 
@@ -101,7 +101,7 @@ pub(super) fn decide(
                 if may_try_again {
                     scratch.edit_service(id, |s| s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now)));
                 }
-                warnings.extend(start_companion(&mut scratch, found, &has_failed, now)?);
+                warnings.extend(start_companion(&mut scratch, found, &[], now)?);
                 start(&mut scratch, id, now)?;
             }
         }
@@ -166,15 +166,11 @@ pub(super) fn stop(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Resu
     Ok(())
 }
 
-fn has_failed(task: &Task, companion: &str) -> bool {
-    task.broken_companion() == Some(companion)
-}
-
-/// Restarts all containers of a service with their files, if `is_wanted` holds for an ended companion. Returns a warning if one has ended.
+/// Restarts all containers of a service with their files, if an ended companion has failed or its path is `named`. Returns a warning if one has ended.
 pub(super) fn start_companion(
     scratch: &mut Scratch,
     found: &Service,
-    is_wanted: &dyn Fn(&Task, &str) -> bool,
+    named: &[String],
     now: Timestamp,
 ) -> Result<Option<String>, Refusal> {
     let Some(service) = scratch
@@ -189,10 +185,14 @@ pub(super) fn start_companion(
         .filter(|t| service.is_current(t))
     {
         for name in task.ended_companions() {
-            all.push((is_wanted(task, name), has_failed(task, name), name.clone()));
+            let is_named = named.contains(&format!("{}/{name}", found.spec.name));
+            all.push((
+                is_named || task.broken_companion() == Some(name.as_str()),
+                name.clone(),
+            ));
         }
     }
-    let Some((restarts, _, ended)) = all.into_iter().max() else {
+    let Some((restarts, ended)) = all.into_iter().max() else {
         return Ok(None);
     };
     let outcome = if restarts {

@@ -298,7 +298,7 @@ fn end_sidecar(sim: &mut Sim, name: &str, has_failed: bool) {
 }
 
 #[test]
-fn an_ended_sidecar_restarts_its_service_only_on_request() {
+fn an_ended_sidecar_restarts_its_service_after_a_failure_or_on_request() {
     for has_failed in [false, true] {
         let (mut sim, services) = (sim(), with_independent_sidecar("a"));
         up(&mut sim, &services);
@@ -306,7 +306,7 @@ fn an_ended_sidecar_restarts_its_service_only_on_request() {
         let reasons = crate::orchestrate::shortfall::reasons(&sim.state, sim.web());
         assert_eq!(reasons.len(), usize::from(has_failed));
         up(&mut sim, &services);
-        assert_eq!(sim.tasks("web").len(), 1);
+        assert_eq!(sim.tasks("web").len(), 1 + usize::from(has_failed));
         let started = vec!["web".into(), "web/app".into()];
         deploy(
             &mut sim,

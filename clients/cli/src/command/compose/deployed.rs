@@ -249,6 +249,17 @@ impl Deployed {
         key.to_owned()
     }
 
+    /// Replaces the names of companions by the keys of their services, and says so.
+    pub(super) fn hosts_of(&self, names: &[String]) -> Vec<String> {
+        let keys = Vec::from_iter(names.iter().map(|name| self.resolve(name, &mut None)));
+        for (name, key) in names.iter().zip(&keys).filter(|(name, key)| name != key) {
+            crate::render::progress(&format!(
+                "{name} is a part of service {key}, whose containers start together"
+            ));
+        }
+        keys
+    }
+
     /// As [`Self::choose`], but begins with the jobs of `up --exit-code-from` whose services have not changed since.
     pub(super) fn with_stand_ins(&self, keys: &[String], one_offs: bool) -> Result<Vec<&Member>, Fail> {
         let stands_in = |job: &Member| {

@@ -190,7 +190,8 @@ pub(super) async fn start(
             project.name
         )));
     }
-    let mut members = existing(project, options, &args.services)?;
+    let keys = &project.hosts_of(&args.services);
+    let mut members = existing(project, options, keys)?;
     // A start needs no files: its user may be unable to read a secret.
     let missing = missing_dependencies(options, &args.services, &names(&others)).unwrap_or_else(|error| {
         render::warn(&format!("the dependencies were not checked: {}", error.message));
@@ -236,7 +237,7 @@ pub(super) async fn restart(
     args: &ComposeStopArgs,
     with_dependents: bool,
 ) -> Result<u8, Fail> {
-    let keys = &args.services;
+    let keys = &project.hosts_of(&args.services);
     let mut members = existing(project, options, keys)?;
     if members.is_empty() {
         return Ok(0);
