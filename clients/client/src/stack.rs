@@ -46,7 +46,9 @@ pub use manifests::ManifestChoices;
 pub use node_volumes::{cluster_volumes, list_volumes};
 pub use outline::{CommandWords, FileState, ProjectOutline};
 pub use prepare::{DeployOptions, check, prepare};
-pub use project::{FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject};
+pub use project::{
+    FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject, shell_removes_orphans,
+};
 pub use selection::{ServiceSelection, Start};
 
 // Before and after a deploy.

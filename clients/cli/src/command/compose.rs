@@ -17,7 +17,7 @@ mod terminal;
 mod unsupported;
 
 use clap::ValueEnum;
-use client::stack::ProjectOptions;
+use client::stack::{Machine, ProjectOptions, shell_removes_orphans};
 
 use self::deployed::Deployed;
 use self::down::DownOptions;
@@ -251,6 +251,9 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
     if args.dry_run && preview(client, &project, &mut args.command).await? {
         return Ok(0);
     }
+    if let C::Kill { remove_orphans, .. } = &mut args.command {
+        *remove_orphans |= shell_removes_orphans(&Machine::of_process()?);
+    }
     let named = project.clone();
     let only_reads = matches!(
         args.command,
@@ -273,7 +276,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
         },
         C::Create(mut options) => {
             options.flags.no_start = true;
-            up::up(client, project, *options).await
+            up::deploy(client, project, *options).await
         }
         C::Down {
             mut options,
@@ -328,7 +331,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
             let (mut deploy, flags) = (DeployArgs::default(), UpFlags::scaling(replicas, no_deps));
             deploy.preview.dry_run = args.dry_run;
             (deploy.waiting.detach, deploy.change.no_build) = (true, true);
-            up::up(client, project, UpOptions { deploy, flags }).await
+            up::deploy(client, project, UpOptions { deploy, flags }).await
         }
         C::Attach(args) => observe::attach(client, &deployed.await?, args).await,
         C::Wait {

@@ -64,7 +64,17 @@ pub(super) struct UpOptions {
     pub(super) flags: UpFlags,
 }
 
-pub(super) async fn up(client: &Client, mut project: ProjectOptions, args: UpOptions) -> Result<u8, Fail> {
+pub(super) async fn up(client: &Client, project: ProjectOptions, mut args: UpOptions) -> Result<u8, Fail> {
+    args.deploy.change.is_up = true;
+    deploy(client, project, args).await
+}
+
+/// Runs `up`, `create` or `scale`.
+pub(super) async fn deploy(
+    client: &Client,
+    mut project: ProjectOptions,
+    args: UpOptions,
+) -> Result<u8, Fail> {
     let mut deploy = args.deploy;
     let limit = args.flags.wait_timeout.filter(|seconds| *seconds > 0);
     deploy.waiting.timeout = deploy

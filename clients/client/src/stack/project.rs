@@ -32,6 +32,17 @@ const OVERRIDES: [&str; 4] = [
 /// The file name that stands for standard input.
 pub const STANDARD_INPUT: &str = "-";
 const NAME_VARIABLE: &str = "COMPOSE_PROJECT_NAME";
+const ORPHANS_VARIABLE: &str = "COMPOSE_REMOVE_ORPHANS";
+
+/// Whether Compose takes the value of a variable as true.
+fn is_on(value: Option<String>) -> bool {
+    value.is_some_and(|value| matches!(value.trim().to_lowercase().as_str(), "1" | "t" | "true" | "y"))
+}
+
+/// Whether the shell implies `--remove-orphans`. As in Compose, the env files count only for `up`.
+pub fn shell_removes_orphans(machine: &Machine) -> bool {
+    is_on(machine.vars.get(ORPHANS_VARIABLE).cloned())
+}
 
 /// What the user said about a project.
 #[derive(Debug, Clone, Default)]
@@ -110,11 +121,21 @@ impl<'a> FoundProject<'a> {
             recorder: SourceRecorder::new(machine),
             texts: ProjectTexts::default(),
         };
-        for name in &options.env_files {
-            let variables = found.read_env_file(name, out)?;
+        if options.reading == Reading::Compose
+            && options.env_files.is_empty()
+            && let Some(list) = machine.vars.get("COMPOSE_ENV_FILES")
+        {
+            found.env_files = list
+                .split(',')
+                .filter(|name| !name.is_empty())
+                .map(str::to_owned)
+                .collect();
+        }
+        for name in found.env_files.clone() {
+            let variables = found.read_env_file(&name, out)?;
             found.variables.extend(variables);
         }
-        let wants_default = options.env_files.is_empty();
+        let wants_default = found.env_files.is_empty() && !is_on(found.variable("COMPOSE_DISABLE_ENV_FILE"));
         let is_searched = found.files.is_empty();
         let start = options.folder.as_deref().unwrap_or_default();
         if is_searched {
@@ -480,6 +501,11 @@ impl LoadedProject<'_> {
             services: super::facts::declared(&self.name, &self.outline(), specs, node),
             ..ProjectFacts::default()
         }
+    }
+
+    /// Whether a variable implies `--remove-orphans` for `up`.
+    pub fn removes_orphans(&self) -> bool {
+        !self.has_manifests() && is_on(self.found.variable(ORPHANS_VARIABLE))
     }
 
     /// Whether the files are for Kubernetes.

@@ -66,8 +66,9 @@ pub(crate) async fn run(
     client: &Client,
     mut options: ProjectOptions,
     keys: &[String],
-    args: DownOptions,
+    mut args: DownOptions,
 ) -> Result<u8, Fail> {
+    args.remove_orphans |= stack::shell_removes_orphans(&stack::Machine::of_process()?);
     options.selection.keys = keys.to_vec();
     // Unlike Compose, `down` never ignores a profile.
     let has_profile = options.profiles.iter().any(|profile| profile != "*");

@@ -317,6 +317,7 @@ pub(super) async fn up_until_end(
 ) -> Result<u8, Fail> {
     up.flags.abort_on_container_exit = false;
     let timeout = up.flags.stop_timeout.map(std::time::Duration::from_secs);
+    up.deploy.change.is_up = true;
     up.deploy.change.stop_timeout = timeout;
     options.selection = up.flags.choices()?.0;
     if options.selection.keys.is_empty() {

@@ -189,6 +189,9 @@ fn no_name() -> Fail {
 pub(crate) struct ChangeArgs {
     #[arg(skip = stack::Start::Failed)]
     pub(crate) start: stack::Start,
+    /// Whether the command is `up`, which takes `prune` from a variable too.
+    #[arg(skip)]
+    pub(crate) is_up: bool,
     #[arg(skip)]
     pub(crate) stop_timeout: Option<std::time::Duration>,
     /// Build the image of each service that has `build`, also if it has `image` and that image exists
@@ -259,7 +262,7 @@ impl ChangeArgs {
             return Err(no_name());
         }
         project.strict = self.strict;
-        let options = DeployOptions {
+        let mut options = DeployOptions {
             images: ImageOptions {
                 build: (self.build || self.no_build).then_some(self.build),
                 pull: self.pull,
@@ -279,6 +282,7 @@ impl ChangeArgs {
         };
         let (machine, terminal) = (Machine::of_process()?, Terminal::new(mode.quiet));
         let mut project = FoundProject::find(&machine, &project, &terminal)?.load()?;
+        options.prune |= self.is_up && project.removes_orphans();
         stack::prepare(client, &terminal, &mut project, &options).await
     }
 }
