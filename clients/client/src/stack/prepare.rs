@@ -191,6 +191,13 @@ pub async fn prepare<F: Frontend>(
             .options()
             .selection
             .apply(&mut converted, &keys, &stored, how)?;
+        for spec in only_scaled
+            .iter()
+            .filter(|spec| selection::adds_replicas(&stored, spec))
+        {
+            frontend.warn(&format!(
+"the new replicas of service {} get its deployed image and settings, also if the files have changed. To update it without a gap, write `order: start-first` under deploy.update_config, and run `up` without --no-recreate", spec.name));
+        }
         // A followed stack has only the profiles of its record, so `--prune` removes the others.
         if !is_commit {
             selection::keep_inactive(&mut converted.stack, &stored);

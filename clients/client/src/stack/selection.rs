@@ -185,6 +185,13 @@ fn has_other_replicas(old: &ServiceSpec, new: &ServiceSpec) -> bool {
     is_fixed(old) && is_fixed(new) && old.mode != new.mode
 }
 
+/// Whether a service gets more replicas than it has.
+pub(super) fn adds_replicas(stored: &[Arc<ServiceSpec>], new: &ServiceSpec) -> bool {
+    use ServiceMode::Replicated;
+    let mut old = stored.iter().filter(|old| old.name == new.name);
+    old.any(|old| matches!((&old.mode, &new.mode), (Replicated { replicas: was }, Replicated { replicas }) if was < replicas))
+}
+
 /// Leaves the deployed services of inactive profiles as they are. As in Compose, they are no orphans.
 pub(super) fn keep_inactive(stack: &mut StackSpec, stored: &[Arc<ServiceSpec>]) {
     if let (Some(starts), Some(facts)) = (&mut stack.starts, &stack.facts) {
