@@ -13,6 +13,7 @@ mod one_off;
 mod remove;
 mod replicas;
 mod run;
+mod stand_in;
 mod terminal;
 mod unsupported;
 

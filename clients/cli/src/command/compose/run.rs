@@ -15,6 +15,7 @@ use proto::types::Kind;
 use super::deployed::{Deployed, Member, STAND_IN_LABEL};
 use super::files;
 use super::one_off::{self, OneOffFlags, Surroundings};
+use super::stand_in::StandIn;
 use super::terminal::{is_at_terminal, on_by_default};
 use crate::client::{Client, Fail};
 use crate::command::container::attached::Attachment;
@@ -35,7 +36,7 @@ const PLACEMENT_LIMIT: Duration = Duration::from_secs(60);
 #[command(mut_arg("force_recreate", |flag| flag.hide(true)))]
 pub(super) struct ComposeRunArgs {
     #[arg(skip)]
-    stands_in: bool,
+    stand_in: Option<StandIn>,
     #[arg(skip)]
     shares_anonymous_volumes: bool,
     /// Remove the job when its command has ended
@@ -134,7 +135,7 @@ pub(super) async fn run(
         is_unrelated = project.may_be_unrelated() && !project.compose.service_names().contains(&key);
         (project.compose.volume_names(&project.name), project.name)
     });
-    if info.manager && !args.stands_in {
+    if info.manager && args.stand_in.is_none() {
         let name = match &named {
             Ok((_, name)) => name.clone(),
             Err(unread) => (options.name.clone()).ok_or_else(|| Fail::new(unread.error.to_string()))?,
@@ -187,6 +188,11 @@ pub(super) async fn run(
     }
     starts.started.retain(|other| *other != service);
     starts.kept.push(service.clone());
+    for path in &mut wanted.renews_volumes {
+        if path.split('/').next() == Some(service.as_str()) {
+            path.replace_range(..service.len(), &name);
+        }
+    }
 
     let sent = wanted.services.iter_mut().find(|spec| spec.name == service);
     let sent = sent.expect("a deploy contains the service that it names");
@@ -205,7 +211,7 @@ pub(super) async fn run(
     let mut spec = args.job(ServiceSpec::try_from(sent.clone())?, name.clone(), &around);
     spec.task.depends_on.retain(|_| !args.no_deps);
     args.flags.apply(&mut spec, &args.words, &around)?;
-    if args.stands_in {
+    if args.stand_in.is_some() {
         spec.labels.insert(STAND_IN_LABEL.into(), "true".into());
     }
     *sent = (&spec).into();
@@ -220,7 +226,10 @@ pub(super) async fn run(
         .ok_or_else(|| Fail::new(format!("the manager did not create the job {name}")))?
         .id
         .as_str();
-    for old in known.iter().filter(|s| args.stands_in && s.is_ended_one_off()) {
+    for old in known
+        .iter()
+        .filter(|s| args.stand_in.is_some() && s.is_ended_one_off())
+    {
         if old.spec.one_off_of() == spec.one_off_of() && old.spec.labels.contains_key(STAND_IN_LABEL) {
             client.remove(Kind::Service, old.id.to_string(), false).await?;
         }
@@ -231,12 +240,11 @@ pub(super) async fn run(
             Err(error) = watch_dependencies(client, &others, &known) => Err(error),
         }
     };
-    let code = job::follow(client, (id, &spec), start, how).await?;
-    if args.stands_in && code == progress::INTERRUPTED {
-        render::progress(&format!("Removing job {name}"));
-        client.remove(Kind::Service, id.to_owned(), false).await?;
+    let end = job::follow(client, (id, &spec), start, how);
+    match &args.stand_in {
+        Some(stand_in) => stand_in.accompany(client, &name, Box::pin(end)).await,
+        None => end.await,
     }
-    Ok(code)
 }
 
 /// Runs a job with the stored spec of a service, and changes nothing else of its stack.
@@ -341,7 +349,7 @@ pub(super) async fn up_until_end(
             .filter(|name| *name != own),
     );
     let args = ComposeRunArgs {
-        stands_in: true,
+        stand_in: Some(StandIn { others, timeout }),
         shares_anonymous_volumes: true,
         rm: false,
         detach: false,
@@ -355,11 +363,7 @@ pub(super) async fn up_until_end(
         change: up.deploy.change,
         words: vec![key],
     };
-    let code = run(client, options, args).await?;
-    for warning in stack::stop_with(client, &others, "", timeout).await? {
-        render::warn(&warning);
-    }
-    Ok(code)
+    run(client, options, args).await
 }
 
 /// Fails if a dependency fails, because the job would wait for it without end.

@@ -204,7 +204,8 @@ async fn show_output(client: &Client, id: &str, started: &Task, how: Attachment)
     let ended = wait_for_state(client, id, TaskState::Complete, Duration::ZERO).await?;
     let code = ended.status.container.as_ref().and_then(|c| c.exit_code);
     match (ended.status.state, code.map(u8::try_from)) {
-        (TaskState::Complete | TaskState::Failed, Some(Ok(code))) => Ok(Some(code)),
+        (TaskState::Complete | TaskState::Failed, Some(Ok(code)))
+        | (TaskState::Shutdown, Some(Ok(code @ 1..))) => Ok(Some(code)),
         _ => {
             to_stderr(&format!(
                 "{} is {}: {}",

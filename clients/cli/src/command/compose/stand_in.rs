@@ -1,0 +1,101 @@
+//! Ends the job of `up --exit-code-from` and the other services of that command together.
+
+use std::time::Duration;
+
+use client::stack;
+use model::Timestamp;
+use model::object::Task;
+use model::spec::RestartCondition;
+use model::task_state::TaskState;
+use proto::types::Kind;
+
+use super::lifecycle::warn;
+use crate::client::{Client, Fail};
+use crate::progress::INTERRUPTED;
+use crate::render;
+
+/// Time between two looks at the tasks.
+const POLL: Duration = Duration::from_millis(500);
+
+/// What belongs to a job that runs in place of its service.
+pub(super) struct StandIn {
+    /// The names of the other services of the command.
+    pub(super) others: Vec<String>,
+    /// The `-t` of the command.
+    pub(super) timeout: Option<Duration>,
+}
+
+impl StandIn {
+    /// Waits for the `end` of the job, and stops the other services after any result.
+    pub(super) async fn accompany(
+        &self,
+        client: &Client,
+        job: &str,
+        end: impl Future<Output = Result<u8, Fail>>,
+    ) -> Result<u8, Fail> {
+        let watch = async {
+            if let Err(error) = self.abort_at_failure(client, job).await {
+                render::warn(&format!(
+                    "a failure of another service does not stop {job}: {}",
+                    error.message
+                ));
+            }
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            result = end => result,
+            never = watch => never,
+        };
+        if matches!(result, Ok(INTERRUPTED)) {
+            render::progress(&format!("Removing job {job}"));
+            client.remove(Kind::Service, job.to_owned(), false).await?;
+        }
+        let stopped = stack::stop_with(client, &self.others, "", self.timeout).await;
+        let code = result?;
+        warn(&stopped?);
+        Ok(code)
+    }
+
+    /// Stops the running job when a container of another service fails.
+    async fn abort_at_failure(&self, client: &Client, job: &str) -> Result<(), Fail> {
+        let own = client.service(job).await?;
+        let mut filters = vec![format!("service={}", own.id)];
+        for name in &self.others {
+            filters.push(format!("service={}", client.service(name).await?.id));
+        }
+        loop {
+            tokio::time::sleep(POLL).await;
+            let (of_job, tasks): (Vec<_>, Vec<_>) = client
+                .tasks(&filters)
+                .await?
+                .into_iter()
+                .partition(|t| t.service == own.id);
+            let Some(started) = of_job
+                .iter()
+                .filter(|t| t.is_running())
+                .find_map(|t| t.running_at)
+            else {
+                continue;
+            };
+            if let Some(task) = tasks.iter().find(|t| has_failed(t, own.meta.created_at, started)) {
+                render::progress(&format!(
+                    "Aborting, because a container of {} has failed",
+                    task.name()
+                ));
+                warn(&stack::stop_with(client, &[job.to_owned()], "", self.timeout).await?);
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Whether a task has failed since the job has `started`, or for good since it was `created`.
+fn has_failed(task: &Task, created: Timestamp, started: Timestamp) -> bool {
+    let is_final = task.spec.restart.condition == RestartCondition::None;
+    let since = if is_final { created } else { started };
+    (task.status.state == TaskState::Failed && task.over_at() >= since)
+        || task.crashed_at >= Some(started)
+        || (task.ended_companion().is_some()
+            && task.ended_companion() == task.broken_companion()
+            && task.meta.updated_at >= started)
+}
