@@ -1,9 +1,11 @@
 //! `logs` and `service logs`: the logs of containers and tasks on any node.
 
+use std::collections::BTreeMap;
+
 use client::logs::{Follower, LogItem, SOON, SORTED, Subject, cannot_search};
 use client::time;
 use client::whole_lines::WholeLines;
-use futures::{TryStreamExt, stream};
+use futures::{TryStreamExt, future, stream};
 use proto::host::{LogEntry, LogsRequest};
 
 use crate::client::{Client, Fail};
@@ -257,17 +259,59 @@ pub(super) struct ShownLog {
     pub(super) prefixes: LinePrefixes,
 }
 
+impl ShownLog {
+    fn request(&self, which: &Which) -> LogsRequest {
+        LogsRequest {
+            kept_of: self.subject.kept_of(),
+            companion: self.container.clone(),
+            ..which.request()
+        }
+    }
+
+    /// The number of first lines to leave out, by task. Nodes apply `--tail` to each task, but in Compose all runs of a replica have one log.
+    async fn surplus(&self, client: &Client, which: &Which) -> Result<BTreeMap<String, u64>, Fail> {
+        let mut surplus = BTreeMap::new();
+        let Some(tail) = which
+            .tail
+            .filter(|tail| *tail > 0 && !self.prefixes.keys.is_empty())
+        else {
+            return Ok(surplus);
+        };
+        let request = LogsRequest {
+            follow: false,
+            ..self.request(which)
+        };
+        let mut follower = Follower::open(client, self.subject, request, SORTED).await?;
+        let (mut slots, mut lines) = (BTreeMap::new(), WholeLines::default());
+        let mut runs = BTreeMap::<String, (u64, u64)>::new();
+        while let Some(item) = follower.next().await? {
+            if let LogItem::Task(task) = item {
+                slots.insert(task.id.to_string(), task.slot);
+            } else if let LogItem::Line(_, entry) = item
+                && let Some(line) = lines.take(entry)
+            {
+                let (last_ns, count) = runs.entry(line.task).or_default();
+                (*last_ns, *count) = (line.time_ns, *count + 1);
+            }
+        }
+        let (mut runs, mut rooms) = (Vec::from_iter(runs), BTreeMap::new());
+        runs.sort_by_key(|(_, (last_ns, _))| *last_ns);
+        for (task, (_, count)) in runs.into_iter().rev() {
+            let room = rooms.entry(slots.get(&task)).or_insert(tail);
+            surplus.insert(task, count.saturating_sub(*room));
+            *room = room.saturating_sub(count);
+        }
+        Ok(surplus)
+    }
+}
+
 /// Shows the logs of several services or tasks. The lines of each one are sorted by time.
 pub(super) async fn of_services(client: &Client, mut logs: Vec<ShownLog>, which: &Which) -> Result<u8, Fail> {
+    let mut surplus = future::try_join_all(logs.iter().map(|log| log.surplus(client, which))).await?;
     let mut followers = Vec::new();
     for (index, log) in logs.iter().enumerate() {
-        let request = LogsRequest {
-            kept_of: log.subject.kept_of(),
-            companion: log.container.clone(),
-            ..which.request()
-        };
         let patience = if which.follow { SOON } else { SORTED };
-        let follower = Follower::open(client, log.subject, request, patience).await?;
+        let follower = Follower::open(client, log.subject, log.request(which), patience).await?;
         let items = stream::try_unfold(follower, |mut follower: Follower<Fail>| async move {
             let item = follower.next().await?;
             Ok::<_, Fail>(item.map(|item| (item, follower)))
@@ -282,10 +326,12 @@ pub(super) async fn of_services(client: &Client, mut logs: Vec<ShownLog>, which:
         let prefixes = &mut logs[index].prefixes;
         match item {
             LogItem::Line(_, entry) => {
-                if lines[index]
-                    .take(entry)
-                    .is_some_and(|line| !prefixes.print(&line, &mut out))
-                {
+                let Some(line) = lines[index].take(entry) else {
+                    continue;
+                };
+                if let Some(left @ 1..) = surplus[index].get_mut(&line.task) {
+                    *left -= 1;
+                } else if !prefixes.print(&line, &mut out) {
                     break;
                 }
             }
