@@ -343,6 +343,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         project::keeps_its_data,
     ),
     (
+        "a project serves the scripts of its users",
+        Start::Hosts(1),
+        project::serves_scripts,
+    ),
+    (
         "commands for single containers reach a project",
         Start::Hosts(2),
         container_names::reach_a_project,

@@ -350,3 +350,45 @@ pub(crate) fn notes_outlive_changes(bed: &Bed) -> Outcome {
     run("up --timeout 3m", 0)?;
     shows(bed, 3, "Your notes\n")
 }
+
+const HABITS: &str = "
+x-app: &app {image: 'web:v1', command: sh -c 'echo begun; exec sleep 1d', stop_signal: SIGKILL}
+services:
+  vpn: *app
+  app: {<<: *app, network_mode: 'service:vpn', profiles: [extra]}
+  web: *app
+  test: {<<: *app, command: sh -c 'echo run >>/a/runs; exit $$(busybox wc -l </a/runs)', volumes: [/a], profiles: [test]}
+  db: {<<: *app, command: sh -c 'sleep 1; exit 1', profiles: [test]}
+";
+
+/// Sidecars, variables and the options of pipelines do what scripts for Compose expect.
+pub(crate) fn serves_scripts(bed: &Bed) -> Outcome {
+    bed.load_images()?;
+    let folder = bed.hosts.dir().join("habits");
+    fs::create_dir_all(&folder)?;
+    fs::write(folder.join("compose.yaml"), format!("{HABITS}  old: *app"))?;
+    let run = |line: &str, code| typed(bed, 1, &folder, &format!("compose {line}"), code);
+    run("--profile extra up -d", 0)?;
+    contains(&run("up -d", 0)?, "Nothing has changed")?;
+    run("restart app", 0)?;
+    run("exec app true", 0)?;
+    until("both runs have a line", PATIENCE, || {
+        Ok(is(run("logs app", 0)?.matches("begun").count(), 2))
+    })?;
+    equal(
+        "last lines",
+        run("logs --tail 1 app", 0)?.matches("begun").count(),
+        1,
+    )?;
+
+    fs::write(folder.join("compose.yaml"), HABITS)?;
+    fs::write(folder.join(".env"), "COMPOSE_REMOVE_ORPHANS=true")?;
+    let said = run("up -d --no-recreate --scale web=2", 0)?;
+    contains(&said, "Removing service habits_old")?;
+    contains(&said, "order: start-first")?;
+
+    for (flag, runs) in [("", 1), ("", 2), (" -V", 1), ("", 2)] {
+        run(&format!("up{flag} --exit-code-from test test"), runs)?;
+    }
+    contains(&run("up --exit-code-from web db", 137)?, "Aborting")
+}
