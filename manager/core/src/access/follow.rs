@@ -25,7 +25,7 @@ use super::policy::{allows, is_confined};
 use super::visible::Sight;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
 use crate::orchestrate::is_paused_by_failure;
-use crate::orchestrate::shortfall::has_failed_for_good;
+use crate::orchestrate::shortfall::{has_failed_for_good, lost_sidecar};
 use crate::state::{AGE_SEED_ID, Kind, State, follow_id, stack_of_service};
 use crate::txn::Action;
 
@@ -136,6 +136,14 @@ pub fn tries_again(state: &State, seen: &Follow) -> bool {
         && failed(state, seen).iter().any(|s| !s.is_stopped && !is_held(s))
 }
 
+/// Whether a task of the current spec goes on, although it has never passed its health check or has lost a container.
+fn runs_broken(state: &State, service: &Service) -> bool {
+    let mut current = state
+        .tasks_of_service(service.id)
+        .filter(|t| service.is_current(t));
+    current.any(|t| (t.is_unhealthy() && t.running_at.is_none()) || lost_sidecar(t).is_some())
+}
+
 fn failed<'a>(state: &'a State, follow: &Follow) -> Vec<&'a Arc<Service>> {
     let is_part = |service: &Service| match follow.repository {
         Some(_) => {
@@ -151,6 +159,7 @@ fn failed<'a>(state: &'a State, follow: &Follow) -> Vec<&'a Arc<Service>> {
                 UpdateState::Updating | UpdateState::Canary | UpdateState::Completed
             )
         }) || has_failed_for_good(state, service)
+            || runs_broken(state, service)
     };
     let failed = state
         .services()

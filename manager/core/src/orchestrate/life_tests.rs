@@ -385,6 +385,23 @@ fn unhealthy_update(order: UpdateOrder, action: FailureAction, replicas: u32) ->
 }
 
 #[test]
+fn a_followed_version_has_failed_until_it_is_healthy() {
+    let mut sim = unhealthy_update(UpdateOrder::StopFirst, FailureAction::Pause, 1);
+    let follow = model::object::Follow {
+        name: "web".into(),
+        deployed_at: Some(model::Timestamp(0)),
+        ..Default::default()
+    };
+    let failed = |sim: &Sim| crate::access::follow::failed_services(&sim.state, &follow);
+    assert_eq!(sim.rollout(), Some(UpdateState::Updating));
+    assert_eq!(failed(&sim), ["web"]);
+    report(&mut sim, "web", |status| {
+        (status.state, status.unready) = (TaskState::Running, false)
+    });
+    assert!(failed(&sim).is_empty());
+}
+
+#[test]
 fn an_update_is_paused_while_its_new_task_is_unhealthy() {
     for (order, replicas, next) in [
         (UpdateOrder::StartFirst, 1, UpdateState::Completed),

@@ -263,10 +263,18 @@ fn of_tasks(
                 .iter()
                 .map(|volume| (K::VolumeUnavailable, volume.clone())),
         );
+    } else if let Some((container, since)) = survey.lost_sidecar.as_ref().filter(|_| !has_lost) {
+        let summary = format!("Service {name} runs only in part");
+        let logs = format!("rswarm service logs --tail 50 --container {container} {name}");
+        out.add(K::ServiceLacksTasks, service_object(service), summary, logs)
+            .because(&format!(
+                "its container {container} has failed or is unhealthy, and is not restarted"
+            ))
+            .since(*since);
     }
     // A shortage that gets worse, or gets another name, has not ended.
     let is_worst = ready == 0 || crash_loop.is_some();
-    let is_short = is_worst || (gap.is_some() && rollout.is_some());
+    let is_short = is_worst || ((gap.is_some() || survey.lost_sidecar.is_some()) && rollout.is_some());
     for (kind, lasts) in [
         (K::ServiceDown, is_worst),
         (K::CrashLoop, ready == 0 || survey.has_gap_in_loop),

@@ -9,6 +9,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, Timestamp};
 
 use crate::orchestrate::ended_by_itself;
+use crate::orchestrate::shortfall::lost_sidecar;
 use crate::state::State;
 use crate::state::volumes::{is_shut_out, of_task, waits_for_move};
 
@@ -40,6 +41,8 @@ pub(super) struct SlotSurvey {
     pub(super) unwatched_on: BTreeSet<NodeId>,
     /// Of the other slots without a ready task, the one that is a problem first.
     pub(super) gap: Option<SlotGap>,
+    /// A container that a ready task lacks, and the time of its report.
+    pub(super) lost_sidecar: Option<(String, Timestamp)>,
     /// The volumes of slots without a ready task.
     pub(super) awaited: BTreeSet<String>,
     /// The crash loop with the latest crash.
@@ -134,6 +137,10 @@ impl SlotSurvey {
             self.is_clean_exit = false;
         }
         let serves = |t: &Task| t.desired == DesiredState::Running && t.is_ready();
+        self.lost_sidecar = tasks
+            .iter()
+            .filter(|t| serves(t))
+            .find_map(|t| Some((lost_sidecar(t)?.to_owned(), t.meta.updated_at)));
         let serving = tasks.iter().filter(|t| serves(t)).filter_map(|t| t.node);
         if serving.clone().all(|node| silent.contains(&node)) {
             self.unwatched_on = serving.collect();

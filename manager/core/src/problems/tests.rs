@@ -135,6 +135,12 @@ fn crashed(task: &mut Task) {
     });
 }
 
+fn sidecar(task: &mut Task, broken: &str, ended: &[&str]) {
+    let status = task.status.container.get_or_insert_default();
+    status.broken_companion = broken.into();
+    status.ended_companions = ended.iter().map(|&name| name.into()).collect();
+}
+
 fn unplaced(task: &mut Task) {
     (task.node, task.status.error) = (None, "no suitable node".into());
 }
@@ -153,7 +159,7 @@ fn a_service_has_a_problem_only_if_nobody_asked_for_its_state() {
     let two = |s: &mut Service| Arc::make_mut(&mut s.spec).mode = ServiceMode::Replicated { replicas: 2 };
     let global = |s: &mut Service| Arc::make_mut(&mut s.spec).mode = ServiceMode::Global;
     #[rustfmt::skip]
-    let rows: [Row; 11] = [
+    let rows: [Row; 15] = [
         ("runs", |_| (), Running, |_| (), 999, &[]),
         ("starts", |_| (), Preparing, |_| (), 100, &[]),
         ("starts for too long", |_| (), Preparing, |_| (), 130, &[K::ServiceDown]),
@@ -161,6 +167,10 @@ fn a_service_has_a_problem_only_if_nobody_asked_for_its_state() {
         ("is not ready", |_| (), Running, |t| t.status.unready = true, 1, &[K::ServiceDown]),
         ("has no node", |_| (), Pending, unplaced, 5, &[K::ServiceDown]),
         ("lacks a task", two, Running, |_| (), 130, &[K::ServiceLacksTasks]),
+        ("has a failed sidecar", |_| (), Running, |t| sidecar(t, "app", &["app"]), 1, &[K::ServiceLacksTasks]),
+        ("has an unhealthy sidecar", |_| (), Running, |t| { sidecar(t, "app", &[]); t.status.activity = model::object::Activity::NotReady; }, 1, &[K::ServiceLacksTasks]),
+        ("has a sidecar that starts", |_| (), Running, |t| sidecar(t, "app", &[]), 1, &[]),
+        ("has a sidecar that is done", |_| (), Running, |t| sidecar(t, "", &["app"]), 999, &[]),
         ("runs on each node", global, Running, |t| t.slot = SlotKey::Node(NodeId(2)), 999, &[]),
         ("has lost its last node", global, Shutdown, |t| (t.slot, t.desired) = (SlotKey::Node(NodeId(2)), DesiredState::Shutdown), 5, &[K::ServiceDown]),
         ("is stopped", |s| s.is_stopped = true, Failed, crashed, 999, &[]),
