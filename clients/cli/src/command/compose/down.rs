@@ -22,7 +22,7 @@ use crate::render;
 )]
 pub(crate) struct DownArgs {
     #[command(flatten)]
-    pub(crate) project: ProjectArgs,
+    pub(in crate::command) project: ProjectArgs,
     #[command(flatten)]
     pub(crate) options: DownOptions,
     /// Remove only these services, by their keys in the files [default: all of the active profiles]
