@@ -44,7 +44,9 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
                 }
                 None => continue,
             };
-            let way_on = if is_copy {
+            let way_on = if was.has_lost_its_node(state) {
+                "A host is a new node after a restore or a new join: check that the folder has the data, or copy it there with `rsync -a`, and add --change-origin"
+            } else if is_copy {
                 "Run the command in the folder that has the data; or stop the service, copy the data with `rsync -a`, and add --change-origin"
             } else {
                 "Keep the earlier name, path or image; or stop the service, and copy the data on its node: `rswarm run --rm -v OLD:/from -v NEW:/to busybox cp -a /from/. /to`"

@@ -9,7 +9,7 @@ use model::{ServiceId, template};
 use crate::admit::anonymous_volumes::without_renewal;
 use crate::schedule::filter;
 use crate::state::State;
-use crate::state::volumes::host_name;
+use crate::state::volumes::{host_name, successor};
 
 /// A volume of the first slot, or a path of a node.
 pub(super) struct DataPlace<'a> {
@@ -118,6 +118,12 @@ impl DataPlace<'_> {
     /// Whether a node would make this folder, and the client could not look at it.
     pub(super) fn is_made_unseen(&self) -> bool {
         !self.is_in_sight && matches!(self.mount.kind, MountKind::Bind { create_source, .. } if create_source)
+    }
+
+    /// Whether the node of the path was removed, or its host has joined again as another node.
+    pub(super) fn has_lost_its_node(&self, state: &State) -> bool {
+        let id = self.node.as_ref().and_then(|id| id.parse().ok());
+        id.is_some_and(|id| state.node(id).is_none_or(|node| successor(state, node).is_some()))
     }
 
     pub(super) fn describe(&self, state: &State) -> String {

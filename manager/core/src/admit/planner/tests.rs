@@ -384,3 +384,15 @@ fn one_refusal_has_all_reasons_and_each_option_takes_its_own_away() {
         assert_eq!(found, [!starts_empty, !starts_empty, !prune], "{said}");
     }
 }
+
+#[test]
+fn a_refusal_sends_nobody_to_a_node_that_is_gone() {
+    for (node, way_on) in [(1, "Run the command in the folder"), (9, "is a new node")] {
+        let (first, mut sim) = (with_backup(node), Sim::new(2));
+        deploy(&mut sim, first.request(&first, |service| service.role == 1));
+        let stack = with_backup(2).request(&first, |_| true);
+        let refusal = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).err();
+        let said = refusal.unwrap().to_string();
+        assert!(said.contains(way_on), "{said}");
+    }
+}
