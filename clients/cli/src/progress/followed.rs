@@ -248,8 +248,18 @@ impl Followed {
     }
 
     /// The task whose log explains a failure: the newest one that ran and failed, else the newest one that runs.
+    /// After a rollback that has brought all tasks back, only a task of the rejected spec explains it.
     pub(super) fn task_to_blame(&self) -> Option<TaskId> {
         let ran = self.tasks.values().filter(|t| t.status.container.is_some());
+        let (running, wanted) = self.count();
+        if self.was_rolled_back() && running == wanted {
+            let others = self.tasks.values().filter(|t| !self.service.is_current(t));
+            let rejected = others.map(|t| t.spec_version).max()?;
+            return ran
+                .filter(|t| t.spec_version == rejected)
+                .max_by_key(|t| (has_failed(t), t.running_at.is_none(), t.meta.created_at))
+                .map(|t| t.id);
+        }
         // The log of a ready task does not say why another one is not.
         let is_any_behind = self.tasks.values().any(|t| t.is_live() && !t.is_ready());
         let ran = ran.filter(|t| !is_any_behind || !t.is_ready());

@@ -594,3 +594,40 @@ fn up_with_detach_waits_for_the_start_of_a_sidecar() {
         assert_eq!(waiting.result().map(|waited| waited.code), code, "{row:?}");
     }
 }
+
+#[test]
+fn the_log_after_a_rollback_is_that_of_the_rejected_spec() {
+    use model::object::{UpdateState, UpdateStatus};
+    let target = Target {
+        service: "db",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    for row @ (of_rejected, of_restored, blamed) in [
+        (TaskState::Shutdown, Running, Some(1)),
+        (Failed, Running, Some(1)),
+        (Rejected, Running, None),
+        (Failed, Failed, Some(2)),
+    ] {
+        let mut rejected = services((Any, 0), None).remove(0);
+        let mut restored = rejected.clone();
+        Arc::make_mut(&mut rejected.spec).task.container.image = "bad".into();
+        (rejected.spec_version, restored.spec_version) = (2, 3);
+        restored.update = Some(UpdateStatus::begun(
+            UpdateState::RollbackCompleted,
+            Timestamp(0),
+            "",
+        ));
+        let mut followed = Followed::new(restored.clone(), &target);
+        for (service, number, state) in [(&rejected, 1, of_rejected), (&restored, 2, of_restored)] {
+            if let Object::Task(own) = task(service, number, state, 0) {
+                followed.put_task(Task {
+                    spec_version: service.spec_version,
+                    ..Task::clone(&own)
+                });
+            }
+        }
+        assert_eq!(followed.task_to_blame(), blamed.map(TaskId), "{row:?}");
+    }
+}
