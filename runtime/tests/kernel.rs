@@ -594,7 +594,7 @@ fn exec(host: Host) -> Result<(), Failed> {
         }
         // A detached process outlives its session, and needs no reader.
         for tty in [None, Some((24, 80))] {
-            let script = "until rm /tmp/go; do sleep 0.05; done; printf %200000s x && echo >/tmp/done";
+            let script = "until busybox rm /tmp/go; do sleep 0.05; done; printf %200000s x && echo >/tmp/done";
             let config = ExecConfig {
                 argv: ["sh", "-c", script].map(str::to_owned).into(),
                 tty,
@@ -605,7 +605,7 @@ fn exec(host: Host) -> Result<(), Failed> {
             session.started().await.map_err(|(_, why)| why)?;
             drop(session);
             let wait =
-                "echo >/tmp/go; until rm /tmp/done; do [ $((n += 1)) -lt 200 ] || exit 1; sleep 0.05; done";
+                "echo >/tmp/go; until busybox rm /tmp/done; do [ $((n += 1)) -lt 200 ] || exit 1; sleep 0.05; done";
             equal(run(&["sh", "-c", wait], None).await?.0, 0)?;
         }
         Ok(())
