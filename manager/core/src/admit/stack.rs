@@ -34,7 +34,7 @@ const NAMED_MAX: usize = 10;
 /// Deploys a stack: creates missing objects and changes existing ones. The stack gets the reading of `stack`. With
 /// `prune`, objects that the stack does not contain any more are removed.
 ///
-/// In Compose's reading, a service gets new tasks without a change if it has failed for good, or if its `force_update` in
+/// In Compose's reading, slots that have failed for good run again. All tasks of a service are replaced if its `force_update` in
 /// `stack` is not 0. [`StackSpec::starts`] chooses what else starts.
 ///
 /// # Errors
@@ -420,14 +420,7 @@ impl<'a> StackUpdate<'a> {
         let started = Vec::from_iter(self.scratch.services().filter(is_started).cloned());
         for found in &started {
             let (id, name) = (found.id, &found.spec.name);
-            if is_paused_by_failure(found) {
-                self.scratch.edit_service(id, |s| {
-                    s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now))
-                });
-                self.warnings.push(format!(
-                    "the rollout of service {name} has failed earlier, so it is tried again"
-                ));
-            }
+            self.resume_after_failure(found, now);
             let ended = switch::start_companion(&mut self.scratch, found, &starts.started, now)?;
             self.warnings.extend(ended);
             if state.level() >= Level::STOPPED {
@@ -546,15 +539,8 @@ impl<'a> StackUpdate<'a> {
                     .as_ref()
                     .is_some_and(|was| was.spec_version == is.spec_version)
             });
-            if let Some(same) = same.filter(|_| self.again.contains_key(&name)) {
-                let mut spec = (*same.spec).clone();
-                spec.task.force_update = spec.task.force_update.wrapping_add(1);
-                service::change(&mut self.scratch, id, spec, now, &mut Vec::new())?;
-                let rests = !self.state.tasks_of_service(id).any(|t| t.is_live());
-                if rests && self.state.level() >= Level::STOPPED {
-                    self.scratch
-                        .edit_service(id, |s| s.restart_version = Some(s.spec_version));
-                }
+            if let Some(same) = same.filter(|_| self.again.contains_key(&name)).cloned() {
+                self.run_again(&same, now)?;
                 self.warnings
                     .push(format!("service {name} has failed earlier, so it runs again"));
             }
@@ -565,6 +551,35 @@ impl<'a> StackUpdate<'a> {
             self.note(Key::Service(id), name, StackVerdict::Created);
         }
         Ok(())
+    }
+
+    /// Runs an unchanged service again that has failed for good. Its tasks that still run with that spec stay.
+    fn run_again(&mut self, failed: &Service, now: Timestamp) -> Result<(), Refusal> {
+        let (state, id) = (self.state, failed.id);
+        let live = Vec::from_iter(state.tasks_of_service(id).filter(|t| t.is_live()));
+        let knows_starts = state.level() >= Level::STOPPED;
+        if knows_starts && !failed.is_stopped && live.iter().any(|t| failed.is_current(t)) {
+            self.resume_after_failure(failed, now);
+            return switch::start(&mut self.scratch, id, now);
+        }
+        switch::force_update(&mut self.scratch, failed, now)?;
+        if knows_starts && live.is_empty() {
+            self.scratch
+                .edit_service(id, |s| s.restart_version = Some(s.spec_version));
+        }
+        Ok(())
+    }
+
+    fn resume_after_failure(&mut self, found: &Service, now: Timestamp) {
+        if is_paused_by_failure(found) {
+            self.scratch.edit_service(found.id, |s| {
+                s.update = s.update.as_ref().map(|paused| revision::resumed(paused, now))
+            });
+            self.warnings.push(format!(
+                "the rollout of service {} has failed earlier, so it is tried again",
+                found.spec.name
+            ));
+        }
     }
 
     /// Handles the services that are neither `given` nor `kept`. Those of the stack go with `prune`, and otherwise get the new content

@@ -124,7 +124,7 @@ pub(super) fn decide(
     })
 }
 
-fn force_update(scratch: &mut Scratch, found: &Service, now: Timestamp) -> Result<(), Refusal> {
+pub(super) fn force_update(scratch: &mut Scratch, found: &Service, now: Timestamp) -> Result<(), Refusal> {
     let mut spec = (*found.spec).clone();
     spec.task.force_update = spec.task.force_update.wrapping_add(1);
     service::change(scratch, found.id, spec, now, &mut Vec::new())

@@ -114,6 +114,43 @@ fn unhealthy(status: &mut TaskStatus) {
 }
 
 #[test]
+fn an_unchanged_deploy_starts_only_the_replica_that_has_crashed() {
+    for row @ (is_up, is_in_rollout) in [(true, false), (false, false), (true, true), (false, true)] {
+        let mut web = [service("web", "v1")];
+        web[0].mode = model::spec::ServiceMode::Replicated { replicas: 2 };
+        (web[0].update.parallelism, web[0].update.monitor) = (2, Duration::from_secs(20));
+        let mut sim = project(&web);
+        if is_in_rollout {
+            web[0].task.container.image = "v2".into();
+            up(&mut sim, &web);
+        }
+        let (crashed, sound) = (sim.running()[0].id, sim.running()[1].id);
+        report_task(&mut sim, crashed, crash);
+        sim.run(5);
+        assert_eq!(
+            sim.rollout(),
+            is_in_rollout.then_some(UpdateState::Paused),
+            "{row:?}"
+        );
+        let mut request = stack(&web);
+        request.starts.take_if(|_| !is_up);
+        let made = deploy_stack(&sim.state, request, true, sim.now, &mut sim.ids);
+        sim.admit(made);
+        sim.run(60);
+        assert!(sim.running().iter().any(|t| t.id == sound), "{row:?}");
+        assert!(
+            sim.running().iter().any(|t| t.files_from == Some(crashed)),
+            "{row:?}"
+        );
+        assert_eq!(
+            sim.rollout(),
+            is_in_rollout.then_some(UpdateState::Completed),
+            "{row:?}"
+        );
+    }
+}
+
+#[test]
 fn only_a_written_restart_policy_replaces_a_container() {
     use RestartCondition::{Any, None as Never, OnFailure};
     for (mut before, after, stays) in [
