@@ -141,7 +141,7 @@ impl Deployed {
                 keys = project.compose.service_names();
                 outline.services = project.outline();
                 outline.external = project.compose.external_volumes();
-                outline.is_whole |= project.has_manifests();
+                outline.is_whole |= project.has_manifests() && !project.may_be_unrelated();
                 if acts && is_related(client, &project).await? {
                     origin = Some(project.for_removal(client, false).await?);
                     outline.files = match project.depends_on_options() {

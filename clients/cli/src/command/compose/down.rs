@@ -86,7 +86,7 @@ pub(crate) async fn run(
     let mut volumes = None;
     if args.volumes {
         let own = volumes.insert(outline.volumes(name, &chosen, &specs(&removed), &specs(&staying))?);
-        own.takes_all = keys.is_empty() && matches!(outline.files, FileState::Absent);
+        own.takes_all = is_whole && keys.is_empty() && matches!(outline.files, FileState::Absent);
     }
     let mut origin = project.origin(args.volumes).filter(|_| !args.change_origin);
     if let Some(files) = &mut origin {
