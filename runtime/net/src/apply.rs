@@ -375,6 +375,11 @@ impl DataplaneWorker {
     /// Compares the real state of the kernel with the last wanted state, and corrects the differences.
     pub(crate) fn repair(&mut self) -> Result<Applied, NetError> {
         let Some(wanted) = self.wanted.clone() else {
+            // The rules of a firewall that has started meanwhile must hold for the first port.
+            if !self.is_removed.load(Ordering::Relaxed) {
+                self.blocking_firewalls =
+                    self.in_host_namespace(|worker| firewall::open(&mut worker.host_tables, &worker.uplink))?;
+            }
             return Ok(Applied::default());
         };
         self.is_complete = false;
