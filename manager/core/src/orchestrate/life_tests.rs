@@ -118,7 +118,7 @@ fn an_unchanged_deploy_starts_only_the_replica_that_has_crashed() {
     for row @ (is_up, is_in_rollout) in [(true, false), (false, false), (true, true), (false, true)] {
         let mut web = [service("web", "v1")];
         web[0].mode = model::spec::ServiceMode::Replicated { replicas: 2 };
-        (web[0].update.parallelism, web[0].update.monitor) = (2, Duration::from_secs(20));
+        (web[0].update.parallelism, web[0].update.monitor) = (2, Some(Duration::from_secs(20)));
         let mut sim = project(&web);
         if is_in_rollout {
             web[0].task.container.image = "v2".into();
