@@ -156,6 +156,8 @@ fn the_source_of_an_edit_keeps_its_place_and_has_no_stand_in() {
     let stack = deployed();
     let mut wanted = StackSource {
         is_edited: true,
+        // The texts and variables may be those of another user.
+        trusted_owner: None,
         ..stack.source.clone()
     };
     wanted
