@@ -371,7 +371,7 @@ pub(crate) fn serves_scripts(bed: &Bed) -> Outcome {
     run("--profile extra up -d", 0)?;
     contains(&run("up -d", 0)?, "Nothing has changed")?;
     run("restart app", 0)?;
-    run("exec app true", 0)?;
+    run("exec app sleep 0", 0)?;
     until("both runs have a line", PATIENCE, || {
         Ok(is(run("logs app", 0)?.matches("begun").count(), 2))
     })?;

@@ -388,5 +388,5 @@ fn the_warning_names_a_failed_sidecar_before_a_completed_one() {
     };
     let made = deploy_stack(&sim.state, stack, true, sim.now, &mut sim.ids);
     let said = made.unwrap().warnings.concat();
-    assert!(said.contains("`rswarm up app`"), "{said}");
+    assert!(said.contains("app has ended, so this command"), "{said}");
 }
