@@ -230,7 +230,11 @@ pub(super) async fn run(
         .iter()
         .filter(|s| args.stand_in.is_some() && s.is_ended_one_off())
     {
-        if old.spec.one_off_of() == spec.one_off_of() && old.spec.labels.contains_key(STAND_IN_LABEL) {
+        let is_pruned = reply.changes.iter().any(|change| change.name == old.spec.name);
+        if !is_pruned
+            && old.spec.one_off_of() == spec.one_off_of()
+            && old.spec.labels.contains_key(STAND_IN_LABEL)
+        {
             client.remove(Kind::Service, old.id.to_string(), false).await?;
         }
     }
