@@ -1,8 +1,11 @@
 //! The commands for single containers, typed for a project that runs on another host.
 
 use std::fs;
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 
-use crate::bed::{Bed, Outcome, contains, equal};
+use crate::bed::{Bed, Outcome, PATIENCE, contains, equal};
 use crate::project::typed;
 
 const PROJECT: &str = "
@@ -26,6 +29,11 @@ volumes: {data: {}}
 ";
 
 pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
+    let socket = bed.host(1).dir().join("docker.sock");
+    bed.host(1).stop();
+    bed.host(1)
+        .boot_with(&[("RSWARM_DOCKER_SOCKET", &socket.to_string_lossy())])?;
+    bed.host(1).answers()?;
     bed.form(1, 1)?;
     let folder = bed.hosts.dir().join("wiki");
     fs::create_dir_all(&folder)?;
@@ -90,5 +98,41 @@ pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
         "",
     )?;
     run(&format!("run --node h2 {backup}"), 0)?;
-    run(&format!("run --start-empty {backup}"), 1).map(drop)
+    run(&format!("run --start-empty {backup}"), 1)?;
+    docker_renews_copies(bed, &socket, &folder)
+}
+
+/// `docker restart` fails only if it cannot read a copied file.
+fn docker_renews_copies(bed: &Bed, socket: &Path, folder: &Path) -> Outcome {
+    let restart = |wanted: &str, secret: &str| {
+        let (mut stream, mut answer) = (UnixStream::connect(socket)?, String::new());
+        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.write_all(b"POST /containers/postgres/restart HTTP/1.0\r\nContent-Length: 0\r\n\r\n")?;
+        stream.read_to_string(&mut answer)?;
+        contains(&answer, wanted)?;
+        equal(
+            "the secret",
+            bed.ok(1, "exec postgres cat /run/secrets/key")?.trim(),
+            secret,
+        )
+    };
+    fs::write(folder.join("compose.yaml"), "services: [half edited")?;
+    fs::write(folder.join("key"), "third")?;
+    restart("204 No Content", "third")?;
+    fs::remove_file(folder.join("key"))?;
+    restart(
+        "has started, but service wiki_db has an earlier copy of ./key",
+        "third",
+    )?;
+
+    // The stack also stores this file as one of its texts.
+    let with_env = PROJECT
+        .replace("    secrets: [key]\n", "")
+        .replace("'data:/data'", "'data:/data', './.env:/run/secrets/key:ro'");
+    fs::write(folder.join("compose.yaml"), with_env)?;
+    fs::write(folder.join("key"), "unused")?;
+    fs::write(folder.join(".env"), "A=1")?;
+    typed(bed, 1, folder, "up -d db", 0)?;
+    fs::write(folder.join(".env"), "A=2")?;
+    restart("204 No Content", "A=2")
 }

@@ -79,11 +79,22 @@ impl CopyUsers {
         Ok(stack)
     }
 
+    /// As in Docker, later edits of the compose and env files do not count.
     fn read_as_deployed(&self) -> Result<Option<StackSpec>, StackError> {
-        let folder = deployed_folder::open(&self.stack, &self.source, self.node)?;
-        folder
-            .map(|(machine, options)| self.read(&machine, &options))
-            .transpose()
+        let Some((mut machine, options)) = deployed_folder::open(&self.stack, &self.source, self.node)?
+        else {
+            return Ok(None);
+        };
+        // A service may mount one of these files, such as `.env`, and must get its present content.
+        let is_text = |data: &[u8]| self.source.files.values().any(|text| text.as_bytes() == data);
+        if let Ok(stack) = self.read(&machine, &options)
+            && !stack.secrets.iter().any(|file| is_text(&file.data))
+            && !stack.configs.iter().any(|file| is_text(&file.data))
+        {
+            return Ok(Some(stack));
+        }
+        machine.files = Box::new(deployed_folder::LastingFiles::default());
+        self.read(&machine, &options).map(Some)
     }
 }
 

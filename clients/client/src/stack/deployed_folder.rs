@@ -1,6 +1,7 @@
-//! Opens the folder of a stack's last deploy, with the options and variables of that deploy.
+//! Opens the folder of a stack's last deploy, with the options, texts and variables of that deploy.
 
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
 use deploy::{Files, FolderEntry, ProjectNode, ReadError};
 use model::spec::{Reading, StackOrigin, StackSource};
@@ -10,11 +11,18 @@ use super::machine::{Disk, Machine};
 use super::project::{ProjectOptions, STANDARD_INPUT};
 
 /// The disk without the streams that a deploy may have read. Their paths would now mean the streams of this process.
-struct LastingFiles;
+#[derive(Default)]
+pub(super) struct LastingFiles {
+    /// The compose and env files as they were deployed. They hide those on the disk.
+    texts: BTreeMap<PathBuf, String>,
+}
 
 impl Files for LastingFiles {
     fn read(&self, path: &str, max: usize) -> Result<Vec<u8>, ReadError> {
         use std::os::unix::fs::FileTypeExt;
+        if let Some(text) = self.texts.get(Path::new(path)) {
+            return Ok(text.clone().into_bytes());
+        }
         let is_pipe = std::fs::metadata(path).is_ok_and(|meta| meta.file_type().is_fifo());
         if is_pipe
             || ["/dev/fd", "/dev/stdin", "/proc"]
@@ -61,12 +69,18 @@ pub(super) fn open(
         .omitted
         .iter()
         .map(|name| (name.clone(), "omitted".to_owned()));
+    let texts = source
+        .files
+        .iter()
+        .map(|(path, text)| (Path::new(folder).join(path), text.clone()));
     let machine = Machine {
         origin: source.origin.clone(),
         folder: folder.clone(),
         home: source.home.clone(),
         vars: omitted.chain(source.variables.clone()).collect(),
-        files: Box::new(LastingFiles),
+        files: Box::new(LastingFiles {
+            texts: texts.collect(),
+        }),
         renderer: None,
     };
     let options = ProjectOptions {
@@ -120,6 +134,6 @@ mod tests {
                 "{source:?}"
             );
         }
-        assert!(LastingFiles.read("/dev/stdin", 1).is_err());
+        assert!(LastingFiles::default().read("/dev/stdin", 1).is_err());
     }
 }
