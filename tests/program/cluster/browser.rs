@@ -67,12 +67,13 @@ fn tour(bed: &Bed) -> Outcome {
     tour.browser.open(&link)?;
     tour.browser.shows("nav", "Services")?;
     type Part = fn(&Tour) -> Outcome;
-    let parts: [(&str, Part); 8] = [
+    let parts: [(&str, Part); 9] = [
         ("pages", every_page_shows_markup_as_text),
         ("terminal", a_terminal_runs_programs),
         ("logs", logs_follow_and_can_be_searched),
         ("live pages and actions", a_change_reaches_the_open_page),
         ("deploy", a_deploy_applies_the_plan_that_was_shown),
+        ("empty start", a_renamed_volume_needs_the_check_box),
         ("another origin", another_origin_changes_nothing),
         ("revocation", a_revocation_ends_a_terminal),
         ("the check for errors", the_browser_reports_a_violation),
@@ -262,6 +263,41 @@ fn a_deploy_applies_the_plan_that_was_shown(tour: &Tour) -> Outcome {
     let service = bed.ok(1, "service inspect blog_web")?;
     contains(&service, "OTHER=1")?;
     contains(&service, "SEEN=new-")
+}
+
+fn a_renamed_volume_needs_the_check_box(tour: &Tour) -> Outcome {
+    for (page, earlier, volume) in [
+        ("/deploy", "", "one"),
+        ("/deploy", "one", "two"),
+        ("/deploy?stack=notes", "two", "three"),
+    ] {
+        let db = "image: 'web:v1', command: sleep 1d, stop_signal: SIGKILL";
+        let text =
+            format!("services: {{db: {{{db}, volumes: ['{volume}:/data']}}}}\nvolumes: {{{volume}: {{}}}}");
+        let browser = tour.open(page)?;
+        if page == "/deploy" {
+            browser.fill("[name=name]", "notes")?;
+            browser.click("[name=compose]")?;
+        }
+        browser.fill("#deploy-file", &text)?;
+        browser.click("#deploy-plan")?;
+        if !earlier.is_empty() {
+            browser.shows("main", &format!("has its data in volume notes_{earlier}"))?;
+            browser.click("[name=start-empty]")?;
+            browser.click("#deploy-plan")?;
+        }
+        browser.click("#deploy-apply")?;
+        browser.wait("location.pathname == '/stacks/notes'")?;
+        until("the cluster has the new volume", PATIENCE, || {
+            let listed = tour.bed.ok(1, "volume ls --cluster")?;
+            Ok(if listed.contains(&format!("notes_{volume}")) {
+                Ok(())
+            } else {
+                Err(listed)
+            })
+        })?;
+    }
+    Ok(())
 }
 
 /// Another port of the same name is the same site, so the browser sends the cookie with its requests.
