@@ -39,6 +39,7 @@ pub use docker_data::{
 };
 pub use edit::{OpenedStack, ServiceSetting};
 pub use facts::last_source;
+pub use folder_facts::real_paths_of_rollback;
 pub use image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
 pub use images::ImageOptions;
 pub use left_out::orphan_warning;

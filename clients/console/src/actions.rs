@@ -116,6 +116,7 @@ fn stack_rollback(order: &ActionOrder, check_index: Option<u64>) -> wire::Rollba
         namespace: order.reference.clone(),
         to: stack_point(order.number),
         check_index,
+        ..Default::default()
     }
 }
 

@@ -69,7 +69,8 @@ pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{deploy_stack, deploy_stack_in_its_reading};
 pub use stack_removal::{purge_stacks, remove_stacks, take_down_stacks};
 pub use stack_rollback::{
-    find_revision, require_stack_history, require_stack_sources, rollback_stack, stack_record,
+    find_revision, require_stack_history, require_stack_sources, rollback_stack, rollback_with_links,
+    stack_record,
 };
 pub use switch::{Switch, switch_services};
 

@@ -236,6 +236,45 @@ pub(crate) fn keeps_its_data(bed: &Bed) -> Outcome {
         "volumes after down -v",
         bed.ok(1, "volume ls -q")?.as_str(),
         "old\n",
+    )?;
+    replaces_its_folder(bed)
+}
+
+/// A pipeline deletes the project's folder, sets it aside, or makes one for each release.
+fn replaces_its_folder(bed: &Bed) -> Outcome {
+    let at = |path: &str| bed.hosts.dir().join(path);
+    let clone = |folder: &str| {
+        let db = "image: 'web:v1', command: sleep 1d, stop_signal: SIGKILL, volumes: ['./d:/d'], deploy: {update_config: {monitor: 1ms}}";
+        fs::create_dir(at(folder))?;
+        fs::write(
+            at(folder).join("compose.yaml"),
+            format!("name: ci\nservices: {{db: {{{db}}}}}"),
+        )
+    };
+    let up = |folder: &str| typed(bed, 1, &at(folder), "up -d", 0);
+    clone("first")?;
+    up("first")?;
+    fs::remove_dir_all(at("first"))?;
+    clone("first")?;
+    contains(&up("first")?, "the earlier folder was deleted")?;
+    fs::write(at("first/d/rows"), "")?;
+    fs::rename(at("first"), at("aside"))?;
+    clone("first")?;
+    contains(
+        &typed(bed, 1, &at("first"), "up --start-empty", 1)?,
+        "`rswarm down` first",
+    )?;
+    clone("second")?;
+    for folder in ["first", "second"] {
+        std::os::unix::fs::symlink(at("aside/d"), at(folder).join("d"))?;
+        up(folder)?;
+    }
+    bed.ok(1, "stack rollback ci")?;
+    bed.ok(1, "exec ci_db.1 cat /d/rows")?;
+    fs::remove_dir_all(at("second"))?;
+    contains(
+        &typed(bed, 1, &at("first"), "stack rollback ci", 1)?,
+        "has its data in",
     )
 }
 

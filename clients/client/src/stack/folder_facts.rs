@@ -1,16 +1,28 @@
 //! Looks at the folders that a project mounts on this node: where their links lead, and which are empty.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use model::NodeId;
+use model::object::{Object, StackPoint};
 use model::spec::{Mount, ServiceSpec, StackOrigin, StackSource, StackSpec};
+use proto::control::CompareStackRequest;
 
-/// Adds these facts to a deploy. The `earlier` specs are those of deployed and removed services, and `known` is the last source.
-pub(super) fn add(stack: &mut StackSpec, earlier: &[Arc<ServiceSpec>], known: Option<&StackSource>) {
+use super::frontend::{Messages, StackError};
+use crate::calls::{CallError, Client};
+
+/// Adds these facts to a deploy. The `earlier` specs are those of the `stored` and of removed services, and `known` is the last source.
+pub(super) async fn add<E: CallError + From<StackError>>(
+    client: &Client<E>,
+    out: &impl Messages,
+    stack: &mut StackSpec,
+    (stored, earlier): (&[Arc<ServiceSpec>], &[Arc<ServiceSpec>]),
+    known: Option<&StackSource>,
+) -> Result<(), E> {
     let here = stack.source.clone().unwrap_or_default();
     let StackOrigin::Node { id: node, .. } = here.origin else {
-        return;
+        return Ok(());
     };
     // A clone may have made the last deploy.
     let first = known.map(StackSource::place_of_data);
@@ -39,25 +51,111 @@ pub(super) fn add(stack: &mut StackSpec, earlier: &[Arc<ServiceSpec>], known: Op
         }
         stack.real_paths.insert(path.clone(), real.display().to_string());
     }
-    if known.is_none_or(|known| known.folder_id.is_empty() || known.folder_id == here.folder_id) {
-        return;
-    }
+    let Some(known) = known.filter(|known| !known.folder_id.is_empty() && known.folder_id != here.folder_id)
+    else {
+        return Ok(());
+    };
     // A fresh copy has replaced the folder of the project, so its paths are the same and its folders are not.
     for old in of_this_node {
-        let written = old.task.mounts().filter(|mount| !mount.read_only);
-        let is_declared = facts.services.iter().any(|own| own.name == old.name);
-        for path in written.filter_map(Mount::node_path) {
-            if (is_declared || new.contains(&path)) && is_fresh(Path::new(&path), Path::new(&here.folder)) {
-                // A running container would go on with the earlier folder.
-                let same = stack.services.iter_mut().filter(|new| new.name == old.name);
-                same.for_each(|new| new.task.force_update = 1);
-                facts.elsewhere.extend((!stack.changes_origin).then(|| format!(
-                    "its folder was replaced, and the new one has no files in {path}, where service {} has its data. Move the data there from the earlier folder. If it stays there, run `rswarm down` first",
-                    old.name
-                )));
+        let (name, written) = (&old.name, old.task.mounts().filter(|mount| !mount.read_only));
+        let is_declared = facts.services.iter().any(|own| own.name == *name);
+        let is_deployed = stored.iter().any(|spec| spec.name == *name);
+        let mut paths = Vec::from_iter(written.filter_map(Mount::node_path));
+        paths.retain(|path| {
+            (is_declared || new.contains(path)) && is_fresh(Path::new(path), Path::new(&here.folder))
+        });
+        for path in paths {
+            // A running container would go on with the earlier folder.
+            for same in stack.services.iter_mut().filter(|new| new.name == *name) {
+                same.task.force_update = 1;
+            }
+            let aside = files::data_set_aside(Path::new(&path), Path::new(&known.folder), &known.folder_id);
+            let aside = aside.ok().flatten().filter(|data| data.exists());
+            let fact = format!(
+                "its folder was replaced, and the new one has no files in {path}, where service {name} has its data. Move the data there from {}",
+                aside
+                    .as_ref()
+                    .map_or("the earlier folder".into(), |data| data.to_string_lossy())
+            );
+            match aside {
+                Some(data) if files::lacks_data(&data) => {}
+                // No option passes: the node would refuse the new task after the old one has stopped.
+                Some(_) if is_deployed && new.contains(&path) => {
+                    return Err(StackError::Refused(format!(
+                        "stack {} was not changed: {fact}. To start without that data, run `rswarm down` first, and add --start-empty",
+                        stack.namespace
+                    )).into());
+                }
+                None if was_deleted(client, node, &path).await? => out.warn(&format!(
+                    "service {name} starts with an empty {path}, because the earlier folder was deleted"
+                )),
+                _ => facts.elsewhere.extend((!stack.changes_origin).then_some(fact)),
             }
         }
     }
+    Ok(())
+}
+
+/// The targets of the existing paths on this node that a stack mounts before or after a rollback to the `revision`.
+///
+/// # Errors
+/// A call fails.
+pub async fn real_paths_of_rollback<E: CallError>(
+    client: &Client<E>,
+    stack: &str,
+    revision: Option<u64>,
+) -> Result<BTreeMap<String, String>, E> {
+    let Some(number) = revision.filter(|_| !client.is_remote()) else {
+        return Ok(BTreeMap::new());
+    };
+    let request = CompareStackRequest {
+        namespace: stack.to_owned(),
+        point: Some(StackPoint::Revision(number).into()),
+        with_present: true,
+    };
+    let compared = client
+        .reply(client.control().compare_stack(request).await)
+        .await?;
+    let (node, mut paths) = (client.info().await?.node_id, Vec::new());
+    for object in compared
+        .objects
+        .into_iter()
+        .flat_map(|o| [o.before, o.after])
+        .flatten()
+    {
+        if let Object::Service(service) = object.try_into()?
+            && service.spec.task.placement.bound_node() == Some(node.as_str())
+        {
+            paths.extend(service.spec.task.host_paths());
+        }
+    }
+    let resolve = |path: String| {
+        let real = std::fs::canonicalize(&path).ok()?;
+        Some((path, real.display().to_string()))
+    };
+    Ok(paths.into_iter().filter_map(resolve).collect())
+}
+
+/// Whether a container on this `node` proves that the folder which it has mounted from `path` was deleted, and not moved.
+async fn was_deleted<E: CallError>(client: &Client<E>, node: NodeId, path: &str) -> Result<bool, E> {
+    let tasks = client.tasks(&[format!("node={node}")]).await?;
+    Ok(tasks.iter().filter(|task| task.is_running()).any(|task| {
+        let mount = (task.spec.container.mounts.iter()).find(|m| m.node_path().as_deref() == Some(path));
+        mount
+            .zip(task.status.container.as_ref())
+            .is_some_and(|(mount, container)| {
+                let table = std::fs::read_to_string(format!("/proc/{}/mountinfo", container.pid));
+                table.is_ok_and(|table| has_deleted_source(&table, &mount.target))
+            })
+    }))
+}
+
+fn has_deleted_source(mountinfo: &str, target: &str) -> bool {
+    mountinfo.lines().any(|line| {
+        let mut fields = line.split(' ').skip(3);
+        fields.next().is_some_and(|root| root.ends_with("//deleted"))
+            && fields.next().is_some_and(|at| Path::new(at) == Path::new(target))
+    })
 }
 
 /// Whether a path in the project's `folder` has no data. An empty folder that is older than the project was moved or linked into it.
@@ -71,6 +169,12 @@ fn is_fresh(path: &Path, folder: &Path) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_deleted_folder_differs_from_a_moved_one() {
+        let table = "7 1 8:1 /shop/logs//deleted /logs rw\n8 1 8:1 /backup/deleted /data rw\n";
+        assert!(has_deleted_source(table, "/logs/") && !has_deleted_source(table, "/data"));
+    }
 
     #[test]
     fn empty_folders_and_placeholders_are_no_data() {

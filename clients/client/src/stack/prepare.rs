@@ -196,7 +196,9 @@ pub async fn prepare<F: Frontend>(
             .filter(|spec| selection::adds_replicas(&stored, spec))
         {
             frontend.warn(&format!(
-"the new replicas of service {} get its deployed image and settings, also if the files have changed. To update it without a gap, write `order: start-first` under deploy.update_config, and run `up` without --no-recreate", spec.name));
+                "the new replicas of service {} get its deployed image and settings, also if the files have changed. To update it without a gap, write `order: start-first` under deploy.update_config, and run `up` without --no-recreate",
+                spec.name
+            ));
         }
         // A followed stack has only the profiles of its record, so `--prune` removes the others.
         if !is_commit {
@@ -247,7 +249,14 @@ pub async fn prepare<F: Frontend>(
         converted.stack.changes_origin = options.change_origin;
         let empty = facts::empty_volumes(client, &converted.stack, &earlier).await?;
         converted.stack.facts.get_or_insert_default().empty = empty;
-        folder_facts::add(&mut converted.stack, &earlier, known.as_ref());
+        folder_facts::add(
+            client,
+            frontend,
+            &mut converted.stack,
+            (&stored, &earlier),
+            known.as_ref(),
+        )
+        .await?;
         // The advice to create a missing external volume would hide its data in Docker.
         if !has_data_elsewhere(&info, &converted.stack, options)? {
             check_external(

@@ -1,5 +1,6 @@
 //! Returns a stack to an earlier revision, by a deploy of the objects that it had then.
 
+use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::sync::Arc;
 
@@ -145,6 +146,21 @@ pub fn rollback_stack(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<Admitted, Refusal> {
+    rollback_with_links(state, name, to, &BTreeMap::new(), now, ids)
+}
+
+/// As [`rollback_stack`], for a client that has resolved the mounted paths of its node. Paths with one target are the same folder.
+///
+/// # Errors
+/// As for [`rollback_stack`].
+pub fn rollback_with_links(
+    state: &State,
+    name: &str,
+    to: Option<StackPoint>,
+    real_paths: &BTreeMap<String, String>,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<Admitted, Refusal> {
     let record = stack_record(state, name)?;
     let revision = find_revision(state, record, to)?;
     let number = revision.number;
@@ -160,6 +176,7 @@ pub fn rollback_stack(
         namespace: name.to_owned(),
         reading: revision.reading,
         source: record.source_at(number).cloned(),
+        real_paths: real_paths.clone(),
         ..StackSpec::default()
     };
     for object in objects.values().filter(|o| !o.is_earlier()) {

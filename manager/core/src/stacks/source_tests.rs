@@ -77,8 +77,12 @@ fn up(sim: &mut Sim, stack: StackSpec) -> Result<(), Refusal> {
 /// Runs `up`, `down` or a variant of them. As with earlier releases, `up` has no facts without `-p`, and `old` has no source.
 fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
     sim.run(2);
-    if line == "back" {
-        let admitted = admit::rollback_stack(&sim.state, "shop", None, sim.now, &mut sim.ids)?;
+    if let Some(links) = line.strip_prefix("back") {
+        let links = links
+            .split_whitespace()
+            .map(|path| (path.to_owned(), "/shared".to_owned()));
+        let admitted =
+            admit::rollback_with_links(&sim.state, "shop", None, &links.collect(), sim.now, &mut sim.ids)?;
         sim.admit(Ok(admitted));
         return Ok(());
     }
@@ -223,6 +227,8 @@ fn another_origin_leaves_no_data_behind_and_touches_no_namesake() {
         ("up 1 /a/shop x db=pg=./d; up 1 /a/shop x db=pg:2=./d; back", ""),
         ("up 1 /a/shop x db=pg=./d; down 1 /a/shop x db=pg; back", ""),
         ("up 1 /a/shop x db=pg=./d; forced 1 /b/shop y db=pg=./d; back", "has its data in /b/shop/d"),
+        ("up 1 /a/shop x db=pg=./d; linked 1 /b/shop y db=pg=./d; back /a/shop/d /b/shop/d", ""),
+        ("up 1 /a/shop x db=pg=./d; linked 1 /b/shop y db=pg=./d; back /b/shop/d", "has its data in /b/shop/d"),
         ("up 1 /a/shop x db=pg=rows; emptied 1 /a/shop x db=pg=new; back", ""),
     ];
     for (lines, wanted) in rows {

@@ -177,6 +177,7 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8,
         namespace: stack.clone(),
         to: target.map(|r| StackPoint::Revision(r.number).into()),
         check_index: args.preview.check_index,
+        real_paths: client::stack::real_paths_of_rollback(client, stack, target.map(|r| r.number)).await?,
     };
     if args.preview.dry_run {
         return preview::rollback(client, request, &args.preview.output()).await;

@@ -34,7 +34,11 @@ pub(super) fn of<'a>(state: &State, stack: &StackSpec, spec: &'a ServiceSpec) ->
             (Some(path), _) if paths.contains(&path) => {
                 let node = only_node(state, spec);
                 let is_in_sight = source.is_some_and(|here| node.iter().any(|id| is_on_node(here, id)));
-                let real = stack.real_paths.get(&path).filter(|_| is_in_sight);
+                // A rollback has no source, and its client resolves only the paths of its own node.
+                let real = stack
+                    .real_paths
+                    .get(&path)
+                    .filter(|_| is_in_sight || stack.source.is_none());
                 let identity = real.unwrap_or(&path).trim_end_matches('/').to_owned();
                 (identity, path, node, is_in_sight)
             }

@@ -96,7 +96,8 @@ impl ControlRpc {
         let to = request.to.map(StackPoint::try_from).transpose()?;
         Ok(Box::new(move |state, now, ids| {
             Sight::new(state, &rights).require(Role::Deploy, Some(&request.namespace))?;
-            let admitted = admit::rollback_stack(state, &request.namespace, to, now, ids)?;
+            let admitted =
+                admit::rollback_with_links(state, &request.namespace, to, &request.real_paths, now, ids)?;
             if let Some(shown) = request.check_index {
                 preview::check(state, &admitted, &request.namespace, &[], shown)?;
             }
