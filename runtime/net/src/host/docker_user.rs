@@ -123,7 +123,7 @@ impl DockerUserRules {
         }
         let list = Vec::from_iter(unmatched).join(", ");
         let gap = (exist && !list.is_empty()).then(|| format!(
-            "a port that DOCKER-USER closes in Docker may be open here, or the reverse, because its rules with {list:.500} match no container of rswarm. Repeat them without that part"
+            "a port that DOCKER-USER closes in Docker may be open here, or the reverse, because its rules with {list:.500} match no container of rswarm. Repeat them with `-m conntrack --ctorigdstport PUBLISHED_PORT` in place of that part"
         ));
         Ok(Self { exist, gap })
     }
