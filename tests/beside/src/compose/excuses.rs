@@ -61,6 +61,11 @@ fn is_copied(aspect: &str) -> bool {
     aspect.starts_with("file /in/ro-") || aspect.starts_with("file /run/secrets/")
 }
 
+/// Whether each container shows a value, so that none is missing.
+fn has_all_values(mismatch: &Mismatch) -> bool {
+    mismatch.found.len() == mismatch.expected.len()
+}
+
 fn removes_volumes(step: &Step) -> bool {
     matches!(step.line().verb, "down" | "rm") && step.line().flags.contains(&"-v")
 }
@@ -316,7 +321,7 @@ impl History<'_> {
             && old == new
             && deploys(self.step())
             && !is_forced
-            && mismatch.found.len() == mismatch.expected.len()
+            && has_all_values(mismatch)
             && mismatch.expected.iter().all(|fate| fate == NEW)
     }
 
@@ -330,7 +335,9 @@ impl History<'_> {
                 .iter()
                 .flat_map(|seen| seen.0.values())
                 .filter_map(|aspects| aspects.get(IMAGE));
-            mismatch.aspect == IMAGE && earlier.any(|images| images.first() == mismatch.expected.first())
+            mismatch.aspect == IMAGE
+                && has_all_values(mismatch)
+                && earlier.any(|images| images.first() == mismatch.expected.first())
         };
         let mut verbs = self.steps().iter().rev().map(|step| step.line().verb);
         let holds = verbs.find(|verb| matches!(*verb, "pull" | "new-image")) == Some("new-image")
@@ -345,7 +352,9 @@ impl History<'_> {
         let holds = matches!(self.step().line().verb, "start" | "restart")
             && self.has_other_origin
             && message.contains("`rswarm up`")
-            && mismatches.iter().any(|mismatch| is_copied(&mismatch.aspect));
+            && mismatches
+                .iter()
+                .any(|mismatch| is_copied(&mismatch.aspect) && has_all_values(mismatch));
         (holds && is_listed(COPIED_FILES)).then_some(COPIED_FILES)
     }
 
@@ -412,7 +421,7 @@ impl History<'_> {
             .map_or(&[][..], |seen| seen.values(service, &mismatch.aspect));
         is_left_alone
             && !is_deployed
-            && mismatch.found.len() == mismatch.expected.len()
+            && has_all_values(mismatch)
             && mismatch
                 .found
                 .iter()
@@ -431,7 +440,7 @@ impl History<'_> {
                 .iter()
                 .any(|content| !self.seen[last].values(subject, aspect).contains(content))
         };
-        mismatch.found.len() == mismatch.expected.len()
+        has_all_values(mismatch)
             && mismatch.found.iter().all(|fate| fate == NEW)
             && self.steps()[last + 1..].iter().any(deploys)
             && found
@@ -484,7 +493,7 @@ impl History<'_> {
             self.docker_keeps(self.seen.len(), mark)
                 && step_of(mark).is_some_and(|written| self.steps().iter().skip(written).any(removes))
         };
-        mismatch.found.len() == mismatch.expected.len()
+        has_all_values(mismatch)
             && !mismatch.subject.ends_with("-run")
             && !self.renews_volumes_of(&mismatch.subject)
             && expected.iter().all(|mark| found.contains(mark))
@@ -654,6 +663,25 @@ mod tests {
                 is_excused,
                 "{row:?}"
             );
+        }
+    }
+
+    #[test]
+    fn a_warning_excuses_an_old_value_but_no_missing_one() {
+        let new = "{db: {file /in/ro-file: [new], variable IMAGE: [new]}}";
+        let before: Observation = serde_yaml::from_str(new).unwrap();
+        let history = History {
+            record: &record("compose: new-image", "restart", new),
+            seen: &[before.clone(), before],
+            has_other_origin: true,
+        };
+        for (found, is_excused) in [(new.replace("new", "old"), true), ("{db: {}}".into(), false)] {
+            let mismatches = history
+                .expected()
+                .mismatches(&serde_yaml::from_str(&found).unwrap());
+            let copy = history.excuse_foreign_copy("`rswarm up`", &mismatches);
+            let image = history.excuse_kept_image("--pull always", &mismatches);
+            assert_eq!([copy.is_some(), image.is_some()], [is_excused; 2], "{found}");
         }
     }
 
