@@ -98,8 +98,8 @@ impl CopyUsers {
     }
 }
 
-/// The project with the present content of its copied files: from the folder of the last deploy if this host may read it, else from
-/// `options`. Absent if no service can have a copy, or if neither can be read. A start then warns about each copy that stays.
+/// The project with the present content of its copied files: from `options`, or from the folder of the stack's source if this host may
+/// read it. Absent if no service can have a copy, or if neither can be read. A start then warns about each copy that stays.
 pub async fn read_copies<E: CallError>(
     client: &Client<E>,
     options: &ProjectOptions,
@@ -124,6 +124,10 @@ pub async fn read_copies<E: CallError>(
         let is_named = |own: &&Arc<Service>| project.services.iter().any(|spec| spec.name == own.spec.name);
         (is_origin, users.services.iter().filter(is_named).count())
     };
+    // A command in a clone must not install the files of another folder.
+    if matches!(typed.as_ref().map(renewable), Ok((false, 1..))) {
+        return typed.ok();
+    }
     typed
         .into_iter()
         .chain(users.read_as_deployed().ok().flatten())

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Key, Service};
+use model::object::{Key, ObjectKind, Service};
 use model::spec::{
     ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, MountKind, PROJECT_FILE_LABEL,
     SecretRef, SecretSpec, StackOrigin, StackSource, StackSpec,
@@ -17,7 +17,7 @@ use model::{ConfigId, SecretId, Timestamp};
 use super::switch::{Switch, SwitchedServices, decide};
 use super::{Admitted, Refusal, owner, secrets_and_configs, validate};
 use crate::orchestrate::{only_restarts, revision};
-use crate::state::{Kind, Scratch, State};
+use crate::state::{Kind, Scratch, State, references};
 
 /// The secret or config with the content of a file.
 #[derive(Clone, Copy)]
@@ -185,13 +185,43 @@ fn is_at_origin(state: &State, service: &Service, project: &StackSpec) -> bool {
         })
 }
 
+/// Whether a deploy from `here` leaves the copies of a stack to the folder of its source: a `kept` service has one, and none is new.
+pub(super) fn stay_with_source(
+    before: &State,
+    after: &State,
+    stack: &str,
+    kept: &[String],
+    here: &StackSource,
+) -> bool {
+    let copies = |state: &State, service: &Service| {
+        let is_copy =
+            |labels: &Labels| labels.contains_key(PROJECT_FILE_LABEL) || labels.contains_key(FILE_PATH_LABEL);
+        let files = references(&service.spec.task).filter_map(|key| state.object(key));
+        let copied = files.filter(|file| file.heading().is_some_and(|own| is_copy(own.labels)));
+        Vec::from_iter(copied.map(|file| file.key()))
+    };
+    let services = |state: &State| Vec::from_iter(state.stack_objects(stack).filter_map(Service::of));
+    let all = |state: &State| BTreeSet::from_iter(services(state).iter().flat_map(|own| copies(state, own)));
+    let known = before.stack(stack).and_then(|stack| stack.source());
+    known.is_some_and(|known| has_folder(known) && has_folder(here) && !known.has_place_of(here))
+        && services(before)
+            .iter()
+            .any(|own| kept.contains(&own.spec.name) && !copies(before, own).is_empty())
+        && all(after).is_subset(&all(before))
+}
+
+/// Nobody edits the files of a commit or of the console in a folder.
+fn has_folder(source: &StackSource) -> bool {
+    matches!(
+        source.origin,
+        StackOrigin::Node { .. } | StackOrigin::Outside { .. }
+    )
+}
+
 /// A warning if a service has a copy that differs from its file in `project`, or whose file `project` lacks.
 pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) -> Option<String> {
     let (mounts, source) = (compare(state, service, project), source_of(state, service));
-    // Nobody edits the files of a commit or of the console in a folder.
-    let has_folder = source
-        .is_some_and(|own| matches!(own.origin, StackOrigin::Node { .. } | StackOrigin::Outside { .. }));
-    let is_unread = |mount: &CopiedMount<'_>| has_folder && mount.on_disk.is_empty();
+    let is_unread = |mount: &CopiedMount<'_>| source.is_some_and(has_folder) && mount.on_disk.is_empty();
     let paths = listed(&mounts, |mount| mount.is_outdated() || is_unread(mount))?;
     let way = if !is_at_origin(state, service, project) {
         let origin = source.map_or_else(|| "an unknown folder".to_owned(), StackSource::place);
@@ -394,6 +424,30 @@ mod tests {
             services: vec![web],
             configs,
             ..StackSpec::default()
+        }
+    }
+
+    #[test]
+    fn a_deploy_of_other_services_leaves_the_copies_to_their_folder() {
+        for (files, changes_origin, folder) in [
+            ("", false, "/st"),
+            ("a=1", false, "/st"),
+            ("a=2", false, "/clone"),
+            ("", true, "/clone"),
+        ] {
+            let (mut sim, mut part) = (Sim::new(2), project("/clone", "v1", "conf", files));
+            part.services[0].name = "app".into();
+            part.starts.get_or_insert_default().kept.push("web".into());
+            part.changes_origin = changes_origin;
+            for stack in [project("/st", "v1", "conf", "a=1"), part] {
+                let made = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+                sim.admit(made);
+            }
+            assert_eq!(
+                sim.state.stack("st").unwrap().source().unwrap().folder,
+                folder,
+                "{files}"
+            );
         }
     }
 

@@ -309,7 +309,7 @@ impl<'a> StackUpdate<'a> {
             self.note(key, name, verdict);
         }
         // The files of a one-off job are not those that the stack runs, so they are only its first source.
-        let keeps_source =
+        let mut keeps_source =
             stack.services.iter().any(|spec| spec.one_off_of().is_some()) && self.state.has_stack(&namespace);
         let mut services = stack.services;
         let sent = Vec::from_iter(services.iter().map(|spec| spec.name.clone()));
@@ -324,6 +324,15 @@ impl<'a> StackUpdate<'a> {
             deployed.map_err(|refusal| {
                 self.with_port_holder(refusal, &namespace, (&given, &starts.kept), &ports)
             })?;
+        }
+        if let Some(here) = stack.source.as_ref().filter(|_| !stack.changes_origin) {
+            keeps_source |= super::copied_files::stay_with_source(
+                self.state,
+                &self.scratch,
+                &namespace,
+                &starts.kept,
+                here,
+            );
         }
         let interrupted = super::moved_names::follow(self.state, &mut self.scratch, &namespace)?;
         self.warnings.extend(interrupted);
