@@ -118,6 +118,8 @@ fn plan(stack: &str, names: &StackVolumes, nodes: &[NodeVolumeList], known: &[Cl
             None => is_owner && is_on(&nodes[*at].host) && !names.takes_all,
         });
         let is_made = labels.get(STACK_LABEL).is_some_and(|maker| maker == stack);
+        // Other stacks have services with the same keys.
+        let labels = if is_made { labels } else { Labels::new() };
         let is_meant = names.named.has(name, &labels) || (names.takes_all && is_made);
         if names.kept.has(name, &labels) {
             if is_meant && is_made {
@@ -360,6 +362,26 @@ mod tests {
     use proto::host::Volume;
 
     use super::*;
+
+    #[test]
+    fn the_volume_of_an_image_in_another_stack_is_not_mentioned() {
+        let labels = [(STACK_LABEL, "hr"), (model::spec::IMAGE_VOLUME_LABEL, "db")];
+        let volume = Volume {
+            name: "hr_db-d-1".into(),
+            labels: labels
+                .map(|(key, value)| (key.to_owned(), value.to_owned()))
+                .into(),
+            ..Volume::default()
+        };
+        let node = NodeVolumeList {
+            id: NodeId(1),
+            host: "h1".into(),
+            volumes: Some(vec![volume]),
+        };
+        let mut names = StackVolumes::default();
+        names.named.services.insert("db".into());
+        assert_eq!(plan("shop", &names, &[node], &[]), VolumePlan::default());
+    }
 
     #[test]
     fn only_volumes_of_the_stack_go_and_those_out_of_reach_are_named() {
