@@ -226,7 +226,7 @@ impl History<'_> {
         })
     }
 
-    /// Whether a service that has left the files runs, and has data that others can mount.
+    /// Whether a service that has left the files has data that others can mount.
     fn has_writing_orphan(&self, before: &Observation) -> bool {
         let mut orphans = self.steps().iter().filter_map(|step| match step {
             Step::Rename { rename, .. } => Some(rename.as_str()),
@@ -239,8 +239,15 @@ impl History<'_> {
                     .strip_prefix("data ")
                     .is_some_and(|name| !matches!(name, "anonymous" | "tmp"))
         };
+        // A stopped service shows nothing, so its first files tell.
+        let had_mount = |key: &str| {
+            self.record.life.files.values().any(|file| {
+                let mounts = file["services"][first_key(key)]["volumes"].to_string();
+                mounts.contains("store-") || mounts.contains("/in/writable")
+            })
+        };
         !self.step().line().flags.contains(&"--remove-orphans")
-            && orphans.any(|key| before.aspects(first_key(key)).any(is_shared))
+            && orphans.any(|key| had_mount(key) || before.aspects(first_key(key)).any(is_shared))
     }
 
     /// Whether an edit has taken a mount from a service that has written, and Compose goes on with an empty place.
@@ -268,7 +275,17 @@ impl History<'_> {
 
     fn changes_repository(&self) -> bool {
         let is_fork = |step: &Step| matches!(step, Step::Edit { to, .. } if to.as_str().is_some_and(|image| image.contains("/fork:")));
-        !self.step().line().project_flags.contains(&"-p") && self.steps().iter().any(is_fork)
+        // A new service counts as the successor of an orphan.
+        let leaves_orphan = |step: &Step| match step {
+            Step::Rename { .. } => true,
+            Step::Edit { at, to, .. } => to.is_null() && at.starts_with("services."),
+            _ => step.line().project_flags.contains(&"-f"),
+        };
+        !self.step().line().project_flags.contains(&"-p")
+            && self
+                .steps()
+                .iter()
+                .any(|step| is_fork(step) || (deploys(self.step()) && leaves_orphan(step)))
     }
 
     pub(super) fn unexcused(&self, found: &Observation) -> Vec<Mismatch> {

@@ -39,7 +39,10 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
             });
             let instead = match empty {
                 Some(is) => is.describe(state),
-                None if *writer == new.name && gained.is_empty() && is_needed(was, &mounted) => {
+                None if *writer == new.name
+                    && gained.is_empty()
+                    && (is_foreign || is_needed(was, &mounted)) =>
+                {
                     format!("an empty {}", was.mount.target)
                 }
                 None => continue,
@@ -49,7 +52,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
             } else if is_copy {
                 "Run the command in the folder that has the data; or stop the service, copy the data with `rsync -a`, and add --change-origin"
             } else {
-                "Keep the earlier name, path or image; or stop the service, and copy the data on its node: `rswarm run --rm -v OLD:/from -v NEW:/to busybox cp -a /from/. /to`"
+                "Keep the earlier mount, name, path or image; or stop the service, and copy the data on its node: `rswarm run --rm -v OLD:/from -v NEW:/to busybox cp -a /from/. /to`"
             };
             reasons.push(format!(
                 "service {writer} has its data in {}, and {name} would start with {instead} instead. {way_on}. --start-empty starts without the data, and leaves it where it is",
@@ -77,11 +80,8 @@ fn replaces(
     let (writer, new) = (&was.service.name, is.service);
     let name = new.one_off_of().unwrap_or(&new.name);
     let has_target = is.mount.target == was.mount.target;
-    // A renamed workload of a chart takes the clients of the old one, also if that stays.
-    let is_dropped = match case.state.named(Kind::Service, writer) {
-        Some(_) => case.request.removes_orphans || (has_claims(new) && has_target),
-        None => has_target,
-    };
+    let is_dropped =
+        has_target || (case.request.removes_orphans && case.state.named(Kind::Service, writer).is_some());
     let inherits = is_dropped && case.is_new(name) && case.is_orphan(writer) && !was.is_kept_in(written);
     // The other mounts of a job are those of `run --volume`.
     let is_for_data = !is.mount.read_only && (has_target || new.one_off_of().is_none());

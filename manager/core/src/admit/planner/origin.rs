@@ -39,11 +39,12 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     reasons
 }
 
-/// Whether only images of other repositories take the place of a service. The new services take the place of a removed orphan.
+/// Whether only images of other repositories take the place of a service. The new services take that of an orphan, if any old one is touched.
 fn is_exchanged(case: &ProjectCase<'_>, old: &ServiceSpec) -> bool {
-    let is_removed = case.request.removes_orphans && case.is_orphan(&old.name);
+    let touches = case.request.removes_orphans || case.last.iter().any(|own| !case.is_orphan(&own.name));
+    let is_dropped = touches && case.is_orphan(&old.name);
     let active = case.request.facts.services.iter().filter(|own| own.is_active);
-    let successors = active.filter(|own| own.name == old.name || (is_removed && case.is_new(&own.name)));
+    let successors = active.filter(|own| own.name == old.name || (is_dropped && case.is_new(&own.name)));
     let repositories = Vec::from_iter(successors.map(|own| repository(&own.name, &own.image)));
     !repositories.is_empty() && !repositories.contains(&repository(&old.name, &old.task.container.image))
 }

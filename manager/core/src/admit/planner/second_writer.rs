@@ -1,4 +1,4 @@
-//! The guard "no second writer": no service begins to write where an orphan still does.
+//! The guard "no second writer": no service begins to write where an orphan does, or would after a `restart`.
 //!
 //! The lock file of a database does not prevent that, because each container has its own process IDs.
 
@@ -25,7 +25,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     let mut reasons = Vec::new();
     let objects = state.stack_objects(request.name).filter(|o| !o.is_one_off());
     for orphan in objects.filter_map(Service::of) {
-        if !case.is_orphan(&orphan.spec.name) || !state.tasks_of_service(orphan.id).any(|t| t.is_live()) {
+        if !case.is_orphan(&orphan.spec.name) {
             continue;
         }
         let theirs = places::written(state, stack, &orphan.spec);
@@ -39,7 +39,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
                 begun.retain(|is| !is.is_among(&had));
             }
             reasons.extend(begun.first().map(|place| format!(
-                "service {} would write to {} beside service {}, which runs and is not in these files. Two writers can destroy the data. If the service was renamed, add --remove-orphans; if both are meant to run, deploy their files together",
+                "service {} would write to {} beside service {}, which is not in these files, and runs or can be started. Two writers can destroy the data. If the service was renamed, add --remove-orphans; if both are meant to run, deploy their files together",
                 new.name,
                 place.describe(state),
                 orphan.spec.name

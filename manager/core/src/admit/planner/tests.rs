@@ -7,7 +7,7 @@ use model::NodeId;
 use model::spec::{Mount, MountKind, Reading, STACK_LABEL, ServiceSpec, StackOrigin, StackSource, Starts};
 
 use super::*;
-use crate::admit::{deploy_stack, remove_stacks};
+use crate::admit::{Switch, deploy_stack, remove_stacks, switch_with_copies};
 use crate::orchestrate::restart::tests::Rng;
 use crate::orchestrate::tests::{Sim, spec};
 
@@ -214,7 +214,10 @@ fn harm_of_up(
     let mut staying = Vec::from_iter(running.iter().filter(|old| !is_sent(old)));
     staying.retain(|old| !prune || world.services.iter().any(|new| new.key == old.key));
     world.services.iter().filter(is_sent).find_map(|new| {
-        let has_data = world.locate(&new.sources[0].0) == world.data[new.role];
+        let has_data = new
+            .sources
+            .first()
+            .is_some_and(|(own, _)| world.locate(own) == world.data[new.role]);
         let mut read = new.sources.iter().filter(|(_, read_only)| *read_only);
         if world.is_copy
             && read.any(|(path, _)| {
@@ -224,7 +227,7 @@ fn harm_of_up(
             return Some("an empty start");
         }
         match (has_data, staying.iter().any(|old| old.role == new.role)) {
-            (false, false) => Some("an empty start"),
+            (false, _) => Some("an empty start"),
             (true, true) => Some("a second writer"),
             _ => None,
         }
@@ -243,10 +246,31 @@ fn try_edits(guards: &[(Guard, RefusalKind)]) -> Result<BTreeMap<&'static str, u
             sim.admit(remove_stacks(&sim.state, &["shop".into()]));
             sim.run(15);
             running = &[];
+        } else if seed % 3 == 1 {
+            // A later `restart` runs them again, so the harm is the same.
+            let (names, none) = (
+                Vec::from_iter(running.iter().map(|own| own.key.clone())),
+                StackSpec::default(),
+            );
+            let stopped = switch_with_copies(
+                &sim.state,
+                &names,
+                Switch::Stop,
+                None,
+                &none,
+                sim.now,
+                &mut sim.ids,
+            );
+            sim.admit(stopped);
+            sim.run(15);
         }
         for _ in 0..PAIRS {
             let mut world = first.clone();
             (0..2).for_each(|turn| world.edit(rng, turn));
+            // A clone lacks the override file with the mounts of a service.
+            if world.is_copy && world.services[0].key == first.services[0].key && draw(rng, 8) == 0 {
+                world.services[0].sources.clear();
+            }
             // Data is moved while its service is stopped, so an orphan of that time is removed.
             let has_moved_data = world.data.iter().any(|place| place.contains("shop/moved"));
             let (named, prune) = (draw(rng, 12), draw(rng, 2) == 0 || has_moved_data);
