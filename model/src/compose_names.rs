@@ -12,9 +12,21 @@ pub const KEY_LABEL: &str = "com.docker.compose.service";
 /// Label by which Compose finds the containers that it replaces and removes. No task shows it.
 pub const HASH_LABEL: &str = "com.docker.compose.config-hash";
 
+/// Label of a service whose joined service has its key as `container_name`. [`JOINED_LABEL`] cannot tell that from no name.
+pub fn joined_name_label(key: &str) -> String {
+    format!("{CONTAINER_NAME_LABEL}.{key}")
+}
+
+/// The labels of a service that name its containers.
+pub fn name_labels(labels: &Labels) -> impl Iterator<Item = (&String, &String)> {
+    labels
+        .iter()
+        .filter(|(key, _)| key.starts_with(CONTAINER_NAME_LABEL))
+}
+
 /// Whether the tasks of a service need its labels to know their names.
 pub fn needs_labels(service: &ServiceSpec) -> bool {
-    service.labels.contains_key(CONTAINER_NAME_LABEL) || service.one_off_of().is_some()
+    name_labels(&service.labels).next().is_some() || service.one_off_of().is_some()
 }
 
 /// The replica that a name such as `shop-db-2` means; the first one if the name ends with no number.
@@ -87,7 +99,8 @@ impl<'a> ProjectContainer<'a> {
             Self {
                 key: &own.name,
                 companion: &own.name,
-                given_name: called.filter(|name| *name != own.name),
+                given_name: called
+                    .filter(|name| *name != own.name || labels.contains_key(&joined_name_label(name))),
                 ..first
             }
         });
@@ -163,6 +176,8 @@ mod tests {
             spec.task.companions.push(own);
         }
         assert_eq!(names(&spec), ["postgres", "gallery", "my_shop-log-2"]);
+        spec.labels.insert(joined_name_label("log"), "log".into());
+        assert_eq!(names(&spec), ["postgres", "gallery", "log"]);
         spec.labels.insert(ONE_OFF_LABEL.into(), "my_shop_web".into());
         assert!(names(&spec).is_empty(), "compose run");
         let mut labels =

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::compose_names::CONTAINER_NAME_LABEL;
+use model::compose_names::{CONTAINER_NAME_LABEL, joined_name_label};
 use model::spec::{NetworkAttachment, ServiceSpec};
 
 use super::context::StackContext;
@@ -36,6 +36,9 @@ pub(super) fn add(specs: &mut [ServiceSpec], stack: &mut StackContext<'_>) {
                 .find(|own| own.name == sidecar.key)
             {
                 own.join_as(called);
+                if sidecar.container_name.is_some() && *called == sidecar.key {
+                    spec.labels.insert(joined_name_label(called), called.clone());
+                }
             }
         }
         let hostname = Some(&service.hostname).filter(|name| !name.is_empty() && !name.contains("{{"));

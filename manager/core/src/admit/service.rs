@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::compose_names::CONTAINER_NAME_LABEL;
+use model::compose_names::{CONTAINER_NAME_LABEL, name_labels};
 use model::ids::IdSource;
 use model::object::{Endpoint, Key, Meta, NodeState, Object, Service};
 use model::spec::{
@@ -320,9 +320,8 @@ pub(super) fn change(
     }
     let rollout = !spec.task.runs_like(&old.task) || !endpoint.has_host_ports_of(&service.endpoint);
     scratch.edit_service(id, |s| s.endpoint = endpoint);
-    let name = spec.labels.get(CONTAINER_NAME_LABEL);
-    if !rollout && name != old.labels.get(CONTAINER_NAME_LABEL) {
-        rename_containers(scratch, id, name);
+    if !rollout && name_labels(&spec.labels).ne(name_labels(&old.labels)) {
+        rename_containers(scratch, id, &spec);
     }
     if rollout {
         revision::begin(scratch, id, spec, now);
@@ -352,7 +351,7 @@ pub(super) fn change(
 }
 
 /// Gives the existing tasks of a service its `container_name`, which needs no restart.
-fn rename_containers(scratch: &mut Scratch, id: ServiceId, name: Option<&String>) {
+fn rename_containers(scratch: &mut Scratch, id: ServiceId, spec: &ServiceSpec) {
     // Compose allows the name only for one replica, and this bounds the transaction.
     for task in Vec::from_iter(
         scratch
@@ -361,8 +360,8 @@ fn rename_containers(scratch: &mut Scratch, id: ServiceId, name: Option<&String>
     ) {
         scratch.edit_task(task, |task| {
             let labels = Arc::make_mut(&mut task.service_labels);
-            labels.remove(CONTAINER_NAME_LABEL);
-            labels.extend(name.map(|name| (CONTAINER_NAME_LABEL.to_owned(), name.clone())));
+            labels.retain(|key, _| !key.starts_with(CONTAINER_NAME_LABEL));
+            labels.extend(name_labels(&spec.labels).map(|(key, name)| (key.clone(), name.clone())));
         });
     }
 }
