@@ -180,6 +180,11 @@ impl Agent {
         build_containers::remove_interrupted(&runtime).await;
         let store = ImageStore::open(&data("images"))?;
         let resolvers = Resolvers::of_host();
+        if crate::may_have_docker()
+            && let Err(error) = net::DockerUserRules::create_chain()
+        {
+            tracing::warn!(%error, "cannot create the chain DOCKER-USER: run `iptables -N DOCKER-USER` before you add rules to it");
+        }
         let plane = Dataplane::open(DataplaneConfig {
             name: config.dataplane.clone(),
             state_dir: data("net"),

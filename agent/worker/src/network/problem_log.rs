@@ -83,6 +83,10 @@ impl ProblemLog {
     fn note_firewall(&self, now: BTreeSet<BlockingFirewall>, link: &str) {
         let mut known = self.firewall.lock();
         for closed in now.difference(&known) {
+            if *closed == BlockingFirewall::Legacy {
+                tracing::warn!("{}", net::DockerUserRules::LEGACY_WARNING);
+                continue;
+            }
             let BlockingFirewall::Chain(chain) = closed else {
                 tracing::warn!(
                     "firewalld drops packets from and to containers of this host: published ports of this host do not answer, \

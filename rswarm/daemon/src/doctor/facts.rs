@@ -218,10 +218,12 @@ async fn network() -> Result<Vec<String>, String> {
     let closed = tried.map_err(|e| chain(&e))?;
     destroyed.map_err(|e| chain(&e))?;
     let name = |chain| match chain {
-        BlockingFirewall::Firewalld => "firewalld".to_owned(),
-        BlockingFirewall::Chain(name) => name,
+        BlockingFirewall::Firewalld => Some("firewalld".to_owned()),
+        BlockingFirewall::Chain(name) => Some(name),
+        // The check `firewall` reports it.
+        BlockingFirewall::Legacy => None,
     };
-    Ok(closed.into_iter().map(name).collect())
+    Ok(closed.into_iter().filter_map(name).collect())
 }
 
 #[cfg(test)]

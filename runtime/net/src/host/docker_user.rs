@@ -7,9 +7,10 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::family::Family;
+use crate::host::firewall::IPTABLES_FORWARD;
 use crate::host::uplink::Uplink;
 use crate::sys::netlink::Socket;
-use crate::sys::nft::{self, Batch, Chain, Expression, RuleMatches};
+use crate::sys::nft::{self, Batch, Chain, Expression, Hook, HookPoint, RuleMatches};
 use crate::tables::{FORWARDED, docker_view};
 
 pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
@@ -22,6 +23,29 @@ const LEGACY_TABLES: &str = "/proc/thread-self/net/ip_tables_names";
 pub(super) fn has_legacy_filter() -> bool {
     let legacy = std::fs::read_to_string(LEGACY_TABLES).unwrap_or_default();
     legacy.lines().any(|table| table == TABLE)
+}
+
+/// Creates the chain `FORWARD` beside `DOCKER-USER`. iptables always lists it, but creates it only for its first rule or policy.
+pub(super) fn create_forward(tables: &mut Socket, family: Family) -> io::Result<()> {
+    let forward = Chain {
+        family: family.number(),
+        table: TABLE.into(),
+        name: IPTABLES_FORWARD.1.into(),
+        hook: HookPoint::Forward,
+        drops_by_default: false,
+    };
+    if !nft::has_sibling(tables, &forward, DOCKER_USER)? || nft::has_sibling(tables, &forward, &forward.name)?
+    {
+        return Ok(());
+    }
+    let hook = Hook {
+        kind: "filter",
+        number: libc::NF_INET_FORWARD,
+        priority: 0,
+    };
+    let mut batch = Batch::new(family, TABLE);
+    batch.new_base_chain(&forward.name, &hook);
+    batch.commit(tables)
 }
 
 /// The rule that jumps to the chain. The operator's rules do not know `interface`, so they must not see the packets that our containers
@@ -80,17 +104,42 @@ pub struct DockerUserRules {
 }
 
 impl DockerUserRules {
+    /// What iptables-legacy means for containers. The advice opens only the ports that the operator names.
+    pub const LEGACY_WARNING: &str = "rswarm cannot read or change iptables-legacy. If its chain FORWARD drops by default, published ports do not answer \
+        and containers cannot connect out: run `iptables -I FORWARD -i rs-+ -j ACCEPT`, \
+        `iptables -I FORWARD -o rs-+ -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT`, and for each public port \
+        `iptables -A FORWARD -o rs-+ -m conntrack --ctorigdstport PUBLISHED_PORT -j ACCEPT`. \
+        If it accepts, a port that DOCKER-USER closes with --dport or -d may be open";
+
     /// Reads the rules. Blocks.
     pub fn of_host(has_docker: bool) -> Self {
-        let gap = match Self::read() {
-            Ok(rules) if rules.exist || !has_legacy_filter() => return rules,
-            Ok(_) => "a port that DOCKER-USER closes may be open, because rswarm cannot add rules to iptables-legacy".into(),
-            Err(error) => format!("cannot read the chain DOCKER-USER, so its rules may not hold: {error}"),
-        };
-        Self {
+        let mut rules = Self::read().unwrap_or_else(|error| Self {
             exist: false,
-            gap: has_docker.then_some(gap),
+            gap: has_docker
+                .then(|| format!("cannot check the chain DOCKER-USER, so its rules may not hold: {error}")),
+        });
+        if has_legacy_filter() {
+            let other = rules.gap.map(|gap| gap + ". Also, ").unwrap_or_default();
+            rules.gap = Some(other + Self::LEGACY_WARNING);
         }
+        rules
+    }
+
+    /// Creates the chain if it is missing, as Docker does at its start: the operator's scripts expect it. It is never removed. Blocks.
+    ///
+    /// # Errors
+    /// The kernel refuses the change.
+    pub fn create_chain() -> io::Result<()> {
+        if has_legacy_filter() {
+            return Ok(());
+        }
+        let mut tables = Socket::netfilter()?;
+        Family::ALL.iter().try_for_each(|family| {
+            let mut batch = Batch::new(*family, TABLE);
+            batch.create_table();
+            batch.chain(DOCKER_USER);
+            batch.commit(&mut tables)
+        })
     }
 
     fn read() -> io::Result<Self> {
@@ -113,6 +162,10 @@ impl DockerUserRules {
                         open.push(rule.jumps_to);
                     }
                 }
+            }
+            if decides && has_chain(FORWARDED) && !has_chain(IPTABLES_FORWARD.1) {
+                let gap = Some("no packet passes DOCKER-USER: run `iptables -A FORWARD -j DOCKER-USER`, or the same with ip6tables".into());
+                return Ok(Self { exist: true, gap });
             }
             if decides && has_chain(FORWARDED) && !has_chain(docker_view::SHOW) {
                 unmatched.insert(

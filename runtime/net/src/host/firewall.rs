@@ -8,6 +8,7 @@ use std::sync::Arc;
 use tokio::io::unix::AsyncFd;
 
 use crate::error::{NetError, failed_to};
+use crate::family::Family;
 use crate::host::docker_user::{self, DOCKER_USER};
 use crate::host::uplink::Uplink;
 use crate::sys::netlink::{Socket, find, short};
@@ -27,6 +28,8 @@ const COMMENT_PREFIX: &str = "rswarm: ";
 pub enum BlockingFirewall {
     /// firewalld, if it lets no other program change its table (`NftablesTableOwner`).
     Firewalld,
+    /// iptables-legacy, whose rules rswarm cannot read.
+    Legacy,
     /// A chain of another program: its name and its table.
     Chain(String),
 }
@@ -42,6 +45,10 @@ pub(crate) fn comment(uplink: &Uplink) -> String {
 /// Returns the firewalls that may still drop packets of containers, because rswarm cannot add rules to them. The thread
 /// is in the host's namespace.
 pub(crate) fn open(tables: &mut Socket, uplink: &Uplink) -> Result<BTreeSet<BlockingFirewall>, NetError> {
+    for family in Family::ALL {
+        // Another program may have been faster. `DockerUserRules` reports a chain that is still missing.
+        let _ = docker_user::create_forward(tables, *family);
+    }
     let mut blocking = BTreeSet::new();
     for chain in nft::chains(tables).map_err(failed_to("list the chains of the host's firewall"))? {
         let is_chain = |known| (chain.table.as_str(), chain.name.as_str()) == known;
@@ -60,7 +67,7 @@ pub(crate) fn open(tables: &mut Socket, uplink: &Uplink) -> Result<BTreeSet<Bloc
         }
     }
     if docker_user::has_legacy_filter() {
-        blocking.insert(BlockingFirewall::Chain("FORWARD of iptables-legacy".into()));
+        blocking.insert(BlockingFirewall::Legacy);
     }
     Ok(blocking)
 }
@@ -209,7 +216,6 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::family::Family;
     use crate::sys::nft::{Batch, Hook};
     use crate::{
         Dataplane, DataplaneConfig, Encryption, Endpoint, EndpointAddress, EndpointConfig, Protocol,
@@ -337,8 +343,10 @@ mod tests {
         iptables().replacing_table().commit(&mut tables).unwrap();
         assert_eq!(again(&mut tables), (BTreeSet::new(), 2));
         assert_eq!(ask(10).unwrap(), "a");
-        // An operator closes the ports of Docker, which does not run.
+        // An operator closes the ports of Docker, which has not run since the boot: there is no chain FORWARD.
         let mut closed = Batch::new(Family::V4, table);
+        closed.delete_table();
+        closed.create_table();
         closed.chain(DOCKER_USER);
         let has = |base, offset, value: [u8; 2]| {
             [

@@ -105,7 +105,16 @@ impl Batch {
 
     /// Adds a chain that packets enter at a hook. It accepts packets that no rule decides about.
     pub(crate) fn base_chain(&mut self, name: &str, hook: &Hook) {
-        let mut m = self.message(libc::NFT_MSG_NEWCHAIN, CREATE);
+        self.base_chain_with(name, hook, CREATE);
+    }
+
+    /// Like [`Self::base_chain`], but the batch fails if the chain exists, so that its policy stays.
+    pub(crate) fn new_base_chain(&mut self, name: &str, hook: &Hook) {
+        self.base_chain_with(name, hook, CREATE | crate::sys::netlink::EXCL);
+    }
+
+    fn base_chain_with(&mut self, name: &str, hook: &Hook, flags: u16) {
+        let mut m = self.message(libc::NFT_MSG_NEWCHAIN, flags);
         m.text(NFTA_CHAIN_NAME, name);
         m.nest(NFTA_CHAIN_HOOK, |m| {
             m.be32(NFTA_HOOK_HOOKNUM, hook.number.cast_unsigned())
