@@ -216,6 +216,11 @@ fn report_rest(docker: &DockerProject) {
             "Folder {folder} is not copied: its services must run on this host, with this path"
         ));
     }
+    render::progress(
+        "Addresses change: this host sees containers, and they see its clients (also of a port on 127.0.0.1), in 169.254.0.0/16. \
+         Adapt what names Docker's 172.16.0.0/12, such as trusted_proxies, pg_hba.conf and the firewall \
+         (`ufw allow in on rs-rswarm to any port PORT`): see docs/migrate-from-compose.md",
+    );
     if docker.volumes.iter().all(|volume| volume.folder.is_empty()) {
         render::progress("Docker has no volume of the project that needs a copy");
     } else {
