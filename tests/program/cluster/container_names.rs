@@ -14,6 +14,8 @@ services:
   db:
     <<: *quick
     container_name: postgres
+    command: [sh, -c, 'echo started; exec sleep 1d']
+    ports: ['15432:5432']
     volumes: ['data:/data']
     secrets: [key]
     deploy: {update_config: {monitor: 1ms}, placement: {constraints: [node.hostname==h2]}}
@@ -64,6 +66,7 @@ pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
         run("exec postgres cat /own /run/secrets/key", 0)?.as_str(),
         "second",
     )?;
+    shows_one_container(bed, &folder)?;
     let listed = bed.ok(
         2,
         "ps -a --format {{.Names}} -f name=^postgres$ -f label=com.docker.compose.service=db",
@@ -100,6 +103,20 @@ pub(crate) fn reach_a_project(bed: &Bed) -> Outcome {
     run(&format!("run --node h2 {backup}"), 0)?;
     run(&format!("run --start-empty {backup}"), 1)?;
     docker_renews_copies(bed, &socket, &folder)
+}
+
+/// Both runs of the database appear as the container that Compose would have.
+fn shows_one_container(bed: &Bed, folder: &Path) -> Outcome {
+    for (line, wanted) in [
+        ("logs postgres", "started\nstarted"),
+        ("logs --tail 1 postgres", "started"),
+        ("port postgres 5432", "0.0.0.0:15432"),
+        ("inspect -f {{.HostConfig.RestartPolicy.Name}} postgres", "always"),
+        ("compose ps --format {{.Name}} db", "postgres"),
+    ] {
+        equal(line, typed(bed, 1, folder, line, 0)?.trim(), wanted)?;
+    }
+    Ok(())
 }
 
 /// `docker restart` fails only if it cannot read a copied file.

@@ -10,7 +10,8 @@ use image::Image;
 use ipnet::IpNet;
 use model::TaskId;
 use model::compose_names::ProjectContainer;
-use model::spec::{ContainerSpec, Mount, MountKind};
+use model::spec::{ContainerSpec, Life, Mount, MountKind, RestartCondition};
+use model::task_state::TaskState;
 use proto::host as w;
 use runtime::{ContainerInfo, ContainerState};
 
@@ -32,6 +33,19 @@ pub(crate) fn state_word(phase: Phase) -> &'static str {
         Phase::Removing => "removing",
         Phase::Dead => "dead",
     }
+}
+
+/// The policy that restarts the container of a Compose service. As in Swarm, other tasks are replaced instead.
+fn restart_policy(spec: &model::spec::TaskSpec) -> Option<w::RestartPolicy> {
+    let (when, attempts) = match spec.restart.condition {
+        RestartCondition::None => return None,
+        RestartCondition::OnFailure => (w::restart_policy::When::OnFailure, spec.restart.max_attempts),
+        RestartCondition::Any => (w::restart_policy::When::Always, 0),
+    };
+    (spec.life() == Life::Compose).then(|| w::RestartPolicy {
+        when: when.into(),
+        max_retries: u32::try_from(attempts).unwrap_or(u32::MAX),
+    })
 }
 
 impl HostContainers {
@@ -211,6 +225,16 @@ impl HostContainers {
                 container.health = self.tasks.health.word(task.container_number());
             }
             container.ports = task.host_ports.iter().map(Into::into).collect();
+            if phase == Phase::Running
+                && task.spec.life() == Life::Compose
+                && task.viewed().is_none()
+                && let Some(set) = self.tasks.cache.current()
+                && let Some(service) = set.services.get(&task.service)
+            {
+                container
+                    .ports
+                    .extend(service.ports.iter().map(proto::types::PortSpec::from));
+            }
         }
         if phase == Phase::Running {
             add_exposed(image.as_ref(), &[], &mut container.ports);
@@ -297,11 +321,23 @@ impl HostContainers {
             name: container.name.clone(),
             ..w::ContainerConfig::default()
         };
+        let mut restarts = 0;
         if let Some(task) = task {
             config = config.with_spec(&task.spec);
+            config.restart = restart_policy(&task.spec);
+            restarts = self
+                .earlier_runs(&task)
+                .iter()
+                .take_while(|run| {
+                    config.restart.is_some()
+                        && run.spec_version == task.spec_version
+                        && matches!(run.status.state, TaskState::Complete | TaskState::Failed)
+                })
+                .count();
         }
         w::ContainerDetails {
             is_task: true,
+            restarts: u32::try_from(restarts).unwrap_or(u32::MAX),
             oom_killed,
             config: Some(config),
             ..self.common_details(

@@ -146,6 +146,22 @@ impl HostContainers {
         }
     }
 
+    /// The tasks that the container of a Compose service continues, the newest first, as far as the managers keep them.
+    pub(crate) fn earlier_runs(&self, task: &Task) -> Vec<Arc<Task>> {
+        let Some(set) = self
+            .tasks
+            .cache
+            .last_known()
+            .filter(|_| task.spec.life() == Life::Compose)
+        else {
+            return Vec::new();
+        };
+        let before = |task: &Task| set.tasks.get(&task.files_from?).cloned();
+        std::iter::successors(before(task), |task| before(task))
+            .take(set.tasks.len())
+            .collect()
+    }
+
     /// Follows [`Self::next_runs`] to the end. A task continues only an older one, so there is no circle.
     pub(crate) fn newest_run(&self, mut info: ContainerInfo) -> ContainerInfo {
         let next_run = self.next_runs();

@@ -123,6 +123,91 @@ fn kept_logs(
     Ok(kept)
 }
 
+/// Where the log of one run of a container is.
+enum RunLog {
+    Container(String),
+    Kept(std::path::PathBuf),
+}
+
+/// The runs of a Compose container, which have one log in Docker.
+struct Runs {
+    host: HostService,
+    origin: w::LogEntry,
+    /// The newest first.
+    earlier: Vec<RunLog>,
+    places: OwnedSemaphorePermit,
+}
+
+impl Runs {
+    /// Absent if the container continues no other.
+    fn of(host: &HostService, id: &str, has_pattern: bool) -> Result<Option<Self>, Status> {
+        let Some(task) = host
+            .containers
+            .last_known_task(id)
+            .filter(|task| task.files_from.is_some())
+        else {
+            return Ok(None);
+        };
+        let kept = (host.kept_logs.of_service(task.service))
+            .map_err(|error| Status::internal(format!("cannot list the logs of earlier runs: {error}")))?;
+        let earlier = Vec::from_iter(host.containers.earlier_runs(&task).iter().filter_map(|run| {
+            if let Some(info) = host.runtime.inspect(&run.id.runtime_id(task.viewed_name())) {
+                return Some(RunLog::Container(info.id));
+            }
+            let log = kept
+                .iter()
+                .find(|log| log.task == run.id && log.companion == task.viewed_name())?;
+            Some(RunLog::Kept(log.folder.clone()))
+        }));
+        Ok(Some(Self {
+            host: host.clone(),
+            origin: w::LogEntry {
+                container: id.to_owned(),
+                task: task.id.to_string(),
+                matched: has_pattern,
+                ..w::LogEntry::default()
+            },
+            places: admit(
+                &host.kept_readers,
+                earlier.len(),
+                "logs of ended tasks being read",
+            )?,
+            earlier,
+        }))
+    }
+
+    /// Opens the earlier logs. Each gets the part of `tail` that the later ones leave.
+    async fn open_earlier(mut self, mut query: LogQuery, pattern: Option<LogPattern>) -> Vec<OpenLog> {
+        query.follow = false;
+        let open = |run: &RunLog, query| match run {
+            RunLog::Container(id) => self.host.runtime.search_logs(id, query, pattern.clone()),
+            RunLog::Kept(folder) => read_linked_log(folder.clone(), query, pattern.clone()),
+        };
+        let (mut logs, mut later) = (Vec::new(), RunLog::Container(self.origin.container.clone()));
+        for run in self.earlier {
+            if let Some(mut room) = query.tail {
+                let mut lines = open(&later, query);
+                while let Some(line) = lines.recv().await {
+                    room = room.saturating_sub(usize::from(line.text.ends_with(b"\n")));
+                }
+                if room == 0 {
+                    break;
+                }
+                query.tail = Some(room);
+            }
+            logs.push(OpenLog {
+                origin: self.origin.clone(),
+                lines: open(&run, query),
+                is_finite: true,
+                later: None,
+                _place: self.places.split(1),
+            });
+            later = run;
+        }
+        logs
+    }
+}
+
 /// Sends the logs of containers to the client, until the logs end or the client disconnects.
 pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<Events<w::LogEntry>>, Status> {
     let (mut found, mut absent) = (Vec::new(), Vec::new());
@@ -142,6 +227,11 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
     let pattern = (!r.grep.is_empty()).then(|| LogPattern::new(&r.grep, r.ignore_case));
     let pattern = pattern.transpose().map_err(Status::invalid_argument)?;
     let kept = kept_logs(host, r, &found)?;
+    // A lenient client names each task itself.
+    let runs = match found.as_slice() {
+        [only] if !r.lenient => Runs::of(host, &only.id, pattern.is_some())?,
+        _ => None,
+    };
     let mut places = admit(&host.readers, found.len(), "logs being read")?;
     let mut kept_places = admit(&host.kept_readers, kept.len(), "logs of ended tasks being read")?;
     let query = LogQuery {
@@ -199,7 +289,13 @@ pub(super) fn start(host: &HostService, r: &w::LogsRequest) -> Result<Response<E
         }
     });
     let (sender, receiver) = mpsc::channel(QUEUE);
-    tokio::spawn(send(kept.chain(logs).collect(), absent, sender, r.tells_progress));
+    let (mut logs, tells_progress) = (Vec::from_iter(kept.chain(logs)), r.tells_progress);
+    tokio::spawn(async move {
+        if let Some(runs) = runs {
+            logs.extend(runs.open_earlier(query, pattern).await);
+        }
+        send(logs, absent, sender, tells_progress).await;
+    });
     Ok(Response::new(ReceiverStream::new(receiver)))
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use client::time;
 use futures::{StreamExt, stream};
+use model::compose_names::ProjectContainer;
 use model::object::{Service, Task};
 use model::spec::{ImageRef, PortSpec, PublishMode, STACK_LABEL};
 use model::task_state::TaskState;
@@ -100,7 +101,12 @@ async fn row(
         ReplicaState::Unknown => found.state = "unknown".into(),
     }
     let ports = || published(&member.service, task);
-    (found.name, found.has_given_name) = (name, false);
+    // The managers know the name also while the node is silent.
+    let given = ProjectContainer::of_service(&member.service.spec)
+        .into_iter()
+        .find(|own| own.companion == task.viewed_name())
+        .and_then(|own| own.given_name);
+    (found.name, found.has_given_name) = (given.map_or(name, str::to_owned), false);
     found.ports = ports().map(proto::types::PortSpec::from).collect();
     let publishers = ports().map(|port| {
         let address = if port.host_ip.is_empty() { "0.0.0.0" } else { &port.host_ip };
