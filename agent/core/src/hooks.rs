@@ -3,12 +3,28 @@
 
 use std::time::Duration;
 
+use model::object::Task;
+use model::spec::Life;
 use model::task_state::TaskState;
 
 /// The part of the grace period that is reserved for the main program of the container. The hooks must not use it.
 const OWN_END: Duration = Duration::from_secs(1);
 
-/// Time limit of all pre_stop hooks together. A quarter of the grace period, but at most one second, remains for the
+/// Time limit of the pre_stop hooks of a Compose container. Compose itself has none.
+const BEFORE_GRACE_MAX: Duration = Duration::from_mins(10);
+
+/// How long the pre_stop hooks may run before the grace period begins; `None` if they get no time of their own, as in a kill.
+pub fn time_before_grace(task: &Task) -> Option<Duration> {
+    let has_hooks = task.spec.life() == Life::Compose && !task.spec.container.pre_stop.is_empty();
+    (has_hooks && task.stop_grace != Some(Duration::ZERO)).then_some(BEFORE_GRACE_MAX)
+}
+
+/// Whether the restart policy has made this task, and no command. Only the policy sets a delay.
+pub fn is_restart_by_policy(task: &Task) -> bool {
+    task.run_at > task.meta.created_at
+}
+
+/// Time limit of all pre_stop hooks within the grace period. A quarter of the grace period, but at most one second, remains for the
 /// main program, so that it gets its stop signal before it is killed.
 pub fn pre_stop_limit(grace: Duration) -> Duration {
     grace.saturating_sub(OWN_END.min(grace / 4))

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use model::ServiceId;
 use model::object::{Key, Object};
+use model::spec::Dependency;
 use proto::control::{WatchEvent, WatchRequest};
 use proto::shared_specs::SharedSpecs;
 use proto::types::Kind;
@@ -55,6 +56,18 @@ pub(crate) async fn wait_for_all(
     output: &ProgressOutput,
     on_crashes: OnCrashes,
 ) -> Result<Waited, Fail> {
+    wait_with_needs(client, targets, &[], timeout, output, on_crashes).await
+}
+
+/// As [`wait_for_all`], for a job that has the dependencies `needs` and is not among the targets.
+pub(crate) async fn wait_with_needs(
+    client: &Client,
+    targets: &[Target<'_>],
+    needs: &[Dependency],
+    timeout: Option<Duration>,
+    output: &ProgressOutput,
+    on_crashes: OnCrashes,
+) -> Result<Waited, Fail> {
     let deadline = timeout.and_then(|limit| Instant::now().checked_add(limit));
     let mut by_id = BTreeMap::new();
     for target in targets {
@@ -75,6 +88,7 @@ pub(crate) async fn wait_for_all(
     };
     let mut events = client.control().watch(request).await?.into_inner();
     let mut waiting = Waiting::new(by_id, output, on_crashes);
+    waiting.needs = needs;
     // The nodes matter only for a project, or after a task has been told to stop.
     let (mut nodes, mut has_asked) = (None, false);
     let mut warned = BTreeSet::new();

@@ -106,7 +106,7 @@ async fn stop(context: Arc<TaskContext>, id: String, spec: ContainerSpec, task: 
     let (signal, grace) = StopOptions::default().or_those_of(&context, &id, &spec);
     let mut grace = grace.min(GRACE_MAX);
     if let Some(task) = task {
-        (grace, _) = pre_stop(&context, &task, grace).await;
+        (grace, _) = pre_stop(&context, &task, grace, None).await;
     }
     if let Err(error) = context.runtime.interrupt(&id, signal, grace).await {
         tracing::warn!(%error, container = id, "cannot stop a container before the host shuts down");

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use agent_core::drain::{self, Clients, ConnectionDrain};
 use agent_core::health::Health;
-use agent_core::hooks::needs_post_start;
+use agent_core::hooks::{is_restart_by_policy, needs_post_start, time_before_grace};
 use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
 use agent_core::outbox::{has_lost_changes, is_end_unconfirmed, status_time};
 use agent_core::port_plan::PortPlan;
@@ -121,6 +121,8 @@ pub(super) struct Worker {
     ports: ports::PortProbes,
     secrets: secrets::TaskSecrets,
     post_start: Option<tokio::task::AbortHandle>,
+    /// Whether the container has had its post_start hooks. In Compose, a restart by the policy does not repeat them.
+    is_past_post_start: bool,
     /// The error of a pre_stop hook that failed.
     pre_stop_error: Option<QuotedText>,
     /// The output of the probe or hook that has ended this run of the container.
@@ -193,6 +195,7 @@ impl Worker {
             checks: Checks::default(),
             secrets: secrets::TaskSecrets::default(),
             post_start: None,
+            is_past_post_start: false,
             pre_stop_error: None,
             not_ready: None,
             has_readiness_verdict: false,
@@ -308,6 +311,8 @@ impl Worker {
         if info.state == ContainerState::Created && self.task.status.container.is_none() {
             self.container = None;
         }
+        self.is_past_post_start = !needs_post_start(self.task.status.state)
+            || (self.task.has_earlier_files() && is_restart_by_policy(&self.task));
         match info.state {
             // The config of this container was only in the memory of the earlier agent, so the container is created
             // again.
@@ -633,6 +638,7 @@ impl Worker {
                 self.local.readiness = readiness_of(&self.task, false);
                 self.not_ready = None;
                 self.watch_end();
+                self.is_past_post_start |= has_earlier_files && is_restart_by_policy(&self.task);
                 self.begin_post_start();
             }
             Err(error) => {
@@ -673,7 +679,16 @@ impl Worker {
         let hurried = self.local.seen == Seen::Stopping;
         self.local.stopped_by_us |= !self.local.wanted(now);
         self.local.seen = Seen::Stopping;
-        self.set_activity(Activity::Other, "stopping");
+        // A container whose post_start hooks have not succeeded must not count as started while it stops.
+        let is_in_hook = self.activity.0 == Activity::Hook && self.task.spec.life() == Life::Compose;
+        self.set_activity(
+            if is_in_hook {
+                Activity::Hook
+            } else {
+                Activity::Other
+            },
+            "stopping",
+        );
         if self.local.cut_off(now) {
             self.unhealthy = Some(CUT_OFF.into());
         }
@@ -686,7 +701,8 @@ impl Worker {
         let (signal, grace) =
             asked.or_those_of(&self.context, &self.task.runtime_id(), &self.task.spec.container);
         let grace = self.local.stop_grace(grace, now);
-        self.local.killed_by = Some(now + grace);
+        let hook_time = time_before_grace(&self.task).filter(|_| !hurried && !self.local.cut_off(now));
+        self.local.killed_by = Some(now + hook_time.unwrap_or_default() + grace);
         if self.is_pod() {
             return;
         }
@@ -697,7 +713,7 @@ impl Worker {
             let grace = match hurried {
                 true => grace,
                 false => {
-                    let (rest, error) = pre_stop(&context, &task, grace).await;
+                    let (rest, error) = pre_stop(&context, &task, grace, hook_time).await;
                     if let Some(error) = error {
                         let _ = events.send(ContainerEvent::PreStopFailed(error)).await;
                     }
@@ -719,7 +735,6 @@ impl Worker {
     fn ended(&mut self, exit: Option<ExitStatus>) {
         crash::point("agent.after_end");
         self.checks = Checks::default();
-        self.end_post_start();
         let code = exit.and_then(|e| e.code);
         let oom = exit.is_some_and(|e| e.oom_killed);
         let started_ms = self
@@ -750,8 +765,17 @@ impl Worker {
             // The program did not end by itself, even if its exit code is 0.
             (self.local.stopped_by_us, self.unhealthy) = (true, Some(CUT_OFF.into()));
         }
+        let is_of_compose = self.task.spec.life() == Life::Compose;
+        // The next container must run the hooks that this crash has cut off.
+        if is_of_compose && self.post_start.is_some() && !self.is_past_post_start && code != Some(0) {
+            self.unhealthy
+                .get_or_insert_with(|| "post_start: the program failed before the hooks had ended".into());
+        }
+        self.end_post_start();
         let activity = if self.unhealthy.is_some() {
             Activity::NotReady
+        } else if is_of_compose && self.pre_stop_error.is_some() {
+            Activity::Hook
         } else {
             Activity::Other
         };
@@ -813,6 +837,7 @@ impl Worker {
         let replaced = if self.restarts_in_place() {
             Vec::new()
         } else {
+            self.is_past_post_start = false;
             self.views()
         };
         for view in replaced {

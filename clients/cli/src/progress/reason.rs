@@ -4,11 +4,18 @@ use std::collections::BTreeMap;
 
 use model::TaskId;
 use model::object::{Task, UpdateStatus};
+use model::spec::Life;
 
 /// Returns [`client::status::reason`] in parentheses, for the end of a line.
 pub(super) fn reason(update: Option<&UpdateStatus>, tasks: &BTreeMap<TaskId, Task>) -> String {
     let reason = client::status::reason(update, &Vec::from_iter(tasks.values()));
-    reason.map_or_else(String::new, |reason| format!(" ({reason})"))
+    let goes_on = |t: &Task| t.spec.life() == Life::Compose && t.is_live() && t.is_running();
+    let note = if update.is_some_and(|u| u.waiting) && tasks.values().any(goes_on) {
+        "; the old container still runs"
+    } else {
+        ""
+    };
+    reason.map_or_else(String::new, |reason| format!(" ({reason}{note})"))
 }
 
 #[cfg(test)]

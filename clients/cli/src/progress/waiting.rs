@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use client::time;
 use model::object::{CheckStanding, Key, NodeState, Object};
-use model::spec::DependencyCondition;
+use model::spec::{Dependency, DependencyCondition};
 use model::units::format_duration;
 use model::{NodeId, ServiceId, TaskId};
 
@@ -67,6 +67,8 @@ pub(super) struct Waiting<'a> {
     output: &'a ProgressOutput,
     summary: Summary,
     on_crashes: OnCrashes,
+    /// The dependencies of a job that is not among the targets.
+    pub(super) needs: &'a [Dependency],
 }
 
 impl<'a> Waiting<'a> {
@@ -84,6 +86,7 @@ impl<'a> Waiting<'a> {
             silent: BTreeMap::new(),
             output,
             on_crashes,
+            needs: &[],
         }
     }
 
@@ -188,7 +191,8 @@ impl<'a> Waiting<'a> {
         let mut all = self
             .entries
             .values()
-            .flat_map(|e| &e.followed.service.spec.task.depends_on);
+            .flat_map(|e| &e.followed.service.spec.task.depends_on)
+            .chain(self.needs);
         all.any(|d| d.condition == condition && !d.optional && Some(d.service.as_str()) == name)
     }
 
@@ -196,8 +200,12 @@ impl<'a> Waiting<'a> {
     fn review(&mut self, id: ServiceId) {
         let must_complete =
             self.on_crashes != OnCrashes::KeepWaiting && self.is_awaited(id, DependencyCondition::Completed);
-        let needs_only_start = self.on_crashes == OnCrashes::GiveUpUnlessStarted && !must_complete;
-        let may_fail = needs_only_start && !self.is_awaited(id, DependencyCondition::Healthy);
+        let must_be_healthy = self.is_awaited(id, DependencyCondition::Healthy);
+        // A dependent keeps the wait open only if it is among the targets.
+        let needs_only_start = self.on_crashes == OnCrashes::GiveUpUnlessStarted
+            && !must_complete
+            && (self.needs.is_empty() || !must_be_healthy);
+        let may_fail = needs_only_start && !must_be_healthy;
         let Some(entry) = self.entries.get_mut(&id) else {
             return;
         };

@@ -171,7 +171,8 @@ impl<'a> FoundProject<'a> {
         Ok(found)
     }
 
-    fn variable(&self, name: &str) -> Option<String> {
+    /// The value of a variable in the shell, or else in the env files.
+    pub fn variable(&self, name: &str) -> Option<String> {
         if name != NAME_VARIABLE {
             let value = self.machine.vars.get(name).or(self.variables.get(name))?;
             self.recorder.note_variable(name, value);

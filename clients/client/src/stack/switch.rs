@@ -1,10 +1,11 @@
 //! Stops, starts and restarts services, which are given by their full names or IDs. Each function returns the manager's warnings.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Node, Service, Task};
-use model::spec::StackSpec;
+use model::spec::{Life, STACK_LABEL, StackSpec, TaskSpec};
 use model::task_state::TaskState;
 use proto::control::{Switch, SwitchServicesRequest};
 use proto::host::ChangeContainerRequest;
@@ -19,6 +20,18 @@ const POLL: Duration = Duration::from_millis(100);
 const STOP_MARGIN: Duration = Duration::from_secs(60);
 /// Time between two looks at the nodes of these tasks. A daemon that only restarts is back before the first one.
 const NODE_POLL: Duration = Duration::from_secs(5);
+/// Longest wait for the pre_stop hooks of a Compose task. Its node ends them by then.
+const HOOKS_MAX: Duration = Duration::from_mins(10);
+
+/// Whether a task runs pre_stop hooks before its grace period begins.
+pub fn has_stop_hooks(spec: &TaskSpec) -> bool {
+    spec.life() == Life::Compose && spec.containers().any(|own| !own.pre_stop.is_empty())
+}
+
+/// The longest time that the hooks of a task add to its stop.
+pub(crate) fn stop_hook_time(spec: &TaskSpec) -> Duration {
+    HOOKS_MAX * u32::from(has_stop_hooks(spec))
+}
 
 async fn switch<E: CallError>(
     client: &Client<E>,
@@ -168,9 +181,15 @@ pub async fn stop_with<E: CallError>(
     for name in services {
         left.push(client.service(name).await?);
     }
+    let mut all = left.clone();
+    if let [first, _, ..] = left.as_slice()
+        && let Some(stack) = first.spec.labels.get(STACK_LABEL)
+    {
+        let members = client.services(&[super::label(stack)]).await?;
+        all.extend(members.into_iter().map(|(service, ..)| service));
+    }
     while !left.is_empty() {
-        let needed = left.iter().flat_map(|s| &s.spec.task.depends_on);
-        let needed: Vec<String> = needed.map(|d| d.service.clone()).collect();
+        let needed = needed_by(&left, &all);
         let is_circle = left.iter().all(|s| needed.contains(&s.spec.name));
         let next = Vec::from_iter(left.extract_if(.., |s| is_circle || !needed.contains(&s.spec.name)));
         let names = Vec::from_iter(next.iter().map(|s| s.spec.name.clone()));
@@ -183,6 +202,19 @@ pub async fn stop_with<E: CallError>(
         }
     }
     Ok(warnings)
+}
+
+/// The names of the services on which `services` depend, directly or through others of `all`.
+fn needed_by(services: &[Arc<Service>], all: &[Arc<Service>]) -> BTreeSet<String> {
+    let (mut needed, mut todo) = (BTreeSet::new(), Vec::from_iter(services));
+    while let Some(next) = todo.pop() {
+        for on in &next.spec.task.depends_on {
+            if needed.insert(on.service.clone()) {
+                todo.extend(all.iter().find(|s| s.spec.name == on.service));
+            }
+        }
+    }
+    needed
 }
 
 /// Returns warnings about the tasks that the managers have given up.
@@ -219,7 +251,7 @@ async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -
             }
         }
         let grace = task.spec.longest_stop().max(task.stop_grace.unwrap_or_default());
-        if began.elapsed() > STOP_MARGIN.saturating_add(grace) {
+        if began.elapsed() > (STOP_MARGIN + stop_hook_time(&task.spec)).saturating_add(grace) {
             let (task, name) = (task.name(), &service.spec.name);
             let text = format!(
                 "{task} has not ended, so the services that it depends on are not stopped: `rswarm service ps {name}` shows its node"

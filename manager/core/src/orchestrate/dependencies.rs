@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use model::ServiceId;
 use model::job::RunState;
-use model::object::{Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
+use model::object::{Activity, Key, Service, SlotKey, Task, UpdateState, UpdateStatus};
 use model::spec::{
     Dependency, DependencyCondition, Life, RUNS_AT_UPGRADE, RUNS_LABEL, RestartCondition, ServiceMode,
     TaskSpec,
@@ -382,8 +382,13 @@ fn started(state: &State, service: &Service) -> Result<Vec<Key>, String> {
         is_enough && t.desired == DesiredState::Running
     };
     let ran = |t: &&Arc<Task>| {
-        let has_crashed =
-            t.spec.life() == Life::Compose && t.status.state == TaskState::Failed && t.has_started();
+        let has_failed_hook = t.running_at.is_none()
+            && t.status.activity == Activity::NotReady
+            && !t.spec.container.post_start.is_empty();
+        let has_crashed = t.spec.life() == Life::Compose
+            && t.status.state == TaskState::Failed
+            && t.has_started()
+            && !has_failed_hook;
         runs(t)
             || (ends
                 && (t.status.state == TaskState::Complete || has_crashed)
@@ -398,11 +403,14 @@ fn started(state: &State, service: &Service) -> Result<Vec<Key>, String> {
     }
 }
 
-/// Whether the process of a task runs, and other services do not wait for its health check.
+/// Whether the process of a task runs and has had its hooks, and other services do not wait for its health check.
 fn is_started_early(task: &Task) -> bool {
     // A task that could not start is also Starting, until its node has cleaned up.
     let has_process = task.status.container.as_ref().is_some_and(|c| c.pid != 0);
-    task.spec.life() == Life::Compose && task.status.state == TaskState::Starting && has_process
+    task.spec.life() == Life::Compose
+        && task.status.state == TaskState::Starting
+        && has_process
+        && task.status.activity != Activity::Hook
 }
 
 /// Checks that every wanted slot of a service has a task for which `is_so` returns true.

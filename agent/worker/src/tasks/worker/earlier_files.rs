@@ -53,7 +53,9 @@ impl Worker {
             earlier.runtime_id(self.task.viewed_name()),
             self.task.runtime_id(),
         );
-        let limit = STOP_MARGIN.saturating_add(self.task.spec.container.stop_grace.unwrap_or_default());
+        let hooks = agent_core::hooks::time_before_grace(&self.task).unwrap_or_default();
+        let limit =
+            (STOP_MARGIN + hooks).saturating_add(self.task.spec.container.stop_grace.unwrap_or_default());
         let (runtime, began) = (&self.context.runtime, Instant::now());
         while began.elapsed() < limit
             && (runtime.inspect(&from)).is_some_and(|old| matches!(old.state, ContainerState::Running { .. }))

@@ -8,7 +8,7 @@ use agent_core::health::{Health, OUTPUT_MAX};
 use agent_core::hooks::pre_stop_limit;
 use image::Image;
 use model::object::{Activity, QuotedText, Task};
-use model::spec::Hook;
+use model::spec::{Hook, Life};
 use model::units::format_duration;
 use runtime::{ExecConfig, LogQuery, NetworkNamespace};
 
@@ -146,7 +146,8 @@ impl Worker {
     /// Starts the post_start hooks of a container that has just started. The checks of the container begin after the
     /// hooks have succeeded.
     pub(super) fn begin_post_start(&mut self) {
-        if self.task.spec.container.post_start.is_empty() {
+        let is_done = self.is_past_post_start && self.task.spec.life() == Life::Compose;
+        if is_done || self.task.spec.container.post_start.is_empty() {
             self.begin_checks(false);
             return;
         }
@@ -166,6 +167,7 @@ impl Worker {
         }
         match result {
             Ok(()) => {
+                self.is_past_post_start = true;
                 self.set_activity(Activity::Other, "started");
                 self.begin_checks(false);
             }
@@ -184,14 +186,15 @@ impl Worker {
     }
 }
 
-/// Runs the pre_stop hooks. Returns the rest of the grace period, and the error of a failed hook.
+/// Runs the pre_stop hooks, in `own_time` or else in the grace period. Returns the rest of the grace period, and the error of a failed hook.
 pub(crate) async fn pre_stop(
     context: &TaskContext,
     task: &Task,
     grace: Duration,
+    own_time: Option<Duration>,
 ) -> (Duration, Option<QuotedText>) {
     let hooks = &task.spec.container.pre_stop;
-    let limit = pre_stop_limit(grace);
+    let limit = own_time.unwrap_or(pre_stop_limit(grace));
     if hooks.is_empty() || limit.is_zero() {
         return (grace, None);
     }
@@ -203,7 +206,8 @@ pub(crate) async fn pre_stop(
     if let Some(error) = &error {
         tracing::warn!(task = %task.id, error = error.whole(), "a pre_stop hook failed");
     }
-    (grace.saturating_sub(began.elapsed()), error)
+    let used = own_time.map_or(began.elapsed(), |_| Duration::ZERO);
+    (grace.saturating_sub(used), error)
 }
 
 /// Runs hooks in the running container one after the other, until one fails.

@@ -8,7 +8,7 @@ use proto::control::{RemoveRequest, RemoveStacksRequest};
 use proto::types::Kind;
 
 use super::deployed::{Deployed, Member};
-use super::lifecycle::{names, warn};
+use super::lifecycle::{names, stop_members, warn};
 use crate::client::{Client, Fail};
 use crate::command::stack::removal::{self, PurgeArgs};
 use crate::command::stack::terminal::Terminal;
@@ -92,8 +92,13 @@ pub(crate) async fn run(
     if let Some(files) = &mut origin {
         files.removes_orphans = args.remove_orphans || staying.is_empty();
     }
+    // A removed task cannot tell that its hook has failed.
+    let stops_first = args.timeout.is_some()
+        || removed
+            .iter()
+            .any(|m| stack::has_stop_hooks(&m.service.spec.task));
     // The removal of a whole stack is judged in its own transaction.
-    if args.dry_run || args.timeout.is_some() || !staying.is_empty() {
+    if args.dry_run || stops_first || !staying.is_empty() {
         project.ask_planner(client, origin.clone()).await?;
     }
     let others = names(&staying).join(", ");
@@ -120,7 +125,7 @@ pub(crate) async fn run(
     } else {
         if let Some(text) = stack::timeout_warning(client, args.timeout).await? {
             render::warn(&text);
-        } else if args.timeout.is_some() && project.may_deploy {
+        } else if stops_first && project.may_deploy {
             stop(client, &removed, args.timeout).await?;
         }
         if staying.is_empty() {
@@ -158,7 +163,7 @@ pub(super) fn specs<'a>(members: &[&'a Member]) -> Vec<&'a ServiceSpec> {
 async fn stop(client: &Client, members: &[&Member], limit: Option<Duration>) -> Result<Vec<String>, Fail> {
     let mut services = members.to_vec();
     services.retain(|member| !member.is_one_off());
-    warn(&stack::stop_with(client, &names(&services), "", limit).await?);
+    stop_members(client, &services, limit).await?;
     Ok(names(&services))
 }
 

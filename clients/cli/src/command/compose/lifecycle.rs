@@ -53,8 +53,46 @@ pub(super) fn warn(warnings: &[String]) {
     warnings.iter().for_each(|text| render::warn(text));
 }
 
+/// Stops services, and fails afterwards if one of their pre_stop hooks has failed.
+pub(super) async fn stop_members(
+    client: &Client,
+    members: &[&Member],
+    limit: Option<Duration>,
+) -> Result<(), Fail> {
+    let hooked = members
+        .iter()
+        .filter(|m| stack::has_stop_hooks(&m.service.spec.task));
+    let filters = Vec::from_iter(hooked.map(|m| format!("service={}", m.service.id)));
+    let known = failed_stops(client, &filters).await?;
+    warn(&stack::stop_with(client, &names(members), "", limit).await?);
+    let mut failed = failed_stops(client, &filters).await?;
+    failed.retain(|stop| !known.contains(stop));
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let why = Vec::from_iter(failed.into_iter().map(|(_, why)| why)).join("; ");
+    Err(Fail::new(format!(
+        "a hook has failed ({why}). The services are stopped, and nothing was removed: start them to try the hook again, or repeat the command to go on without it"
+    )))
+}
+
+/// The tasks that have ended after a failed pre_stop hook, each with the reason.
+async fn failed_stops(client: &Client, filters: &[String]) -> Result<Vec<(model::TaskId, String)>, Fail> {
+    if filters.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut tasks = client.tasks(filters).await?;
+    tasks.retain(|t| {
+        t.has_started() && t.status.state.is_terminal() && t.status.activity == model::object::Activity::Hook
+    });
+    Ok(Vec::from_iter(tasks.iter().map(|task| {
+        let why = render::one_line(&task.status.quoted_message().whole());
+        (task.id, format!("{}: {why}", task.name()))
+    })))
+}
+
 pub(super) async fn stop(client: &Client, project: &Deployed, keys: &[String]) -> Result<u8, Fail> {
-    warn(&stack::stop(client, &names(&project.active(keys, false)?)).await?);
+    stop_members(client, &project.active(keys, false)?, None).await?;
     Ok(0)
 }
 
@@ -63,8 +101,7 @@ pub(super) async fn stop_in_time(
     project: &Deployed,
     args: ComposeStopArgs,
 ) -> Result<u8, Fail> {
-    let services = names(&project.active(&args.services, false)?);
-    warn(&stack::stop_with(client, &services, "", args.timeout()).await?);
+    stop_members(client, &project.active(&args.services, false)?, args.timeout()).await?;
     Ok(0)
 }
 

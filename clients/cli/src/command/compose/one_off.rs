@@ -1,5 +1,6 @@
 //! Turns the spec of a service into the job of `compose run`.
 
+use client::stack::{FoundProject, Machine, NoMessages, ProjectOptions, StackError};
 use model::object::{Service, Task};
 use model::spec::{
     ATTACHED_LABEL, CompanionRole, ContainerSpec, Healthcheck, LogDriver, Mount, MountKind, ONE_OFF_LABEL,
@@ -205,6 +206,36 @@ impl OneOffFlags {
         }
     }
 
+    /// Turns `--env-from-file` and each `--env NAME` into values, with the grammar and the variables of the project.
+    pub(super) fn resolve_env(&mut self, options: &ProjectOptions) -> Result<(), Fail> {
+        if self.env_from_file.is_empty() && self.env.iter().all(|entry| entry.contains('=')) {
+            return Ok(());
+        }
+        let (machine, shell) = (Machine::of_process()?, Caller::this());
+        // A deployed project needs no files.
+        let project = FoundProject::find(&machine, options, &NoMessages).ok();
+        let variable = |name: &str| (shell.variable)(name).or_else(|| project.as_ref()?.variable(name));
+        let mut all = Vec::new();
+        for name in std::mem::take(&mut self.env_from_file) {
+            let text = (shell.file)(&name)?;
+            let read = deploy::read_env_file(&deploy::Source { name, text }, &variable)
+                .map_err(StackError::Problems)?;
+            all.extend(
+                read.variables
+                    .iter()
+                    .map(|(name, value)| format!("{name}={value}")),
+            );
+        }
+        let caller = Caller {
+            variable: &variable,
+            file: shell.file,
+            folder: shell.folder.clone(),
+        };
+        all.extend(caller.env(&[], &self.env)?);
+        self.env = all;
+        Ok(())
+    }
+
     fn has_path(&self) -> bool {
         (self.volume.iter()).any(|text| text.starts_with(['.', '/']) && text.contains(':'))
     }
@@ -306,7 +337,7 @@ impl OneOffFlags {
             container.args = command.to_vec();
         }
         let caller = Caller::this();
-        for mut entry in caller.env(&self.env_from_file, &self.env)? {
+        for mut entry in self.env.iter().cloned() {
             deploy::quote_templates(&mut entry);
             container
                 .env

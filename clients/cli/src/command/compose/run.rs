@@ -130,6 +130,7 @@ pub(super) async fn run(
     options.selection.keys.push(key.clone());
     options.selection.no_deps = args.no_deps;
     options.selection.job = Some(key.clone());
+    args.flags.resolve_env(&options)?;
     let mut is_unrelated = false;
     let named = FoundProject::load_whole(&Machine::of_process()?, &options, &NoMessages).map(|project| {
         is_unrelated = project.may_be_unrelated() && !project.compose.service_names().contains(&key);
@@ -241,7 +242,7 @@ pub(super) async fn run(
     let start = async {
         tokio::select! {
             started = job::wait_for_start(client, id, PLACEMENT_LIMIT) => started.map_err(|error| args.flags.with_way_out(error)),
-            Err(error) = watch_dependencies(client, &others, &known) => Err(error),
+            Err(error) = watch_dependencies(client, &spec, &others, &known) => Err(error),
         }
     };
     let end = job::follow(client, (id, &spec), start, how);
@@ -370,9 +371,10 @@ pub(super) async fn up_until_end(
     run(client, options, args).await
 }
 
-/// Fails if a dependency fails, because the job would wait for it without end.
+/// Fails if a required condition cannot hold, because the job would wait for it without end.
 async fn watch_dependencies(
     client: &Client,
+    job: &ServiceSpec,
     changes: &[&StackChange],
     before: &[Arc<Service>],
 ) -> Result<(), Fail> {
@@ -387,8 +389,15 @@ async fn watch_dependencies(
             by_hand: false,
         }
     }));
-    let waited =
-        progress::wait_for_all(client, &targets, None, &ProgressOutput::Quiet, OnCrashes::GiveUp).await?;
+    let waited = progress::wait_with_needs(
+        client,
+        &targets,
+        &job.task.depends_on,
+        None,
+        &ProgressOutput::Quiet,
+        OnCrashes::GiveUpUnlessStarted,
+    )
+    .await?;
     match waited.code {
         0 => Ok(()),
         _ => Err(Fail::new(
