@@ -226,7 +226,7 @@ pub fn outdated_copies(state: &State, service: &Service, project: &StackSpec) ->
     let way = if !is_at_origin(state, service, project) {
         let origin = source.map_or_else(|| "an unknown folder".to_owned(), StackSource::place);
         format!(
-            "this command has not read the project in {origin}. After an edit, run `rswarm compose restart` there with the role deploy and valid files, or `rswarm up`"
+            "this command has not read the project in {origin}. After an edit, run `rswarm compose restart` there with the role deploy and valid files. `rswarm up` in another folder installs the files of that folder, even older ones"
         )
     } else if mounts.values().any(is_unread) {
         "run `rswarm up`, because a path is now unreadable, too large for a copy, or mounted in another way"
