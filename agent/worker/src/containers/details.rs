@@ -36,8 +36,9 @@ pub(crate) fn state_word(phase: Phase) -> &'static str {
 }
 
 /// The policy that restarts the container of a Compose service. As in Swarm, other tasks are replaced instead.
-fn restart_policy(spec: &model::spec::TaskSpec) -> Option<w::RestartPolicy> {
-    let (when, attempts) = match spec.restart.condition {
+fn restart_policy(view: &model::object::Task) -> Option<w::RestartPolicy> {
+    let (spec, own) = (&view.spec, view.viewed().and_then(|own| own.own_restart));
+    let (when, attempts) = match own.unwrap_or(spec.restart.condition) {
         RestartCondition::None => return None,
         RestartCondition::OnFailure => (w::restart_policy::When::OnFailure, spec.restart.max_attempts),
         RestartCondition::Any => (w::restart_policy::When::Always, 0),
@@ -324,7 +325,7 @@ impl HostContainers {
         let mut restarts = 0;
         if let Some(task) = task {
             config = config.with_spec(&task.spec);
-            config.restart = restart_policy(&task.spec);
+            config.restart = restart_policy(&task);
             restarts = self
                 .earlier_runs(&task)
                 .iter()
