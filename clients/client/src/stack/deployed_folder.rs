@@ -8,7 +8,7 @@ use model::spec::{Reading, StackOrigin, StackSource};
 
 use super::frontend::StackError;
 use super::machine::{Disk, Machine};
-use super::project::{ProjectOptions, STANDARD_INPUT};
+use super::project::ProjectOptions;
 
 /// The disk without the streams that a deploy may have read. Their paths would now mean the streams of this process.
 #[derive(Default)]
@@ -85,18 +85,7 @@ pub(super) fn open(
     };
     let options = ProjectOptions {
         reading: Reading::Compose,
-        name: Some(stack.to_owned()),
-        folder: Some(folder.clone()),
-        files: source.compose_files.clone(),
-        standard_input: source
-            .files
-            .get(STANDARD_INPUT)
-            .cloned()
-            .unwrap_or_default()
-            .into_bytes(),
-        env_files: source.env_files.clone(),
-        profiles: source.profiles.clone(),
-        ..ProjectOptions::default()
+        ..ProjectOptions::of_source(stack, source)
     };
     Ok(Some((machine, options)))
 }

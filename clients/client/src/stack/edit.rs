@@ -20,7 +20,7 @@ use super::frontend::{Frontend, Messages, NoMessages, StackError};
 use super::images::{ImageOptions, removed_services};
 use super::machine::Machine;
 use super::prepare::{Deploy, DeployOptions, check, check_level};
-use super::project::{FoundProject, ProjectOptions, STANDARD_INPUT};
+use super::project::{FoundProject, ProjectOptions};
 use super::selection::ServiceSelection;
 use super::{host_paths, node_volumes};
 use crate::calls::{CallError, Client};
@@ -186,22 +186,11 @@ impl OpenedStack {
             } else {
                 self.reading
             },
-            files: source.compose_files.clone(),
-            folder: Some(source.folder.clone()),
-            standard_input: source
-                .files
-                .get(STANDARD_INPUT)
-                .cloned()
-                .unwrap_or_default()
-                .into_bytes(),
-            name: Some(self.name.clone()),
-            env_files: source.env_files.clone(),
-            profiles: source.profiles.clone(),
             selection: ServiceSelection {
                 keys: named.to_vec(),
                 ..ServiceSelection::default()
             },
-            ..ProjectOptions::default()
+            ..ProjectOptions::of_source(&self.name, source)
         };
         let node = match source.origin {
             StackOrigin::Node { id, .. } => ProjectNode::Local(id),

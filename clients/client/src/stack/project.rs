@@ -72,6 +72,20 @@ pub struct ProjectOptions {
 }
 
 impl ProjectOptions {
+    /// The options that read the files of a stack's `source` again.
+    pub(super) fn of_source(stack: &str, source: &StackSource) -> Self {
+        let piped = source.files.get(STANDARD_INPUT).cloned();
+        Self {
+            name: Some(stack.to_owned()),
+            folder: Some(source.folder.clone()),
+            files: source.compose_files.clone(),
+            standard_input: piped.unwrap_or_default().into_bytes(),
+            env_files: source.env_files.clone(),
+            profiles: source.profiles.clone(),
+            ..Self::default()
+        }
+    }
+
     /// Whether the user has named the stack and no file. As in Compose, that means all its services, whatever the profiles.
     pub fn stack_as_a_whole(&self) -> bool {
         self.name.is_some() && self.files.is_empty()
