@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use client::stack::{self, FoundProject, Machine, NoMessages, ProjectOptions};
-use model::spec::{DependencyCondition, Life, ServiceMode};
+use client::stack::{self, CommandWords, FoundProject, Machine, NoMessages, ProjectOptions};
+use model::spec::{Dependency, DependencyCondition, Life, ServiceMode};
 use proto::control::Switch;
 use proto::types::Kind;
 
@@ -183,11 +183,11 @@ fn not_deployed(kind: &str, name: &str) -> String {
     format!("{kind} {name} is not deployed: `rswarm compose up -d` creates and starts it")
 }
 
-/// The services of a `start` that wait for the health or the end of a service which is not deployed, each with that service.
+/// The services of the files that wait for the health or the end of a missing service, each with that service.
 fn missing_dependencies(
     options: &ProjectOptions,
     keys: &[String],
-    deployed: &[String],
+    is_missing: impl Fn(&Dependency) -> bool,
 ) -> Result<Vec<(String, String)>, Fail> {
     if options.stack_as_a_whole() {
         return Ok(Vec::new());
@@ -203,10 +203,27 @@ fn missing_dependencies(
             .depends_on
             .iter()
             .filter(|d| !d.optional && d.condition != DependencyCondition::Started);
-        let absent = awaited.find(|d| !deployed.contains(&d.service));
+        let absent = awaited.find(|d| is_missing(d));
         missing.extend(absent.map(|d| (spec.name.clone(), d.service.clone())));
     }
     Ok(missing)
+}
+
+/// A start needs no files: its user may be unable to read a secret.
+fn warn_of_unread_dependencies(error: Fail) -> Vec<(String, String)> {
+    render::warn(&format!("the dependencies were not checked: {}", error.message));
+    Vec::new()
+}
+
+/// The exit code of a command that has left out the services with `missing` dependencies.
+fn outcome(missing: &[(String, String)], code: u8) -> Result<u8, Fail> {
+    match missing.first() {
+        Some((name, other)) => Err(Fail::new(format!(
+            "service {name} was not started, because {}",
+            not_deployed("its dependency", other)
+        ))),
+        None => Ok(code),
+    }
 }
 
 pub(super) async fn start(
@@ -229,18 +246,9 @@ pub(super) async fn start(
     }
     let keys = &project.hosts_of(&args.services);
     let mut members = existing(project, options, keys)?;
-    // A start needs no files: its user may be unable to read a secret.
-    let missing = missing_dependencies(options, &args.services, &names(&others)).unwrap_or_else(|error| {
-        render::warn(&format!("the dependencies were not checked: {}", error.message));
-        Vec::new()
-    });
-    let outcome = |code: u8| match missing.first() {
-        Some((name, other)) => Err(Fail::new(format!(
-            "service {name} was not started, because {}",
-            not_deployed("its dependency", other)
-        ))),
-        None => Ok(code),
-    };
+    let deployed = names(&others);
+    let missing = missing_dependencies(options, &args.services, |d| !deployed.contains(&d.service))
+        .unwrap_or_else(warn_of_unread_dependencies);
     // Compose also starts a dependency that has ended, such as a migration.
     others.retain(|other| other.service.is_stopped || other.service.spec.task.life() == Life::Compose);
     others.retain(|other| members.iter().all(|m| m.key != other.key));
@@ -252,7 +260,7 @@ pub(super) async fn start(
     }
     members.retain(|member| missing.iter().all(|(name, _)| *name != member.service.spec.name));
     if members.is_empty() {
-        return outcome(0);
+        return outcome(&missing, 0);
     }
     switch(client, project, options, &members, Switch::Start, None).await?;
     let limit = args
@@ -264,7 +272,7 @@ pub(super) async fn start(
     } else {
         OnCrashes::GiveUpUnlessStarted
     };
-    outcome(wait(client, &members, limit, on_crashes).await?)
+    outcome(&missing, wait(client, &members, limit, on_crashes).await?)
 }
 
 pub(super) async fn restart(
@@ -276,8 +284,13 @@ pub(super) async fn restart(
 ) -> Result<u8, Fail> {
     let keys = &project.hosts_of(&args.services);
     let mut members = existing(project, options, keys)?;
-    if members.is_empty() {
-        return Ok(0);
+    let mut absent = project.select(CommandWords::of(keys))?;
+    absent.retain(|key| members.iter().all(|member| member.key != *key));
+    let absent = Vec::from_iter(absent.iter().map(|key| deploy::service_name(&project.name, key)));
+    let mut missing = Vec::new();
+    if with_dependents && !absent.is_empty() {
+        missing = missing_dependencies(options, &[], |d| d.restart && absent.contains(&d.service))
+            .unwrap_or_else(warn_of_unread_dependencies);
     }
     // The managers know no profiles, so they choose the dependents only if the files cannot.
     let is_compose = members
@@ -289,9 +302,14 @@ pub(super) async fn restart(
         None if with_dependents => how = Switch::Restart,
         Some(_) | None => {}
     }
+    members.retain(|member| missing.iter().all(|(name, _)| *name != member.service.spec.name));
+    if members.is_empty() {
+        return outcome(&missing, 0);
+    }
     let watched = with_awaited(client, project, &members).await?;
     switch(client, project, options, &members, how, args.timeout()).await?;
-    wait(client, &watched, None, OnCrashes::GiveUpUnlessStarted).await
+    let code = wait(client, &watched, None, OnCrashes::GiveUpUnlessStarted).await?;
+    outcome(&missing, code)
 }
 
 /// Adds the dependencies of each service whose present spec has never started. Only their failure ends the wait for it.
