@@ -4,19 +4,15 @@
 use std::time::Duration;
 
 use model::object::Task;
-use model::spec::Life;
 use model::task_state::TaskState;
 
 /// The part of the grace period that is reserved for the main program of the container. The hooks must not use it.
 const OWN_END: Duration = Duration::from_secs(1);
 
-/// Time limit of the pre_stop hooks of a Compose container. Compose itself has none.
-const BEFORE_GRACE_MAX: Duration = Duration::from_mins(10);
-
 /// How long the pre_stop hooks may run before the grace period begins; `None` if they get no time of their own, as in a kill.
 pub fn time_before_grace(task: &Task) -> Option<Duration> {
-    let has_hooks = task.spec.life() == Life::Compose && !task.spec.container.pre_stop.is_empty();
-    (has_hooks && task.stop_grace != Some(Duration::ZERO)).then_some(BEFORE_GRACE_MAX)
+    let has_hooks = task.spec.has_stop_hooks() && !task.spec.container.pre_stop.is_empty();
+    (has_hooks && task.stop_grace != Some(Duration::ZERO)).then_some(task.spec.stop_hook_time())
 }
 
 /// Whether the restart policy has made this task, and no command. Only the policy sets a delay.

@@ -335,7 +335,7 @@ impl NamedService {
         };
         let (began, limit) = (
             Instant::now(),
-            (START_LIMIT + stack::stop_hook_time(&self.service.spec.task)).saturating_add(
+            (START_LIMIT + self.service.spec.task.stop_hook_time()).saturating_add(
                 self.service
                     .spec
                     .task

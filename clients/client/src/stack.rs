@@ -66,10 +66,8 @@ pub use remove::{
     StackVolumes, declared_volumes, preview_volumes, remove_from_cluster, remove_volumes, wait_until_gone,
 };
 pub use shown_plan::ShownPlan;
-pub(crate) use switch::stop_hook_time;
 pub use switch::{
-    drop_files, has_stop_hooks, is_kill, kill, restart, start, stop, stop_with, switch_with_copies,
-    timeout_warning,
+    drop_files, is_kill, kill, restart, start, stop, stop_with, switch_with_copies, timeout_warning,
 };
 
 use std::sync::Arc;

@@ -160,6 +160,19 @@ impl Task {
         }
     }
 
+    /// Whether the post_start hooks of a Compose task still run, or have failed.
+    pub fn lacks_post_start(&self) -> bool {
+        let sign = if matches!(self.status.state, TaskState::Failed | TaskState::Rejected) {
+            Activity::NotReady
+        } else {
+            Activity::Hook
+        };
+        self.spec.life() == Life::Compose
+            && self.running_at.is_none()
+            && self.status.activity == sign
+            && self.spec.containers().any(|own| !own.post_start.is_empty())
+    }
+
     /// See [`ContainerStatus::unstarted_companions`].
     pub fn unstarted_companions(&self) -> &[String] {
         match &self.status.container {

@@ -6,6 +6,8 @@ use super::{Dependency, DependencyCondition, RestartCondition, RestartPolicy, St
 
 /// Restarts of a failing service whose end another one awaits, as releases before level 7 make them.
 const AWAITED_RESTARTS: u64 = 2;
+/// Time limit of the pre_stop hooks of a Compose container. Compose itself has none.
+const STOP_HOOKS_MAX: Duration = Duration::from_mins(10);
 
 /// The rules for the health and the restarts of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +38,16 @@ impl TaskSpec {
         } else {
             Life::Swarm
         }
+    }
+
+    /// Whether pre_stop hooks run before the grace period begins.
+    pub fn has_stop_hooks(&self) -> bool {
+        self.life() == Life::Compose && self.containers().any(|own| !own.pre_stop.is_empty())
+    }
+
+    /// The longest time that these hooks add to a stop.
+    pub fn stop_hook_time(&self) -> Duration {
+        STOP_HOOKS_MAX * u32::from(self.has_stop_hooks())
     }
 
     /// The settings that say when the containers start. With [`Life::Compose`], they can change while the containers run.

@@ -465,7 +465,7 @@ impl Followed {
             |t: &Task| t.spec.life() == Life::Compose && run == 0 && has_failed(t) && t.has_started();
         started.retain(|t| {
             t.iteration == run
-                && !lacks_post_start(t)
+                && !t.lacks_post_start()
                 && t.unstarted_companions().is_empty()
                 && (t.is_done() || has_exited(t) || (t.is_live() && has_process(t)))
         });
@@ -581,19 +581,6 @@ impl Followed {
 /// Whether a task still runs, although it is not wanted any more.
 pub(super) fn must_stop(task: &Task) -> bool {
     !task.desired.is_live() && task.status.state == TaskState::Running
-}
-
-/// Whether the post_start hooks of a Compose task still run, or have failed.
-fn lacks_post_start(task: &Task) -> bool {
-    let sign = if has_failed(task) {
-        Activity::NotReady
-    } else {
-        Activity::Hook
-    };
-    task.spec.life() == Life::Compose
-        && task.running_at.is_none()
-        && task.status.activity == sign
-        && task.spec.containers().any(|own| !own.post_start.is_empty())
 }
 
 fn has_failed(task: &Task) -> bool {

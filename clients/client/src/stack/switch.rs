@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::object::{Node, Service, Task};
-use model::spec::{Life, STACK_LABEL, StackSpec, TaskSpec};
+use model::spec::{STACK_LABEL, StackSpec};
 use model::task_state::TaskState;
 use proto::control::{Switch, SwitchServicesRequest};
 use proto::host::ChangeContainerRequest;
@@ -20,18 +20,6 @@ const POLL: Duration = Duration::from_millis(100);
 const STOP_MARGIN: Duration = Duration::from_secs(60);
 /// Time between two looks at the nodes of these tasks. A daemon that only restarts is back before the first one.
 const NODE_POLL: Duration = Duration::from_secs(5);
-/// Longest wait for the pre_stop hooks of a Compose task. Its node ends them by then.
-const HOOKS_MAX: Duration = Duration::from_mins(10);
-
-/// Whether a task runs pre_stop hooks before its grace period begins.
-pub fn has_stop_hooks(spec: &TaskSpec) -> bool {
-    spec.life() == Life::Compose && spec.containers().any(|own| !own.pre_stop.is_empty())
-}
-
-/// The longest time that the hooks of a task add to its stop.
-pub(crate) fn stop_hook_time(spec: &TaskSpec) -> Duration {
-    HOOKS_MAX * u32::from(has_stop_hooks(spec))
-}
 
 async fn switch<E: CallError>(
     client: &Client<E>,
@@ -251,7 +239,7 @@ async fn wait_until_ended<E: CallError>(client: &Client<E>, service: &Service) -
             }
         }
         let grace = task.spec.longest_stop().max(task.stop_grace.unwrap_or_default());
-        if began.elapsed() > (STOP_MARGIN + stop_hook_time(&task.spec)).saturating_add(grace) {
+        if began.elapsed() > (STOP_MARGIN + task.spec.stop_hook_time()).saturating_add(grace) {
             let (task, name) = (task.name(), &service.spec.name);
             let text = format!(
                 "{task} has not ended, so the services that it depends on are not stopped: `rswarm service ps {name}` shows its node"

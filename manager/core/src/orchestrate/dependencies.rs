@@ -382,13 +382,10 @@ fn started(state: &State, service: &Service) -> Result<Vec<Key>, String> {
         is_enough && t.desired == DesiredState::Running
     };
     let ran = |t: &&Arc<Task>| {
-        let has_failed_hook = t.running_at.is_none()
-            && t.status.activity == Activity::NotReady
-            && !t.spec.container.post_start.is_empty();
         let has_crashed = t.spec.life() == Life::Compose
             && t.status.state == TaskState::Failed
             && t.has_started()
-            && !has_failed_hook;
+            && !t.lacks_post_start();
         runs(t)
             || (ends
                 && (t.status.state == TaskState::Complete || has_crashed)

@@ -93,10 +93,7 @@ pub(crate) async fn run(
         files.removes_orphans = args.remove_orphans || staying.is_empty();
     }
     // A removed task cannot tell that its hook has failed.
-    let stops_first = args.timeout.is_some()
-        || removed
-            .iter()
-            .any(|m| stack::has_stop_hooks(&m.service.spec.task));
+    let stops_first = args.timeout.is_some() || removed.iter().any(|m| m.service.spec.task.has_stop_hooks());
     // The removal of a whole stack is judged in its own transaction.
     if args.dry_run || stops_first || !staying.is_empty() {
         project.ask_planner(client, origin.clone()).await?;

@@ -59,9 +59,7 @@ pub(super) async fn stop_members(
     members: &[&Member],
     limit: Option<Duration>,
 ) -> Result<(), Fail> {
-    let hooked = members
-        .iter()
-        .filter(|m| stack::has_stop_hooks(&m.service.spec.task));
+    let hooked = members.iter().filter(|m| m.service.spec.task.has_stop_hooks());
     let filters = Vec::from_iter(hooked.map(|m| format!("service={}", m.service.id)));
     let known = failed_stops(client, &filters).await?;
     warn(&stack::stop_with(client, &names(members), "", limit).await?);

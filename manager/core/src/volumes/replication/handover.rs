@@ -416,7 +416,9 @@ impl Group<'_> {
 
     /// Fails if the tasks have been stopped for longer than their grace periods and `limit`.
     fn within(&mut self, handover: &Handover, limit: Duration, problem: &str) -> Result<(), String> {
-        let graces = self.tasks_on(self.home()).map(|t| t.spec.longest_stop());
+        let graces = self
+            .tasks_on(self.home())
+            .map(|t| t.spec.longest_stop().saturating_add(t.spec.stop_hook_time()));
         let limit = limit.saturating_add(graces.max().unwrap_or_default());
         let end = handover.stopped_at.unwrap_or(handover.began_at) + limit;
         if self.has_come(end.max(self.reports.since() + REPORTS_WAIT)) {
