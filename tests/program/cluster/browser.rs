@@ -8,7 +8,7 @@ use std::time::Instant;
 use libtest_mimic::Failed;
 use serde_json::json;
 
-use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, until};
+use crate::bed::{Bed, Outcome, PATIENCE, contains, equal, fail, is, text_of, until};
 use crate::webdriver::{Browser, CONTROL, ENTER, ESCAPE, Server};
 
 /// If a page took this text for markup, it would have the element `#injected`.
@@ -271,7 +271,9 @@ fn a_renamed_volume_needs_the_check_box(tour: &Tour) -> Outcome {
         ("/deploy", "one", "two"),
         ("/deploy?stack=notes", "two", "three"),
     ] {
-        let db = "image: 'web:v1', command: sleep 1d, stop_signal: SIGKILL";
+        let db = format!(
+            "image: 'web:v1', command: sh -c 'echo {volume} >>/data/rows; sleep 1d', stop_signal: SIGKILL"
+        );
         let text =
             format!("services: {{db: {{{db}, volumes: ['{volume}:/data']}}}}\nvolumes: {{{volume}: {{}}}}");
         let browser = tour.open(page)?;
@@ -288,13 +290,9 @@ fn a_renamed_volume_needs_the_check_box(tour: &Tour) -> Outcome {
         }
         browser.click("#deploy-apply")?;
         browser.wait("location.pathname == '/stacks/notes'")?;
-        until("the cluster has the new volume", PATIENCE, || {
-            let listed = tour.bed.ok(1, "volume ls --cluster")?;
-            Ok(if listed.contains(&format!("notes_{volume}")) {
-                Ok(())
-            } else {
-                Err(listed)
-            })
+        until("the new volume has only the new row", PATIENCE, || {
+            let rows = tour.bed.ok(1, "exec notes-db-1 cat /data/rows");
+            Ok(is(rows.as_deref().map(str::trim).map_err(text_of), Ok(volume)))
         })?;
     }
     Ok(())
