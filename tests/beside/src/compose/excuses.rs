@@ -128,7 +128,10 @@ impl History<'_> {
             ),
             (
                 ONLY_WHAT_IS_NAMED,
-                WayOn::Flag("--change-origin"),
+                match self.step().line().verb {
+                    "up" | "create" | "run" | "down" | "rm" => WayOn::Flag("--change-origin"),
+                    _ => WayOn::NextManager,
+                },
                 names_origin
                     && self.has_other_origin
                     && (removes_volumes(self.step()) || self.changes_repository()),

@@ -32,7 +32,7 @@ impl Answer {
         let failure = self.failure.as_deref()?;
         if failure.contains("distinct values on 'mem_limit'") {
             Some("refuses mem_limit beside a limit for CPUs")
-        } else if failure.contains("from daemon: network ") && failure.ends_with(" not found") {
+        } else if failure.contains(": network ") && failure.ends_with(" not found") {
             Some("has removed the network of a stopped container")
         } else {
             None
