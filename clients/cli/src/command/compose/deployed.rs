@@ -276,21 +276,6 @@ impl Deployed {
         Ok(members)
     }
 
-    /// Returns the running tasks of the services that [`Self::choose`] returns.
-    pub(super) async fn running(
-        &self,
-        client: &Client,
-        keys: &[String],
-        index: Option<u32>,
-    ) -> Result<Vec<Arc<Task>>, Fail> {
-        let mut tasks = Vec::new();
-        for member in self.choose(keys, false)? {
-            tasks.extend(member.tasks(client, index).await?);
-        }
-        tasks.retain(|task| has_process(task));
-        Ok(tasks)
-    }
-
     /// Returns the running tasks of one service, and at least one.
     pub(super) async fn some_running(
         &self,
@@ -298,7 +283,11 @@ impl Deployed {
         key: &str,
         index: Option<u32>,
     ) -> Result<Vec<Arc<Task>>, Fail> {
-        let tasks = self.running(client, &[key.to_owned()], index).await?;
+        let mut tasks = Vec::new();
+        for member in self.choose(&[key.to_owned()], false)? {
+            tasks.extend(member.tasks(client, index).await?);
+        }
+        tasks.retain(|task| has_process(task));
         if tasks.is_empty() {
             let which = index
                 .map(|index| format!(" container #{index}"))
