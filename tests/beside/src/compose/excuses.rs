@@ -186,6 +186,14 @@ impl History<'_> {
             _ if mismatch.aspect == FATE => {
                 ignores_files && has_selection && named.iter().all(|(key, _)| **key != mismatch.subject)
             }
+            _ if mismatch.aspect == ANONYMOUS => {
+                let is_named = |file: &String| {
+                    named
+                        .iter()
+                        .any(|(key, _)| file.split('.').nth(1) == Some(first_key(key)))
+                };
+                ignores_files && !mismatch.found.iter().any(is_named)
+            }
             Some((_, rest)) => {
                 let mounts = |service: &Value| {
                     service["volumes"]
