@@ -69,6 +69,8 @@ pub struct Compose {
     /// The tree with the services of all profiles; absent: all are active.
     whole: Option<YamlNode>,
     keeps_copies: bool,
+    /// See [`Compose::spare_env_files`].
+    spared: Vec<String>,
     name: Option<String>,
     reading: Reading,
     files: Vec<String>,
@@ -149,6 +151,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
         tree,
         whole,
         keeps_copies: false,
+        spared: Vec::new(),
         name,
         reading: project.reading,
         files: loader.report.files.clone(),
@@ -362,6 +365,11 @@ impl Compose {
         self.keeps_copies = true;
     }
 
+    /// Lets only the services with these keys lack their env files. The caller must not deploy their specs.
+    pub fn spare_env_files(&mut self, keys: Vec<String>) {
+        self.spared = keys;
+    }
+
     /// Whether a file has the value of a secret in its text. Neither the files nor their variables may be stored then.
     pub fn has_inline_secrets(&self) -> bool {
         self.has_inline_secrets
@@ -457,6 +465,17 @@ impl Compose {
         let mut report = Report::new(self.files.clone(), self.reading);
         let tree = sidecars::fold(&self.tree, &mut report);
         let mut file = ComposeFile::read(&tree);
+        for key in &self.spared {
+            if let Some(service) = file.services.by_key_mut(key) {
+                let others = service
+                    .companions
+                    .iter_mut()
+                    .flat_map(|other| &mut other.settings.env_file);
+                others
+                    .chain(&mut service.env_file)
+                    .for_each(|own| own.required = false);
+            }
+        }
         for secret in &self.new_secrets {
             if let Some(secret) = file.secrets.by_key_mut(secret) {
                 secret.object.external = true;
@@ -479,6 +498,7 @@ impl Compose {
         };
         let stack = convert(&file, namespace, &from, &others, &mut report);
         validate(&tree, &stack.stack, &mut report);
+        report.warnings.retain(|new| !self.warnings.contains(new));
         self.warnings.append(&mut report.warnings);
         self.unset_variables.extend(report.unset_variables());
         report.finish().map(|_| stack)

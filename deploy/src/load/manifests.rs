@@ -88,6 +88,7 @@ impl Compose {
             tree,
             whole: None,
             keeps_copies: false,
+            spared: Vec::new(),
             name: None,
             reading: Reading::Compose,
             files: Vec::new(),

@@ -66,7 +66,8 @@ pub fn check(
     options: &ImageOptions,
     out: &impl Messages,
 ) -> Result<Converted, StackError> {
-    let converted = match project.convert(node, stored) {
+    let whole = project.convert(node, stored);
+    let converted = match whole.or_else(|problems| convert_part(project, node, stored).ok_or(problems)) {
         Ok(converted) => converted,
         Err(problems) => {
             project.judge(problems.clone(), &[], out)?;
@@ -91,6 +92,28 @@ pub fn check(
     );
     project.judge(planned.err().unwrap_or_default(), &Vec::from_iter(unused), out)?;
     Ok(converted)
+}
+
+/// Converts a project for a command that names services. As in Compose, the services that it leaves alone need no env files.
+fn convert_part(project: &mut LoadedProject<'_>, node: ProjectNode, stored: &[Mount]) -> Option<Converted> {
+    let (selection, mut keys) = (
+        project.options().selection.clone(),
+        project.compose.service_names(),
+    );
+    if selection.keys.is_empty() || project.reading() != Reading::Compose {
+        return None;
+    }
+    project.compose.spare_env_files(keys.clone());
+    let trial = project.convert(node, stored);
+    project.compose.spare_env_files(Vec::new());
+    let mut trial = trial.ok()?;
+    selection
+        .apply(&mut trial, &keys, &[], (Start::Changed, false))
+        .ok()?;
+    let kept = trial.stack.starts?.kept;
+    keys.retain(|key| kept.contains(&deploy::service_name(&project.name, key)));
+    project.compose.spare_env_files(keys);
+    project.convert(node, stored).ok()
 }
 
 /// Does all that comes before the deploy of a project, and returns its request. Absent: a dry run found no cluster, and the deploy would
