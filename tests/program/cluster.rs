@@ -92,6 +92,8 @@ mod policy;
 mod preview;
 #[path = "cluster/project.rs"]
 mod project;
+#[path = "cluster/project_hooks.rs"]
+mod project_hooks;
 #[path = "cluster/quickstart.rs"]
 mod quickstart;
 #[path = "cluster/recovery.rs"]
@@ -346,6 +348,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         "a project serves the scripts of its users",
         Start::Hosts(1),
         project::serves_scripts,
+    ),
+    (
+        "the hooks of a project run as in Compose",
+        Start::Hosts(1),
+        project_hooks::run_as_in_compose,
     ),
     (
         "commands for single containers reach a project",
