@@ -71,6 +71,8 @@ pub struct Compose {
     keeps_copies: bool,
     /// See [`Compose::spare_env_files`].
     spared: Vec<String>,
+    /// See [`Compose::spared_files`].
+    spared_files: Vec<String>,
     name: Option<String>,
     reading: Reading,
     files: Vec<String>,
@@ -152,6 +154,7 @@ pub fn load(project: &Project<'_>) -> Result<Compose, Vec<Problem>> {
         whole,
         keeps_copies: false,
         spared: Vec::new(),
+        spared_files: Vec::new(),
         name,
         reading: project.reading,
         files: loader.report.files.clone(),
@@ -370,6 +373,11 @@ impl Compose {
         self.spared = keys;
     }
 
+    /// The absolute paths of the required env files that the last conversion could do without.
+    pub fn spared_files(&self) -> &[String] {
+        &self.spared_files
+    }
+
     /// Whether a file has the value of a secret in its text. Neither the files nor their variables may be stored then.
     pub fn has_inline_secrets(&self) -> bool {
         self.has_inline_secrets
@@ -465,15 +473,18 @@ impl Compose {
         let mut report = Report::new(self.files.clone(), self.reading);
         let tree = sidecars::fold(&self.tree, &mut report);
         let mut file = ComposeFile::read(&tree);
+        self.spared_files.clear();
         for key in &self.spared {
             if let Some(service) = file.services.by_key_mut(key) {
                 let others = service
                     .companions
                     .iter_mut()
                     .flat_map(|other| &mut other.settings.env_file);
-                others
-                    .chain(&mut service.env_file)
-                    .for_each(|own| own.required = false);
+                for own in others.chain(&mut service.env_file).filter(|own| own.required) {
+                    own.required = false;
+                    self.spared_files
+                        .push(absolute(&own.path, from.folder, from.home));
+                }
             }
         }
         for secret in &self.new_secrets {

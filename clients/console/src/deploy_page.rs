@@ -62,7 +62,7 @@ async fn open(visit: Visit, Query(query): Query<DeployQuery>) -> Result<Html<Str
         } @else {
             "These files are from " (source.place()) ". The next deploy of other files replaces your edit. "
             @if stack.is_changed { "Commands have changed the services since, and those changes stay. " }
-            @if !source.omitted.is_empty() { "Left out, because they hold secrets: " (parts::cut(&source.omitted.join(", "))) "." }
+            @if !source.omitted.is_empty() { "Left out, because they hold secrets or were missing: " (parts::cut(&source.omitted.join(", "))) "." }
         }
     };
     let following = following(&visit, &draft.name).await;

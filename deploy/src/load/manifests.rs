@@ -89,6 +89,7 @@ impl Compose {
             whole: None,
             keeps_copies: false,
             spared: Vec::new(),
+            spared_files: Vec::new(),
             name: None,
             reading: Reading::Compose,
             files: Vec::new(),

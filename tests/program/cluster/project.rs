@@ -426,6 +426,19 @@ pub(crate) fn serves_scripts(bed: &Bed) -> Outcome {
     contains(&said, "Removing service habits_old")?;
     contains(&said, "order: start-first")?;
 
+    let more = "  proxy: {<<: *app, volumes: ['./cert:/cert:ro']}\n  api: {<<: *app, env_file: api.env}";
+    fs::write(folder.join("compose.yaml"), format!("{HABITS}{more}"))?;
+    fs::write(folder.join("cert"), "expired")?;
+    contains(&run("up -d proxy api", 1)?, "api.env")?;
+    run("up -d proxy", 0)?;
+    contains(
+        &typed(bed, 1, &folder, "stack source habits", 0)?,
+        "lacks api.env",
+    )?;
+    fs::write(folder.join("cert"), "renewed")?;
+    run("restart proxy", 0)?;
+    contains(&run("exec proxy cat /cert", 0)?, "renewed")?;
+
     for (flag, runs) in [("", 1), ("", 2), (" -V", 1), ("", 2)] {
         run(&format!("up{flag} --exit-code-from test test"), runs)?;
     }

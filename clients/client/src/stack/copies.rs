@@ -55,6 +55,8 @@ impl CopyUsers {
                 .flat_map(|own| own.spec.task.mounts().cloned()),
         );
         let convert = |mut project: LoadedProject<'_>| {
+            // The manager takes only the copies from these specs.
+            project.compose.spare_env_files(project.compose.service_names());
             let mut stack = project
                 .convert(self.node, &mounts)
                 .map_err(StackError::Problems)?

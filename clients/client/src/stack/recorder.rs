@@ -56,6 +56,13 @@ impl<'a> SourceRecorder<'a> {
         lock(&self.variables).insert(name.to_owned(), value.to_owned());
     }
 
+    /// Those of the `paths` whose texts were not read, as seen from `folder`.
+    pub(super) fn unread(&self, folder: &str, paths: &[String]) -> BTreeSet<String> {
+        let texts = lock(&self.texts);
+        let unread = paths.iter().filter(|path| !texts.contains_key(*path));
+        unread.map(|path| inside(folder, path)).collect()
+    }
+
     /// These variables, and those from which a file makes their values, as in `KEY=${MASTER_KEY}`.
     fn with_inputs(&self, names: &BTreeSet<String>) -> BTreeSet<String> {
         let texts = lock(&self.texts);

@@ -220,6 +220,6 @@ pub(crate) fn source(stack: &str, source: &StackSource, is_changed: bool) -> Mar
         }
         @for (name, text) in &source.files { (card(name, html! { pre.file tabindex="0" { (text) } })) }
         @if !source.variables.is_empty() { (card("Variables", parts::labels(source.variables.iter()))) }
-        @if !source.omitted.is_empty() { p.muted { "Left out, because they hold secrets: " (cut(&source.omitted.join(", "))) "." } }
+        @if !source.omitted.is_empty() { p.muted { "Left out, because they hold secrets or were missing: " (cut(&source.omitted.join(", "))) "." } }
     }
 }

@@ -217,7 +217,7 @@ fn warn_of_unread_dependencies(error: Fail) -> Vec<(String, String)> {
 fn outcome(missing: &[(String, String)], code: u8) -> Result<u8, Fail> {
     match missing.first() {
         Some((name, other)) => Err(Fail::new(format!(
-            "service {name} was not started, because {}",
+            "service {name} was left as it is, because {}",
             not_deployed("its dependency", other)
         ))),
         None => Ok(code),

@@ -77,7 +77,7 @@ pub(super) async fn run(client: &Client, args: &SourceArgs) -> Result<(), Fail> 
     }
     if !source.omitted.is_empty() {
         render::warn(&format!(
-            "the content of secrets is not kept, so the source lacks {}",
+            "secrets and missing env files are not kept, so the source lacks {}",
             source.omitted.join(", ")
         ));
     }
