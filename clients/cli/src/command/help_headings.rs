@@ -8,7 +8,7 @@ const HEADINGS: &[(&str, &str)] = &[
     ("Project", "file compose-file compose project-name project-directory env-file profile strict"),
     ("Kubernetes and Helm", "values set skip host keep-secrets new-secrets"),
     ("Images", "build no-build pull resolve-image with-registry-auth"),
-    ("Services", "prune force-recreate no-deps always-recreate-deps no-recreate no-start renew-anon-volumes scale"),
+    ("Services", "prune force-recreate no-deps always-recreate-deps no-recreate no-start renew-anon-volumes scale stop-timeout"),
     ("After a refusal", "change-dialect change-origin start-empty take-routes"),
     ("Preview", "dry-run check-index format"),
     ("Waiting", "detach quiet timeout wait wait-timeout exit-code-from"),

@@ -23,7 +23,7 @@ It only prints, and wording does not count:
   [compose ps, compose logs, compose port, compose top, compose images, compose config, compose ls, compose version, compose stats,
    compose events, --quiet, --dry-run, --progress]
 It changes only the timing, which does not count:
-  [services.healthcheck.start_interval, compose up --timeout, compose start --wait, --wait-timeout]
+  [services.healthcheck.start_interval, compose up --timeout, compose start --wait, --wait-timeout, --stop-timeout]
 The test sends no packets:
   [services.dns, services.dns_search, services.dns_opt, services.domainname, services.links, services.network_mode,
    services.networks.aliases, services.networks.ipv4_address, services.networks.ipv6_address, services.networks.priority,
