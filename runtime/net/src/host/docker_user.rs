@@ -7,12 +7,13 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 
 use crate::family::Family;
-use crate::host::firewall::IPTABLES_FORWARD;
 use crate::host::uplink::Uplink;
 use crate::sys::netlink::Socket;
 use crate::sys::nft::{self, Batch, Chain, Expression, Hook, HookPoint, RuleMatches};
 use crate::tables::{FORWARDED, docker_view};
 
+/// The chain in which iptables filters forwarded packets.
+pub(super) const FORWARD: &str = "FORWARD";
 pub(crate) const DOCKER_USER: &str = "DOCKER-USER";
 /// The table of iptables that has the chain.
 const TABLE: &str = "filter";
@@ -30,7 +31,7 @@ pub(super) fn create_forward(tables: &mut Socket, family: Family) -> io::Result<
     let forward = Chain {
         family: family.number(),
         table: TABLE.into(),
-        name: IPTABLES_FORWARD.1.into(),
+        name: FORWARD.into(),
         hook: HookPoint::Forward,
         drops_by_default: false,
     };
@@ -163,7 +164,7 @@ impl DockerUserRules {
                     }
                 }
             }
-            if decides && has_chain(FORWARDED) && !has_chain(IPTABLES_FORWARD.1) {
+            if decides && has_chain(FORWARDED) && !has_chain(FORWARD) {
                 let gap = Some("no packet passes DOCKER-USER: run `iptables -A FORWARD -j DOCKER-USER`, or the same with ip6tables".into());
                 return Ok(Self { exist: true, gap });
             }

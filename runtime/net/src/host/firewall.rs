@@ -15,7 +15,7 @@ use crate::sys::netlink::{Socket, find, short};
 use crate::sys::nft::{self, Chain, FoundRule, HookPoint};
 
 /// The chain (with its table) in which iptables filters forwarded packets. Docker and ufw use it as well.
-pub(crate) const IPTABLES_FORWARD: (&str, &str) = ("filter", "FORWARD");
+pub(crate) const IPTABLES_FORWARD: (&str, &str) = ("filter", docker_user::FORWARD);
 /// The chain (with its table) in which firewalld filters forwarded packets.
 pub(crate) const FIREWALLD_FORWARD: (&str, &str) = ("firewalld", "filter_FORWARD");
 /// The chain (with its table) in which firewalld filters received packets.
