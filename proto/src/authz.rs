@@ -255,7 +255,7 @@ mod tests {
             names.join(" "),
             "CompareStack DescribeVolumes DiskUse Events FindContainer Get GetInfo InspectContainer InspectImage InspectProxy List ListClusterVolumes \
              ListContainers ListHostNetworks ListImages ListProblems ListRoutes ListVolumes ServiceHistory ServiceWhy StackHistory Stats Top \
-             UsageHistory VolumeHistory Watch"
+             UsageHistory VolumeHistory WaitContainer Watch"
         );
     }
 

@@ -343,6 +343,7 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("agent/worker/src/tasks/", ""),
     ("agent/worker/src/events.rs", ""),
     ("agent/core/src/drain.rs", ""),
+    ("agent/core/src/hooks.rs", "container.pre_stop"),
     ("agent/core/src/readiness.rs", ""),
     // A deploy passes a view of the service for each container.
     ("clients/client/src/stack/per_container.rs", ""),
