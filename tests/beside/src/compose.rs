@@ -9,17 +9,12 @@ mod life;
 // One life on one system.
 mod docker;
 mod player;
-mod record;
 
 // The comparison.
-mod campaign;
 mod excuses;
+mod judge;
 mod replay;
 mod shrink;
 
-pub use campaign::Campaign;
-pub use coverage::count;
-pub use draw_steps::draw;
+pub use judge::Compose;
 pub use life::Life;
-pub use record::Record;
-pub use replay::{Candidate, Difference, Verdict};

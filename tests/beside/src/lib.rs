@@ -9,6 +9,18 @@ mod observation;
 mod process;
 mod registry;
 mod site;
+mod watch;
+
+// Records, and the comparison with them.
+mod campaign;
+mod record;
+mod shrink;
+mod verdict;
 
 // The judges.
 pub mod compose;
+pub mod helm;
+
+pub use campaign::{Campaign, Judge};
+pub use record::{Record, Script};
+pub use verdict::{Candidate, Difference, Verdict};

@@ -1,33 +1,85 @@
-//! The command line of the test beside Docker Compose.
+//! The command line of the tests beside Docker Compose and Helm.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 use std::{fs, io};
 
-use beside::compose::{Campaign, Candidate, Life, count, draw};
-use clap::{Args, Parser};
+use beside::compose::Compose;
+use beside::helm::Kubernetes;
+use beside::{Campaign, Candidate, Judge};
+use clap::{Args, Parser, Subcommand};
 
 /// All lives of a run are in memory, and so many take days.
 const SEEDS_MAX: u64 = 100_000;
 
 /// Compare rswarm with Docker Compose. Start this as root, through .ci/apart.
 #[derive(Parser)]
-enum Command {
+enum CommandLine {
+    #[command(flatten)]
+    Compose(Command<ComposeFlag>),
+    /// Do the same with charts and manifests, and with Kubernetes as the judge
+    #[command(subcommand)]
+    Helm(Command<KubernetesFlag>),
+}
+
+/// The flag that tells where the programs of a judge are.
+trait JudgeFlag: Args {
+    type Judge: Judge;
+
+    fn judge(self) -> io::Result<Self::Judge>;
+}
+
+#[derive(Args)]
+struct ComposeFlag {
+    /// Ask this docker-compose about lives without a record
+    #[arg(long = "compose", env = "BESIDE_COMPOSE", value_name = "FILE")]
+    judge: Option<PathBuf>,
+}
+
+impl JudgeFlag for ComposeFlag {
+    type Judge = Compose;
+
+    fn judge(self) -> io::Result<Self::Judge> {
+        self.judge.as_deref().map(program).transpose().map(Compose::new)
+    }
+}
+
+#[derive(Args)]
+struct KubernetesFlag {
+    /// Ask the Kubernetes whose programs are in this folder about lives without a record
+    #[arg(long = "kubernetes", env = "BESIDE_KUBERNETES", value_name = "FOLDER")]
+    judge: Option<PathBuf>,
+}
+
+impl JudgeFlag for KubernetesFlag {
+    type Judge = Kubernetes;
+
+    fn judge(self) -> io::Result<Self::Judge> {
+        self.judge
+            .as_deref()
+            .map(program)
+            .transpose()
+            .map(Kubernetes::new)
+    }
+}
+
+#[derive(Subcommand)]
+enum Command<F: Args> {
     /// Print lives
     Print(Lives),
     /// Count the lives that have each key, command and flag
     Count(Lives),
-    /// Record the answers of Compose
-    Record(Settings),
-    /// Ask Compose again, and compare it with its own records
-    SelfCheck(Settings),
-    /// Compare a program with the answers of Compose
+    /// Record the answers of the judge
+    Record(Settings<F>),
+    /// Ask the judge again, and compare it with its own records
+    SelfCheck(Settings<F>),
+    /// Compare a program with the answers of the judge
     Compare {
         /// Program to test
         rswarm: PathBuf,
         #[command(flatten)]
-        settings: Settings,
+        settings: Settings<F>,
         /// Run so many managers, and type the commands on changing ones
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=3))]
         hosts: u8,
@@ -38,7 +90,7 @@ enum Command {
         #[arg(long, default_value_t = 30)]
         patience: u32,
         /// Try so many smaller lives for each difference
-        #[arg(long, default_value_t = 0, value_name = "TRIES", requires = "compose")]
+        #[arg(long, default_value_t = 0, value_name = "TRIES", requires = "judge")]
         shrink: usize,
     },
 }
@@ -51,12 +103,11 @@ struct Lives {
 }
 
 #[derive(Args)]
-struct Settings {
+struct Settings<F: Args> {
     #[command(flatten)]
     lives: Lives,
-    /// Ask this docker-compose about lives without a record
-    #[arg(long, env = "BESIDE_COMPOSE", value_name = "FILE")]
-    compose: Option<PathBuf>,
+    #[command(flatten)]
+    judge: F,
     /// Keep records and shrunk lives in this folder
     #[arg(long, env = "BESIDE_RECORDS", default_value = "target/beside")]
     records: PathBuf,
@@ -69,7 +120,7 @@ struct Settings {
 }
 
 impl Lives {
-    fn read(&self) -> io::Result<Vec<(String, Life)>> {
+    fn read<J: Judge>(&self) -> io::Result<Vec<(String, J::Life)>> {
         let mut lives = Vec::new();
         for word in &self.lives {
             let wrong = |cause: String| io::Error::other(format!("read {word}: {cause}"));
@@ -78,7 +129,7 @@ impl Lives {
                 if last < first || last - first >= SEEDS_MAX {
                     return Err(wrong(format!("a range needs 1 to {SEEDS_MAX} seeds")));
                 }
-                lives.extend((first..=last).map(|seed| (seed.to_string(), draw(seed))));
+                lives.extend((first..=last).map(|seed| (seed.to_string(), J::draw(seed))));
             } else {
                 let text = fs::read_to_string(word).map_err(|error| wrong(error.to_string()))?;
                 let life = serde_yaml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
@@ -96,11 +147,11 @@ impl Lives {
     }
 }
 
-impl Settings {
-    fn campaign(self) -> io::Result<Campaign> {
+impl<F: JudgeFlag> Settings<F> {
+    fn campaign(self) -> io::Result<Campaign<F::Judge>> {
         Ok(Campaign {
-            lives: self.lives.read()?,
-            compose: self.compose.as_deref().map(program).transpose()?,
+            lives: self.lives.read::<F::Judge>()?,
+            judge: self.judge.judge()?,
             records: self.records,
             jobs: self.jobs,
             verbose: self.verbose,
@@ -112,16 +163,17 @@ fn program(path: &Path) -> io::Result<PathBuf> {
     fs::canonicalize(path).map_err(|error| io::Error::other(format!("find {}: {error}", path.display())))
 }
 
-fn execute(command: Command) -> io::Result<bool> {
+fn execute<F: JudgeFlag>(command: Command<F>) -> io::Result<bool> {
     match command {
         Command::Print(lives) => {
-            for (name, life) in lives.read()? {
+            for (name, life) in lives.read::<F::Judge>()? {
                 print!("# {name}\n{life}");
             }
             Ok(true)
         }
         Command::Count(lives) => {
-            for (item, lives) in count(lives.read()?.iter().map(|(_, life)| life)) {
+            let lives = Vec::from_iter(lives.read::<F::Judge>()?.into_iter().map(|(_, life)| life));
+            for (item, lives) in F::Judge::count(&lives) {
                 println!("{lives:6} {item}");
             }
             Ok(true)
@@ -148,7 +200,11 @@ fn execute(command: Command) -> io::Result<bool> {
 }
 
 fn main() -> ExitCode {
-    match execute(Command::parse()) {
+    let passed = match CommandLine::parse() {
+        CommandLine::Compose(command) => execute(command),
+        CommandLine::Helm(command) => execute(command),
+    };
+    match passed {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {

@@ -5,6 +5,7 @@
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::{fs, io, thread};
 
 use hosts::Host;
@@ -16,6 +17,8 @@ use crate::observation::{FATE, KEPT, NEW, RESTARTED, View};
 
 /// The child of `app.sh`.
 const READY: &[u8] = b"/bin/busybox\0sleep\x0086400\0";
+/// An address without a server may drop packets.
+const FETCH_LIMIT: &str = "2s";
 /// A file outside all volumes, in which the test notes the host name.
 const OWN_FILE: &str = "root/own/hostname";
 /// Host names that a project chooses begin with this. Others are generated, and only their changes count.
@@ -63,6 +66,33 @@ impl Process {
             // The process may have ended already.
             let _ = rustix::process::kill_process(pid, signal);
         }
+    }
+
+    /// The kubelet names the namespace of a pod in its first search domain.
+    pub(crate) fn is_in_namespace(&self, name: &str) -> bool {
+        fs::read_to_string(self.path("root/etc/resolv.conf"))
+            .is_ok_and(|text| text.contains(&format!("search {name}.svc.")))
+    }
+
+    /// Fetches a page with the network and the resolver of the container.
+    pub(crate) fn fetch(&self, address: &str) -> Option<String> {
+        let output = Command::new("timeout")
+            .args([
+                FETCH_LIMIT,
+                "nsenter",
+                "--net",
+                "--root",
+                "--target",
+                &self.pid.to_string(),
+            ])
+            .args(["/bin/busybox", "wget", "-qO-", &format!("http://{address}/")])
+            .env_clear()
+            .output()
+            .ok()?;
+        output
+            .status
+            .success()
+            .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
     fn hostname(&self) -> io::Result<String> {

@@ -1,6 +1,8 @@
 //! The hosts of one system. Each has a disk in memory, a registry, and its own copy of the project at the same path.
 
 use std::ffi::OsStr;
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -8,6 +10,7 @@ use std::{fs, io, thread};
 
 use hosts::{CommandOutput, Host, Hosts};
 use rustix::mount::{MountFlags, MountPropagationFlags};
+use serde_json::Value;
 
 use crate::process::Process;
 use crate::registry::Registry;
@@ -20,6 +23,8 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 pub(crate) struct Site {
     pub(crate) registry: Registry,
     pub(crate) hosts: Hosts,
+    /// The `PATH` of commands.
+    path: String,
 }
 
 impl Site {
@@ -38,22 +43,34 @@ impl Site {
         }
         let registry = Registry::start(&hosts)?;
         registry.reset();
-        Ok(Self { registry, hosts })
+        Ok(Self {
+            registry,
+            hosts,
+            path: "/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/bin".to_owned(),
+        })
+    }
+
+    /// Lets commands find the programs of a folder first.
+    pub(crate) fn add_programs(&mut self, folder: &Path) {
+        self.path = format!("{}:{}", folder.display(), self.path);
     }
 
     /// Makes a cluster of rswarm in which each host is a manager.
     pub(crate) fn cluster(rswarm: &Path, count: u8) -> io::Result<Self> {
-        let site = Self::new(rswarm, count)?;
-        for host in site.hosts.all() {
+        Self::new(rswarm, count)?.into_cluster(rswarm)
+    }
+
+    pub(crate) fn into_cluster(self, rswarm: &Path) -> io::Result<Self> {
+        for host in self.hosts.all() {
             let socket = host.dir().join("docker.sock");
             host.boot_with(&[("RSWARM_DOCKER_SOCKET", &socket.to_string_lossy())])
                 .and_then(|()| host.answers())
                 .map_err(io::Error::other)?;
         }
-        let first = site.hosts.host(1);
-        let run = |host, line: &str| succeeded(line, site.run(host, rswarm, line)?);
+        let first = self.hosts.host(1);
+        let run = |host, line: &str| succeeded(line, self.run(host, rswarm, line)?);
         run(first, &format!("swarm init --advertise-addr {}", first.address()))?;
-        for host in &site.hosts.all()[1..] {
+        for host in &self.hosts.all()[1..] {
             let token = run(first, "swarm join-token -q manager")?;
             run(
                 host,
@@ -62,8 +79,8 @@ impl Site {
         }
         // `swarm join` may end before its node answers as a manager.
         let began = Instant::now();
-        for host in site.hosts.all() {
-            let is_ready = |states: String| states.matches("Ready").count() == usize::from(count);
+        for host in self.hosts.all() {
+            let is_ready = |states: String| states.matches("Ready").count() == self.hosts.all().len();
             while !run(host, "node ls --format {{.Status}}").is_ok_and(is_ready) {
                 if began.elapsed() > COMMAND_LIMIT {
                     return Err(io::Error::other(format!(
@@ -75,7 +92,7 @@ impl Site {
                 thread::sleep(POLL_INTERVAL);
             }
         }
-        Ok(site)
+        Ok(self)
     }
 
     /// The place where the test finds a host's copy of the project.
@@ -92,7 +109,7 @@ impl Site {
             .arg(program);
         command
             .env_clear()
-            .env("PATH", "/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/bin")
+            .env("PATH", &self.path)
             .env("HOME", host.dir())
             .env("RSWARM_SOCKET", host.socket())
             .env(
@@ -127,6 +144,27 @@ impl Site {
             err: text(&output.stderr),
             took: began.elapsed(),
         })
+    }
+
+    /// Asks the API of a judge at a socket in the folder of the first host.
+    pub(crate) fn call(&self, socket: &str, method: &str, path: &str) -> io::Result<Value> {
+        let mut stream = UnixStream::connect(self.hosts.host(1).dir().join(socket))?;
+        stream.set_read_timeout(Some(COMMAND_LIMIT))?;
+        stream.write_all(
+            format!("{method} {path} HTTP/1.0\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n").as_bytes(),
+        )?;
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer)?;
+        match answer
+            .split_once("\r\n\r\n")
+            .filter(|(head, _)| head.starts_with("HTTP/1.0 2"))
+        {
+            Some((_, "")) => Ok(Value::Null),
+            Some((_, body)) => Ok(serde_json::from_str(body)?),
+            None => Err(io::Error::other(format!(
+                "ask {socket} to {method} {path}: {answer}"
+            ))),
+        }
     }
 
     pub(crate) fn processes(&self) -> Vec<Process> {

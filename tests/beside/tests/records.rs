@@ -5,14 +5,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 use std::{fs, io, thread};
 
-use beside::compose::{Candidate, Record};
+use beside::compose::Compose;
+use beside::helm::Kubernetes;
+use beside::{Candidate, Judge, Record};
 use libtest_mimic::{Arguments, Failed, Trial};
 
 /// A passing life does not wait for this time, so it can be long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// The lives of a folder mostly wait, so they run side by side in one test.
-fn all_agree(candidate: &Candidate, folder: &str) -> Result<(), Failed> {
+fn all_agree<J: Judge>(candidate: &Candidate, folder: &str) -> Result<(), Failed> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("records").join(folder);
     let files = fs::read_dir(folder)?
         .map(|entry| Ok(entry?.path()))
@@ -20,7 +22,7 @@ fn all_agree(candidate: &Candidate, folder: &str) -> Result<(), Failed> {
     if files.is_empty() {
         return Err("the folder has no records".into());
     }
-    let failure = |file: &PathBuf| match Record::read(file).and_then(|record| candidate.replay(&record)) {
+    let failure = |file: &PathBuf| match Record::read(file).and_then(|record| J::replay(candidate, &record)) {
         Ok(verdict) => Some(format!(
             "{}: {}\n{}",
             file.display(),
@@ -50,15 +52,36 @@ fn main() -> ExitCode {
     let built = Path::new(env!("CARGO_BIN_EXE_beside")).with_file_name("rswarm");
     let rswarm = std::env::var_os("RSWARM_PROGRAM").map_or(built, PathBuf::from);
     let can_run = rswarm.exists() && rustix::process::geteuid().is_root();
-    let trials = [(1, "one-host"), (3, "three-hosts")].map(|(hosts, folder)| {
-        let candidate = Candidate {
-            rswarm: rswarm.clone(),
-            hosts,
-            patience: PATIENCE,
-            ignored: Vec::new(),
+    let trial =
+        |name: &str, hosts, folder: &'static str, check: fn(&Candidate, &str) -> Result<(), Failed>| {
+            let candidate = Candidate {
+                rswarm: rswarm.clone(),
+                hosts,
+                patience: PATIENCE,
+                ignored: Vec::new(),
+            };
+            Trial::test(name, move || check(&candidate, folder)).with_ignored_flag(!can_run)
         };
-        let name = format!("lives on {} agree with Compose", folder.replace('-', " "));
-        Trial::test(name, move || all_agree(&candidate, folder)).with_ignored_flag(!can_run)
-    });
+    let trials = [
+        trial(
+            "lives on one host agree with Compose",
+            1,
+            "one-host",
+            all_agree::<Compose>,
+        ),
+        trial(
+            "lives on three hosts agree with Compose",
+            3,
+            "three-hosts",
+            all_agree::<Compose>,
+        ),
+        // Without helm, `tests/run` skips this test by its name.
+        trial(
+            "recorded lives of manifests or a chart of helm agree with Kubernetes",
+            1,
+            "helm",
+            all_agree::<Kubernetes>,
+        ),
+    ];
     libtest_mimic::run(&Arguments::from_args(), trials.into()).exit_code()
 }

@@ -20,7 +20,7 @@ const NAMED: &[&str] = &[
 ];
 
 /// Counts the lives that have each key (`services.init`), command (`compose up`) and flag (`compose up -d`).
-pub fn count<'a>(lives: impl IntoIterator<Item = &'a Life>) -> BTreeMap<String, usize> {
+pub(super) fn count<'a>(lives: impl IntoIterator<Item = &'a Life>) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for life in lives {
         let mut items = BTreeSet::new();

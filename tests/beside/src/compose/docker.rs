@@ -1,19 +1,17 @@
 //! A host with the real dockerd, which answers one life after the other.
 
-use std::io::{self, Read, Write};
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::time::Instant;
-use std::{fs, thread};
+use std::{fs, io, thread};
 
 use serde_json::{Value, json};
 
 use super::draw_project::plain_service;
-use super::life::{Life, MAIN_FILE, Step};
+use super::life::{Life, MAIN_FILE, Record, Step};
 use super::player::Player;
-use super::record::{Answer, Record};
 use crate::observation::{FATE, NEW, Observation};
+use crate::record::{Answer, failure};
 use crate::site::{COMMAND_LIMIT, POLL_INTERVAL, Site, succeeded};
 
 /// With a `/run` of its own, dockerd finds no containerd of the machine, and leaves no files there.
@@ -104,44 +102,19 @@ impl Docker {
     }
 
     fn call(&self, method: &str, path: &str) -> io::Result<Value> {
-        let mut stream = UnixStream::connect(self.site.hosts.host(1).dir().join("docker.sock"))?;
-        stream.set_read_timeout(Some(COMMAND_LIMIT))?;
-        stream.write_all(format!("{method} {path} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes())?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        match answer
-            .split_once("\r\n\r\n")
-            .filter(|(head, _)| head.starts_with("HTTP/1.0 2"))
-        {
-            Some((_, "")) => Ok(Value::Null),
-            Some((_, body)) => Ok(serde_json::from_str(body)?),
-            None => Err(io::Error::other(format!(
-                "ask dockerd to {method} {path}: {answer}"
-            ))),
-        }
+        self.site.call("docker.sock", method, path)
     }
 
     pub(super) fn ask(&self, life: &Life) -> io::Result<Record> {
         let mut player = Player::new(&self.site, (&self.compose, ""), &life.files)?;
         let mut answers = Vec::new();
         for step in &life.steps {
-            let failure = match player.take(step)? {
-                Some(output) if output.code.is_none() => {
-                    return Err(io::Error::other(format!(
-                        "Compose hangs in {step}: {}",
-                        output.all()
-                    )));
-                }
-                Some(output) if !output.ok() => {
-                    Some(output.err.trim().lines().last().unwrap_or_default().to_owned())
-                }
-                _ => None,
-            };
+            let failure = failure(step, player.take(step)?)?;
             answers.push(Answer {
                 failure,
                 seen: self.settle(&mut player)?,
             });
-            player.end_step();
+            player.watch.end_step();
         }
         self.clear()?;
         Ok(Record {
@@ -156,8 +129,9 @@ impl Docker {
         let (began, mut last) = (Instant::now(), None);
         while began.elapsed() < COMMAND_LIMIT {
             let seen = player.observe();
-            let is_settled = !player.has_unfinished_runs()
-                && texts(&self.call("GET", "/containers/json")?, "Id").count() == player.running().len();
+            let is_settled = !player.watch.has_unfinished_runs()
+                && texts(&self.call("GET", "/containers/json")?, "Id").count()
+                    == player.watch.running().len();
             if is_settled && last.as_ref() == Some(&seen) {
                 return Ok(seen);
             }

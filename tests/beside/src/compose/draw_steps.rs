@@ -19,7 +19,7 @@ struct Author {
 }
 
 /// Draws the life of a seed.
-pub fn draw(seed: u64) -> Life {
+pub(super) fn draw(seed: u64) -> Life {
     let mut dice = Dice(seed);
     let files = draw_project(&mut dice);
     let habit = match dice.below(20) {

@@ -3,9 +3,8 @@
 use serde_json::Value;
 
 use super::draw_project::SEPARATE_FILE;
-use super::life::{MAIN_FILE, Step, first_key, services};
+use super::life::{MAIN_FILE, Record, Step, first_key, services};
 use super::player::ANONYMOUS;
-use super::record::Record;
 use crate::observation::{DISK, FATE, KEPT, Mismatch, NEW, Observation};
 use crate::process::step_of;
 

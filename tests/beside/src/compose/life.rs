@@ -6,6 +6,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::record::Script;
+
+pub(super) type Record = crate::record::Record<Life>;
+
 pub(super) const MAIN_FILE: &str = "compose.yaml";
 /// Flags that take the next word as their value.
 const FLAGS_WITH_VALUES: &[&str] = &[
@@ -163,6 +167,12 @@ impl Life {
             .iter()
             .for_each(|step| step.change(&mut files));
         files
+    }
+}
+
+impl Script for Life {
+    fn steps(&self) -> Vec<String> {
+        self.steps.iter().map(Step::to_string).collect()
     }
 }
 

@@ -1,10 +1,8 @@
 //! Takes the steps of a life on one system, and observes their effects. Both systems get the same code.
 
-use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use std::{fs, io, thread};
 
 use hosts::CommandOutput;
@@ -12,11 +10,10 @@ use rustix::process::Signal;
 
 use super::life::{Files, Step};
 use crate::observation::{DISK, Observation};
-use crate::process::{Process, entries, marks};
+use crate::process::{entries, marks};
 use crate::site::{COMMAND_LIMIT, POLL_INTERVAL, Site};
+use crate::watch::Watch;
 
-/// A one-time service ends when no process has come or gone for this time. Its failure then interrupts no start of another service.
-const CALM: Duration = Duration::from_millis(1200);
 /// The aspect of [`DISK`] with the marks of all anonymous volumes, whose names differ between the systems.
 pub(super) const ANONYMOUS: &str = "anonymous-volumes";
 
@@ -25,15 +22,7 @@ pub(super) struct Player<'a> {
     /// The program, and its words before each command.
     tool: (&'a Path, &'a str),
     files: Files,
-    /// The index of the current step.
-    step: usize,
-    /// The processes at the end of the last step, and the one-time processes since.
-    known: BTreeSet<Process>,
-    /// The one-time processes of this step.
-    runs: Observation,
-    /// The processes at the last look, and the time since which they are the same.
-    running: Vec<Process>,
-    changed: Instant,
+    pub(super) watch: Watch<'a>,
 }
 
 impl<'a> Player<'a> {
@@ -42,11 +31,7 @@ impl<'a> Player<'a> {
             site,
             tool,
             files: Files::new(),
-            step: 0,
-            known: BTreeSet::new(),
-            runs: Observation::default(),
-            running: Vec::new(),
-            changed: Instant::now(),
+            watch: Watch::new(site, None),
         };
         player.write(files.clone())?;
         Ok(player)
@@ -85,7 +70,7 @@ impl<'a> Player<'a> {
                 self.write(files)?;
             }
             Step::Crash { crash, code } => self.crash(crash, *code)?,
-            Step::Push { push } => self.site.registry.push(push, self.step + 1),
+            Step::Push { push } => self.site.registry.push(push, self.watch.step + 1),
         }
         Ok(None)
     }
@@ -93,16 +78,8 @@ impl<'a> Player<'a> {
     fn command(&mut self, words: &str, manager: usize) -> io::Result<CommandOutput> {
         let (site, (program, prefix)) = (self.site, self.tool);
         let host = &site.hosts.all()[manager % site.hosts.all().len()];
-        let (sender, output) = mpsc::channel();
-        thread::scope(|scope| {
-            scope.spawn(move || sender.send(site.run(host, program, &format!("{prefix} {words}"))));
-            loop {
-                match output.recv_timeout(POLL_INTERVAL) {
-                    Err(RecvTimeoutError::Timeout) => self.look(),
-                    ended => return ended.map_err(io::Error::other)?,
-                }
-            }
-        })
+        self.watch
+            .during(|| site.run(host, program, &format!("{prefix} {words}")))
     }
 
     fn crash(&self, subject: &str, code: u8) -> io::Result<()> {
@@ -130,49 +107,15 @@ impl<'a> Player<'a> {
         Ok(())
     }
 
-    /// Lists the processes. A one-time process waits until this has seen it, so no run is missed.
-    fn look(&mut self) {
-        let running = self.site.processes();
-        if running != self.running {
-            (self.running, self.changed) = (running, Instant::now());
-        }
-        for process in self.running.iter().filter(|process| process.runs_once) {
-            if self.known.contains(process) {
-                if self.changed.elapsed() > CALM {
-                    process.signal(Signal::USR1);
-                }
-            } else if let Ok(view) = process.view(self.step, false) {
-                self.runs.add(&process.subject, view);
-                process.leave_marks(self.step);
-                self.known.insert(process.clone());
-            }
-        }
-    }
-
-    /// The processes at the last observation.
-    pub(super) fn running(&self) -> &[Process] {
-        &self.running
-    }
-
-    pub(super) fn has_unfinished_runs(&self) -> bool {
-        self.running.iter().any(|process| process.runs_once)
-    }
-
     pub(super) fn observe(&mut self) -> Observation {
-        self.look();
-        let mut observation = self.runs.clone();
-        for process in self.running.iter().filter(|process| !process.runs_once) {
-            if let Ok(view) = process.view(self.step, self.known.contains(process)) {
-                observation.add(&process.subject, view);
-            }
-        }
+        let mut observation = self.watch.observe();
         for host in self.site.hosts.all() {
             let volumes = entries(&host.data().join("volumes"))
                 .map(|(name, path)| (format!("volume {name}"), path.join("_data")));
             let folders = entries(&Site::project_on(host).join("data"))
                 .map(|(name, path)| (format!("folder {name}"), path));
             for (place, path) in volumes.chain(folders) {
-                let marks = marks(&path, self.step);
+                let marks = marks(&path, self.watch.step);
                 if !place.contains("store") {
                     observation.add(DISK, marks.into_iter().map(|mark| (ANONYMOUS.to_owned(), mark)));
                 } else if !marks.is_empty() {
@@ -181,14 +124,5 @@ impl<'a> Player<'a> {
             }
         }
         observation
-    }
-
-    pub(super) fn end_step(&mut self) {
-        self.running
-            .iter()
-            .for_each(|process| process.leave_marks(self.step));
-        self.known = self.running.iter().cloned().collect();
-        self.runs = Observation::default();
-        self.step += 1;
     }
 }

@@ -1,76 +1,20 @@
 //! Gives a recorded life to rswarm, and finds its first difference from Compose.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::time::{Duration, Instant};
-use std::{fmt, io, thread};
+use std::{io, thread};
 
 use hosts::CommandOutput;
 
 use super::excuses::{History, WayOn, deploys};
-use super::life::Step;
+use super::life::{Record, Step};
 use super::player::Player;
-use super::record::Record;
 use crate::observation::{Mismatch, Observation};
-use crate::site::{POLL_INTERVAL, Site};
+use crate::record::Answer;
+use crate::site::Site;
+use crate::verdict::{Candidate, HOLD, LONG_HOLD, Verdict, Wait, other_ending};
 
-/// Agreement must last so long, because a cluster may act after its command has ended. A later act shows in the next step.
-const HOLD: Duration = Duration::from_millis(600);
-/// The same after a crash and at the end of a life. It is twice the default delay of a restart.
-const LONG_HOLD: Duration = Duration::from_secs(10);
 /// A command may meet two wrong managers and two guards.
 const REFUSALS_MAX: usize = 4;
-/// The exit code of a panic, which agrees with no failure of Compose.
-const PANIC: i32 = 101;
-
-/// A program of rswarm, and the way to test it.
-#[derive(Debug, Clone)]
-pub struct Candidate {
-    /// The absolute path of the program.
-    pub rswarm: PathBuf,
-    /// The number of hosts, which are all managers.
-    pub hosts: u8,
-    /// The time in which the containers must reach the recorded state after a step.
-    pub patience: Duration,
-    /// Kinds that do not count, such as `restart:hostname`, or `hostname` after any step.
-    pub ignored: Vec<String>,
-}
-
-/// The result of one life.
-#[derive(Debug, Default)]
-pub struct Verdict {
-    /// The first difference that is not on the list.
-    pub difference: Option<Difference>,
-    /// The rows of the list that the life has needed.
-    pub excused: BTreeSet<&'static str>,
-    /// The defect of Compose at which the life has ended without a verdict.
-    pub unjudged: Option<&'static str>,
-    /// The number of steps that have agreed.
-    pub agreed_steps: usize,
-    /// The commands with their output, and the observations.
-    pub transcript: String,
-}
-
-/// A step with another effect than in Compose.
-#[derive(Debug, Clone)]
-pub struct Difference {
-    pub(super) step: usize,
-    /// The verb of the step and the kind of its first mismatch, such as `up:new-not-kept`.
-    pub(super) kind: String,
-    pub(super) details: Vec<String>,
-}
-
-impl fmt::Display for Difference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} in step {}: {}",
-            self.kind,
-            self.step,
-            self.details.join("\n    ")
-        )
-    }
-}
 
 struct Replay<'a> {
     candidate: &'a Candidate,
@@ -88,76 +32,48 @@ enum Ending {
     LifeEnds,
 }
 
-impl Candidate {
-    /// Replays a record on a new cluster.
-    ///
-    /// # Errors
-    /// If the cluster cannot be made, or a step cannot be taken.
-    pub fn replay(&self, record: &Record) -> io::Result<Verdict> {
-        let site = Site::cluster(&self.rswarm, self.hosts)?;
-        let player = Player::new(&site, (&self.rswarm, "compose"), &record.life.files)?;
-        let mut replay = Replay {
-            candidate: self,
-            record,
-            player,
-            seen: Vec::new(),
-            origins: BTreeSet::new(),
-            verdict: Verdict::default(),
-        };
-        for (index, step) in record.life.steps.iter().enumerate() {
-            replay.verdict.unjudged = record.answers[index].defect_of_judge();
-            if replay.verdict.unjudged.is_some() {
-                break;
-            }
-            let Ending::Taken(output) = replay.take(step.clone())? else {
-                break;
-            };
-            let ending =
-                output.and_then(|output| other_ending(&output, record.answers[index].failure.as_deref()));
-            let found = ending.filter(|(kind, _)| !self.ignores(step, kind)).or_else(|| {
-                let mismatches = replay.settle(step);
-                Some((
-                    mismatches.first()?.kind(),
-                    mismatches.iter().map(Mismatch::to_string).collect(),
-                ))
-            });
-            if let Some((kind, mut details)) = found {
-                details.insert(0, step.to_string());
-                replay.verdict.difference = Some(Difference {
-                    step: index,
-                    kind: format!("{}:{kind}", step.line().verb),
-                    details,
-                });
-                break;
-            }
-            replay.player.end_step();
-            replay.verdict.agreed_steps += 1;
+pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdict> {
+    let site = Site::cluster(&candidate.rswarm, candidate.hosts)?;
+    let player = Player::new(&site, (&candidate.rswarm, "compose"), &record.life.files)?;
+    let mut replay = Replay {
+        candidate,
+        record,
+        player,
+        seen: Vec::new(),
+        origins: BTreeSet::new(),
+        verdict: Verdict::default(),
+    };
+    for (index, step) in record.life.steps.iter().enumerate() {
+        replay.verdict.unjudged = defect_of_judge(&record.answers[index]);
+        if replay.verdict.unjudged.is_some() {
+            break;
         }
-        Ok(replay.verdict)
+        let Ending::Taken(output) = replay.take(step.clone())? else {
+            break;
+        };
+        let ending =
+            output.and_then(|output| other_ending(&output, record.answers[index].failure.as_deref()));
+        replay.verdict.difference =
+            candidate.difference(index, step, step.line().verb, ending, || replay.settle(step));
+        if replay.verdict.difference.is_some() {
+            break;
+        }
+        replay.player.watch.end_step();
+        replay.verdict.agreed_steps += 1;
     }
-
-    fn ignores(&self, step: &Step, kind: &str) -> bool {
-        self.ignored
-            .iter()
-            .any(|ignored| ignored == kind || ignored.split_once(':') == Some((step.line().verb, kind)))
-    }
+    Ok(replay.verdict)
 }
 
-/// Returns a kind and details if a command has ended otherwise than in Compose.
-fn other_ending(output: &CommandOutput, failure: Option<&str>) -> Option<(String, Vec<String>)> {
-    let (kind, words) = match (output.code, failure) {
-        (None, _) => ("hangs", output.err.clone()),
-        (Some(PANIC), _) => ("panics", output.err.clone()),
-        (Some(0), Some(failure)) => ("succeeds", format!("Compose says: {failure}")),
-        (Some(0), None) | (Some(_), Some(_)) => return None,
-        (Some(_), None) => ("fails", output.err.clone()),
-    };
-    let lines: Vec<String> = words
-        .lines()
-        .filter(|line| !line.is_empty())
-        .map(str::to_owned)
-        .collect();
-    Some((kind.to_owned(), lines[lines.len().saturating_sub(4)..].to_vec()))
+/// Names the defect by which Compose has failed a sound command. Such an answer is no expectation.
+fn defect_of_judge(answer: &Answer) -> Option<&'static str> {
+    let failure = answer.failure.as_deref()?;
+    if failure.contains("distinct values on 'mem_limit'") {
+        Some("refuses mem_limit beside a limit for CPUs")
+    } else if failure.contains(": network ") && failure.ends_with(" not found") {
+        Some("has removed the network of a stopped container")
+    } else {
+        None
+    }
 }
 
 fn add_flag(command: &mut String, verb: &str, flag: &str) {
@@ -249,7 +165,7 @@ impl Replay<'_> {
         } else {
             HOLD
         };
-        let (began, mut agreed) = (Instant::now(), None);
+        let mut wait = Wait::new(self.candidate, hold);
         loop {
             let found = self.player.observe();
             let mut mismatches = self.record.answers[index].seen.mismatches(&found);
@@ -257,22 +173,15 @@ impl Replay<'_> {
             mismatches.retain(|mismatch| {
                 let row = history.excuse(mismatch, &found);
                 excused.extend(row);
-                row.is_none() && !self.candidate.ignores(step, &mismatch.kind())
+                row.is_none() && !self.candidate.ignores(step.line().verb, &mismatch.kind())
             });
-            let is_over = if mismatches.is_empty() && !self.player.has_unfinished_runs() {
-                agreed.get_or_insert_with(Instant::now).elapsed() >= hold
-            } else {
-                agreed = None;
-                // A run that agrees gets more time for its end.
-                began.elapsed() > self.candidate.patience * if mismatches.is_empty() { 4 } else { 1 }
-            };
-            if is_over {
+            if wait.is_over(&mismatches, &self.player.watch) {
                 self.verdict.excused.extend(excused);
                 self.verdict.transcript += &found.to_string();
                 self.seen.push(found);
                 return mismatches;
             }
-            thread::sleep(POLL_INTERVAL.max(began.elapsed() / 8));
+            wait.pause();
         }
     }
 }

@@ -1,11 +1,10 @@
 //! Cuts a life down to the steps, services and keys that its difference needs.
 
-use std::collections::VecDeque;
-
 use serde_json::Value;
 
 use super::draw_project::SEPARATE_FILE;
 use super::life::{Life, MAIN_FILE, Step, first_key, replace_service, services, set};
+use crate::shrink::{earlier_steps, in_rounds};
 
 #[derive(Clone, PartialEq)]
 enum Part {
@@ -15,44 +14,28 @@ enum Part {
     Key(String, String),
 }
 
-/// Shrinks a life whose last step differs. Each try runs both systems, so it removes many parts at once, and halves a group that is needed.
-pub(super) fn shrink(mut life: Life, mut tries: usize, mut still_differs: impl FnMut(&Life) -> bool) -> Life {
-    for parts in [steps, unnamed_services, keys] {
-        let (whole, mut removed) = (life.clone(), Vec::new());
-        let mut groups = VecDeque::from(parts(&whole));
-        groups.retain(|group| !group.is_empty());
-        while let Some(mut group) = groups.pop_front().filter(|_| tries > 0) {
-            let smaller = without(&whole, &[&removed[..], &group].concat());
-            // A file without services is no ordinary project, and may differ for that reason.
-            let is_empty = |name: &str| {
-                smaller
-                    .files
-                    .get(name)
-                    .is_some_and(|file| services(file).next().is_none())
-            };
-            if is_empty(MAIN_FILE) || is_empty(SEPARATE_FILE) {
-                continue;
-            }
-            tries -= 1;
-            if still_differs(&smaller) {
-                life = smaller;
-                removed.extend(group);
-            } else if group.len() > 1 {
-                let second = group.split_off(group.len() / 2);
-                groups.extend([group, second]);
-            }
-        }
-    }
-    life
+/// Shrinks a life whose last step differs.
+pub(super) fn shrink(life: Life, tries: usize, still_differs: impl FnMut(&Life) -> bool) -> Life {
+    let smaller = |whole: &Life, parts: &[Part]| Some(without(whole, parts)).filter(has_services);
+    in_rounds(
+        life,
+        &[steps, unnamed_services, keys],
+        smaller,
+        tries,
+        still_differs,
+    )
 }
 
-/// The first step is a group of its own, because most differences need it.
+/// A file without services is no ordinary project, and may differ for that reason.
+fn has_services(life: &Life) -> bool {
+    [MAIN_FILE, SEPARATE_FILE]
+        .iter()
+        .filter_map(|name| life.files.get(*name))
+        .all(|file| services(file).next().is_some())
+}
+
 fn steps(life: &Life) -> Vec<Vec<Part>> {
-    let last = life.steps.len().saturating_sub(1);
-    vec![
-        (1..last).map(Part::Step).collect(),
-        (0..last.min(1)).map(Part::Step).collect(),
-    ]
+    earlier_steps(life.steps.len(), Part::Step)
 }
 
 fn unnamed_services(life: &Life) -> Vec<Vec<Part>> {

@@ -6,19 +6,49 @@ use std::{fs, io, thread};
 
 use parking_lot::Mutex;
 
-use super::docker::Docker;
-use super::life::Life;
-use super::record::Record;
-use super::replay::{Candidate, Difference};
-use super::shrink::shrink;
+use crate::record::{Record, Script};
+use crate::verdict::{Candidate, Difference, Verdict};
 
-/// Lives, and the way to get the answers of Compose. Each method prints its results, and returns whether all lives have passed.
-#[derive(Debug)]
-pub struct Campaign {
+/// A real tool, and the lives that it judges.
+pub trait Judge: Sync {
+    /// The name in messages.
+    const NAME: &str;
+    /// The files and steps that this tool takes.
+    type Life: Script;
+
+    /// Draws the life of a seed.
+    fn draw(seed: u64) -> Self::Life;
+
+    /// Counts the lives that have each drawn feature.
+    fn count(lives: &[Self::Life]) -> BTreeMap<String, usize>;
+
+    /// Gives a life to the real tool, which starts at the first question.
+    ///
+    /// # Errors
+    /// If the tool does not start, hangs, or does not come to rest.
+    fn ask(&self, life: &Self::Life) -> io::Result<Record<Self::Life>>;
+
+    /// Replays a record on a new cluster of rswarm.
+    ///
+    /// # Errors
+    /// If the cluster cannot be made, or a step cannot be taken.
+    fn replay(candidate: &Candidate, record: &Record<Self::Life>) -> io::Result<Verdict>;
+
+    /// Cuts a life down to the parts that the difference in this step needs.
+    fn shrink(
+        life: Self::Life,
+        step: usize,
+        tries: usize,
+        still_differs: impl FnMut(&Self::Life) -> bool,
+    ) -> Self::Life;
+}
+
+/// Lives, and the way to get the answers of the judge. Each method prints its results, and returns whether all lives have passed.
+pub struct Campaign<J: Judge> {
     /// The lives with their names.
-    pub lives: Vec<(String, Life)>,
-    /// The program `docker-compose`. Without it, each life needs a record.
-    pub compose: Option<PathBuf>,
+    pub lives: Vec<(String, J::Life)>,
+    /// The source of the answers that are not recorded.
+    pub judge: J,
     /// The folder of the records.
     pub records: PathBuf,
     /// The number of lives that run at the same time.
@@ -27,54 +57,30 @@ pub struct Campaign {
     pub verbose: bool,
 }
 
-/// The source of answers for one job. Its dockerd starts at the first question.
-struct Judge<'a> {
-    campaign: &'a Campaign,
-    docker: Option<Docker>,
-}
-
-impl Judge<'_> {
-    fn ask(&mut self, life: &Life) -> io::Result<Record> {
-        let docker = match (self.docker.take(), &self.campaign.compose) {
-            (Some(docker), _) => docker,
-            (None, Some(compose)) => Docker::start(compose)?,
-            (None, None) => {
-                return Err(io::Error::other(
-                    "this needs an answer of Compose that is not recorded: give --compose",
-                ));
-            }
-        };
-        // After an error the state of this dockerd is unknown, so the next life gets a new one.
-        let record = docker.ask(life)?;
-        self.docker = Some(docker);
-        Ok(record)
-    }
-
-    fn record(&mut self, name: &str, life: &Life) -> io::Result<Record> {
-        let path = self.campaign.records.join(Record::file_name(name, life));
+impl<J: Judge> Campaign<J> {
+    fn answers(&self, name: &str, life: &J::Life) -> io::Result<Record<J::Life>> {
+        let path = self.records.join(Record::file_name(name, life));
         if path.try_exists()? {
             return Record::read(&path);
         }
-        let record = self.ask(life)?;
-        fs::create_dir_all(&self.campaign.records)?;
+        let record = self.judge.ask(life)?;
+        fs::create_dir_all(&self.records)?;
         record.write(&path)?;
         Ok(record)
     }
 
     /// Returns a smaller life with the same kind of difference, below that difference as a comment.
     fn shrink(
-        &mut self,
+        &self,
         candidate: &Candidate,
-        life: &Life,
+        life: &J::Life,
         mut difference: Difference,
         tries: usize,
     ) -> String {
-        let mut life = life.clone();
-        life.steps.truncate(difference.step + 1);
-        let small = shrink(life, tries, |smaller| {
+        let small = J::shrink(life.clone(), difference.step, tries, |smaller| {
             let verdict = self
-                .record("part", smaller)
-                .and_then(|record| candidate.replay(&record));
+                .answers("part", smaller)
+                .and_then(|record| J::replay(candidate, &record));
             let same = verdict
                 .ok()
                 .and_then(|verdict| verdict.difference)
@@ -83,21 +89,12 @@ impl Judge<'_> {
         });
         format!("# {}\n{small}", difference.to_string().replace('\n', "\n#"))
     }
-}
 
-impl Campaign {
-    fn each(&self, passes: impl Fn(&mut Judge, &str, &Record) -> io::Result<bool> + Sync) -> bool {
+    fn each(&self, passes: impl Fn(&str, &Record<J::Life>) -> io::Result<bool> + Sync) -> bool {
         let (waiting, passed) = (Mutex::new(self.lives.iter()), Mutex::new(0));
         let work = || {
-            let mut judge = Judge {
-                campaign: self,
-                docker: None,
-            };
             for (name, life) in std::iter::from_fn(|| waiting.lock().next()) {
-                match judge
-                    .record(name, life)
-                    .and_then(|record| passes(&mut judge, name, &record))
-                {
+                match self.answers(name, life).and_then(|record| passes(name, &record)) {
                     Ok(has_passed) => *passed.lock() += usize::from(has_passed),
                     Err(error) => println!("{name}: error: {error}"),
                 }
@@ -113,9 +110,9 @@ impl Campaign {
         passed == self.lives.len()
     }
 
-    /// Asks Compose for each life that has no record.
+    /// Asks the judge for each life that has no record.
     pub fn record(&self) -> bool {
-        self.each(|_, name, record| {
+        self.each(|name, record| {
             let answers = if self.verbose {
                 record.to_string()
             } else {
@@ -126,10 +123,10 @@ impl Campaign {
         })
     }
 
-    /// Asks Compose again, and compares with its record. Nothing is excused.
+    /// Asks the judge again, and compares with its record. Nothing is excused.
     pub fn self_check(&self) -> bool {
-        self.each(|judge, name, record| {
-            let again = judge.ask(&record.life)?;
+        self.each(|name, record| {
+            let again = self.judge.ask(&record.life)?;
             for (index, (first, second)) in record.answers.iter().zip(&again.answers).enumerate() {
                 let mut details: String = first
                     .seen
@@ -148,8 +145,9 @@ impl Campaign {
                 }
                 if !details.is_empty() {
                     println!(
-                        "{name}: Compose differs from itself in step {index}: {}{details}",
-                        record.life.steps[index]
+                        "{name}: {} differs from itself in step {index}: {}{details}",
+                        J::NAME,
+                        record.life.steps()[index]
                     );
                     return Ok(false);
                 }
@@ -159,18 +157,18 @@ impl Campaign {
         })
     }
 
-    /// Compares rswarm with Compose, and shrinks each life that differs with so many tries.
+    /// Compares rswarm with the judge, and shrinks each life that differs with so many tries.
     pub fn compare(&self, candidate: &Candidate, tries: usize) -> bool {
         let (summary, agreed_steps) = (Mutex::new(BTreeMap::<String, Vec<String>>::new()), Mutex::new(0));
-        let passed = self.each(|judge, name, record| {
-            let verdict = candidate.replay(record)?;
+        let passed = self.each(|name, record| {
+            let verdict = J::replay(candidate, record)?;
             let note = |line: String| summary.lock().entry(line).or_default().push(name.to_owned());
             verdict
                 .excused
                 .iter()
                 .for_each(|row| note(format!("excused by {row}")));
             if let Some(defect) = verdict.unjudged {
-                note(format!("ended without a verdict, because Compose {defect}"));
+                note(format!("ended without a verdict, because {} {defect}", J::NAME));
             }
             *agreed_steps.lock() += verdict.agreed_steps;
             let transcript = if self.verbose {
@@ -189,14 +187,14 @@ impl Campaign {
             println!("{transcript}{name}: {difference}");
             note(format!("differs by {}", difference.kind));
             if tries > 0 {
-                let small = judge.shrink(candidate, &record.life, difference, tries);
+                let small = self.shrink(candidate, &record.life, difference, tries);
                 let path = self.records.join(format!("{name}-shrunk.yaml"));
                 fs::write(&path, &small)?;
                 println!("{name}: shrunk to {}\n{small}", path.display());
             }
             Ok(false)
         });
-        let steps: usize = self.lives.iter().map(|(_, life)| life.steps.len()).sum();
+        let steps: usize = self.lives.iter().map(|(_, life)| life.steps().len()).sum();
         println!("{} of {steps} steps have agreed", agreed_steps.into_inner());
         for (line, names) in summary.into_inner() {
             println!("{:4} {line}: {}", names.len(), names.join(" "));

@@ -1,0 +1,158 @@
+//! Gives a recorded life to rswarm, and finds its first difference from Kubernetes.
+
+use std::path::Path;
+use std::{fs, io, thread};
+
+use hosts::CommandOutput;
+
+use super::excuses::History;
+use super::life::{RELEASE, Record, Step};
+use super::player::{Player, System, folder_of_helm};
+use crate::observation::{DISK, Mismatch, Observation};
+use crate::process::entries;
+use crate::site::Site;
+use crate::verdict::{Candidate, HOLD, LONG_HOLD, Verdict, Wait, other_ending};
+
+struct Replay<'a> {
+    candidate: &'a Candidate,
+    site: &'a Site,
+    player: Player<'a>,
+    last: Observation,
+    verdict: Verdict,
+}
+
+pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdict> {
+    let site = &cluster(candidate)?;
+    let player = Player::new(
+        site,
+        System::Rswarm {
+            program: &candidate.rswarm,
+        },
+        &record.life.files,
+    )?;
+    let mut replay = Replay {
+        candidate,
+        site,
+        player,
+        last: Observation::default(),
+        verdict: Verdict::default(),
+    };
+    let mut seen = Vec::new();
+    for (index, step) in record.life.steps.iter().enumerate() {
+        let history = History {
+            answers: &record.answers,
+            seen: &seen,
+        };
+        let output = replay.take_past_guard(step, &history)?;
+        let ending =
+            output.and_then(|output| other_ending(&output, record.answers[index].failure.as_deref()));
+        replay.verdict.difference = candidate.difference(index, step, &step.verb(), ending, || {
+            replay.settle(step, &history)
+        });
+        if replay.verdict.difference.is_some() {
+            break;
+        }
+        seen.push(replay.last.clone());
+        replay.player.watch.end_step();
+        replay.verdict.agreed_steps += 1;
+    }
+    Ok(replay.verdict)
+}
+
+fn cluster(candidate: &Candidate) -> io::Result<Site> {
+    let mut site = Site::new(&candidate.rswarm, candidate.hosts)?;
+    site.add_programs(&folder_of_helm()?);
+    for host in site.hosts.all() {
+        // The question for a Service that is gone stays on the host.
+        let file = host.dir().join("resolv.conf");
+        fs::write(&file, format!("nameserver {}\n", host.address()))?;
+        host.show(&file, Path::new("/etc/resolv.conf"));
+    }
+    site.into_cluster(&candidate.rswarm)
+}
+
+/// The name of the claim for the volume `STACK_NAME` or `STACK_SET_NAME-SLOT`.
+fn claim_of(volume: &str) -> String {
+    let name = volume.strip_prefix(&format!("{RELEASE}_")).unwrap_or(volume);
+    let of_member = || {
+        let (set, rest) = name.split_once('_')?;
+        let (template, slot) = rest.rsplit_once('-')?;
+        Some(format!(
+            "{template}-{set}-{}",
+            slot.parse::<u32>().ok()?.checked_sub(1)?
+        ))
+    };
+    of_member().unwrap_or_else(|| name.to_owned())
+}
+
+/// rswarm makes a folder at its first use, and no application can tell that from an empty one.
+fn is_unused_claim(mismatch: &Mismatch) -> bool {
+    mismatch.subject == DISK
+        && mismatch
+            .expected
+            .iter()
+            .chain(&mismatch.found)
+            .all(String::is_empty)
+}
+
+impl Replay<'_> {
+    fn observe(&mut self) -> Observation {
+        let volumes = self
+            .site
+            .hosts
+            .all()
+            .iter()
+            .flat_map(|host| entries(&host.data().join("volumes")));
+        let claims = Vec::from_iter(volumes.map(|(name, path)| (claim_of(&name), path.join("_data"))));
+        self.player.observe(&claims)
+    }
+
+    fn take(&mut self, step: &Step) -> io::Result<Option<CommandOutput>> {
+        self.verdict.transcript += &format!("  step {}: {step}\n", self.player.watch.step);
+        let output = self.player.take(step)?;
+        if let Some(output) = &output {
+            self.verdict
+                .transcript
+                .extend(output.all().lines().map(|line| format!("    > {line}\n")));
+        }
+        Ok(output)
+    }
+
+    /// Repeats a command with the flag that its refusal names, if the list allows the refusal and nothing has changed.
+    fn take_past_guard(&mut self, step: &Step, history: &History) -> io::Result<Option<CommandOutput>> {
+        let before = self.observe();
+        let output = self.take(step)?;
+        let refusal = output.as_ref().filter(|output| output.code == Some(1));
+        let excuse = refusal.and_then(|output| history.excuse_refusal(&output.err, &before));
+        if let (Some((row, flag)), Step::Command { run, flags }) = (excuse, step) {
+            thread::sleep(HOLD);
+            if self.observe() == before {
+                self.verdict.excused.insert(row);
+                return self.take(&run.with(&format!("{flags} {flag}")));
+            }
+        }
+        Ok(output)
+    }
+
+    /// Waits until the containers agree with the record for a while. Returns the mismatches that outlast the patience.
+    fn settle(&mut self, step: &Step, history: &History) -> Vec<Mismatch> {
+        let is_last = history.seen.len() + 1 == history.answers.len();
+        let mut wait = Wait::new(self.candidate, if is_last { LONG_HOLD } else { HOLD });
+        loop {
+            self.last = self.observe();
+            let (mut mismatches, mut excused) = (history.expected().mismatches(&self.last), Vec::new());
+            mismatches.retain(|mismatch| !is_unused_claim(mismatch));
+            mismatches.retain(|mismatch| {
+                let row = history.excuse(mismatch, &self.last);
+                excused.extend(row);
+                row.is_none() && !self.candidate.ignores(&step.verb(), &mismatch.kind())
+            });
+            if wait.is_over(&mismatches, &self.player.watch) {
+                self.verdict.excused.extend(excused);
+                self.verdict.transcript += &self.last.to_string();
+                return mismatches;
+            }
+            wait.pause();
+        }
+    }
+}
