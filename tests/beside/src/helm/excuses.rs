@@ -60,6 +60,12 @@ impl History<'_> {
     fn has_only_deleted_data_more(&self, mismatch: &Mismatch, found: &Observation) -> bool {
         let mut deleted = BTreeSet::new();
         for claim in found.aspects(DISK) {
+            // A container may see the data only through a new claim of the same name.
+            let is_claimed_again =
+                mismatch.subject != DISK && !self.expected().values(DISK, claim).is_empty();
+            if *claim != mismatch.aspect && !is_claimed_again {
+                continue;
+            }
             let deletion = self.deletion_of(claim);
             deleted.extend(
                 marks(found, claim).filter(|mark| step_of(mark).is_some_and(|step| Some(step) < deletion)),
@@ -151,6 +157,24 @@ mod tests {
             let mismatch = &history.expected().mismatches(&seen(found))[0];
             assert_eq!(history.excuse(mismatch, &seen(found)), row, "{mismatch}");
         }
+    }
+
+    #[test]
+    fn a_container_must_not_keep_a_deleted_claim() {
+        let first = "disk: {claim a: ['']}";
+        let history = History {
+            answers: &answers([first, "web: {data store: ['']}"]),
+            seen: &[seen(first)],
+        };
+        let found = seen("{disk: {claim a: [0.web.store]}, web: {data store: [0.web.store]}}");
+        let mismatches = history.expected().mismatches(&found);
+        let of_web = mismatches.iter().find(|own| own.subject == "web").unwrap();
+        assert_eq!(history.excuse(of_web, &found), None);
+    }
+
+    #[test]
+    fn the_list_has_the_row_for_which_upgrades_prune() {
+        assert!(listed("kept-objects").is_some());
     }
 
     #[test]

@@ -121,6 +121,12 @@ impl Node {
             life: life.clone(),
             answers: answers?,
         };
+        // A mistake in a drawn template would fail on both sides, and they would agree.
+        if let Some(why) = record.answers.first().and_then(|first| first.failure.as_ref()) {
+            return Err(io::Error::other(format!(
+                "the first step has failed in Kubernetes: {why}"
+            )));
+        }
         removal.and(Ok(record))
     }
 
