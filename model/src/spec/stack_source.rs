@@ -73,7 +73,7 @@ pub struct StackSource {
     pub files: BTreeMap<String, String>,
     /// The variables that were looked up, apart from those that `env_files` give. They win over these files.
     pub variables: BTreeMap<String, String>,
-    /// The files and variables that are left out, because they have the content of a secret.
+    /// The files and variables that are left out, because they have the content of a secret or were missing.
     pub omitted: Vec<String>,
     /// Whether all files and variables are left out, because they are too large.
     pub is_too_large: bool,

@@ -621,14 +621,12 @@ impl LoadedProject<'_> {
             compose_files: paths(&found.files),
             env_files: paths(&found.env_files),
             profiles: found.options.profiles.clone(),
+            // The console's editor would take an unlisted env file for an empty one.
+            omitted: Vec::from_iter(found.recorder.unread(&found.folder, self.compose.spared_files())),
             ..StackSource::default()
         };
         let secrets = self.compose.secret_inputs(&found.folder, &found.machine.home);
         let mut source = found.recorder.complete(chosen, &secrets);
-        // The console's editor would take an unlisted env file for an empty one.
-        source
-            .omitted
-            .extend(found.recorder.unread(&source.folder, self.compose.spared_files()));
         // Manifests and the values of charts may have secrets anywhere.
         if self.compose.has_inline_secrets() || found.texts.are_manifests {
             source = source.without_texts();

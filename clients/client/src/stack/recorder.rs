@@ -60,7 +60,8 @@ impl<'a> SourceRecorder<'a> {
     pub(super) fn unread(&self, folder: &str, paths: &[String]) -> BTreeSet<String> {
         let texts = lock(&self.texts);
         let unread = paths.iter().filter(|path| !texts.contains_key(*path));
-        unread.map(|path| inside(folder, path)).collect()
+        let folder = without_parents(folder).display().to_string();
+        unread.map(|path| inside(&folder, path)).collect()
     }
 
     /// These variables, and those from which a file makes their values, as in `KEY=${MASTER_KEY}`.
