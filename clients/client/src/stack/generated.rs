@@ -3,12 +3,86 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use deploy::kubernetes::ManifestFile;
-use model::spec::{CERTIFIED_LABEL, Generated, Labels, RANDOM_PARTS_LABEL, RandomParts, is_password_hash};
+use model::spec::{
+    CERTIFIED_LABEL, CHART_INPUTS_LABEL, GENERATED_LABEL, Generated, Labels, RANDOM_PARTS_LABEL, RandomParts,
+    StackSpec, is_password_hash,
+};
 
 /// Most passwords that are tried for all secrets of a project. Each takes about 60 ms, so all take a minute.
 const TRIES_MAX: usize = 1_000;
 /// bcrypt takes no longer password.
 const PASSWORD_BYTES: usize = 72;
+
+/// How the manifests of a deploy were made, and what the user said about their secrets.
+pub(super) struct Rendering<'a> {
+    /// Whether a chart was rendered twice.
+    pub(super) has_chart: bool,
+    /// Whether a file is the output of `helm template`.
+    pub(super) has_helm_output: bool,
+    /// Whether the files are a commit of a followed repository.
+    pub(super) is_commit: bool,
+    /// `--keep-secrets`.
+    pub(super) keeps_secrets: bool,
+    /// The names of `--new-secrets`; `*` stands for all.
+    pub(super) new_secrets: &'a [String],
+    /// A digest of the charts and their values.
+    pub(super) inputs: Option<String>,
+}
+
+/// Tells the managers what to do with secrets that Helm may have made up. An error has a wrong option and the reason.
+pub(super) fn mark(
+    stack: &mut StackSpec,
+    files: &[ManifestFile],
+    how: &Rendering<'_>,
+) -> Result<(), (String, &'static str)> {
+    let hashes = std::cell::OnceCell::new();
+    let means = |name: &str, secret: &str| {
+        name == "*"
+            || name == secret
+            || files
+                .iter()
+                .any(|file| file.name == secret && file.is_key_of(name))
+    };
+    let is_known = |name: &String| name == "*" || stack.secrets.iter().any(|spec| means(name, &spec.name));
+    if let Some(name) = how.new_secrets.iter().find(|name| !is_known(name)) {
+        let why = "the files have no such secret: write the name of a Secret, or a name that `rswarm secret ls` shows";
+        return Err((format!("--new-secrets={name}"), why));
+    }
+    for spec in &mut stack.secrets {
+        let file = files
+            .iter()
+            .find(|file| file.section == "secrets" && file.name == spec.name);
+        let is_doubtful = file.is_some_and(|file| how.has_helm_output || (file.is_of_helm && !how.has_chart));
+        let is_kept = spec.labels.contains_key(GENERATED_LABEL)
+            || (how.keeps_secrets && (is_doubtful || how.has_chart));
+        let is_named = how.new_secrets.iter().any(|name| means(name, &spec.name));
+        let mut usual = Generated::Keep;
+        let random = file.filter(|file| file.second_data.is_some());
+        if let Some(file) = random.filter(|_| is_named || !how.keeps_secrets) {
+            if let Some(inputs) = &how.inputs {
+                spec.labels.insert(CHART_INPUTS_LABEL.into(), inputs.clone());
+            }
+            describe(file, &mut spec.labels);
+            let hashes = hashes.get_or_init(|| check_hashes(files));
+            usual = wish(file, files, hashes);
+        }
+        // The options of a followed repository apply to each commit.
+        let only_renews = how.is_commit && random.is_some();
+        let wish = if !is_kept && !is_doubtful {
+            continue;
+        } else if is_named && only_renews && usual == Generated::Keep {
+            Generated::Renew
+        } else if is_named && !only_renews {
+            Generated::Replace
+        } else if is_kept {
+            usual
+        } else {
+            Generated::Ask
+        };
+        spec.labels.insert(GENERATED_LABEL.into(), wish.as_str().into());
+    }
+    Ok(())
+}
 
 fn parts(file: &ManifestFile) -> Option<RandomParts> {
     RandomParts::between(&file.data, file.second_data.as_ref()?)
@@ -21,7 +95,7 @@ fn random_texts(file: &ManifestFile) -> Vec<String> {
 }
 
 /// Adds the labels by which the managers see whether the stored value still fits the chart.
-pub(super) fn describe(file: &ManifestFile, labels: &mut Labels) {
+fn describe(file: &ManifestFile, labels: &mut Labels) {
     if let Some(parts) = parts(file).filter(|parts| parts.split(&file.data).0.contains(char::is_alphanumeric))
     {
         labels.insert(RANDOM_PARTS_LABEL.into(), parts.to_label());
@@ -50,7 +124,7 @@ fn may_hide_password(file: &ManifestFile) -> bool {
 }
 
 /// Tells for each hash whether its password is generated. Hashes beyond [`TRIES_MAX`] are absent.
-pub(super) fn check_hashes(all: &[ManifestFile]) -> BTreeMap<String, bool> {
+fn check_hashes(all: &[ManifestFile]) -> BTreeMap<String, bool> {
     check_hashes_within(all, TRIES_MAX)
 }
 
@@ -80,7 +154,7 @@ fn check_hashes_within(all: &[ManifestFile], mut tries: usize) -> BTreeMap<Strin
 }
 
 /// A salt hides whether the user has changed a password. So a hash is kept only if its password is generated too.
-pub(super) fn wish(file: &ManifestFile, all: &[ManifestFile], checked: &BTreeMap<String, bool>) -> Generated {
+fn wish(file: &ManifestFile, all: &[ManifestFile], checked: &BTreeMap<String, bool>) -> Generated {
     let random = random_texts(file);
     let hashes = Vec::from_iter(
         random

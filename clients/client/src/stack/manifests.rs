@@ -2,14 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::OnceLock;
 
 use deploy::kubernetes::{ManifestOptions, is_manifests};
 use deploy::{Compose, EntryKind, FolderEntry, Problem, ReadError, Source};
-use model::spec::{
-    CHART_INPUTS_LABEL, GENERATED_LABEL, Generated, RUNS_LABEL, RUNS_ON_CHANGE, SOPS_MARK, ServiceSpec,
-    StackSpec,
-};
+use model::spec::{RUNS_LABEL, RUNS_ON_CHANGE, SOPS_MARK, ServiceSpec, StackSpec};
 
 use super::frontend::StackError;
 use super::generated;
@@ -154,8 +150,6 @@ pub(super) struct ProjectTexts {
     pub(super) has_chart: bool,
     /// The digest of the inputs of each chart.
     inputs: Vec<Option<String>>,
-    /// The slow result of [`generated::check_hashes`]. A deploy may convert its project several times.
-    hashes: OnceLock<BTreeMap<String, bool>>,
     /// Whether a file is the output of `helm template`.
     has_helm_output: bool,
 }
@@ -349,55 +343,16 @@ impl ProjectTexts {
         choices: &ManifestChoices,
         is_commit: bool,
     ) -> Result<(), Vec<Problem>> {
-        let files = compose.manifest_files();
-        let inputs: Option<String> = self.inputs.iter().cloned().collect();
-        let means = |name: &str, secret: &str| {
-            name == "*"
-                || name == secret
-                || files
-                    .iter()
-                    .any(|file| file.name == secret && file.is_key_of(name))
+        let rendering = generated::Rendering {
+            has_chart: self.has_chart,
+            has_helm_output: self.has_helm_output,
+            is_commit,
+            keeps_secrets: choices.keeps_secrets,
+            new_secrets: &choices.new_secrets,
+            inputs: self.inputs.iter().cloned().collect(),
         };
-        let is_known =
-            |name: &String| name == "*" || stack.secrets.iter().any(|spec| means(name, &spec.name));
-        if let Some(name) = choices.new_secrets.iter().find(|name| !is_known(name)) {
-            let why = "the files have no such secret: write the name of a Secret, or a name that `rswarm secret ls` shows";
-            return Err(vec![problem_of(format!("--new-secrets={name}"), why.into())]);
-        }
-        for spec in &mut stack.secrets {
-            let file = files
-                .iter()
-                .find(|file| file.section == "secrets" && file.name == spec.name);
-            let is_doubtful =
-                file.is_some_and(|file| self.has_helm_output || (file.is_of_helm && !self.has_chart));
-            let is_kept = spec.labels.contains_key(GENERATED_LABEL)
-                || (choices.keeps_secrets && (is_doubtful || self.has_chart));
-            let is_named = choices.new_secrets.iter().any(|name| means(name, &spec.name));
-            let mut usual = Generated::Keep;
-            let random = file.filter(|file| file.second_data.is_some());
-            if let Some(file) = random.filter(|_| is_named || !choices.keeps_secrets) {
-                if let Some(inputs) = &inputs {
-                    spec.labels.insert(CHART_INPUTS_LABEL.into(), inputs.clone());
-                }
-                generated::describe(file, &mut spec.labels);
-                let hashes = self.hashes.get_or_init(|| generated::check_hashes(files));
-                usual = generated::wish(file, files, hashes);
-            }
-            // The options of a followed repository apply to each commit.
-            let only_renews = is_commit && random.is_some();
-            let wish = if !is_kept && !is_doubtful {
-                continue;
-            } else if is_named && only_renews && usual == Generated::Keep {
-                Generated::Renew
-            } else if is_named && !only_renews {
-                Generated::Replace
-            } else if is_kept {
-                usual
-            } else {
-                Generated::Ask
-            };
-            spec.labels.insert(GENERATED_LABEL.into(), wish.as_str().into());
-        }
+        generated::mark(stack, compose.manifest_files(), &rendering)
+            .map_err(|(option, why)| vec![problem_of(option, why.into())])?;
         // Kubernetes repeats no completed Job. Helm repeats the hooks for which workloads wait.
         let workloads = stack.services.iter().filter(|spec| !spec.mode.is_job());
         let hooks = Vec::from_iter(
