@@ -46,6 +46,8 @@ pub struct ManifestOptions<'a> {
     pub stack: &'a str,
     /// The objects to leave out, each as `KIND` or `KIND/NAME`.
     pub skip: &'a [String],
+    /// The stacks whose Services the workloads reach. An empty name stands for none.
+    pub reach: &'a [String],
     /// The host of routes that have none.
     pub host: Option<&'a str>,
     /// The same chart, rendered again. A key of a Secret that differs is generated, and any other difference is a problem.

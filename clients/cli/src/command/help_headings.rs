@@ -6,7 +6,7 @@ use clap::Arg;
 #[rustfmt::skip]
 const HEADINGS: &[(&str, &str)] = &[
     ("Project", "file compose-file compose project-name project-directory env-file profile strict"),
-    ("Kubernetes and Helm", "values set skip host keep-secrets new-secrets"),
+    ("Kubernetes and Helm", "values set skip host reach keep-secrets new-secrets"),
     ("Images", "build no-build pull resolve-image with-registry-auth"),
     ("Services", "prune force-recreate no-deps always-recreate-deps no-recreate no-start renew-anon-volumes scale stop-timeout"),
     ("After a refusal", "change-dialect change-origin start-empty take-routes"),

@@ -33,6 +33,8 @@ pub struct ManifestChoices {
     pub set: Vec<String>,
     /// The objects to leave out, each as `KIND` or `KIND/NAME`.
     pub skip: Vec<String>,
+    /// The stacks whose Services the workloads reach.
+    pub reach: Vec<String>,
     /// The host of routes that have none; may be empty.
     pub host: String,
     /// Whether all Secrets from Helm keep the values that the stack has.
@@ -293,6 +295,8 @@ impl ProjectTexts {
             && (!choices.skip.is_empty() || !choices.host.is_empty() || choices.keeps_secrets)
         {
             "--skip, --host and --keep-secrets are for Kubernetes manifests, and the files are none: remove the option. -H chooses the daemon"
+        } else if !self.are_manifests && !choices.reach.is_empty() {
+            "--reach is for Kubernetes manifests, and the files are none: write `reach: [STACK]` in a service, or join an external network"
         } else if self.has_chart && machine.is_commit() && choices.new_secrets.iter().any(|name| name == "*")
         {
             "with --new-secrets, each commit would replace the passwords of the chart: write --new-secrets=NAME, or set them in a file of values"
@@ -318,6 +322,7 @@ impl ProjectTexts {
         let options = ManifestOptions {
             stack,
             skip: &choices.skip,
+            reach: &choices.reach,
             host: Some(choices.host.as_str()).filter(|host| !host.is_empty()),
             second_rendering: self.has_chart.then_some(self.again.as_slice()),
             keeps_secrets: choices.keeps_secrets,

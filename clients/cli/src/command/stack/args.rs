@@ -39,6 +39,9 @@ pub(super) struct ManifestArgs {
     /// Use this host name for each Ingress or HTTPRoute that has none
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
+    /// Let the workloads reach the Services of this stack, by names such as db.STACK.svc (repeatable)
+    #[arg(long, value_name = "STACK", value_delimiter = ',')]
+    reach: Vec<String>,
     /// Keep the values that the stack has for all Secrets from Helm
     #[arg(long)]
     keep_secrets: bool,
@@ -58,6 +61,7 @@ impl ManifestArgs {
             values: self.values.clone(),
             set: self.set.clone(),
             skip: self.skip.clone(),
+            reach: self.reach.clone(),
             host: self.host.clone().unwrap_or_default(),
             keeps_secrets: self.keep_secrets,
             new_secrets: self.new_secrets.clone(),
