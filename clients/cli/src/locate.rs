@@ -159,7 +159,7 @@ pub(crate) async fn only_created(client: &Client, name: &str) -> Option<NamedSer
     (named.has_compose_name && named.task().is_none()).then_some(named)
 }
 
-/// As [`locate`]. If no container has the name, finds the running task that has it in a network. That is too loose for a command that
+/// As [`locate`]. If no container has the name, finds the running task that has it in a network, or as a pod. That is too loose for a command that
 /// stops or removes: `rm -f db` must not reach the service `db` of some project.
 pub(crate) async fn locate_in_projects(
     client: &Client,
@@ -176,7 +176,10 @@ pub(crate) async fn locate_in_projects(
         tasks => tasks?,
     };
     tasks.retain(|task| {
-        has_process(task) && (has_compose_name(task, reference) || joined_called(task, reference).is_some())
+        has_process(task)
+            && (has_compose_name(task, reference)
+                || has_pod_name(task, reference)
+                || joined_called(task, reference).is_some())
     });
     match tasks.as_slice() {
         [] => Err(missing),
@@ -245,6 +248,14 @@ fn joined_called<'a>(task: &'a Task, name: &str) -> Option<&'a Companion> {
 fn has_compose_name(task: &Task, name: &str) -> bool {
     let mut aliases = task.spec.networks.iter().flat_map(|joined| &joined.aliases);
     aliases.any(|alias| alias == name) || dashed(&task.name()) == dashed(name)
+}
+
+/// Whether a task of manifests has this name as a pod, such as `nats-0`. That is its host name.
+fn has_pod_name(task: &Task, name: &str) -> bool {
+    let is_pod = !task.spec.container_name.is_empty() && !task.spec.host_network;
+    is_pod
+        && model::template::expand_without_node(&task.spec.container.hostname, task)
+            .is_ok_and(|own| own == name)
 }
 
 /// Asks all nodes for a container. Returns its node and its id; absent if no node has it, or if this node is not a manager.
@@ -445,6 +456,21 @@ mod tests {
             assert!(joined_called(&task, name).is_some(), "{name}");
         }
         assert!(names.iter().all(|name| joined_called(&task, name).is_none()));
+    }
+
+    #[test]
+    fn a_member_of_a_stateful_set_has_the_name_of_its_pod() {
+        let mut task = Task {
+            slot: model::object::SlotKey::Replica(2),
+            ..Task::default()
+        };
+        let spec = Arc::make_mut(&mut task.spec);
+        spec.container.hostname = "nats-{{.Task.Ordinal}}".into();
+        spec.container_name = "nats".into();
+        assert_eq!(
+            ["nats-1", "nats-2"].map(|name| has_pod_name(&task, name)),
+            [true, false]
+        );
     }
 
     #[test]
