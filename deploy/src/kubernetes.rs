@@ -4,6 +4,7 @@
 //! field is dropped by oversight.
 
 mod annotations;
+mod api_users;
 mod autoscalers;
 mod claims;
 mod container;
@@ -25,14 +26,17 @@ mod resources;
 mod routes;
 mod selector;
 mod services;
+mod texts;
 mod unused;
 mod variables;
 mod volumes;
 mod workloads;
 
 pub use documents::is_manifests;
+pub use other_namespaces::{OutsideName, unresolved};
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 use crate::files::Source;
 use crate::node::{Position, YamlNode};
@@ -54,19 +58,26 @@ pub struct ManifestOptions<'a> {
     pub second_rendering: Option<&'a [Source]>,
     /// Whether all Secrets with Helm's label count as generated.
     pub keeps_secrets: bool,
-    /// Those of [`ManifestGaps::certificates`] that the cluster has.
+    /// The secrets of the cluster that fill the gaps: those of [`ManifestGaps::certificates`], and the keys of [`ManifestGaps::secrets`].
     pub certificates: &'a [String],
     /// The problems of files that could not be read. With any, the load fails, and names them first.
     pub unread: &'a [Problem],
 }
 
-/// What the routes of the manifests lack. Its effect depends on the cluster.
+/// What the manifests lack or leave open. Its effect depends on the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ManifestGaps {
     /// Whether a rule is left out because it has no host.
     pub lacks_host: bool,
     /// The names of the external secrets that could stand for missing TLS Secrets.
     pub certificates: Vec<String>,
+    /// The missing Secrets that a pod takes as a whole: the beginning of the names of their keys in the cluster, and the problem
+    /// of a conversion without them.
+    pub secrets: Vec<(String, Problem)>,
+    /// The names that only a reached stack can resolve.
+    pub names: Vec<OutsideName>,
+    /// As [`model::spec::StackSpec::claim_sizes`].
+    pub claim_sizes: BTreeMap<String, u64>,
 }
 
 /// The name of a stack as Kubernetes and Helm allow it.
@@ -184,12 +195,18 @@ struct StackDraft<'a> {
 
 impl<'a> StackDraft<'a> {
     /// What to do about a missing object: `usual`, unless the object may be in an unreadable document.
-    fn advice_for_missing(&self, usual: &'static str) -> &'static str {
+    fn advice_for_missing<'t>(&self, usual: &'t str) -> &'t str {
         if self.is_partial {
             "it may be in a document that could not be read, so correct that first"
         } else {
             usual
         }
+    }
+
+    /// The stacks that the workloads reach, each once.
+    fn reached(&self) -> std::collections::BTreeSet<&'a str> {
+        let stacks = self.options.reach.iter().map(String::as_str);
+        stacks.filter(|stack| !stack.is_empty()).collect()
     }
 
     /// The objects of a kind. The iterator does not borrow the draft.
@@ -269,14 +286,22 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
     draft.file.put("rules", top, "kubernetes");
 
     unused::report(&objects, &log);
-    let gaps = draft.gaps.take();
+    log.warn_of_harmless();
+    let (mut gaps, reaches) = (draft.gaps.take(), !draft.reached().is_empty());
     let (mut tree, files, namespace) = (draft.file, draft.files, draft.namespace);
     for workload in draft.workloads {
         let at = workload.service.at;
         *tree.child("services", top).child(&workload.key, at) = workload.service;
     }
     *report = log.report.take();
-    other_namespaces::warn(&tree, &files, &objects, namespace, report);
+    if objects.iter().any(|object| workloads::may_get_token(*object)) {
+        api_users::warn_of_texts(&tree, &files, report);
+    }
+    gaps.names = other_namespaces::find(&tree, &files, &objects, namespace, report);
+    if !reaches {
+        let names = gaps.names.drain(..);
+        report.warn_again(names.map(|name| name.warning).collect());
+    }
     if tree.get("services").is_none() && report.problems.is_empty() {
         report.problem(top, "", "the manifests have nothing to run: add the file with the Deployment, StatefulSet, DaemonSet, Job, CronJob or Pod");
     }

@@ -507,7 +507,15 @@ impl Compose {
             paths: all.flat_map(|service| service.written_paths).collect(),
             keeps_copies: self.keeps_copies,
         };
-        let stack = convert(&file, namespace, &from, &others, &mut report);
+        let missing = self.manifest_gaps.secrets.iter();
+        report
+            .problems
+            .extend(missing.map(|(_, problem)| problem.clone()));
+        let mut stack = convert(&file, namespace, &from, &others, &mut report);
+        stack
+            .stack
+            .claim_sizes
+            .clone_from(&self.manifest_gaps.claim_sizes);
         validate(&tree, &stack.stack, &mut report);
         report.warnings.retain(|new| !self.warnings.contains(new));
         self.warnings.append(&mut report.warnings);

@@ -71,6 +71,8 @@ pub enum SpecPart {
     AllowFrom,
     Namespace,
     Names,
+    Reach,
+    AllowStacks,
     Slots,
     Networks,
     Log,

@@ -212,6 +212,12 @@ fn names_and_slots(spec: &ServiceSpec, needs: &mut LevelNeeds) {
     ] {
         needs.add_if(is_used, Level::NAMES_AND_SLOTS, setting, "ignore it");
     }
+    for (stacks, setting) in [
+        (&spec.discovery.reach, "reaching another stack"),
+        (&spec.discovery.allow_stacks, "admitting another stack"),
+    ] {
+        needs.add_if(!stacks.is_empty(), Level::REACH, setting, "ignore it");
+    }
 }
 
 fn placement(spec: &ServiceSpec, needs: &mut LevelNeeds) {

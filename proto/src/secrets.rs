@@ -160,7 +160,7 @@ macro_rules! classify_oneof {
 
 classify! {
     types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from, discovery, slots }
-    types::Discovery { namespace, names }
+    types::Discovery { namespace, names, reach, allow_stacks }
     types::DiscoveryName { name, mode, task_names, slot, own_address, ports }
     types::DiscoveryPort { name, protocol, port, target }
     types::SlotRules { ordered, patient, max_surge, max_unavailable, run_timeout_ns }

@@ -11,7 +11,7 @@ use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, TaskId};
 
 use crate::network_access::{NetworkPolicy, canary_shares, first_ipv4, keep_policy, policy};
-use crate::stack_names::StackNames;
+use crate::stack_names::{ScopeClients, StackNames, has_hostnames, visited};
 use crate::task_names::{ServiceName, TaskNames, tasks_by_alias};
 
 /// The inner numbers of ports are the upper half of all ports, because the rules of the host treat some lower ones specially.
@@ -264,11 +264,8 @@ pub fn wanted_network(
     net
 }
 
-/// Lets each task ask the scopes of its stack before its networks.
+/// Lets each task ask the scopes of its stack before its networks, and the scope for visitors in place of a network that it visits.
 fn add_stack_names(net: &mut WantedNetwork, set: &AssignmentSet, own: StackNames<'_>) {
-    if own.names.is_empty() {
-        return;
-    }
     // The name server would go on to the next network for a name without addresses, and might find another stack there.
     let is_contested = |name: &String| {
         net.network_names
@@ -280,9 +277,21 @@ fn add_stack_names(net: &mut WantedNetwork, set: &AssignmentSet, own: StackNames
         let Some(service) = set.tasks.get(id).and_then(|t| set.services.get(&t.service)) else {
             continue;
         };
+        for network in service
+            .networks
+            .iter()
+            .filter_map(|n| set.networks.get(&n.network))
+        {
+            if let Some(stack) = visited(set, service, network.id)
+                && let Some(at) = networks.iter().position(|n| *n == network.vni)
+            {
+                networks.remove(at);
+                networks.extend(own.scope(stack, network.vni, ScopeClients::Visitors));
+            }
+        }
         let scopes: Vec<u32> = networks
             .iter()
-            .filter_map(|n| own.scope(&service.stack, *n))
+            .filter_map(|n| own.scope(&service.stack, *n, ScopeClients::Members))
             .collect();
         for scope in scopes.into_iter().rev() {
             networks.insert(0, scope);
@@ -588,7 +597,7 @@ fn hostnames(
             let addresses = task
                 .addresses
                 .iter()
-                .filter(|(id, _)| set.networks.contains_key(id));
+                .filter(|(id, _)| has_hostnames(set, service, *id));
             for (network, address) in
                 addresses.filter(|(_, a)| own.is_none() || net.endpoints.contains_key(a))
             {

@@ -285,3 +285,38 @@ fn the_name_of_a_slot_leads_to_no_other_slot() {
         assert_eq!(net.vips[&vip], (7, want));
     }
 }
+
+#[test]
+fn a_visitor_sees_only_the_long_names_of_a_stack_and_has_no_host_name_there() {
+    let (mut set, vip) = (assignments(), ip("10.0.0.9"));
+    let spec = &mut Arc::make_mut(set.networks.get_mut(&NEAR).unwrap()).spec;
+    spec.name = "data_default".into();
+    spec.labels.insert(model::spec::STACK_LABEL.into(), "data".into());
+    let api = edit(&mut set, API);
+    (api.mode, api.networks[0].vips) = (EndpointMode::Vip, vec![vip]);
+    (api.stack, api.access.discovery.namespace) = ("data".into(), "ns".into());
+    api.access.discovery.names.push(model::spec::DiscoveryName {
+        name: "api".into(),
+        ..Default::default()
+    });
+    let seen = |set: &AssignmentSet| {
+        let net = network(set);
+        let asked = &net.dns_clients[&TaskId(1)].0;
+        let finds = |name: &str| {
+            asked
+                .iter()
+                .any(|n| net.names.contains_key(&(*n, name.to_owned())))
+        };
+        let has_hostname = net.names.contains_key(&(7, "node-2".to_owned()));
+        (
+            ["api", "api.ns", "api.ns.svc.cluster.local", "node-4"].map(finds),
+            has_hostname,
+        )
+    };
+    assert_eq!(seen(&set), ([false, false, false, true], true), "a plain member");
+    edit(&mut set, DB).access.discovery.reach = vec!["data".into()];
+    assert_eq!(seen(&set), ([false, true, true, false], false), "a visitor");
+    let left = edit(&mut set, DB);
+    (left.networks, left.access.discovery.reach) = (Vec::new(), Vec::new());
+    assert!(!seen(&set).1, "a task that is left over");
+}

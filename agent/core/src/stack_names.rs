@@ -1,24 +1,58 @@
 //! The DNS names that only the tasks of one stack see.
 //!
 //! For the name server, the part of a stack in a network is a network of its own: a **scope**. Only the tasks of the stack ask it, so
-//! no name in it can take clients from another stack.
+//! no name in it can take clients from another stack. The tasks that reach the stack from outside, its **visitors**, ask a second scope
+//! in place of the network. It has only the names with a namespace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use model::TaskId;
 use model::assignment::{AssignmentSet, Backend, ServiceEndpoints, ServiceNetwork};
-use model::spec::{CLUSTER_DOMAIN, DiscoveryName, DiscoveryPort, NameMode};
+use model::spec::{CLUSTER_DOMAIN, DiscoveryName, DiscoveryPort, NameMode, STACK_LABEL};
 use model::task_state::DesiredState;
+use model::{NetworkId, TaskId};
 
 /// The lowest number of a scope. Networks of the cluster and of this host have far lower ones.
 const FIRST_SCOPE: u32 = 1 << 31;
 
+/// The tasks that ask a scope.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ScopeClients {
+    Members,
+    Visitors,
+}
+
+/// The stack that a service visits in a network.
+pub(crate) fn visited<'s>(
+    set: &'s AssignmentSet,
+    service: &ServiceEndpoints,
+    network: NetworkId,
+) -> Option<&'s str> {
+    let name = &set.networks.get(&network)?.spec.name;
+    service.access.discovery.reached_through(name)
+}
+
+/// Whether the host names of a service's tasks count in a network. A task that is left over from a visit has none there either.
+pub(crate) fn has_hostnames(set: &AssignmentSet, service: &ServiceEndpoints, network: NetworkId) -> bool {
+    let Some(known) = set.networks.get(&network) else {
+        return false;
+    };
+    let is_foreign = || {
+        known
+            .spec
+            .labels
+            .get(STACK_LABEL)
+            .is_some_and(|stack| *stack != service.stack)
+    };
+    let is_joined = service.networks.iter().any(|joined| joined.network == network);
+    visited(set, service, network).is_none() && (is_joined || !is_foreign())
+}
+
 /// The records of the scopes that have a task on this host.
 #[derive(Default)]
 pub(crate) struct StackNames<'a> {
-    /// The stack and the number of the network of each scope, in the order of their numbers.
-    scopes: Vec<(&'a str, u32)>,
+    /// The stack, the number of the network and the clients of each scope, in the order of their numbers.
+    scopes: Vec<(&'a str, u32, ScopeClients)>,
     /// Scope and name → addresses.
     pub(crate) names: BTreeMap<(u32, String), Vec<IpAddr>>,
     /// Scope and name, also that of a port → names and ports.
@@ -33,65 +67,95 @@ impl<'a> StackNames<'a> {
     /// `serving` contains the tasks of this host that receive connections.
     pub(crate) fn of(set: &'a AssignmentSet, serving: &BTreeSet<TaskId>) -> Self {
         let mut all = Self::default();
-        for service in set.services.values().filter(|s| !s.access.discovery.is_empty()) {
-            let mut here = set
-                .tasks
+        let here = || {
+            set.tasks
                 .values()
-                .filter_map(|task| set.services.get(&task.service));
-            if !here.any(|own| own.stack == service.stack) {
-                continue;
-            }
+                .filter_map(|task| set.services.get(&task.service))
+        };
+        for service in set.services.values().filter(|s| !s.access.discovery.is_empty()) {
+            let has_members = here().any(|own| own.stack == service.stack);
             for network in &service.networks {
-                let Some(known) = set.networks.get(&network.network) else {
+                let known = set.networks.get(&network.network);
+                let Some(known) = known.filter(|_| visited(set, service, network.network).is_none()) else {
                     continue;
                 };
-                let scope = all.open_scope(&service.stack, known.vni);
-                if !service.access.discovery.namespace.is_empty() {
-                    // This name tells the name server that it knows the whole domain.
-                    all.names.entry((scope, CLUSTER_DOMAIN.to_owned())).or_default();
+                if has_members {
+                    all.fill(set, serving, service, (network, known.vni), ScopeClients::Members);
                 }
-                for name in &service.access.discovery.names {
-                    let mut tasks = members(set, serving, service, name.mode);
-                    tasks.retain(|task| name.slot == 0 || task.name.ends_with(&format!(".{}", name.slot)));
-                    for vip in own_vips(service, network, name) {
-                        let addresses = tasks.iter().flat_map(|task| &task.addresses);
-                        let behind = addresses
-                            .filter(|(id, ip)| *id == network.network && ip.is_ipv4() == vip.is_ipv4());
-                        all.vips
-                            .insert(vip, (known.vni, behind.map(|(_, ip)| *ip).collect()));
-                    }
-                    all.add(scope, service, network, name, &tasks);
+                if here()
+                    .any(|own| own.access.discovery.reached_through(&known.spec.name) == Some(&service.stack))
+                {
+                    all.fill(
+                        set,
+                        serving,
+                        service,
+                        (network, known.vni),
+                        ScopeClients::Visitors,
+                    );
                 }
             }
         }
         all
     }
 
-    /// The number of the scope of a stack in a network, if it has one.
-    pub(crate) fn scope(&self, stack: &str, network: u32) -> Option<u32> {
-        let mut numbered = self.scopes.iter().zip(FIRST_SCOPE..);
-        numbered.find_map(|(known, number)| (known.0 == stack && known.1 == network).then_some(number))
+    /// Adds the names of a service to its scope in a network, which comes with its number.
+    fn fill(
+        &mut self,
+        set: &AssignmentSet,
+        serving: &BTreeSet<TaskId>,
+        service: &'a ServiceEndpoints,
+        (network, number): (&ServiceNetwork, u32),
+        clients: ScopeClients,
+    ) {
+        if self.scope(&service.stack, number, clients).is_none() {
+            self.scopes.push((&service.stack, number, clients));
+        }
+        let scope = self
+            .scope(&service.stack, number, clients)
+            .expect("the scope is in the list");
+        if !service.access.discovery.namespace.is_empty() {
+            // This name tells the name server that it knows the whole domain.
+            self.names.entry((scope, CLUSTER_DOMAIN.to_owned())).or_default();
+        }
+        for name in &service.access.discovery.names {
+            let mut tasks = members(set, serving, service, name.mode);
+            tasks.retain(|task| name.slot == 0 || task.name.ends_with(&format!(".{}", name.slot)));
+            for vip in own_vips(service, network, name) {
+                let addresses = tasks.iter().flat_map(|task| &task.addresses);
+                let behind =
+                    addresses.filter(|(id, ip)| *id == network.network && ip.is_ipv4() == vip.is_ipv4());
+                self.vips
+                    .insert(vip, (number, behind.map(|(_, ip)| *ip).collect()));
+            }
+            self.add((scope, clients), service, network, name, &tasks);
+        }
     }
 
-    fn open_scope(&mut self, stack: &'a str, network: u32) -> u32 {
-        if self.scope(stack, network).is_none() {
-            self.scopes.push((stack, network));
-        }
-        self.scope(stack, network).expect("the scope is in the list")
+    /// The number of a scope of a stack in a network, if it has one.
+    pub(crate) fn scope(&self, stack: &str, network: u32, clients: ScopeClients) -> Option<u32> {
+        let mut numbered = self.scopes.iter().zip(FIRST_SCOPE..);
+        numbered.find_map(|(known, number)| (*known == (stack, network, clients)).then_some(number))
     }
 
     fn add(
         &mut self,
-        scope: u32,
+        (scope, clients): (u32, ScopeClients),
         service: &ServiceEndpoints,
         network: &ServiceNetwork,
         name: &DiscoveryName,
         tasks: &[&Backend],
     ) {
         let discovery = &service.access.discovery;
-        let mut put = |name: &str, addresses: &[IpAddr]| {
-            for form in discovery.forms(name) {
-                self.names.entry((scope, form)).or_default().extend(addresses);
+        let is_for_visitors = clients == ScopeClients::Visitors;
+        let forms = |name: &str| {
+            discovery
+                .forms(name)
+                .into_iter()
+                .skip(usize::from(is_for_visitors))
+        };
+        let put = |names: &mut BTreeMap<_, Vec<IpAddr>>, name: &str, addresses: &[IpAddr]| {
+            for form in forms(name) {
+                names.entry((scope, form)).or_default().extend(addresses);
             }
         };
         let mut addresses = match name.mode {
@@ -110,19 +174,24 @@ impl<'a> StackNames<'a> {
             }
             if name.task_names && !task.hostname.is_empty() {
                 let short = format!("{}.{}", task.hostname.to_ascii_lowercase(), name.name);
-                put(&short, &own);
+                put(&mut self.names, &short, &own);
                 let full = discovery.full_name(&short);
                 self.reverse
                     .extend(own.iter().map(|address| (*address, full.clone())));
                 targets.push(full);
             } else {
-                targets.push(task.name.to_ascii_lowercase());
+                let target = task.name.to_ascii_lowercase();
+                // Members find the target of an SRV record in the network itself.
+                if is_for_visitors {
+                    self.names.insert((scope, target.clone()), own.clone());
+                }
+                targets.push(target);
             }
             addresses.extend(own);
         }
-        put(&name.name, &addresses);
+        put(&mut self.names, &name.name, &addresses);
         let mut locate = |name: &str, port: u16| {
-            for form in discovery.forms(name) {
+            for form in forms(name) {
                 let records = self.srv_records.entry((scope, form)).or_default();
                 records.extend(targets.iter().map(|target| (target.clone(), port)));
             }

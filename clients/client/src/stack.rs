@@ -23,6 +23,7 @@ mod image_commands;
 mod image_volumes;
 mod images;
 mod left_out;
+mod manifest_gaps;
 mod manifests;
 mod node_volumes;
 mod open_ports;

@@ -64,7 +64,7 @@ fn project_options(name: &str, repository: &FollowedRepository) -> ProjectOption
             values: repository.values.clone(),
             set: repository.set.clone(),
             skip: repository.skip.clone(),
-            reach: Vec::new(),
+            reach: repository.reach.clone(),
             host: repository.host.clone(),
             keeps_secrets: repository.keeps_secrets,
             new_secrets: repository.new_secrets.clone(),

@@ -719,6 +719,8 @@ services:
   a:
     image: x
     namespace: shop
+    reach: [data]
+    allow_stacks: [blog]
     domainname: peers.shop.svc.cluster.local
     names:
       - {name: db, ports: [{name: sql, port: 80, target: 5432, protocol: tcp}]}
@@ -727,7 +729,7 @@ services:
     deploy: {ordered: all, patient: true, max_surge: 0, max_unavailable: 25%}
 --- # wrong: names and slots
 services:
-  a: {namespace: [x], names: x}
+  a: {namespace: [x], names: x, reach: {a: b}, allow_stacks: {a: b}}
   b:
     names:
       - {name: [x], mode: x, task_names: x, ports: x, slot: 0, own_address: x}

@@ -1,8 +1,8 @@
-//! The keys `namespace` and `names` of a service.
+//! The keys `namespace`, `names`, `reach` and `allow_stacks` of a service.
 
 use model::spec::{Discovery, DiscoveryName, DiscoveryPort, NameMode, Protocol};
 
-use super::lookup::{flag, items, parsed, text, word};
+use super::lookup::{flag, items, parsed, text, texts, word};
 use crate::node::YamlNode;
 use crate::schema::{NAME, NAME_PORT, SERVICE};
 
@@ -10,6 +10,8 @@ pub(super) fn read(service: &YamlNode) -> Discovery {
     Discovery {
         namespace: text(service, SERVICE.namespace),
         names: items(service, SERVICE.names, read_name),
+        reach: texts(service, SERVICE.reach),
+        allow_stacks: texts(service, SERVICE.allow_stacks),
     }
 }
 

@@ -97,7 +97,7 @@ pub(crate) struct ComposeService {
     pub routes: Vec<Positioned<Route>>,
     pub logins: Vec<Positioned<(String, RouteAuth)>>,
     pub allow_from: Option<Vec<Positioned<String>>>,
-    /// The keys `namespace` and `names`.
+    /// The keys `namespace`, `names`, `reach` and `allow_stacks`.
     pub discovery: model::spec::Discovery,
     pub volumes: Vec<ComposeMount>,
     /// Each is `SERVICE[:ro]`.

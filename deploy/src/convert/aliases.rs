@@ -42,7 +42,9 @@ pub(super) fn add(specs: &mut [ServiceSpec], stack: &mut StackContext<'_>) {
             }
         }
         let hostname = Some(&service.hostname).filter(|name| !name.is_empty() && !name.contains("{{"));
-        for joined in &mut spec.task.networks {
+        let is_member =
+            |joined: &&mut NetworkAttachment| service.discovery.reached_through(&joined.name).is_none();
+        for joined in spec.task.networks.iter_mut().filter(is_member) {
             (name.map(|name| &name.value).into_iter().chain(hostname)).for_each(|name| alias(joined, name));
             for sidecar in service.former_services() {
                 alias(joined, &sidecar.key);

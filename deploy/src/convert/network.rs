@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use model::NetworkId;
-use model::spec::{ENCRYPTED, Labels, NetworkAttachment, NetworkSpec, Reading, without_effect};
+use model::spec::{
+    ENCRYPTED, Labels, NetworkAttachment, NetworkSpec, Reading, reached_network, without_effect,
+};
 
 use super::context::StackContext;
 use crate::compose::{ComposeNetwork, ComposeService};
@@ -21,8 +23,28 @@ pub(super) fn joined_keys(service: &ComposeService) -> impl Iterator<Item = &str
     listed.chain(has_default.then_some(DEFAULT_NETWORK))
 }
 
-/// The networks that a service joins.
+/// The networks of the stacks that a service reaches.
+fn reached(service: &ComposeService) -> impl Iterator<Item = String> {
+    let stacks = service
+        .discovery
+        .reach
+        .iter()
+        .filter(|_| service.network_mode.is_none());
+    stacks.map(|stack| reached_network(stack))
+}
+
+/// The networks that a service joins. Those of reached stacks come last, because the first one has the address of a task.
 pub(super) fn attachments(service: &ComposeService, stack: &mut StackContext<'_>) -> Vec<NetworkAttachment> {
+    let mut all = listed(service, stack);
+    for name in reached(service) {
+        if all.iter().all(|joined| joined.name != name) {
+            all.push(attachment(name, Vec::new()));
+        }
+    }
+    all
+}
+
+fn listed(service: &ComposeService, stack: &mut StackContext<'_>) -> Vec<NetworkAttachment> {
     let path = format!("services.{}.networks", service.key);
     if let Some(mode) = service.network_mode {
         if !service.networks.is_empty() {
@@ -139,6 +161,11 @@ pub(super) fn networks(stack: &mut StackContext<'_>) -> (Vec<NetworkSpec>, Vec<S
             labels: stack.labels(&Labels::new()),
             ..NetworkSpec::default()
         });
+    }
+    for name in file.services.iter().flat_map(reached) {
+        if !external.contains(&name) && new.iter().all(|own| own.name != name) {
+            external.push(name);
+        }
     }
     new.sort_by(|a, b| a.name.cmp(&b.name));
     (new, external)

@@ -197,6 +197,8 @@ const fn paths(part: SpecPart) -> &'static [&'static str] {
         SpecPart::AllowFrom => &["allow_from"],
         SpecPart::Namespace => &["namespace"],
         SpecPart::Names => &["names"],
+        SpecPart::Reach => &["reach"],
+        SpecPart::AllowStacks => &["allow_stacks"],
         SpecPart::Slots => &["deploy"],
         SpecPart::Networks => &["networks", "network_mode"],
         SpecPart::Log => &["logging"],

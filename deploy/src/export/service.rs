@@ -2,7 +2,7 @@
 
 use model::spec::{
     Companion, ContainerSpec, DiscoveryName, HOST_NETWORK, Healthcheck, NameMode, NetProbe, PortSpec,
-    Protocol, PublishMode, ServiceSpec, TaskSpec,
+    Protocol, PublishMode, ServiceSpec,
 };
 use serde_yaml::Value;
 
@@ -30,7 +30,9 @@ pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarat
         .with("routes", routes::routes(&spec.routes, declarations))
         .with("logins", routes::logins(spec, declarations))
         .maybe("allow_from", spec.allow_from.clone())
-        .maybe("networks", networks(&spec.task, key, declarations))
+        .maybe("networks", networks(spec, key, declarations))
+        .with("reach", spec.discovery.reach.clone())
+        .with("allow_stacks", spec.discovery.allow_stacks.clone())
         .with("namespace", spec.discovery.namespace.as_str())
         .with(
             "names",
@@ -251,12 +253,15 @@ fn port(port: &PortSpec) -> Value {
 }
 
 /// The key `networks`; absent for the default network. A deploy adds the key of the service as an alias.
-fn networks(task: &TaskSpec, service: &str, declarations: &mut Declarations<'_>) -> Option<Value> {
-    if task.host_network {
+fn networks(spec: &ServiceSpec, service: &str, declarations: &mut Declarations<'_>) -> Option<Value> {
+    if spec.task.host_network {
         return Some(vec![declarations.network(HOST_NETWORK)].into());
     }
     let (mut keys, mut long, mut has_aliases) = (Vec::new(), YamlMapping::default(), false);
-    for joined in &task.networks {
+    for joined in &spec.task.networks {
+        if joined.aliases.is_empty() && spec.discovery.reached_through(&joined.name).is_some() {
+            continue;
+        }
         let key = declarations.network(&joined.name);
         let aliases: Vec<String> = joined.aliases.iter().filter(|a| *a != service).cloned().collect();
         has_aliases |= !aliases.is_empty();

@@ -4,9 +4,12 @@ use model::spec::PROTECTION_LABEL_PREFIX;
 
 use super::field::Field;
 use super::variables::quoted;
-use super::{KubeObject, StackDraft, placement, selector};
+use super::{KubeObject, StackDraft, placement, resources, selector};
 use crate::convert::derived_name;
 use crate::node::YamlNode;
+
+/// The end of the name of a volume that each member of a StatefulSet has for itself.
+const BY_SLOT: &str = "-{{.Task.Slot}}";
 
 pub(super) fn templates(object: KubeObject<'_>) -> Vec<Field<'_>> {
     if object.kind == "StatefulSet" {
@@ -24,7 +27,7 @@ pub(super) fn name(claim: Field<'_>) -> &str {
 pub(super) fn add(draft: &mut StackDraft<'_>) {
     let mut claims = Vec::from_iter(draft.objects.iter().flat_map(|object| templates(*object)));
     for claim in draft.all("PersistentVolumeClaim") {
-        declare(claim.root, claim.name, draft);
+        declare(claim.root, claim.name, "", draft);
         claims.push(claim.root);
     }
     let mut bound = Vec::new();
@@ -81,7 +84,20 @@ pub(super) fn candidates<'a>(claim: Field<'a>, draft: &StackDraft<'a>) -> Vec<Ku
     found
 }
 
-fn declare<'a, 'd>(claim: Field<'a>, key: &str, draft: &'d mut StackDraft<'a>) -> &'d mut YamlNode {
+/// The bytes that a claim asks for. Only a quota needs them, so a mistake here is no problem of the manifests.
+fn size(claim: Field<'_>) -> Option<u64> {
+    let requests = claim.node()?.get("spec")?.get("resources")?.get("requests")?;
+    let bytes = resources::parse(requests.text_of("storage")?)?.div_ceil(1000);
+    u64::try_from(bytes).ok().filter(|bytes| *bytes > 0)
+}
+
+/// `ending` follows the key in the name of the volume.
+fn declare<'a, 'd>(
+    claim: Field<'a>,
+    key: &str,
+    ending: &str,
+    draft: &'d mut StackDraft<'a>,
+) -> &'d mut YamlNode {
     let at = claim.at();
     let mut out = YamlNode::of(at, &[("scope", "cluster")]);
     if let Some(volume) = candidates(claim, draft).first() {
@@ -123,6 +139,10 @@ fn declare<'a, 'd>(claim: Field<'a>, key: &str, draft: &'d mut StackDraft<'a>) -
             None => {}
         }
     }
+    if let Some(size) = size(claim) {
+        let sizes = &mut draft.gaps.get_mut().claim_sizes;
+        sizes.insert(format!("{}_{key}{ending}", draft.options.stack), size);
+    }
     let declared = draft.file.child("volumes", at).child(key, at);
     *declared = out;
     declared
@@ -154,7 +174,7 @@ pub(super) fn named(name: Field<'_>, draft: &mut StackDraft<'_>) -> String {
     };
     // `add` declares only the claims that are objects.
     if key != name.or_empty() {
-        declare(claim, &key, draft);
+        declare(claim, &key, "", draft);
     }
     key
 }
@@ -172,8 +192,8 @@ pub(super) fn of_template<'a>(claim: Field<'a>, set: KubeObject<'a>, draft: &mut
         }
     }
     let key = format!("{}_{}", set.name, name(claim));
-    let name = format!("{}_{key}-{{{{.Task.Slot}}}}", draft.options.stack);
-    declare(claim, &key, draft).put("name", claim.at(), &name);
+    let name = format!("{}_{key}{BY_SLOT}", draft.options.stack);
+    declare(claim, &key, BY_SLOT, draft).put("name", claim.at(), &name);
     key
 }
 

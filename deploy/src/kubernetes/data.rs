@@ -62,6 +62,11 @@ pub(super) fn entry<'a>(object: KubeObject<'a>, key: &str) -> Option<DataEntry<'
     entries(object).into_iter().find(|entry| entry.key == key)
 }
 
+fn is_key(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    !["", ".", ".."].contains(&text) && text.chars().all(is_allowed)
+}
+
 /// Checks all ConfigMaps and Secrets, also those that nothing uses.
 pub(super) fn check(draft: &StackDraft<'_>) {
     for entry in draft
@@ -69,8 +74,7 @@ pub(super) fn check(draft: &StackDraft<'_>) {
         .chain(draft.all("Secret"))
         .flat_map(entries)
     {
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        if ["", ".", ".."].contains(&entry.key) || !entry.key.chars().all(is_allowed) {
+        if !is_key(entry.key) {
             entry
                 .field
                 .problem("a key must be a name of letters, digits, -, _ and .");
@@ -171,6 +175,38 @@ impl StackDraft<'_> {
 }
 
 impl<'a> StackDraft<'a> {
+    /// The keys of a missing Secret that `user` takes as a whole: the cluster has them as secrets `NAME.KEY`. Each comes with its key in
+    /// the stack file. Absent if the object is no such Secret.
+    pub(super) fn keys_in_cluster(
+        &mut self,
+        kind: &'static str,
+        name: &str,
+        user: Field<'_>,
+    ) -> Option<Vec<(&'a str, String)>> {
+        if kind != "Secret"
+            || self.is_partial
+            || user.get("optional").is_true()
+            || self.find(kind, name).is_some()
+        {
+            return None;
+        }
+        let (prefix, options) = (key_in_file(name, ""), self.options);
+        let keys = options.certificates.iter().filter_map(|secret| {
+            let key = secret.strip_prefix(&prefix).filter(|key| is_key(key))?;
+            Some((key, self.external("secrets", secret, user.at())))
+        });
+        let keys = Vec::from_iter(keys);
+        let mut gaps = self.gaps.borrow_mut();
+        if keys.is_empty() && gaps.secrets.iter().all(|(known, _)| *known != prefix) {
+            let problem = user.entry(format!(
+                "the manifests have no Secret/{name}: deploy it first with `rswarm up -p {} -f FILE`, or create each of its keys with `rswarm secret create {prefix}KEY FILE`",
+                options.stack
+            ));
+            gaps.secrets.push((prefix, problem));
+        }
+        Some(keys)
+    }
+
     /// A ConfigMap or Secret that must be in the manifests, unless `user` has `optional`.
     pub(super) fn data_object(
         &self,

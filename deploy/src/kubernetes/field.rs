@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use crate::node::{Position, YamlNode, YamlValue};
-use crate::problem::{PROBLEMS_MAX, Report};
+use crate::problem::{PROBLEMS_MAX, Problem, Report};
 
 /// Stands for the keys of a node that needs no further check.
 pub(super) const WHOLE: &str = "";
@@ -16,6 +16,8 @@ pub(super) struct FieldLog {
     pub report: RefCell<Report>,
     /// A node is known by its address, because the copies of an alias share their position.
     asked: RefCell<BTreeSet<(usize, &'static str)>>,
+    /// The kinds and fields that are left out without harm, each with its first place.
+    harmless: RefCell<Vec<(Position, String)>>,
 }
 
 fn address(node: &YamlNode) -> usize {
@@ -27,6 +29,7 @@ impl FieldLog {
         Self {
             report: RefCell::new(report),
             asked: RefCell::default(),
+            harmless: RefCell::default(),
         }
     }
 
@@ -38,6 +41,15 @@ impl FieldLog {
             node: root,
             missing: None,
         }
+    }
+
+    /// Names all harmless kinds and fields in one warning. It comes first, so that the others stay in sight.
+    pub(super) fn warn_of_harmless(&self) {
+        let (all, mut report) = (self.harmless.take(), self.report.borrow_mut());
+        let Some((at, _)) = all.first() else { return };
+        let words = Vec::from_iter(all.iter().map(|(_, word)| word.as_str())).join(", ");
+        let entry = report.entry(*at, "", format!("left out without harm: {words}"));
+        report.warnings.insert(0, entry);
     }
 
     pub(super) fn asked_of(&self, node: &YamlNode) -> Vec<&'static str> {
@@ -134,6 +146,20 @@ impl<'a> Field<'a> {
             let (at, path) = self.place();
             report.warn(at, &path, message);
         }
+    }
+
+    /// Notes that this kind or field is left out, and that no program can notice. `word` is one of a fixed set.
+    pub(super) fn harmless(self, word: &str) {
+        let mut all = self.log.harmless.borrow_mut();
+        if all.iter().all(|(_, known)| known != word) {
+            all.push((self.at(), word.to_owned()));
+        }
+    }
+
+    /// A problem at this field that is not reported.
+    pub(super) fn entry(self, message: String) -> Problem {
+        let (at, path) = self.place();
+        self.log.report.borrow().entry(at, &path, message)
     }
 
     /// Reports the field if it is absent or an empty text.

@@ -11,7 +11,7 @@ use crate::normalise::nearest;
 #[derive(Clone, Copy)]
 enum KindRule {
     Used,
-    /// One warning names all such objects.
+    /// One warning names all such kinds.
     Unneeded,
     Refused(&'static str),
 }
@@ -116,9 +116,13 @@ pub(super) fn objects<'a>(
     let has_token = all
         .iter()
         .any(|object| is_deployed(*object) && may_get_token(*object));
-    let (mut used, mut unneeded, mut seen) = (Vec::<KubeObject<'a>>::new(), Vec::new(), BTreeSet::new());
+    let (mut used, mut seen) = (Vec::<KubeObject<'a>>::new(), BTreeSet::new());
     for object in all {
         let (title, events) = (format!("{}/{}", object.kind, object.name), hook_events(object));
+        if !events.is_empty() && events.iter().all(|event| event.starts_with("test")) {
+            object.root.harmless("tests");
+            continue;
+        }
         if !is_deployed(object) {
             object
                 .root
@@ -145,7 +149,7 @@ pub(super) fn objects<'a>(
                     .problem(&format!("is already at {place}: remove one of the two"));
             }
             Some(Unneeded) if has_token && !object.root.get("rules").is_empty() => refuse(WANTS_API),
-            Some(Unneeded) => unneeded.push((object.root.at(), title)),
+            Some(Unneeded) => object.root.harmless(object.kind),
             Some(Refused(why)) => refuse(why),
             None => match nearest(object.kind, KINDS.iter().flat_map(|row| row.1.split(' ')))
                 .filter(|near| *near != object.kind)
@@ -157,14 +161,6 @@ pub(super) fn objects<'a>(
                 )),
             },
         }
-    }
-    if let Some((at, _)) = unneeded.first() {
-        let titles = Vec::from_iter(unneeded.iter().map(|(_, title)| title.as_str())).join(", ");
-        log.report.borrow_mut().warn(
-            *at,
-            "",
-            format!("left out, because a stack has no use for them: {titles}"),
-        );
     }
     used
 }

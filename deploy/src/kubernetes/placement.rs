@@ -32,7 +32,7 @@ pub(super) fn add(draft: &mut StackDraft<'_>) {
             if selector::matches(term.get("labelSelector"), &own.labels) {
                 spread(term, &mut own.service);
             } else {
-                term.warn("ignored: only a required rule keeps the tasks of two services apart");
+                term.harmless("preferredDuringSchedulingIgnoredDuringExecution");
             }
         }
         for (key, is_apart) in [("podAffinity", false), ("podAntiAffinity", true)] {
@@ -69,7 +69,15 @@ fn pod_term(term: Field<'_>, is_apart: bool, own: usize, draft: &mut StackDraft<
         ));
     }
     if !is_apart && (selected.len() != 1 || selected == [own]) {
-        return term.refuse("must select exactly one other workload of these manifests");
+        let usual = "correct its labelSelector";
+        let advice = if selected.len() > 1 {
+            usual
+        } else {
+            draft.advice_for_missing(usual)
+        };
+        return term.refuse(&format!(
+            "must select exactly one other workload of these manifests: {advice}"
+        ));
     }
     if selected.is_empty() {
         term.warn("ignored: it selects no pod of these manifests");

@@ -1,5 +1,7 @@
 //! Turns NetworkPolicies into `allow_from`. Policies add up, so each workload is judged by all that select it.
 
+use std::collections::BTreeSet;
+
 use super::field::Field;
 use super::{KubeObject, StackDraft, selector};
 use crate::node::{YamlNode, YamlValue};
@@ -20,6 +22,8 @@ struct Admission<'a> {
     field: Field<'a>,
     /// The indexes of workloads; `None`: every client.
     sources: Option<Vec<usize>>,
+    /// The other stacks that it admits.
+    stacks: Vec<&'a str>,
     /// Protocol, first and last port, as they are written; empty: all.
     ports: Vec<[&'a str; 3]>,
 }
@@ -61,7 +65,9 @@ fn close(i: usize, policy: Field<'_>, rules: &[&Admission<'_>], draft: &mut Stac
                     .ports
                     .iter()
                     .all(|port| open.iter().any(|open| open.ports.contains(port)));
-            if !is_open && rule.sources.iter().flatten().any(|source| *source != i) {
+            let has_others =
+                !rule.stacks.is_empty() || rule.sources.iter().flatten().any(|source| *source != i);
+            if !is_open && has_others {
                 rule.field.problem(&format!(
                     "would not protect {key}, because another rule admits every client, and a client reaches all ports: give each rule a from"
                 ));
@@ -92,6 +98,15 @@ fn close(i: usize, policy: Field<'_>, rules: &[&Admission<'_>], draft: &mut Stac
         }
         allowed.push(YamlNode::text(first.field.at(), &client.key));
     }
+    let mut stacks = BTreeSet::<&str>::new();
+    for rule in rules.iter().filter(|rule| !rule.stacks.is_empty()) {
+        if !rule.ports.is_empty() {
+            rule.field
+                .get("ports")
+                .warn(&format!("ignored: the admitted clients reach all ports of {key}"));
+        }
+        stacks.extend(&rule.stacks);
+    }
     if ["routes", "ports"]
         .iter()
         .any(|key| workload.service.get(key).is_some())
@@ -99,6 +114,11 @@ fn close(i: usize, policy: Field<'_>, rules: &[&Admission<'_>], draft: &mut Stac
         policy.warn(&format!("the routes and published ports of {key} stay open"));
     }
     draft.workloads[i].service.child("allow_from", policy.at()).value = YamlValue::List(allowed);
+    for stack in stacks {
+        draft.workloads[i]
+            .service
+            .push_text("allow_stacks", policy.at(), stack);
+    }
 }
 
 fn read<'a>(object: KubeObject<'a>, draft: &StackDraft<'a>) -> KubePolicy<'a> {
@@ -135,6 +155,12 @@ fn read<'a>(object: KubeObject<'a>, draft: &StackDraft<'a>) -> KubePolicy<'a> {
     let admission = |field: Field<'a>| Admission {
         field,
         sources: sources(field.get("from"), draft),
+        stacks: field
+            .get("from")
+            .items()
+            .into_iter()
+            .filter_map(|peer| other_stack(peer, draft))
+            .collect(),
         ports: ports(field),
     };
     KubePolicy {
@@ -178,6 +204,17 @@ fn is_everybody(peers: Field<'_>) -> bool {
     found
 }
 
+/// The other stack that a source admits as a whole, by the name of its namespace.
+fn other_stack<'a>(peer: Field<'a>, draft: &StackDraft<'_>) -> Option<&'a str> {
+    let namespaces = peer.get("namespaceSelector");
+    let is_whole =
+        selector::keys(peer.get("podSelector")).is_empty() && namespaces.get("matchExpressions").is_empty();
+    match namespaces.get("matchLabels").pairs()[..] {
+        [(NAMESPACE_LABEL, name)] if is_whole && name != draft.namespace => Some(name),
+        _ => None,
+    }
+}
+
 fn sources(peers: Field<'_>, draft: &StackDraft<'_>) -> Option<Vec<usize>> {
     let (mut all, is_open) = (Vec::new(), is_everybody(peers));
     for peer in peers.items() {
@@ -194,9 +231,11 @@ fn sources(peers: Field<'_>, draft: &StackDraft<'_>) -> Option<Vec<usize>> {
         if block.is_set() {
             block.problem("is not supported: select pods, or give an Ingress a source range");
         } else if namespaces.is_set() && !is_here {
-            namespaces.problem(
-                "other namespaces are not supported: remove this source. Routes reach the pods without it",
-            );
+            if other_stack(peer, draft).is_none() {
+                namespaces.problem(&format!(
+                    "another stack is admitted only as a whole: write matchLabels: {{{NAMESPACE_LABEL}: STACK}} without a podSelector, or remove this source. Routes reach the pods without it"
+                ));
+            }
         } else if namespaces.is_set() || own.is_set() {
             all.extend(selected);
         } else {

@@ -4,7 +4,7 @@ use super::field::Field;
 use crate::node::YamlNode;
 
 /// A quantity such as `500m` or `1.5Gi` in thousandths, rounded up.
-fn parse(text: &str) -> Option<u128> {
+pub(super) fn parse(text: &str) -> Option<u128> {
     let text = text.strip_prefix('+').unwrap_or(text);
     let (number, suffix) = text.split_at(
         text.find(|c: char| !c.is_ascii_digit() && c != '.')

@@ -42,7 +42,10 @@ impl KubeServicePort<'_> {
                 "the Service selects one member of a StatefulSet, but a route or published port leads to all: use it only inside the stack, with the type ClusterIP",
             ),
             [one] => return Some(one),
-            [] => user.problem("no pod is behind this port: correct the selector or the targetPort of the Service"),
+            [] => user.problem(&format!(
+                "no pod is behind this port: {}",
+                draft.advice_for_missing("correct the selector or the targetPort of the Service")
+            )),
             [(first, _), (second, _), ..] => user.problem(&format!(
                 "the Service selects {} and {}, but a route or published port leads to one workload: add a label to its selector",
                 draft.workloads[first].key, draft.workloads[second].key
@@ -64,7 +67,7 @@ pub(super) fn add<'a>(draft: &mut StackDraft<'a>) -> Vec<KubeService<'a>> {
             aliases.push(object);
             continue;
         }
-        let service = resolve(object, &draft.workloads);
+        let service = resolve(object, draft);
         write_name(object, &service, draft);
         publish(&service, kind, &mut taken, draft);
         all.push(service);
@@ -78,16 +81,25 @@ pub(super) fn add<'a>(draft: &mut StackDraft<'a>) -> Vec<KubeService<'a>> {
         let name = target.or_empty().trim_end_matches('.').strip_suffix(&domain);
         match all.iter().find(|service| Some(service.object.name) == name) {
             Some(service) => write_name(object, service, draft),
-            None => target.problem(&format!(
-                "a name leads only to tasks of the stack: give the outside name to the application, and add --skip Service/{}",
-                object.name
-            )),
+            None => {
+                let usual = format!(
+                    "give the outside name to the application, and add --skip Service/{}",
+                    object.name
+                );
+                let advice = if name.is_some() {
+                    draft.advice_for_missing(&usual)
+                } else {
+                    &usual
+                };
+                target.problem(&format!("a name leads only to tasks of the stack: {advice}"));
+            }
         }
     }
     all
 }
 
-fn resolve<'a>(object: KubeObject<'a>, all: &[Workload<'a>]) -> KubeService<'a> {
+fn resolve<'a>(object: KubeObject<'a>, draft: &StackDraft<'a>) -> KubeService<'a> {
+    let all = &draft.workloads;
     let field = object.spec().get("selector");
     let labels = field.pairs();
     let member = labels.iter().copied().find_map(selector::ordinal);
@@ -117,9 +129,11 @@ fn resolve<'a>(object: KubeObject<'a>, all: &[Workload<'a>]) -> KubeService<'a> 
         workloads.retain(|i| serving.contains(i));
     }
     if workloads.is_empty() && is_valid && member.is_some() {
+        let usual = format!("correct the labels, or add --skip Service/{}", object.name);
+        let advice = draft.advice_for_missing(&usual);
         field.problem(&format!(
-            "selects no member of a StatefulSet of the manifests: correct the labels, or add --skip Service/{}",
-object.name));
+            "selects no member of a StatefulSet of the manifests: {advice}"
+        ));
     } else if workloads.is_empty() && is_valid {
         field.warn("selects no pod of the manifests, so the name of the Service is not found");
     } else if mode == "virtual" && workloads.len() > 1 {

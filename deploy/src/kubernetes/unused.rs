@@ -8,10 +8,12 @@ use crate::normalise::nearest;
 enum FieldRule {
     /// The field is bookkeeping of Kubernetes, or asks for what a stack does anyway.
     Unneeded,
+    /// The field has an effect in Kubernetes, but no program needs that effect. One warning names all such fields.
+    Harmless,
     Ignored(&'static str),
     Refused(&'static str),
 }
-use FieldRule::{Ignored, Refused, Unneeded};
+use FieldRule::{Harmless, Ignored, Refused, Unneeded};
 
 const POD: &str = "template.spec Pod.spec";
 const CONTAINER: &str = "containers initContainers";
@@ -72,7 +74,7 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
         "serviceAccount serviceAccountName automountServiceAccountToken enableServiceLinks os",
         Unneeded,
     ),
-    (POD, "tolerations", Ignored("nodes have no taints")),
+    (POD, "tolerations", Harmless),
     (
         POD,
         "imagePullSecrets",
@@ -81,7 +83,7 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
     (
         POD,
         "priorityClassName priority=0 preemptionPolicy=PreemptLowerPriority schedulerName=default-scheduler overhead",
-        Ignored("rswarm's scheduler places the tasks"),
+        Harmless,
     ),
     (
         POD,
@@ -94,7 +96,7 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
         "terminationMessagePath terminationMessagePolicy resizePolicy",
         Unneeded,
     ),
-    (CONTAINER, "stdinOnce=false", Ignored("standard input stays open")),
+    (CONTAINER, "stdinOnce=false", Harmless),
     (
         CONTAINER,
         "volumeDevices restartPolicy restartPolicyRules",
@@ -159,7 +161,7 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
     (
         "nodeAffinity podAffinity",
         "preferredDuringSchedulingIgnoredDuringExecution",
-        Ignored("only required rules place tasks"),
+        Harmless,
     ),
     ("requests", "ephemeral-storage", Unneeded),
     ("requests limits", "hugepages-2Mi=0 hugepages-1Gi=0", REMOVE),
@@ -182,12 +184,12 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
     (
         "topologySpreadConstraints",
         "whenUnsatisfiable=ScheduleAnyway",
-        Ignored("tasks are spread as evenly as the nodes allow"),
+        Harmless,
     ),
     (
         "behavior scaleDown",
         "scaleUp policies selectPolicy tolerance",
-        Ignored("rswarm's autoscaler chooses the steps"),
+        Harmless,
     ),
 ];
 
@@ -204,7 +206,7 @@ const NETWORK_FIELDS: &[(&str, &str, FieldRule)] = &[
     (
         "Service.spec",
         "loadBalancerSourceRanges loadBalancerClass externalName clusterIP clusterIPs externalIPs publishNotReadyAddresses=false",
-        Ignored("this type of Service has no use for it"),
+        Harmless,
     ),
     (
         "Service.spec",
@@ -324,7 +326,8 @@ fn judge(field: Field<'_>, key: &str, path: &str, mut known: Vec<&str>) {
             return match rule {
                 Ignored(why) if !is_default => field.warn(&format!("ignored: {why}")),
                 Refused(why) if !is_default => field.problem(&format!("is not supported: {why}")),
-                Unneeded | Ignored(_) | Refused(_) => {}
+                Harmless if !is_default => field.harmless(key),
+                Unneeded | Harmless | Ignored(_) | Refused(_) => {}
             };
         }
     }

@@ -31,10 +31,19 @@ pub(super) fn write<'a>(
             ("ConfigMap", source.get("configMapRef")),
             ("Secret", source.get("secretRef")),
         ] {
-            let object = user
-                .node()
-                .and_then(|_| draft.data_object(kind, user.get("name").required().or_empty(), user));
-            let Some(object) = object else { continue };
+            if !user.is_set() {
+                continue;
+            }
+            let name = user.get("name").required().or_empty();
+            if let Some(keys) = draft.keys_in_cluster(kind, name, user) {
+                for (key, secret) in keys {
+                    set(&mut all, format!("{prefix}{key}"), source, Secret(secret));
+                }
+                continue;
+            }
+            let Some(object) = draft.data_object(kind, name, user) else {
+                continue;
+            };
             for entry in data::entries(object) {
                 let value = match kind {
                     "Secret" => Secret(draft.declare(object, entry.key, entry.field.at(), entry.bytes())),

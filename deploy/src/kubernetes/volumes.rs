@@ -267,6 +267,10 @@ fn files<'a: 'p, 'p>(
                 }
             } else if !subpath.is_empty() && draft.find(kind, name).is_none() {
                 add(kind, draft.data_source(kind, name, subpath, user), subpath, None);
+            } else if let Some(keys) = draft.keys_in_cluster(kind, name, user) {
+                for (key, secret) in keys {
+                    add(kind, Some(secret), key, None);
+                }
             } else if let Some(object) = draft.data_object(kind, name, user) {
                 for entry in data::entries(object)
                     .into_iter()

@@ -3,7 +3,7 @@
 use model::spec::HISTORY_MAX;
 
 use super::field::Field;
-use super::{KubeObject, StackDraft, Workload, pod, selector};
+use super::{KubeObject, StackDraft, Workload, api_users, pod, selector};
 use crate::node::YamlNode;
 
 /// The kinds with pods. Of two objects with one name, the later kind gets its kind as a suffix.
@@ -71,6 +71,12 @@ fn workload<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Workload<
         workload.subdomain = spec.get("serviceName").text();
     }
     let writes_claim = pod::write(&mut workload, template.get("metadata"), draft);
+    api_users::warn_of_token(pod);
+    if !workload.is_in_host_network() {
+        for stack in draft.reached() {
+            workload.service.push_text("reach", at, stack);
+        }
+    }
     let (out, restart) = (&mut workload.service, pod.get("restartPolicy"));
     for (key, value) in object.root.get("metadata").get("labels").pairs() {
         out.put_pair("deploy.labels", at, key, value);

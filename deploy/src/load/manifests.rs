@@ -46,6 +46,8 @@ fn with_later_problems(mut known: Vec<Problem>, compose: &mut Compose, stack: &s
         stored: &[],
         node: ProjectNode::Unknown,
     };
+    // The cluster may have these.
+    compose.manifest_gaps.secrets.clear();
     if let Err(mut later) = compose.convert(stack, &from) {
         later.retain(|new| {
             new.line > 0
@@ -105,7 +107,7 @@ impl Compose {
         }
     }
 
-    /// What the routes of manifests lack.
+    /// What manifests lack or leave open.
     pub fn manifest_gaps(&self) -> &ManifestGaps {
         &self.manifest_gaps
     }

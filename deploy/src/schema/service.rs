@@ -47,6 +47,8 @@ keys!(
         allow_from: used(Shape::Texts),
         namespace: used(Shape::Text),
         names: used(Shape::List(&NAME.shape)),
+        reach: used(Shape::Texts),
+        allow_stacks: used(Shape::Texts),
         volumes: used(Shape::Mounts),
         volumes_from: used(Shape::Texts),
         tmpfs: used(Shape::TextOrTexts),

@@ -88,6 +88,7 @@ pub(crate) fn rewritten_with(text: &str, options: ManifestOptions<'_>) -> Result
         stack.configs.sort_by_key(|config| config.name.clone());
         stack.external_secrets.sort();
         stack.external_configs.sort();
+        stack.claim_sizes.clear();
     }
     assert!(
         direct == printed,
@@ -318,7 +319,7 @@ fn a_group_needs_no_user() {
 fn a_role_is_left_out_if_no_pod_gets_a_token() {
     let role = "{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: r}, rules: [{verbs: [get]}]}";
     let without = format!("{POD}  automountServiceAccountToken: false\n---\n{role}\n");
-    assert!(rewritten(&without).unwrap().contains("no use for them: Role/r"));
+    assert!(rewritten(&without).unwrap().contains("without harm: Role"));
     let test = POD.replace("{name: a}", "{name: b, annotations: {helm.sh/hook: test}}");
     rewritten(&format!("{without}---\n{test}")).unwrap();
     let second = POD.replace("{name: a}", "{name: b}");
@@ -328,4 +329,180 @@ fn a_role_is_left_out_if_no_pod_gets_a_token() {
     ] {
         assert!(rewritten(&with).unwrap_err().contains("--skip Role/r"));
     }
+}
+
+fn loaded(text: &str, options: ManifestOptions<'_>) -> Compose {
+    deploy::load_manifests(
+        &sources(text),
+        &ManifestOptions {
+            stack: "st",
+            ..options
+        },
+    )
+    .unwrap()
+}
+
+#[test]
+fn a_name_that_cannot_resolve_is_told() {
+    let data = |policy: &str| {
+        let text = POD.replace("{name: a}", "{name: a, namespace: data, labels: {app: a}}")
+            + "---\n{apiVersion: v1, kind: Service, metadata: {name: db}, spec: {selector: {app: a}}}\n"
+            + policy;
+        let stack = convert(&mut loaded(&text, ManifestOptions::default()), &ValueFiles(&[])).unwrap();
+        Vec::from_iter(stack.services.into_iter().map(std::sync::Arc::new))
+    };
+    let admitting = |stack: &str| {
+        format!(
+            "---\n{{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {{name: p}}, spec: {{ingress: [{{from: \
+            [{{namespaceSelector: {{matchLabels: {{kubernetes.io/metadata.name: {stack}}}}}}}]}}]}}}}"
+        )
+    };
+    for (name, reach, policy, want) in [
+        ("db.data.svc", "", String::new(), "add --reach data"),
+        (
+            "db.st.svc",
+            "",
+            String::new(),
+            "the manifests have no such Service",
+        ),
+        ("db-0.db.data.svc.cluster.local", "data", String::new(), ""),
+        ("$(NAME).data.svc", "data", String::new(), ""),
+        (
+            "sql.data.svc",
+            "data",
+            String::new(),
+            "no such Service: correct the name. It has db",
+        ),
+        ("db.other.svc", "data", String::new(), "add --reach other"),
+        ("db.data.svc", "data", admitting("shop"), ""),
+        (
+            "db.data.svc",
+            "data",
+            admitting("blog"),
+            "kubernetes.io/metadata.name: shop",
+        ),
+    ] {
+        let told = |text: String| {
+            let reach = [reach.to_owned()];
+            let compose = loaded(
+                &text,
+                ManifestOptions {
+                    reach: &reach,
+                    ..ManifestOptions::default()
+                },
+            );
+            let later =
+                deploy::kubernetes::unresolved(&compose.manifest_gaps().names, "shop", &data(&policy));
+            lines(compose.warnings()) + &lines(later)
+        };
+        let got = told(format!("{POD}    args: ['{name}']\n"));
+        assert!(
+            got.contains(want) && got.is_empty() == want.is_empty(),
+            "{name}: {got}"
+        );
+        let got = told(format!(
+            "{POD}    envFrom: [{{secretRef: {{name: s}}}}]\n---\n{{apiVersion: v1, kind: Secret, metadata: {{name: s}}, stringData: {{URL: 'x://{name}'}}}}"
+        ));
+        assert_eq!(got.is_empty(), want.is_empty(), "{name}: {got}");
+        assert!(
+            !["data", "sql", "other."]
+                .iter()
+                .any(|part| got.contains(&format!(" {part}"))),
+            "{got}"
+        );
+    }
+}
+
+#[test]
+fn a_workload_joins_a_reached_stack_last_and_without_a_name() {
+    let options = ManifestOptions {
+        reach: &["data".into()],
+        ..ManifestOptions::default()
+    };
+    rewritten_with(POD, options).unwrap();
+    let stack = convert(&mut loaded(POD, options), &ValueFiles(&[])).unwrap();
+    let joined = stack.services[0].task.networks.iter();
+    let joined = Vec::from_iter(joined.map(|own| (own.name.as_str(), own.aliases.len())));
+    assert_eq!(joined, [("st_default", 1), ("data_default", 0)]);
+    assert_eq!(stack.external_networks, ["data_default"]);
+}
+
+#[test]
+fn a_program_that_needs_the_api_is_told_without_a_role() {
+    let account = "---\n{apiVersion: v1, kind: ServiceAccount, metadata: {name: a}, automountServiceAccountToken: true}";
+    for (rest, is_told) in [
+        ("  automountServiceAccountToken: true\n", true),
+        ("    args: [https://kubernetes.default.svc]\n", true),
+        ("    args: [$(KUBERNETES_SERVICE_HOST)]\n", true),
+        (
+            "    args: [https://kubernetes.default.svc]\n  automountServiceAccountToken: false\n",
+            false,
+        ),
+        (account, false),
+    ] {
+        let got = lines(loaded(&format!("{POD}{rest}"), ManifestOptions::default()).warnings());
+        assert_eq!(got.contains("the API of Kubernetes"), is_told, "{rest}: {got}");
+        assert!(!got.contains("is not found"), "{got}");
+    }
+}
+
+#[test]
+fn a_whole_secret_is_made_of_the_secrets_of_the_cluster() {
+    let text = format!(
+        "{POD}    envFrom: [{{secretRef: {{name: creds}}, prefix: DB_}}]\n    volumeMounts: [{{name: v, mountPath: /v}}]\n  \
+        volumes: [{{name: v, secret: {{secretName: creds}}}}]\n"
+    );
+    let refusal = rewritten(&text).unwrap_err();
+    assert!(
+        refusal.contains("up -p st -f FILE") && refusal.contains("secret create creds.KEY"),
+        "{refusal}"
+    );
+    let options = ManifestOptions {
+        certificates: &["creds.user".into(), "creds2.user".into()],
+        ..ManifestOptions::default()
+    };
+    let file = rewritten_with(&text, options).unwrap();
+    assert!(
+        file.contains("variable: DB_user") && file.contains("target: /v/user") && !file.contains("creds2"),
+        "{file}"
+    );
+}
+
+#[test]
+fn the_sizes_of_claims_have_the_names_of_their_mounts() {
+    let text = "{apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: one}, spec: {resources: {requests: {storage: 1Ki}}}}\n---\n\
+        {apiVersion: apps/v1, kind: StatefulSet, metadata: {name: db}, spec: {serviceName: db, \
+        volumeClaimTemplates: [{metadata: {name: each}, spec: {resources: {requests: {storage: 2k}}}}], template: {spec: {\
+        volumes: [{name: one, persistentVolumeClaim: {claimName: one}}], \
+        containers: [{name: a, image: a, volumeMounts: [{name: one, mountPath: /a}, {name: each, mountPath: /b}]}]}}}}";
+    let stack = convert(&mut loaded(text, ManifestOptions::default()), &ValueFiles(&[])).unwrap();
+    let volumes = stack.services[0]
+        .task
+        .mounts()
+        .filter_map(|mount| mount.disk_volume());
+    let sizes = Vec::from_iter(volumes.map(|volume| (volume.size, stack.claim_sizes[volume.name])));
+    assert_eq!(sizes, [(None, 1024), (None, 2000)]);
+}
+
+#[test]
+fn no_message_calls_an_object_missing_whose_document_may_be_broken() {
+    let text = [
+        "a: b: c",
+        &format!(
+            "{POD}    envFrom: [{{secretRef: {{name: x}}}}, {{secretRef: {{name: y, optional: true}}}}]\n  \
+            affinity: {{podAffinity: {{requiredDuringSchedulingIgnoredDuringExecution: [{{topologyKey: kubernetes.io/hostname, labelSelector: {{matchLabels: {{app: x}}}}}}]}}}}"
+        ),
+        "{apiVersion: v1, kind: Service, metadata: {name: a}, spec: {selector: {app: x}, ports: [{port: 80}]}}",
+        "{apiVersion: v1, kind: Service, metadata: {name: b}, spec: {selector: {apps.kubernetes.io/pod-index: '0'}}}",
+        "{apiVersion: v1, kind: Service, metadata: {name: c}, spec: {type: ExternalName, externalName: x.st.svc.cluster.local}}",
+        "{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: a}, spec: {tls: [{hosts: [a.test], secretName: x}], \
+            rules: [{host: a.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: a, port: {number: 80}}}}]}}]}}",
+        "{apiVersion: autoscaling/v2, kind: HorizontalPodAutoscaler, metadata: {name: a}, spec: {scaleTargetRef: {kind: Deployment, name: x}, maxReplicas: 2}}",
+    ];
+    let got = rewritten(&text.join("\n---\n")).unwrap_err();
+    let doubts = got
+        .lines()
+        .skip(1)
+        .map(|line| line.contains("it may be in a document"));
+    assert_eq!(Vec::from_iter(doubts), [true; 5], "{got}");
 }

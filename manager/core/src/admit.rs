@@ -4,6 +4,7 @@
 mod anonymous_volumes;
 mod attachment;
 mod balancer;
+mod claim_sizes;
 mod cluster;
 mod copied_files;
 mod dependencies;
@@ -25,6 +26,7 @@ mod owner;
 mod pin;
 mod placement;
 mod planner;
+mod reach;
 mod rebalance;
 mod rollout;
 mod route;

@@ -2,17 +2,24 @@
 
 use super::{Problems, SpecPart};
 use crate::spec::{
-    DiscoveryName, DiscoveryPort, EndpointMode, NAME_MAX, NameMode, Protocol, ServiceMode, ServiceSpec,
-    SlotRules, UpdateOrder,
+    DiscoveryName, DiscoveryPort, EndpointMode, NAME_MAX, NameMode, Protocol, STACK_LABEL, ServiceMode,
+    ServiceSpec, SlotRules, UpdateOrder, check_name,
 };
 
 /// Maximum number of names of a service. Nodes keep four forms of each, and may keep them for each task.
 const NAMES_MAX: usize = 32;
 /// Maximum number of ports of a name. Each may have SRV records for all tasks.
 const PORTS_MAX: usize = 64;
+/// Maximum number of stacks that a service reaches, or admits. Each reached one costs each task an interface.
+const STACKS_MAX: usize = 32;
 
 pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
     slots(spec, out);
+    out.note(SpecPart::Reach, stacks(spec, "reach", &spec.discovery.reach));
+    out.note(
+        SpecPart::AllowStacks,
+        stacks(spec, "allow_stacks", &spec.discovery.allow_stacks),
+    );
     let (namespace, names) = (&spec.discovery.namespace, &spec.discovery.names);
     if !namespace.is_empty() {
         out.note(SpecPart::Namespace, label("namespace", namespace));
@@ -24,6 +31,19 @@ pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
     for one in names {
         out.note_entry(SpecPart::Names, &one.name, name(spec, one));
     }
+}
+
+fn stacks(spec: &ServiceSpec, key: &str, names: &[String]) -> Result<(), String> {
+    if names.len() > STACKS_MAX {
+        return Err(format!("{key}: name at most {STACKS_MAX} stacks"));
+    }
+    if let Some(own) = spec.labels.get(STACK_LABEL).filter(|own| names.contains(own)) {
+        return Err(format!(
+            "{key}: {own} is the stack of this service: name only other stacks"
+        ));
+    }
+    let checked = names.iter().try_for_each(|name| check_name("stack", name));
+    checked.map_err(|error| format!("{key}: {error}"))
 }
 
 fn label(kind: &str, text: &str) -> Result<(), String> {
@@ -132,7 +152,23 @@ mod tests {
     #[test]
     fn contradictions_are_refused() {
         type Change = fn(&mut ServiceSpec);
-        let rows: [(Change, &str); 11] = [
+        let rows: [(Change, &str); 15] = [
+            (|s| s.discovery.reach = vec!["a".into(); STACKS_MAX], ""),
+            (
+                |s| s.discovery.reach = vec!["a".into(); STACKS_MAX + 1],
+                "at most 32",
+            ),
+            (
+                |s| s.discovery.allow_stacks = vec!["a b".into()],
+                "allow_stacks: ",
+            ),
+            (
+                |s| {
+                    s.labels.insert(STACK_LABEL.into(), "a".into());
+                    s.discovery.reach = vec!["a".into()];
+                },
+                "only other stacks",
+            ),
             (|s| s.discovery.names[0].slot = 1, "a slot needs"),
             (|s| s.discovery.names[0].own_address = true, "needs a slot"),
             (

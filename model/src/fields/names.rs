@@ -125,7 +125,7 @@ structs! {
     ConfigRef { id: "version", name with in_path, target: "" }
     Dependency { service with in_path, condition: "", optional, restart }
     Device { host, container with in_path, access }
-    Discovery { namespace, names }
+    Discovery { namespace, names, reach, allow_stacks }
     DiscoveryName { name with in_path, mode: "", task_names, slot, own_address, ports }
     DiscoveryPort { port with in_path, protocol with in_path, target, name }
     DiskLimits { path with in_path, weight, read_bytes, write_bytes, read_operations, write_operations }

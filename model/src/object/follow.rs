@@ -96,6 +96,8 @@ pub struct FollowedRepository {
     pub set: Vec<String>,
     /// As `up --skip`.
     pub skip: Vec<String>,
+    /// As `up --reach`.
+    pub reach: Vec<String>,
     /// As `up --host`; empty: none.
     pub host: String,
     /// As `up --keep-secrets`.

@@ -25,6 +25,7 @@ pub enum FollowOption {
     Set,
     Skip,
     Host,
+    Reach,
     KeepSecrets,
     NewSecrets,
 }
@@ -48,6 +49,7 @@ impl FollowOption {
         ("set", Self::Set),
         ("skip", Self::Skip),
         ("host", Self::Host),
+        ("reach", Self::Reach),
         ("keep-secrets", Self::KeepSecrets),
         ("new-secrets", Self::NewSecrets),
     ];
@@ -126,6 +128,7 @@ impl FollowChange {
             O::Values => keep(&mut new.values, &was.values),
             O::Skip => keep(&mut new.skip, &was.skip),
             O::Host => keep(&mut new.host, &was.host),
+            O::Reach => keep(&mut new.reach, &was.reach),
             O::KeepSecrets => keep(&mut new.keeps_secrets, &was.keeps_secrets),
             O::NewSecrets => keep(&mut new.new_secrets, &was.new_secrets),
         });

@@ -5,19 +5,37 @@ use super::{PortSpec, Protocol, ServiceSpec};
 /// The domain of the names with a namespace, as in Kubernetes.
 pub const CLUSTER_DOMAIN: &str = "cluster.local";
 
-/// The names under which the tasks of the same stack find a service. No other task sees them.
+/// The end of the name of the network through which a stack is reached.
+const REACHED_SUFFIX: &str = "_default";
+
+/// The network through which other stacks reach a stack.
+pub fn reached_network(stack: &str) -> String {
+    format!("{stack}{REACHED_SUFFIX}")
+}
+
+/// The names under which the tasks of the same stack find a service. Tasks that reach the stack see their longer forms.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Discovery {
     /// Gives each name its longer forms, up to `web.NAMESPACE.svc.cluster.local`; empty: there are none.
     pub namespace: String,
     /// The names. They take precedence over aliases and over the names of services.
     pub names: Vec<DiscoveryName>,
+    /// The other stacks whose names the tasks find. In the network of each, they see no other name, and have no host name.
+    pub reach: Vec<String>,
+    /// The stacks whose tasks may connect although `allow_from` does not name them.
+    pub allow_stacks: Vec<String>,
 }
 
 impl Discovery {
     /// Whether nothing is set.
     pub fn is_empty(&self) -> bool {
-        self.namespace.is_empty() && self.names.is_empty()
+        *self == Self::default()
+    }
+
+    /// The stack that the service reaches through the network with this name.
+    pub fn reached_through<'n>(&self, network: &'n str) -> Option<&'n str> {
+        let stack = network.strip_suffix(REACHED_SUFFIX)?;
+        self.reach.iter().any(|own| own == stack).then_some(stack)
     }
 
     /// Whether one of the names has this mode.

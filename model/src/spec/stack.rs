@@ -113,6 +113,8 @@ pub struct StackSpec {
     pub configs: Vec<ConfigSpec>,
     /// Names of networks outside the stack that must exist already.
     pub external_networks: Vec<String>,
+    /// The bytes that claims of Kubernetes ask for, by the name of the volume as its mounts write it. Only a quota gives them an effect.
+    pub claim_sizes: std::collections::BTreeMap<String, u64>,
     /// Names of secrets outside the stack that must exist already.
     pub external_secrets: Vec<String>,
     /// Names of configs outside the stack that must exist already.

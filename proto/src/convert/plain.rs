@@ -21,7 +21,7 @@ macro_rules! texts {
     ($($type:ty),*) => { checked_values! { $($type, String: ToString::to_string, |text, name| parse(&text, name);)* } };
 }
 
-unchanged! { bool, i32, i64, u32, u64, String, Vec<u8>, Labels }
+unchanged! { bool, i32, i64, u32, u64, String, Vec<u8>, Labels, BTreeMap<String, u64> }
 texts! { IpAddr, Ipv4Addr, Ipv6Addr, IpNet, SharedNamespace }
 texts! { model::ClusterId, model::NodeId, model::ServiceId, model::TaskId }
 texts! { model::NetworkId, model::SecretId, model::ConfigId, model::VolumeId, model::StackId }

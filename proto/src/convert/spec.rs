@@ -26,7 +26,7 @@ checked_messages! {
     }
     read { discovery: s.discovery.unwrap_or_default().try_into()?, slots: s.slots.unwrap_or_default().try_into()? };
 
-    d: m::Discovery, w::Discovery { namespace, names };
+    d: m::Discovery, w::Discovery { namespace, names, reach, allow_stacks };
     n: m::DiscoveryName, w::DiscoveryName, in "names" { name, mode, task_names, slot, own_address, ports };
     p: m::DiscoveryPort, w::DiscoveryPort, in "names.ports" { name, protocol, port, target };
     r: m::SlotRules, w::SlotRules { ordered, patient, max_surge, max_unavailable; run_timeout: run_timeout_ns };
@@ -82,7 +82,7 @@ checked_messages! {
     };
 
     s: m::StackSpec, w::StackSpec {
-        namespace, reading, starts, services, networks, secrets, configs, external_networks, external_secrets, external_configs, takes_routes,
+        namespace, reading, starts, services, networks, secrets, configs, external_networks, claim_sizes, external_secrets, external_configs, takes_routes,
         source, changes_origin, starts_empty, real_paths, renews_volumes, facts;
         stop_grace: stop_grace_ns
     }

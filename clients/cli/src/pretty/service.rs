@@ -398,6 +398,8 @@ fn check(sheet: &mut Sheet, heading: &str, check: Option<&Healthcheck>) {
 fn names_and_slots(sheet: &mut Sheet, s: &Service) {
     let (discovery, slots) = (&s.spec.discovery, &s.spec.slots);
     sheet.line_if_set("Namespace", &discovery.namespace);
+    sheet.line_if_set("Reaches", discovery.reach.join(", "));
+    sheet.line_if_set("Allowed Stacks", discovery.allow_stacks.join(", "));
     for name in &discovery.names {
         let mode = match name.mode {
             NameMode::Virtual => "virtual address",

@@ -22,6 +22,10 @@ forms! {
     struct DiscoveryJson {
         namespace: String,
         names: Vec<DiscoveryNameJson>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        reach: Vec<String>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        allow_stacks: Vec<String>,
     }
 
     struct DiscoveryNameJson {
@@ -67,6 +71,8 @@ pub(super) fn shown(discovery: &Discovery) -> Option<DiscoveryJson> {
     (!discovery.is_empty()).then(|| DiscoveryJson {
         namespace: discovery.namespace.clone(),
         names: discovery.names.iter().map(name).collect(),
+        reach: discovery.reach.clone(),
+        allow_stacks: discovery.allow_stacks.clone(),
     })
 }
 
@@ -94,6 +100,8 @@ pub(super) fn discovery(json: DiscoveryJson) -> Result<Discovery, SpecError> {
     Ok(Discovery {
         namespace: json.namespace,
         names,
+        reach: json.reach,
+        allow_stacks: json.allow_stacks,
     })
 }
 

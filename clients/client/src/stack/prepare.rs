@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use deploy::{BuildWhen, Converted, ImageMounts, Problem, ProjectNode, PullPolicy};
 use futures::future::OptionFuture;
-use model::object::{Object, Service};
+use model::object::Service;
 use model::spec::{ImageId, ImageRef, Mount, Reading, ServiceSpec, StackSource, StackSpec};
 use model::{Level, level_needs};
 use prost::Message;
@@ -22,7 +22,7 @@ use super::node_volumes::check_external;
 use super::per_container;
 use super::project::LoadedProject;
 use super::selection::{self, Start};
-use super::{facts, folder_facts, host_paths, left_out, takeover};
+use super::{facts, folder_facts, host_paths, left_out, manifest_gaps, takeover};
 use crate::calls::{CallError, Client};
 use crate::images;
 
@@ -160,7 +160,7 @@ pub async fn prepare<F: Frontend>(
     let here = node(info.as_ref().map_or("", |info| &info.node_id));
     // An error ends the deploy below, after the problems of the files. Only a host without a cluster, and so without secrets, goes on.
     if existing.is_ok() {
-        find_certificates(client, project, &stored).await?;
+        manifest_gaps::find_secrets(client, project, &stored).await?;
     }
     if let (Ok(deployed), Start::All | Start::Nothing) = (&existing, options.start) {
         keep_sidecars(client, project, deployed).await?;
@@ -254,6 +254,7 @@ pub async fn prepare<F: Frontend>(
         )
         .await?;
     }
+    manifest_gaps::check_names(client, frontend, project, &converted.stack.services).await?;
     super::external_networks::check(client, &converted.stack.external_networks).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;
     if reading == Reading::Compose {
@@ -378,34 +379,6 @@ fn has_data_elsewhere(info: &Info, stack: &StackSpec, options: &DeployOptions) -
         stack.namespace,
         reasons.join("\n")
     )))
-}
-
-/// Gives the routes of manifests the certificates that the user keeps in the cluster.
-async fn find_certificates<E: CallError + From<StackError>>(
-    client: &Client<E>,
-    project: &mut LoadedProject<'_>,
-    stored: &[Arc<ServiceSpec>],
-) -> Result<(), E> {
-    let mut names = project.compose.manifest_gaps().certificates.clone();
-    if !names.is_empty() {
-        let secrets = client.list(proto::types::Kind::Secret, &[]).await?;
-        names.retain(|name| has_certificate(&project.name, name, &secrets, stored));
-        project.use_certificates(&names)?;
-    }
-    Ok(())
-}
-
-/// Whether the cluster has this secret for a stack. A live route also proves a secret that the caller may not see.
-fn has_certificate(stack: &str, name: &str, secrets: &[Object], stored: &[Arc<ServiceSpec>]) -> bool {
-    // The names of the stacks `shop` and `shop_hr` overlap.
-    let is_foreign = |owner: &str| owner != stack && name.starts_with(&format!("{stack}_"));
-    secrets
-        .iter()
-        .any(|secret| secret.name() == name && !secret.stack().is_some_and(is_foreign))
-        || stored
-            .iter()
-            .flat_map(|spec| &spec.routes)
-            .any(|route| route.tls_secret() == Some(name))
 }
 
 /// Refuses to lose a live route for lack of `--host`, and warns about other losses.
@@ -800,18 +773,6 @@ impl<F: Frontend> Deploy<'_, F> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_live_route_proves_a_certificate_that_the_caller_cannot_see() {
-        let mut spec = ServiceSpec::default();
-        spec.routes.push(model::spec::Route {
-            tls: model::spec::RouteTls::Secret("ext".into()),
-            ..model::spec::Route::default()
-        });
-        let stored = [Arc::new(spec)];
-        assert!(has_certificate("shop", "ext", &[], &stored));
-        assert!(!has_certificate("shop", "other", &[], &stored));
-    }
 
     #[test]
     fn a_cluster_that_would_drop_allow_from_gets_no_stack_with_it() {

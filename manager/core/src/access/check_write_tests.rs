@@ -622,3 +622,37 @@ fn restrictions_stay_while_the_files_do_and_only_an_administrator_names_a_truste
         );
     }
 }
+
+#[test]
+fn a_stack_reaches_another_with_the_right_to_its_network_and_keeps_it_from_removal() {
+    let (mut sim, mut data, mut shop) = (Sim::new(2), stack("data"), stack("shop"));
+    data.networks[0].name = "data_default".into();
+    let db = &mut data.services[0];
+    db.task.networks = vec![joined("data_default")];
+    db.task.networks[0].aliases = vec!["db".into()];
+    (db.allow_from, db.discovery.allow_stacks) = (Some(Vec::new()), vec!["shop".into()]);
+    let web = &mut shop.services[0];
+    web.task.networks.push(joined("data_default"));
+    (web.discovery.reach, web.task.container.hostname) = (vec!["data".into()], "web-0".into());
+    says(sim.deploy_as("admin", &shop), "deploy that stack first");
+    assert_eq!(sim.deploy_as("deploy:data", &data), "");
+    says(sim.deploy_as("deploy:shop", &shop), "--network data_default");
+    sim.change_policy(&PolicyChanges {
+        stack: "shop".into(),
+        allow: vec![Allowance {
+            setting: S::Network.flag().into(),
+            value: "data_default".into(),
+        }],
+        ..PolicyChanges::default()
+    });
+    assert_eq!(sim.deploy_as("deploy:shop", &shop), "");
+    data.services[0].task.networks[0].aliases.push("new".into());
+    assert_eq!(sim.deploy_as("deploy:data", &data), "", "visitors see no alias");
+
+    let [db, web] = ["data_web", "shop_web"].map(|name| service_named(&sim.state, name).unwrap());
+    let access = crate::assignments::endpoints(&sim.state, db).access;
+    assert_eq!(access.allow_from, Some(vec![web.id]));
+    let refusal = admit::remove_stacks(&sim.state, &["data".into()]).unwrap_err();
+    says(refusal.to_string(), "these stacks reach it: shop.");
+    assert!(admit::remove_stacks(&sim.state, &["data".into(), "shop".into()]).is_ok());
+}

@@ -243,6 +243,7 @@ fn check_repository(repository: &FollowedRepository, host_keys: &str) -> Result<
         &repository.values,
         &repository.set,
         &repository.skip,
+        &repository.reach,
         &repository.new_secrets,
     ];
     let texts = (lists.into_iter().flatten()).chain(
@@ -369,6 +370,9 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
     check_repository(repository, &wanted.host_keys)
         .and(check_interval(wanted.interval))
         .map_err(no)?;
+    if !repository.reach.is_empty() {
+        level::require(state, Level::REACH, &format!("stack {name}: --reach"), "lose it")?;
+    }
     secret(sight, &name, &repository.secret)?;
     secret(sight, &name, &repository.webhook_secret)?;
     let old = state.follow(false, &name);

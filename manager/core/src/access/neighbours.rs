@@ -198,7 +198,13 @@ impl<'a> Neighbourhood<'a> {
             let others = (self.state.services())
                 .filter(|s| !self.has_service(s) && !s.spec.labels.contains_key(ATTACHMENT_LABEL));
             others
-                .flat_map(|s| &s.spec.task.networks)
+                .flat_map(|s| {
+                    s.spec
+                        .task
+                        .networks
+                        .iter()
+                        .filter(|n| s.spec.discovery.reached_through(&n.name).is_none())
+                })
                 .map(|n| n.network)
                 .collect()
         };

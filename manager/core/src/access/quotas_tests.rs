@@ -271,3 +271,33 @@ fn a_stopped_service_keeps_its_room() {
     assert_eq!(QuotaAmount::total(&used).most, 2 * GIB);
     assert!(used[0].reason.ends_with("stopped service"), "{used:?}");
 }
+
+#[test]
+fn a_claim_gets_its_size_only_under_a_quota_and_with_a_new_volume() {
+    let claiming = |gib: u64| {
+        let mut all = stack("shop");
+        all.claim_sizes.insert("shop_data".into(), gib * GIB);
+        all
+    };
+    let size = |sim: &Sim| {
+        let web = crate::network::routes::service_named(&sim.state, "shop_web").unwrap();
+        web.spec.task.container.mounts[0].disk_volume().unwrap().size
+    };
+    let quota = bound("shop", "volume-space", "2g");
+    let mut sim = Sim::new(1);
+    sim.change_policy(&quota);
+    says(sim.deploy_as(TOKEN, &claiming(3)), "E_QUOTA");
+    for gib in [1, 2] {
+        assert_eq!(sim.deploy_as(TOKEN, &claiming(gib)), "");
+        sim.settle();
+        assert_eq!(size(&sim), Some(Bytes(gib * GIB)));
+    }
+
+    let mut sim = Sim::new(1);
+    for _ in ["without a quota", "the volume exists"] {
+        assert_eq!(sim.deploy_as(TOKEN, &claiming(3)), "");
+        sim.settle();
+        assert_eq!(size(&sim), None);
+        sim.change_policy(&quota);
+    }
+}

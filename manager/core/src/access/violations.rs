@@ -69,7 +69,7 @@ pub(super) fn of_service(around: &Neighbourhood<'_>, spec: &ServiceSpec) -> BTre
 /// As [`of_object`], for a task of the service with this name.
 pub(super) fn of_task(around: &Neighbourhood<'_>, service: &str, spec: &TaskSpec) -> BTreeSet<Violation> {
     let mut found = Inspection::new(around, service);
-    found.task(spec);
+    found.task(spec, &model::spec::Discovery::default());
     found.all
 }
 
@@ -202,8 +202,8 @@ impl<'a> Inspection<'a> {
             logins,
             // `check_callers` judges new names before admission looks for them.
             allow_from: _,
-            // Only the tasks of the same stack see these names.
-            discovery: _,
+            // Other stacks see these names only if they ask for them.
+            discovery,
             slots: _,
         } = spec;
         self.labels(
@@ -214,7 +214,7 @@ impl<'a> Inspection<'a> {
                 model::spec::RUNS_LABEL,
             ],
         );
-        self.task(task);
+        self.task(task, discovery);
         self.ports(ports);
         spec.effective_routes().iter().for_each(|route| self.route(route));
         for (name, login) in logins {
@@ -390,7 +390,7 @@ impl<'a> Inspection<'a> {
         }
     }
 
-    fn task(&mut self, spec: &TaskSpec) {
+    fn task(&mut self, spec: &TaskSpec, discovery: &model::spec::Discovery) {
         let TaskSpec {
             container,
             resources,
@@ -441,7 +441,8 @@ impl<'a> Inspection<'a> {
             "",
         );
         for network in networks {
-            self.attachment(network, &container.hostname);
+            let has_hostname = discovery.reached_through(&network.name).is_none();
+            self.attachment(network, has_hostname.then_some(&container.hostname));
         }
         for dependency in depends_on {
             self.refer_to_service(&dependency.service);
@@ -455,7 +456,7 @@ impl<'a> Inspection<'a> {
         }
     }
 
-    fn attachment(&mut self, attachment: &NetworkAttachment, hostname: &String) {
+    fn attachment(&mut self, attachment: &NetworkAttachment, hostname: Option<&String>) {
         let NetworkAttachment {
             network,
             name,
@@ -470,7 +471,7 @@ impl<'a> Inspection<'a> {
         for address in addresses.filter(|_| is_foreign) {
             self.need(S::Alias, &address);
         }
-        for alias in aliases.iter().chain([hostname]).filter(|name| !name.is_empty()) {
+        for alias in aliases.iter().chain(hostname).filter(|name| !name.is_empty()) {
             if let Err(name) = self.around.has_template(self.name, alias) {
                 self.need_if(self.around.shares(*network), S::Alias, &name);
             }

@@ -56,6 +56,8 @@ pub fn deploy_stack(
     }
     let what = format!("stack {}", stack.namespace);
     level::require_all(state, &what, model::level_needs::of_reading(stack.reading))?;
+    super::reach::check_deploy(state, &stack)?;
+    super::claim_sizes::apply(state, &mut stack);
     externals(state, &stack)?;
     super::planner::admit_deploy(state, &mut stack, prune)?;
     let mut change = StackUpdate::new(state, "deploy");

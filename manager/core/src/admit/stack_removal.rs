@@ -98,6 +98,7 @@ fn remove(
         }
     }
     for object in removed {
+        super::reach::check_removal(&change.scratch, &object)?;
         super::balancer::check_removal(state, &object)?;
         if let Some((kind, _)) = object.key().parts()
             && kind != Kind::Service

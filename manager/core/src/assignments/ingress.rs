@@ -158,7 +158,15 @@ impl Routing {
                         && (beside.id == service.id || names.contains(&beside.spec.name))
                 })
             });
-            allowed.chain(one_offs).map(|service| service.id).collect()
+            let stacks = &service.spec.discovery.allow_stacks;
+            let of_stacks = state
+                .services()
+                .filter(|other| stacks.iter().any(|stack| stack_of_service(other) == Some(stack)));
+            allowed
+                .chain(one_offs)
+                .chain(of_stacks)
+                .map(|service| service.id)
+                .collect()
         };
         let mut handovers: Vec<_> = service.open_handovers().cloned().collect();
         let earlier = handovers.iter_mut().map(|handover| &mut handover.route);

@@ -419,7 +419,7 @@ fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
         json!({
             "Secret": r.secret, "WebhookSecret": r.webhook_secret, "HostKeys": record.host_keys, "Files": r.files, "EnvFiles": r.env_files,
             "Profiles": r.profiles, "Variables": r.variables, "Prune": r.prune, "Build": r.build, "AllowForcePush": r.allow_force_push,
-            "Values": r.values, "Set": r.set, "Skip": r.skip, "Host": r.host, "KeepSecrets": r.keeps_secrets, "NewSecrets": r.new_secrets,
+            "Values": r.values, "Set": r.set, "Skip": r.skip, "Host": r.host, "Reach": r.reach, "KeepSecrets": r.keeps_secrets, "NewSecrets": r.new_secrets,
         })
     });
     let version = if is_whole {

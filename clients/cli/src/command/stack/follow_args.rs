@@ -115,6 +115,7 @@ impl FollowArgs {
             set: choices.set,
             skip: choices.skip,
             host: choices.host,
+            reach: choices.reach,
             keeps_secrets: choices.keeps_secrets,
             new_secrets: choices.new_secrets,
         };
@@ -157,6 +158,7 @@ impl FollowArgs {
             O::Values => !given.values.is_empty(),
             O::Skip => !given.skip.is_empty(),
             O::Host => !given.host.is_empty(),
+            O::Reach => !given.reach.is_empty(),
             O::KeepSecrets => given.keeps_secrets,
             O::NewSecrets => !given.new_secrets.is_empty(),
             // These join the stored ones.

@@ -403,6 +403,8 @@ pub(crate) const OURS: &[(&str, Change)] = &[
 /// Settings that the JSON has only if they are set.
 pub(super) const OF_PODS: &[(&str, Change)] = &[("a pod", |s| {
     s.discovery.namespace = "shop".into();
+    s.discovery.reach = vec!["data".into()];
+    s.discovery.allow_stacks = vec!["blog".into()];
     s.discovery.names.push(model::spec::DiscoveryName {
         name: "peers".into(),
         mode: model::spec::NameMode::All,

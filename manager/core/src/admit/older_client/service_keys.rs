@@ -24,6 +24,13 @@ pub(super) fn completed(
         whole.discovery.clone_from(&old.discovery);
         whole.slots.clone_from(&old.slots);
     }
+    if is_below(Level::REACH) && sent.discovery.reach.is_empty() && sent.discovery.allow_stacks.is_empty() {
+        whole.discovery.reach.clone_from(&old.discovery.reach);
+        whole
+            .discovery
+            .allow_stacks
+            .clone_from(&old.discovery.allow_stacks);
+    }
     let differs =
         (&whole.logins, &whole.discovery, &whole.slots) != (&sent.logins, &sent.discovery, &sent.slots);
     differs.then_some(whole)
