@@ -102,7 +102,7 @@ fn main() {
         home: from.home,
         vars: from.vars,
         interpolate: true,
-        profiles: &[],
+        profiles: &deploy::ChosenProfiles::default(),
         files: from.files,
     };
     let parse = milliseconds(|| serde_yaml::from_str::<serde_yaml::Value>(&sources[0].text).unwrap());

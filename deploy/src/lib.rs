@@ -6,7 +6,7 @@
 
 // The whole way from files to a stack.
 mod load;
-pub use load::{Compose, FILES_MAX, ONLY_SERVICE, PROFILES_OF, Project, TraefikInputs, load, load_manifests};
+pub use load::{ChosenProfiles, Compose, FILES_MAX, Project, TraefikInputs, load, load_manifests};
 
 // The user's machine.
 mod files;

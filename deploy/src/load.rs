@@ -9,7 +9,7 @@ mod profiles;
 mod sidecars;
 
 pub use manifests::load_manifests;
-pub use profiles::{ONLY_SERVICE, PROFILES_OF};
+pub use profiles::ChosenProfiles;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,8 +56,8 @@ pub struct Project<'a> {
     pub vars: Vars<'a>,
     /// Whether variables are filled in.
     pub interpolate: bool,
-    /// The active profiles; `*` stands for all.
-    pub profiles: &'a [String],
+    /// The profiles whose services are loaded.
+    pub profiles: &'a ChosenProfiles,
     /// Reads the files of `extends` and `include`.
     pub files: &'a dyn Files,
 }
@@ -346,12 +346,12 @@ impl Compose {
     }
 
     /// The keys of the services that a load with these profiles leaves out.
-    pub fn inactive_services(&self, profiles: &[String]) -> BTreeSet<String> {
+    pub fn inactive_services(&self, profiles: &ChosenProfiles) -> BTreeSet<String> {
         self.profiles.inactive(profiles)
     }
 
     /// The services of all profiles, of which these `profiles` are active.
-    pub fn outline(&self, namespace: &str, profiles: &[String]) -> Vec<ServiceOutline> {
+    pub fn outline(&self, namespace: &str, profiles: &ChosenProfiles) -> Vec<ServiceOutline> {
         let tree = self.whole.as_ref().unwrap_or(&self.tree);
         let (file, inactive) = (ComposeFile::read(tree), self.inactive_services(profiles));
         let services = file.services.iter().zip(tree.entries_of(FILE.services));
@@ -502,7 +502,10 @@ impl Compose {
                 declared.sources = vec![DataSource::Content(value.data.clone())];
             }
         }
-        let all = self.whole.iter().flat_map(|_| self.outline(namespace, &[]));
+        let all = self
+            .whole
+            .iter()
+            .flat_map(|_| self.outline(namespace, &ChosenProfiles::default()));
         let others = OtherWriters {
             paths: all.flat_map(|service| service.written_paths).collect(),
             keeps_copies: self.keeps_copies,

@@ -44,7 +44,7 @@ impl Compose {
             home: inputs.home,
             vars: inputs.vars,
             interpolate: self.filled,
-            profiles: &[],
+            profiles: &crate::ChosenProfiles::default(),
             files: inputs.files,
         };
         let mut loader = ProjectLoader::new(&project, self.files.clone());

@@ -8,10 +8,26 @@ use crate::node::{YamlEntry, YamlNode, YamlValue};
 use crate::problem::Report;
 use crate::schema::{AUTH, BACKUP, DEPENDENCY, FILE, MOUNT, ROUTE, ROUTE_TLS, SERVICE, TASK_TLS, VOLUME};
 
-/// In a list of active profiles, this text and the key of a service stand for the profiles of that service.
-pub const PROFILES_OF: &str = "service:";
-/// As [`PROFILES_OF`], without the other services of these profiles.
-pub const ONLY_SERVICE: &str = "service:only:";
+/// What a command says about profiles.
+#[derive(Debug, Clone, Default)]
+pub struct ChosenProfiles {
+    /// The active profiles; `*` stands for all.
+    pub names: Vec<String>,
+    /// The keys of the services whose profiles are active too.
+    pub of_services: Vec<String>,
+    /// The keys of the services that take part without the other services of their profiles.
+    pub single_services: Vec<String>,
+}
+
+impl ChosenProfiles {
+    /// Only these profiles.
+    pub fn named(names: Vec<String>) -> Self {
+        Self {
+            names,
+            ..Self::default()
+        }
+    }
+}
 
 fn profiles(service: &YamlNode) -> impl Iterator<Item = &str> {
     service
@@ -33,19 +49,17 @@ impl ServiceProfiles {
     }
 
     /// The keys of the services that have none of the `chosen` profiles.
-    pub(super) fn inactive(&self, chosen: &[String]) -> BTreeSet<String> {
-        let named = (chosen.iter()).filter_map(|name| self.0.get(name.strip_prefix(PROFILES_OF)?));
-        let given = chosen.iter().filter(|name| !name.starts_with(PROFILES_OF));
-        let active = BTreeSet::from_iter(named.flatten().chain(given).map(String::as_str));
+    pub(super) fn inactive(&self, chosen: &ChosenProfiles) -> BTreeSet<String> {
+        let named = chosen.of_services.iter().filter_map(|key| self.0.get(key));
+        let active = BTreeSet::from_iter(named.flatten().chain(&chosen.names).map(String::as_str));
         // Compose takes the empty name as the profile that is active when no other is.
         let is_active = |own: &String| {
             active.contains(own.as_str()) || active.contains("*") || (active.is_empty() && own.is_empty())
         };
-        let single = BTreeSet::from_iter(chosen.iter().filter_map(|name| name.strip_prefix(ONLY_SERVICE)));
         let inactive = self
             .0
             .iter()
-            .filter(|(key, own)| !single.contains(key.as_str()) && !own.iter().any(is_active));
+            .filter(|(key, own)| !chosen.single_services.contains(key) && !own.iter().any(is_active));
         inactive.map(|(key, _)| key.clone()).collect()
     }
 }

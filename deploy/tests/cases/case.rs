@@ -151,7 +151,7 @@ impl Case {
             home: HOME,
             vars: &|name| variables.get(name).cloned(),
             interpolate: true,
-            profiles: &self.profiles,
+            profiles: &deploy::ChosenProfiles::named(self.profiles.clone()),
             files: &CaseFiles(folder, &self.folder),
         })
     }

@@ -44,7 +44,7 @@ fn a_companion_has_its_own_build_and_volumes() {
     let mounts = &converted.image_mounts[0];
     assert!(mounts.companions[0].of(&paths).is_empty());
     assert_ne!(mounts.companions[1].of(&paths), mounts.of(&paths));
-    let own = &compose.outline("st", &[])[0];
+    let own = &compose.outline("st", &deploy::ChosenProfiles::default())[0];
     assert_eq!(own.volumes.len() + own.anonymous.names.len(), 1);
     assert!(compose.has_inline_secrets());
 }

@@ -78,7 +78,7 @@ pub(crate) fn rewritten_with(text: &str, options: ManifestOptions<'_>) -> Result
         home: "/",
         vars: &|_| None,
         interpolate: true,
-        profiles: &[],
+        profiles: &deploy::ChosenProfiles::default(),
         files,
     };
     let mut printed = convert(&mut deploy::load(&project).unwrap(), files).unwrap();

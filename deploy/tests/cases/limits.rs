@@ -38,7 +38,7 @@ fn load(copies: usize, interpolate: bool, text: &dyn Fn(usize) -> String) -> Res
         home: "/home/me",
         vars: &|name| (name == "LARGE").then(|| "x".repeat(1 << 20)),
         interpolate,
-        profiles: &[],
+        profiles: &deploy::ChosenProfiles::default(),
         files: &NumberedFiles(text),
     };
     deploy::load(&project).map_err(|all| all.iter().map(|problem| format!("{problem}\n")).collect())

@@ -78,7 +78,7 @@ fn converted(labels: &str, traefik: &str, files: &[(&str, &str)]) -> (Value, Str
         home,
         vars,
         interpolate: true,
-        profiles: &[],
+        profiles: &deploy::ChosenProfiles::default(),
         files,
     };
     let mut compose = deploy::load(&project).unwrap();

@@ -322,9 +322,10 @@ impl<'a> FoundProject<'a> {
             error,
         })?;
         // A service of a profile that was never deployed may have a mistake.
+        let all = deploy::ChosenProfiles::named(vec!["*".into()]);
         let merged = found
             .read()
-            .and_then(|()| (found.merge(&["*".into()])).or_else(|_| found.merge(&found.profiles())));
+            .and_then(|()| found.merge(&all).or_else(|_| found.merge(&found.profiles())));
         match merged {
             Ok(compose) => Ok(found.with_name(compose)),
             // The files may need the `--set` or `--skip` of their deploy. They have no name and no profiles to tell.
@@ -350,7 +351,7 @@ impl<'a> FoundProject<'a> {
     }
 
     /// The profiles that the user has chosen.
-    fn profiles(&self) -> Vec<String> {
+    fn profiles(&self) -> deploy::ChosenProfiles {
         let mut profiles = self.options.profiles.clone();
         if profiles.is_empty() {
             let list = self.variable("COMPOSE_PROFILES").unwrap_or_default();
@@ -361,14 +362,11 @@ impl<'a> FoundProject<'a> {
                     .map(str::to_owned),
             );
         }
-        let named = self.options.selection.keys.iter();
-        profiles.extend(named.map(|key| format!("{}{key}", deploy::PROFILES_OF)));
-        profiles.extend(
-            self.enabled
-                .iter()
-                .map(|key| format!("{}{key}", deploy::ONLY_SERVICE)),
-        );
-        profiles
+        deploy::ChosenProfiles {
+            names: profiles,
+            of_services: self.options.selection.keys.clone(),
+            single_services: self.enabled.clone(),
+        }
     }
 
     /// The name of the stack, unless a compose file has one.
@@ -397,7 +395,7 @@ impl<'a> FoundProject<'a> {
         self.texts.check(self.machine, &stack, choices)
     }
 
-    fn merge(&self, profiles: &[String]) -> Result<Compose, StackError> {
+    fn merge(&self, profiles: &deploy::ChosenProfiles) -> Result<Compose, StackError> {
         if self.texts.are_manifests {
             return self
                 .texts

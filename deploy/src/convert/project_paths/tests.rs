@@ -104,7 +104,7 @@ fn convert_whole(
         home,
         vars,
         interpolate: true,
-        profiles: &[],
+        profiles: &crate::ChosenProfiles::default(),
         files,
     };
     let mut compose = load(&project).expect(text);

@@ -86,7 +86,7 @@ fn load(source: Source, files: &WrittenFiles<'_>) -> Result<(StackSpec, Vec<Prob
         home,
         vars,
         interpolate: true,
-        profiles: &[],
+        profiles: &deploy::ChosenProfiles::default(),
         files,
     })?;
     let environment = StackEnvironment {
