@@ -15,7 +15,8 @@ pub fn time_before_grace(task: &Task) -> Option<Duration> {
     (has_hooks && task.stop_grace != Some(Duration::ZERO)).then_some(task.spec.stop_hook_time())
 }
 
-/// Whether the restart policy has made this task, and no command. Only the policy sets a delay.
+/// Whether the restart policy has made this task, and no command. The delay tells it, except in a job with `run_timeout`: there, the end
+/// of any wait moves `run_at`.
 pub fn is_restart_by_policy(task: &Task) -> bool {
     task.run_at > task.meta.created_at
 }

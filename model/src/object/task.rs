@@ -173,6 +173,11 @@ impl Task {
             && self.spec.containers().any(|own| !own.post_start.is_empty())
     }
 
+    /// Whether the task has ended after a pre_stop hook that failed. The message contains the reason.
+    pub fn has_failed_pre_stop(&self) -> bool {
+        self.has_started() && self.status.state.is_terminal() && self.status.activity == Activity::Hook
+    }
+
     /// See [`ContainerStatus::unstarted_companions`].
     pub fn unstarted_companions(&self) -> &[String] {
         match &self.status.container {
@@ -184,6 +189,20 @@ impl Task {
     /// The first of [`Self::ended_companions`].
     pub fn ended_companion(&self) -> Option<&str> {
         self.ended_companions().first().map(String::as_str)
+    }
+
+    /// The independent companion that has failed, and that nothing restarts.
+    pub fn failed_sidecar(&self) -> Option<&str> {
+        self.broken_companion()
+            .filter(|name| self.ended_companion() == Some(*name))
+    }
+
+    /// As [`Self::failed_sidecar`], or one that goes on unhealthy.
+    pub fn lost_sidecar(&self) -> Option<&str> {
+        let unhealthy = self
+            .broken_companion()
+            .filter(|_| self.status.activity == Activity::NotReady);
+        self.failed_sidecar().or(unhealthy)
     }
 
     /// Whether the task is ready, and no independent companion is broken.
@@ -345,6 +364,7 @@ pub enum Activity {
     /// The agent downloads the image of the task.
     Fetching,
     /// A hook or an init container runs.
+    /// For a task that has ended: its hook has failed. See [`Task::has_failed_pre_stop`].
     Hook,
     /// The task accepts no connections. The message contains the reason.
     /// For a task that has ended: its node has stopped it as unhealthy, and the error contains the reason.

@@ -13,6 +13,11 @@ pub const PROJECT_FILE_LABEL: &str = "rswarm.project.file";
 /// Label of a config or secret with the path of its `file:`. Compose would mount that file, so a start renews the content.
 pub const FILE_PATH_LABEL: &str = "rswarm.project.path";
 
+/// Whether the config or secret with these labels is the copy of a file of the project.
+pub fn is_copied_file(labels: &Labels) -> bool {
+    labels.contains_key(PROJECT_FILE_LABEL) || labels.contains_key(FILE_PATH_LABEL)
+}
+
 /// Label of a secret whose value was made up, as Helm charts do with passwords. Its value is a [`Generated`].
 pub const GENERATED_LABEL: &str = "rswarm.project.generated";
 /// Label of a job that does not run at every `up`.

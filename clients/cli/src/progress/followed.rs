@@ -347,11 +347,10 @@ impl Followed {
             );
         }
         let has_lost_one = |t: &&Task| {
-            let has_ended = t.ended_companion().is_some() && t.ended_companion() == t.broken_companion();
             let cannot_start = t
                 .crashes()
                 .is_some_and(|(_, name)| t.unstarted_companions().iter().any(|own| own == name));
-            t.is_live() && service.is_current(t) && (has_ended || cannot_start)
+            t.is_live() && service.is_current(t) && (t.failed_sidecar().is_some() || cannot_start)
         };
         if let Some(task) = self.tasks.values().find(has_lost_one) {
             let why = crate::render::one_line(&task.status.message);

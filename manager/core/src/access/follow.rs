@@ -25,7 +25,7 @@ use super::policy::{allows, is_confined};
 use super::visible::Sight;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
 use crate::orchestrate::is_paused_by_failure;
-use crate::orchestrate::shortfall::{has_failed_for_good, lost_sidecar};
+use crate::orchestrate::shortfall::has_failed_for_good;
 use crate::state::{AGE_SEED_ID, Kind, State, follow_id, stack_of_service};
 use crate::txn::Action;
 
@@ -141,7 +141,7 @@ fn runs_broken(state: &State, service: &Service) -> bool {
     let mut current = state
         .tasks_of_service(service.id)
         .filter(|t| service.is_current(t));
-    current.any(|t| (t.is_unhealthy() && t.running_at.is_none()) || lost_sidecar(t).is_some())
+    current.any(|t| (t.is_unhealthy() && t.running_at.is_none()) || t.lost_sidecar().is_some())
 }
 
 fn failed<'a>(state: &'a State, follow: &Follow) -> Vec<&'a Arc<Service>> {

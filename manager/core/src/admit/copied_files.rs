@@ -10,7 +10,7 @@ use model::ids::IdSource;
 use model::object::{Key, ObjectKind, Service};
 use model::spec::{
     ConfigRef, ConfigSpec, ContainerSpec, FILE_PATH_LABEL, FileTarget, Labels, MountKind, PROJECT_FILE_LABEL,
-    SecretRef, SecretSpec, StackOrigin, StackSource, StackSpec,
+    SecretRef, SecretSpec, StackOrigin, StackSource, StackSpec, is_copied_file,
 };
 use model::{ConfigId, SecretId, Timestamp};
 
@@ -194,10 +194,8 @@ pub(super) fn stay_with_source(
     here: &StackSource,
 ) -> bool {
     let copies = |state: &State, service: &Service| {
-        let is_copy =
-            |labels: &Labels| labels.contains_key(PROJECT_FILE_LABEL) || labels.contains_key(FILE_PATH_LABEL);
         let files = references(&service.spec.task).filter_map(|key| state.object(key));
-        let copied = files.filter(|file| file.heading().is_some_and(|own| is_copy(own.labels)));
+        let copied = files.filter(|file| file.heading().is_some_and(|own| is_copied_file(own.labels)));
         Vec::from_iter(copied.map(|file| file.key()))
     };
     let services = |state: &State| Vec::from_iter(state.stack_objects(stack).filter_map(Service::of));

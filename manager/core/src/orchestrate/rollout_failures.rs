@@ -137,8 +137,7 @@ pub(super) fn has_recovered(scratch: &Scratch, service: &Service, status: &Updat
 /// Whether an independent sidecar is broken. After the watch, only its end for good or repeated crashes count.
 fn has_failed_sidecar(status: &UpdateStatus, config: &UpdateConfig, task: &Task) -> bool {
     let watched = |ran| is_watched(status, config, task.meta.updated_at.since(ran));
-    let is_lasting = task.ended_companion() == task.broken_companion()
-        || task.crashes().is_some_and(|(count, _)| count > 1);
+    let is_lasting = task.failed_sidecar().is_some() || task.crashes().is_some_and(|(count, _)| count > 1);
     task.broken_companion().is_some() && (is_lasting || task.running_at.is_none_or(watched))
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::job::RunState;
-use model::object::{Activity, Availability, NodeState, QuotedText, Service, SlotKey, Task};
+use model::object::{Availability, NodeState, QuotedText, Service, SlotKey, Task};
 use model::spec::{DependencyCondition, RestartCondition, ServiceMode};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
@@ -124,12 +124,6 @@ pub(crate) fn has_failed_for_good(state: &State, service: &Service) -> bool {
             && job.runs.last().is_some_and(|run| run.state == RunState::Failed);
     }
     last_ones(state, service).any(|t| matches!(t.status.state, TaskState::Failed | TaskState::Rejected))
-}
-
-/// The independent container of a live task that has failed or is unhealthy, and that nothing restarts.
-pub(crate) fn lost_sidecar(task: &Task) -> Option<&str> {
-    task.broken_companion()
-        .filter(|name| task.ended_companion() == Some(*name) || task.status.activity == Activity::NotReady)
 }
 
 /// Whether a task of the current spec or the last run of a job has ended, with any result, and nothing follows it.

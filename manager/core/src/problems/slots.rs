@@ -9,7 +9,6 @@ use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, Timestamp};
 
 use crate::orchestrate::ended_by_itself;
-use crate::orchestrate::shortfall::lost_sidecar;
 use crate::state::State;
 use crate::state::volumes::{is_shut_out, of_task, waits_for_move};
 
@@ -140,7 +139,7 @@ impl SlotSurvey {
         self.lost_sidecar = tasks
             .iter()
             .filter(|t| serves(t))
-            .find_map(|t| Some((lost_sidecar(t)?.to_owned(), t.meta.updated_at)));
+            .find_map(|t| Some((t.lost_sidecar()?.to_owned(), t.meta.updated_at)));
         let serving = tasks.iter().filter(|t| serves(t)).filter_map(|t| t.node);
         if serving.clone().all(|node| silent.contains(&node)) {
             self.unwatched_on = serving.collect();

@@ -42,13 +42,16 @@ impl StandIn {
             }
             std::future::pending().await
         };
-        let result = tokio::select! {
+        let mut result = tokio::select! {
             result = end => result,
             never = watch => never,
         };
         if matches!(result, Ok(INTERRUPTED)) {
             render::progress(&format!("Removing job {job}"));
-            client.remove(Kind::Service, job.to_owned(), false).await?;
+            result = client
+                .remove(Kind::Service, job.to_owned(), false)
+                .await
+                .and(result);
         }
         let stopped = stack::stop_with(client, &self.others, "", self.timeout).await;
         let code = result?;
@@ -95,7 +98,37 @@ fn has_failed(task: &Task, created: Timestamp, started: Timestamp) -> bool {
     let since = if is_final { created } else { started };
     (task.status.state == TaskState::Failed && task.over_at() >= since)
         || task.crashed_at >= Some(started)
-        || (task.ended_companion().is_some()
-            && task.ended_companion() == task.broken_companion()
-            && task.meta.updated_at >= started)
+        || (task.failed_sidecar().is_some() && task.meta.updated_at >= started)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use client::calls::Services;
+    use parking_lot::Mutex;
+    use tonic::codegen::http::Request;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_other_services_are_stopped_although_the_job_cannot_be_removed() {
+        let calls = Arc::new(Mutex::new(Vec::new()));
+        let seen = calls.clone();
+        let daemon = tower::service_fn(move |call: Request<_>| {
+            seen.lock().push(call.uri().path().to_owned());
+            async { Ok(tonic::Status::internal("broken").into_http()) }
+        });
+        let stand_in = StandIn {
+            others: vec!["shop_db".into()],
+            timeout: None,
+        };
+        let client = Client::inside(Services::new(daemon), None);
+        let ended = stand_in.accompany(&client, "shop_test", async { Ok(INTERRUPTED) });
+        assert!(ended.await.is_err());
+        // A stop begins with a look at its services.
+        let calls = calls.lock();
+        let mut later = calls.iter().skip_while(|call| !call.ends_with("/Remove"));
+        assert!(later.any(|call| call.ends_with("/Get")), "{calls:?}");
+    }
 }
