@@ -7,8 +7,8 @@ use proto::dispatch as w;
 use proto::dispatch::dispatcher_client::DispatcherClient;
 use proto::identity::Keychain;
 use tokio::sync::watch;
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 /// Longest wait for a manager before a volume is created or removed. It covers an election.
 pub(crate) const VOLUME_ANSWER_LIMIT: Duration = Duration::from_secs(10);
@@ -18,6 +18,22 @@ pub(crate) const VOLUME_ANSWER_LIMIT: Duration = Duration::from_secs(10);
 pub(crate) struct ManagerSession {
     pub(crate) client: DispatcherClient<Channel>,
     pub(crate) session: String,
+    /// Whether the leader knows the call `FindVolumes`. The error of an older one could not be told from a refusal.
+    pub(crate) finds_volumes: bool,
+}
+
+impl ManagerSession {
+    async fn find_volumes(mut self, names: Vec<String>) -> Result<w::FindVolumesReply, Status> {
+        // Volumes must work during an upgrade.
+        if !self.finds_volumes {
+            return Ok(w::FindVolumesReply::default());
+        }
+        let request = w::FindVolumesRequest {
+            session: self.session,
+            names,
+        };
+        Ok(self.client.find_volumes(request).await?.into_inner())
+    }
 }
 
 /// The current session with a manager, or `None` while the agent is not registered.
@@ -81,27 +97,45 @@ impl CurrentSession {
         if names.is_empty() || !self.is_expected() {
             return Ok(w::FindVolumesReply::default());
         }
-        let asked = async {
-            let ManagerSession { mut client, session } = self.get().await?;
-            match client
-                .find_volumes(w::FindVolumesRequest { session, names })
-                .await
-            {
-                // Volumes must work during an upgrade. A leader of level 4 or 5 denies a call that it does not know.
-                Err(status) if matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) => {
-                    Ok(w::FindVolumesReply::default())
-                }
-                reply => reply.map(tonic::Response::into_inner),
-            }
-        };
+        let asked = async { self.get().await?.find_volumes(names).await };
         let answer = tokio::time::timeout(limit, asked).await;
         answer.unwrap_or_else(|_| Err(Status::unavailable("no answer in time")))
     }
 
     /// References of the images that services need for their present version, or for a rollback to the earlier version.
     pub(crate) async fn needed_images(&self) -> Result<Vec<String>, Status> {
-        let ManagerSession { mut client, session } = self.get().await?;
+        let ManagerSession {
+            mut client, session, ..
+        } = self.get().await?;
         let reply = client.needed_images(w::NeededImagesRequest { session }).await?;
         Ok(reply.into_inner().references)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use tonic::Code;
+    use tonic::body::Body;
+    use tonic::transport::server::TcpIncoming;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_an_older_leader_counts_as_one_that_knows_no_volume() {
+        let incoming = TcpIncoming::bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let leader = Channel::from_shared(format!("http://{}", incoming.local_addr().unwrap())).unwrap();
+        let deny = |_| async { Ok::<_, Infallible>(Status::permission_denied("no").into_http::<Body>()) };
+        tokio::spawn(proto::listener::server().serve_with_incoming(tower::service_fn(deny), incoming));
+        for (finds_volumes, error) in [(true, Some(Code::PermissionDenied)), (false, None)] {
+            let session = ManagerSession {
+                client: DispatcherClient::new(leader.connect_lazy()),
+                session: String::new(),
+                finds_volumes,
+            };
+            let found = session.find_volumes(vec!["data".into()]).await;
+            assert_eq!(found.err().map(|status| status.code()), error);
+        }
     }
 }

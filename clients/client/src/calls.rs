@@ -204,6 +204,14 @@ pub fn is_unreachable(status: &Status) -> bool {
         .is_some_and(|source| source.is::<ConnectError>() || source.is::<PortError>())
 }
 
+/// Whether an error is an answer: there is no such thing, or none for this level, release, node or user.
+pub fn means_none(code: Code) -> bool {
+    matches!(
+        code,
+        Code::NotFound | Code::FailedPrecondition | Code::Unimplemented | Code::PermissionDenied
+    )
+}
+
 /// The error type of a client, which has the words and codes that its users know.
 pub trait CallError: From<Status> + From<WireError> + Send + 'static {
     /// Translates the error of a call about the cluster. It may ask the daemon for the cause.

@@ -89,7 +89,9 @@ impl ClusterNetworks {
         }
         let mut services = Vec::new();
         for network in wanted {
-            let ManagerSession { mut client, session } = self.manager(&network.name).await?;
+            let ManagerSession {
+                mut client, session, ..
+            } = self.manager(&network.name).await?;
             let mut network = network.clone();
             network.aliases.extend(names.iter().cloned());
             let request = w::AttachContainerRequest {
@@ -186,7 +188,10 @@ impl ClusterNetworks {
     }
 
     async fn detach(&self, container: &str, network: &str) {
-        let Ok(ManagerSession { mut client, session }) = self.manager(network).await else {
+        let Ok(ManagerSession {
+            mut client, session, ..
+        }) = self.manager(network).await
+        else {
             // `follow_attachments` repeats this later.
             return;
         };

@@ -81,7 +81,7 @@ pub(super) async fn run(
     let mut volumes = context.volumes.clone();
     let mut volume_reports = VOLUME_REPORTS;
     let mut tracker = HeartbeatTracker::new(period(period_ns), boottime());
-    let ManagerSession { client, session } = session;
+    let ManagerSession { client, session, .. } = session;
     let mut connections = vec![client];
     let mut turn = 0;
     let mut opening: Option<Boxed<'_, Option<Client>>> = None;

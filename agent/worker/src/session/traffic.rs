@@ -87,7 +87,9 @@ pub(super) async fn wake_services(ingress: &Ingress, manager: ManagerSession) {
         if calls.len() >= WAKES_MAX {
             calls.join_next().await;
         }
-        let ManagerSession { mut client, session } = manager.clone();
+        let ManagerSession {
+            mut client, session, ..
+        } = manager.clone();
         calls.spawn(async move {
             let request = w::WakeRequest {
                 session,

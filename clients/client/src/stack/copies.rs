@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use deploy::ProjectNode;
 use model::object::Service;
-use model::spec::{FILE_PATH_LABEL, Labels, Life, PROJECT_FILE_LABEL, STACK_LABEL, StackSource, StackSpec};
+use model::spec::{Life, STACK_LABEL, StackSource, StackSpec, is_copied_file};
 use proto::control::CompareCopiesRequest;
+use tonic::Status;
 
 use super::frontend::{NoMessages, StackError};
 use super::machine::Machine;
 use super::project::{FoundProject, LoadedProject, ProjectOptions};
 use super::{deployed_folder, facts};
-use crate::calls::{CallError, Client};
+use crate::calls::{CallError, Client, means_none};
 
 /// Longest wait for the files. Their file server may be down.
 const READ_LIMIT: Duration = Duration::from_secs(10);
@@ -28,24 +29,33 @@ struct CopyUsers {
 
 impl CopyUsers {
     /// Absent if there are none, or if the caller lacks the role `deploy`.
-    async fn among<E: CallError>(client: &Client<E>, services: &[Arc<Service>]) -> Option<Self> {
+    async fn among(client: &Client<Status>, services: &[Arc<Service>]) -> Result<Option<Self>, Status> {
         let mut services = services.to_vec();
         services.retain(|service| {
             let task = &service.spec.task;
             task.life() == Life::Compose
                 && (task.secrets().next().is_some() || task.configs().next().is_some())
         });
-        let stack = services.first()?.spec.labels.get(STACK_LABEL)?.clone();
-        let info = client.info().await.ok()?;
+        let Some(stack) = services
+            .first()
+            .and_then(|own| own.spec.labels.get(STACK_LABEL))
+            .cloned()
+        else {
+            return Ok(None);
+        };
+        let source = match facts::last_source(client, &stack).await {
+            Err(status) if means_none(status.code()) => return Ok(None),
+            source => source?.unwrap_or_default(),
+        };
+        let info = client.info().await?;
         let node = info.node_id.parse().ok().filter(|_| !client.is_remote());
-        let source = facts::last_source(client, &stack).await.ok()?.unwrap_or_default();
-        Some(Self {
+        Ok(Some(Self {
             stack,
             services,
             source,
             node: node.map_or(ProjectNode::Remote, ProjectNode::Local),
             hostname: info.hostname,
-        })
+        }))
     }
 
     fn read(&self, machine: &Machine, options: &ProjectOptions) -> Result<StackSpec, StackError> {
@@ -74,10 +84,8 @@ impl CopyUsers {
         // A profile that is not deployed may lack a file.
         let mut stack = convert(whole)
             .or_else(|_| convert(FoundProject::find(machine, options, &NoMessages)?.load()?))?;
-        let is_copy =
-            |labels: &Labels| labels.contains_key(PROJECT_FILE_LABEL) || labels.contains_key(FILE_PATH_LABEL);
-        stack.secrets.retain(|file| is_copy(&file.labels));
-        stack.configs.retain(|file| is_copy(&file.labels));
+        stack.secrets.retain(|file| is_copied_file(&file.labels));
+        stack.configs.retain(|file| is_copied_file(&file.labels));
         Ok(stack)
     }
 
@@ -107,7 +115,7 @@ pub async fn read_copies<E: CallError>(
     options: &ProjectOptions,
     services: &[Arc<Service>],
 ) -> Option<StackSpec> {
-    let users = CopyUsers::among(client, services).await?;
+    let users = CopyUsers::among(&client.with_errors(), services).await.ok()??;
     let typed = Machine::of_process().and_then(|machine| {
         users.read(
             &Machine {
@@ -139,12 +147,15 @@ pub async fn read_copies<E: CallError>(
 /// As [`read_copies`], for a daemon: only the folder of the last deploy counts. The caller must be an administrator.
 ///
 /// # Errors
-/// This host has the folder, but cannot read the project in it.
+/// No manager tells the folder, or this host has it and cannot read the project in it.
 pub async fn read_deployed_copies<E: CallError>(
     client: &Client<E>,
     service: &Arc<Service>,
 ) -> Result<Option<StackSpec>, StackError> {
-    let Some(users) = CopyUsers::among(client, std::slice::from_ref(service)).await else {
+    let users = CopyUsers::among(&client.with_errors(), std::slice::from_ref(service)).await;
+    let unknown =
+        |status: Status| StackError::Refused(format!("find the folder of the project: {}", status.message()));
+    let Some(users) = users.map_err(unknown)? else {
         return Ok(None);
     };
     let late = StackError::Refused(format!("{} was not read in time", users.source.folder));
@@ -160,19 +171,63 @@ pub async fn outdated_copies<E: CallError>(
     service: &Arc<Service>,
 ) -> Option<String> {
     let project = read_copies(client, options, std::slice::from_ref(service)).await?;
-    compare_copies(client, service, &project).await
+    compare_copies(client, service, &project).await.ok()?
 }
 
 /// As [`outdated_copies`], for files that are read already. An empty project gives a warning if the service has any copy from a folder.
+///
+/// # Errors
+/// The daemon could compare the copies, but does not answer.
 pub async fn compare_copies<E: CallError>(
     client: &Client<E>,
     service: &Service,
     project: &StackSpec,
-) -> Option<String> {
+) -> Result<Option<String>, Status> {
     let request = CompareCopiesRequest {
         service: service.id.to_string(),
         project: Some(project.into()),
     };
-    let reply = client.control().compare_copies(request).await.ok()?;
-    reply.into_inner().warning
+    match client.control().compare_copies(request).await {
+        Err(status) if means_none(status.code()) => Ok(None),
+        reply => Ok(reply?.into_inner().warning),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::spec::{ConfigRef, FileTarget, ServiceSpec};
+    use tonic::Code;
+
+    use super::*;
+    use crate::calls::Services;
+
+    #[tokio::test]
+    async fn a_daemon_that_fails_is_not_one_without_copies() {
+        let mut spec = ServiceSpec::default();
+        spec.labels.insert(STACK_LABEL.into(), "shop".into());
+        spec.task.available_at_start = true;
+        spec.task.container.configs.push(ConfigRef {
+            id: model::ConfigId::NIL,
+            name: "page".into(),
+            target: FileTarget {
+                name: "/page".into(),
+                uid: 0,
+                gid: 0,
+                mode: 0o444,
+            },
+        });
+        let service = Arc::new(Service::new(model::ServiceId(1), Default::default(), spec));
+        for (code, is_error) in [
+            (Code::Unavailable, true),
+            (Code::Internal, true),
+            (Code::PermissionDenied, false),
+            (Code::Unimplemented, false),
+        ] {
+            let daemon = tower::service_fn(move |_| async move { Ok(Status::new(code, "no").into_http()) });
+            let client = Client::<Status>::inside(Services::new(daemon), None);
+            let read = read_deployed_copies(&client, &service).await;
+            let compared = compare_copies(&client, &service, &StackSpec::default()).await;
+            assert_eq!([read.is_err(), compared.is_err()], [is_error; 2], "{code}");
+        }
+    }
 }

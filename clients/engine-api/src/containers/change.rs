@@ -70,13 +70,18 @@ async fn check_renewed(
         Ok(Some(project)) => (project, String::new()),
         Err(error) => (StackSpec::default(), format!("\n{error}")),
     };
-    match stack::compare_copies(daemon, service, &project).await {
-        Some(kept) => Err(ApiError::new(
-            StatusCode::CONFLICT,
-            format!("the container has started, but {kept}{cause}"),
-        )),
-        None => Ok(()),
-    }
+    let kept = match stack::compare_copies(daemon, service, &project).await {
+        Ok(None) => return Ok(()),
+        Ok(Some(kept)) => kept,
+        Err(status) => format!(
+            "it may have earlier copies of its files, because they were not compared ({}): restart it again",
+            status.message()
+        ),
+    };
+    Err(ApiError::new(
+        StatusCode::CONFLICT,
+        format!("the container has started, but {kept}{cause}"),
+    ))
 }
 
 /// Clients take the status 304 as success: the container already was in the wanted state.

@@ -238,15 +238,18 @@ pub fn is_bound(state: &State, volume: &Volume) -> bool {
     (volume.home).is_some_and(|home| volume.may_have_data || state.tasks_of_node(home).any(claims))
 }
 
-/// For each volume that a stopped service would mount on the node `here`: the name of that service. No container shows this use.
-pub fn stopped_users(state: &State, here: NodeId) -> BTreeMap<String, String> {
+/// For each of these volumes that a stopped service would mount on the node `here`: the name of that service. No container shows this use.
+pub fn stopped_users(state: &State, names: &[String], here: NodeId) -> BTreeMap<String, String> {
     let mut users = BTreeMap::new();
     for service in state.services().filter(|service| service.is_stopped) {
         let of_slots = state
             .tasks_of_service(service.id)
             .flat_map(|task| of_task(task))
             .filter(|(_, volume)| volume.is_named_by_slot());
-        for (name, _) in shared_by(service).chain(of_slots) {
+        for (name, _) in shared_by(service)
+            .chain(of_slots)
+            .filter(|(name, _)| names.contains(name))
+        {
             if state
                 .volume(&name)
                 .and_then(|volume| volume.home)

@@ -114,5 +114,6 @@ pub(super) fn session_message(info: &NodeInfo, heartbeat: Duration, now: Timesta
         adopted: info.adopted.iter().map(Into::into).collect(),
         volume_duties: None,
         wants_leases: info.cluster.wants_leases,
+        finds_volumes: true,
     }
 }

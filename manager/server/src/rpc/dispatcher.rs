@@ -292,8 +292,7 @@ impl Dispatcher for DispatcherRpc {
             )));
         }
         let state = cluster.log.read();
-        let mut stopped_users = stopped_users(&state, node);
-        stopped_users.retain(|name, _| request.names.contains(name));
+        let stopped_users = stopped_users(&state, &request.names, node);
         let found = |name: String| other_holder(&state, &name, node).map(|holder| (name, holder));
         let holders = request.names.into_iter().filter_map(found).collect();
         Ok(Response::new(wire::FindVolumesReply {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use client::calls::means_none;
 use client::stack::{
     self, CommandWords, FileState, FoundProject, LoadedProject, Machine, Messages, NoMessages,
     ProjectOptions, ProjectOutline,
@@ -11,21 +12,12 @@ use model::access::{Rights, Role};
 use model::object::{Service, SlotKey, Task};
 use model::spec::{Companion, Labels, ServiceSpec};
 use proto::control::RemovedProject;
-use tonic::Code;
 
 use crate::client::{Client, Fail};
 use crate::locate::{has_process, joined_name};
 
 /// The label of a job that `up --exit-code-from` runs in place of its service.
 pub(super) const STAND_IN_LABEL: &str = "compose.stand-in";
-
-/// Whether an error is an answer: there is no such thing, or none for this level, release, node or user.
-pub(super) fn means_none(code: Code) -> bool {
-    matches!(
-        code,
-        Code::NotFound | Code::FailedPrecondition | Code::Unimplemented | Code::PermissionDenied
-    )
-}
 
 /// The rights of the user. If the daemon has none to tell, it judges each call.
 pub(super) async fn known_rights(client: &Client) -> Result<Rights, Fail> {

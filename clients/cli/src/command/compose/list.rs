@@ -268,7 +268,7 @@ pub(super) async fn images(
 async fn config_files(client: &Client, stack: &str) -> Option<String> {
     let source = client::stack::last_source(client, stack).await;
     let source = source.unwrap_or_else(|error| {
-        if !error.code.is_some_and(super::deployed::means_none) {
+        if !error.code.is_some_and(client::calls::means_none) {
             render::warn(&format!("the files of {stack} are unknown: {}", error.message));
         }
         None

@@ -212,8 +212,11 @@ impl OneOffFlags {
             return Ok(());
         }
         let (machine, shell) = (Machine::of_process()?, Caller::this());
-        // A deployed project needs no files.
-        let project = FoundProject::find(&machine, options, &NoMessages).ok();
+        let project = match FoundProject::find(&machine, options, &NoMessages) {
+            // There is no compose file, and a deployed project needs none.
+            Err(StackError::Refused(_)) => None,
+            found => Some(found?),
+        };
         let variable = |name: &str| (shell.variable)(name).or_else(|| project.as_ref()?.variable(name));
         let mut all = Vec::new();
         for name in std::mem::take(&mut self.env_from_file) {
@@ -484,6 +487,24 @@ mod tests {
                 made(&flags, &around).is_err_and(|e| e.contains(way_out)),
                 is_refused
             );
+        }
+    }
+
+    #[test]
+    fn a_broken_env_file_is_not_one_without_variables() {
+        for (text, is_read) in [("TOKEN=one", true), ("TOKEN=\"one", false)] {
+            let folder = tempfile::tempdir().unwrap();
+            std::fs::write(folder.path().join(".env"), text).unwrap();
+            let options = ProjectOptions {
+                reading: model::spec::Reading::Compose,
+                folder: Some(folder.path().display().to_string()),
+                ..ProjectOptions::default()
+            };
+            let mut flags = OneOffFlags {
+                env: vec!["TOKEN".into()],
+                ..OneOffFlags::default()
+            };
+            assert_eq!(flags.resolve_env(&options).is_ok(), is_read, "{text}");
         }
     }
 }
