@@ -46,7 +46,7 @@ pub use images::ImageOptions;
 pub use left_out::orphan_warning;
 pub use manifests::ManifestChoices;
 pub use node_volumes::{cluster_volumes, list_volumes};
-pub use outline::{CommandWords, FileState, ProjectOutline};
+pub use outline::{CommandWords, FileState, ProjectOutline, with_related};
 pub use prepare::{DeployOptions, check, prepare};
 pub use project::{
     FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject, shell_removes_orphans,

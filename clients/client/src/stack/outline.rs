@@ -82,21 +82,19 @@ impl ProjectOutline {
         let is_orphan = |key: &str| !self.is_whole && declared(key).is_none();
         let mut all = BTreeSet::from_iter(specs.iter().map(|(key, _)| *key));
         all.extend(self.services.iter().map(|own| own.key.as_str()));
-        let mut open = Vec::from_iter(all);
-        open.retain(|key| (words.keys.is_empty() && is_active(key)) || (words.orphans && is_orphan(key)));
+        let mut chosen = all;
+        chosen.retain(|key| (words.keys.is_empty() && is_active(key)) || (words.orphans && is_orphan(key)));
         for key in words.keys {
-            open.extend(self.service_of(key, specs, words)?);
+            chosen.extend(self.service_of(key, specs, words)?);
         }
-        let mut chosen = BTreeSet::from_iter(open.clone());
-        while let (Some(key), Some(brings)) = (open.pop(), words.brings) {
-            for (_, spec) in specs.iter().filter(|(own, _)| *own == key) {
-                for (other, other_spec) in specs {
-                    if !chosen.contains(other) && brings(spec, other_spec) && is_active(other) {
-                        chosen.insert(other);
-                        open.push(other);
-                    }
-                }
-            }
+        if let Some(brings) = words.brings {
+            let (first, mut others): (Vec<_>, Vec<_>) =
+                specs.iter().partition(|(key, _)| chosen.contains(key));
+            others.retain(|(key, _)| is_active(key));
+            let all = with_related(first, others, |(key, spec), (other_key, other)| {
+                key == other_key || brings(spec, other)
+            });
+            chosen.extend(all.into_iter().map(|(key, _)| key));
         }
         Ok(chosen)
     }
@@ -178,6 +176,17 @@ impl ProjectOutline {
             "{error}\nnothing was done: correct the files, or reach the whole stack with only `-p NAME`, in a folder without them"
         )))
     }
+}
+
+/// Adds those of the `others` that a chosen item brings along, directly or through others.
+pub fn with_related<T>(mut chosen: Vec<T>, mut others: Vec<T>, brings: impl Fn(&T, &T) -> bool) -> Vec<T> {
+    let mut done = 0;
+    while let Some(next) = chosen.get(done) {
+        let brought = Vec::from_iter(others.extract_if(.., |other| brings(next, other)));
+        chosen.extend(brought);
+        done += 1;
+    }
+    chosen
 }
 
 fn mounted_volumes(specs: &[&ServiceSpec]) -> BTreeSet<String> {

@@ -26,7 +26,7 @@ async fn switch<E: CallError>(
     services: &[String],
     switch: Switch,
 ) -> Result<Vec<String>, E> {
-    switch_with_copies(client, services, switch, None, None).await
+    send(client, services, switch, None, None).await
 }
 
 /// The warning for a timeout that the cluster cannot give to its tasks.
@@ -57,6 +57,19 @@ pub async fn switch_with_copies<E: CallError>(
     copies: Option<&StackSpec>,
 ) -> Result<Vec<String>, E> {
     let mut warnings = Vec::from_iter(timeout_warning(client, timeout).await?);
+    warnings.extend(send(client, services, switch, timeout, copies).await?);
+    Ok(warnings)
+}
+
+/// As [`switch_with_copies`], for a caller that has warned of the timeout.
+async fn send<E: CallError>(
+    client: &Client<E>,
+    services: &[String],
+    switch: Switch,
+    timeout: Option<Duration>,
+    copies: Option<&StackSpec>,
+) -> Result<Vec<String>, E> {
+    let mut warnings = Vec::new();
     if matches!(switch, Switch::Start | Switch::Restart | Switch::RestartAlone) {
         warnings.extend(super::takeover::check_start(client, services).await?);
     }
@@ -181,7 +194,7 @@ pub async fn stop_with<E: CallError>(
         let is_circle = left.iter().all(|s| needed.contains(&s.spec.name));
         let next = Vec::from_iter(left.extract_if(.., |s| is_circle || !needed.contains(&s.spec.name)));
         let names = Vec::from_iter(next.iter().map(|s| s.spec.name.clone()));
-        warnings.extend(switch_with_copies(client, &names, Switch::Stop, limit, None).await?);
+        warnings.extend(send(client, &names, Switch::Stop, limit, None).await?);
         if !signal.is_empty() {
             warnings.extend(hasten(client, &next, signal).await?);
         }
@@ -194,15 +207,14 @@ pub async fn stop_with<E: CallError>(
 
 /// The names of the services on which `services` depend, directly or through others of `all`.
 fn needed_by(services: &[Arc<Service>], all: &[Arc<Service>]) -> BTreeSet<String> {
-    let (mut needed, mut todo) = (BTreeSet::new(), Vec::from_iter(services));
-    while let Some(next) = todo.pop() {
-        for on in &next.spec.task.depends_on {
-            if needed.insert(on.service.clone()) {
-                todo.extend(all.iter().find(|s| s.spec.name == on.service));
-            }
-        }
-    }
-    needed
+    let needs = |own: &&Arc<Service>, other: &&Arc<Service>| {
+        (own.spec.task.depends_on.iter()).any(|on| on.service == other.spec.name)
+    };
+    let (direct, others) = all
+        .iter()
+        .partition(|other| services.iter().any(|own| needs(&own, other)));
+    let needed = super::with_related(direct, others, needs);
+    needed.iter().map(|own| own.spec.name.clone()).collect()
 }
 
 /// Returns warnings about the tasks that the managers have given up.

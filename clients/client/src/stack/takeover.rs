@@ -110,7 +110,7 @@ pub(super) async fn add_facts<F: Frontend>(
             && known.iter().all(|volume| volume.name != pair.name)
     };
     let folder = stack.source.as_ref().map(|source| source.folder.as_str());
-    let mut elsewhere = Vec::new();
+    let (mut elsewhere, mut nodes) = (Vec::new(), Vec::new());
     for answer in &answers {
         elsewhere.extend(left_in_docker(answer, project, &names, is_new));
         let (host, Ok(docker)) = answer else { continue };
@@ -120,7 +120,9 @@ pub(super) async fn add_facts<F: Frontend>(
         let hidden = BTreeSet::from_iter(mounts().filter_map(|mount| hidden_by_options(docker, mount)));
         elsewhere.extend(hidden.iter().map(|why| format!("on {host}, {why}")));
         if !docker.containers.is_empty() {
-            let nodes = Vec::from_iter(client.nodes(&[]).await?.into_iter().map(|(node, _)| node));
+            if nodes.is_empty() {
+                nodes.extend(client.nodes(&[]).await?.into_iter().map(|(node, _)| node));
+            }
             for new in &stack.services {
                 if earlier.iter().all(|old| old.name != new.name) {
                     elsewhere.extend(left_folders(

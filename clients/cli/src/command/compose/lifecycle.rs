@@ -80,9 +80,7 @@ async fn failed_stops(client: &Client, filters: &[String]) -> Result<Vec<(model:
         return Ok(Vec::new());
     }
     let mut tasks = client.tasks(filters).await?;
-    tasks.retain(|t| {
-        t.has_started() && t.status.state.is_terminal() && t.status.activity == model::object::Activity::Hook
-    });
+    tasks.retain(|task| task.has_failed_pre_stop());
     Ok(Vec::from_iter(tasks.iter().map(|task| {
         let why = render::one_line(&task.status.quoted_message().whole());
         (task.id, format!("{}: {why}", task.name()))
@@ -243,19 +241,16 @@ pub(super) async fn start(
         )));
     }
     let keys = &project.hosts_of(&args.services);
-    let mut members = existing(project, options, keys)?;
+    let members = existing(project, options, keys)?;
     let deployed = names(&others);
     let missing = missing_dependencies(options, &args.services, |d| !deployed.contains(&d.service))
         .unwrap_or_else(warn_of_unread_dependencies);
     // Compose also starts a dependency that has ended, such as a migration.
     others.retain(|other| other.service.is_stopped || other.service.spec.task.life() == Life::Compose);
     others.retain(|other| members.iter().all(|m| m.key != other.key));
-    while let Some(needed) = others.iter().position(|other| {
-        let mut needs = members.iter().flat_map(|m| &m.service.spec.task.depends_on);
-        needs.any(|dependency| dependency.service == other.service.spec.name)
-    }) {
-        members.push(others.remove(needed));
-    }
+    let mut members = stack::with_related(members, others, |own, other| {
+        (own.service.spec.task.depends_on.iter()).any(|on| on.service == other.service.spec.name)
+    });
     members.retain(|member| missing.iter().all(|(name, _)| *name != member.service.spec.name));
     if members.is_empty() {
         return outcome(&missing, 0);
