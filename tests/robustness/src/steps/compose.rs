@@ -25,13 +25,13 @@ pub(crate) const STEPS: &[Action] = &[
         name: "compose-stop",
         variants: &["stop", "kill", "rm"],
         commands: &["compose stop", "compose kill", "compose rm", "compose start"],
-        run: stop,
+        run: |turn| stop(turn, ""),
         ..ANYWHERE
     },
     Action {
         name: "compose-restart",
         commands: &["compose restart"],
-        run: restart,
+        run: |turn| restart(turn, ""),
         ..ANYWHERE
     },
     Action {
@@ -65,7 +65,14 @@ pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "compose-down-service",
         needs: "down --dry-run",
-        run: down_service,
+        run: |turn| down_service(turn, ""),
+        ..ANYWHERE
+    },
+    Action {
+        name: "compose-timeout",
+        variants: &["stop", "restart", "down"],
+        needs: "down --dry-run",
+        run: with_timeout,
         ..ANYWHERE
     },
     Action {
@@ -123,8 +130,8 @@ fn is_stopped(turn: &Turn, service: &str) -> Outcome {
 }
 
 /// A backup may begin when the command returns, so the process is gone by then. It comes back with its rows.
-fn stop(turn: &Turn) -> Outcome {
-    let options = if turn.variant == "rm" { " -sf" } else { "" };
+fn stop(turn: &Turn, options: &str) -> Outcome {
+    let options = if turn.variant == "rm" { " -sf" } else { options };
     turn.insist(&format!("{COMPOSE} {}{options} store", turn.variant))?;
     let stopped = match turn.round.troubles() {
         0 => is_stopped(turn, STORE),
@@ -138,10 +145,10 @@ fn stop(turn: &Turn) -> Outcome {
     stopped
 }
 
-fn restart(turn: &Turn) -> Outcome {
+fn restart(turn: &Turn, options: &str) -> Outcome {
     let service = "notes_front";
     let before = processes(turn, service);
-    turn.insist(&format!("{COMPOSE} restart front"))?;
+    turn.insist(&format!("{COMPOSE} restart{options} front"))?;
     turn.wait_until(|| match processes(turn, service).intersection(&before).next() {
         Some(server) => {
             Err(Check::SuccessHasItsEffect.broken("not-restarted", service, format!("{server:?}")))
@@ -187,14 +194,24 @@ fn observe(turn: &Turn) -> Outcome {
 }
 
 /// A preview removes nothing, and `down` removes only the named service. That comes back with its rows.
-fn down_service(turn: &Turn) -> Outcome {
+fn down_service(turn: &Turn, options: &str) -> Outcome {
     turn.attempt(&format!("{COMPOSE} down --dry-run"))?;
-    turn.insist(&format!("{COMPOSE} down store"))?;
+    turn.insist(&format!("{COMPOSE} down{options} store"))?;
     let removed = turn.insist(&format!(
         "rswarm service inspect notes_db && ! rswarm service inspect {STORE}"
     ));
     up_at_home(turn)?;
     removed.map(drop)
+}
+
+/// A command with a grace period of its own has the same effect, and the tasks that follow it run.
+fn with_timeout(turn: &Turn) -> Outcome {
+    let step = match turn.variant {
+        "stop" => stop,
+        "restart" => restart,
+        _ => down_service,
+    };
+    step(turn, " -t 1")
 }
 
 /// A single container gets the files of a volume, or is refused on another node. It never gets an empty volume.
