@@ -7,7 +7,15 @@ use super::*;
 use crate::mutations;
 
 const IDENTITY: [u8; 32] = [7; 32];
-const NAMES: [&str; 6] = ["a.env", "a.ini", "a.json", "a.yaml", "part.yaml", "a.bin"];
+const NAMES: [&str; 7] = [
+    "a.env",
+    "a.ini",
+    "a.json",
+    "a.yaml",
+    "part.yaml",
+    "merge.yaml",
+    "a.bin",
+];
 
 fn fixture(name: &str) -> Vec<u8> {
     std::fs::read(format!("{}/src/sops/fixtures/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap()
@@ -42,6 +50,22 @@ fn each_format_has_the_values_that_sops_decrypts() {
         assert_eq!(values(name, &own), values(name, &real), "{name}");
         assert!(SopsFile::recognise(&real).is_none(), "{name}");
     }
+}
+
+/// The crate that reads the fixtures takes `"<<"` for a merge key too, but Helm and Compose do not.
+#[test]
+fn merge_keys_stay_merge_keys() {
+    let own = decrypted("merge.yaml", &fixture("merge.yaml")).unwrap().unwrap();
+    let count = |bytes: &[u8], key| {
+        let text = String::from_utf8_lossy(bytes);
+        text.lines()
+            .filter(|line| line.trim_start_matches([' ', '-']) == key)
+            .count()
+    };
+    assert_eq!(
+        count(&own, "<<:"),
+        count(&fixture("merge.yaml.plain"), "!!merge <<:")
+    );
 }
 
 #[test]

@@ -116,7 +116,11 @@ fn write_yaml(value: &Value, new_line: &str, out: &mut String) {
     match value {
         Value::Mapping(entries) if !entries.is_empty() => {
             for (key, inner) in entries {
-                *out += &format!("{new_line}{}:", quoted(key.as_str().unwrap_or_default()));
+                // SOPS writes the key `<<` as a merge key, also if the plain file had it in quotes.
+                *out += &match key.as_str().unwrap_or_default() {
+                    "<<" => format!("{new_line}<<:"),
+                    key => format!("{new_line}{}:", quoted(key)),
+                };
                 write_yaml(inner, &format!("{new_line}  "), out);
             }
         }
