@@ -1,6 +1,7 @@
 //! The files of one commit, as a stack file sees them.
 
 mod render;
+mod stand_ins;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,6 +16,7 @@ use model::spec::SECRET_MAX;
 use parking_lot::Mutex;
 use tempfile::TempDir;
 
+use self::stand_ins::{GIT_CRYPT, LFS_POINTER};
 use crate::sops;
 
 /// The folder at which every checkout appears, so that specs do not depend on the manager or the commit.
@@ -216,11 +218,8 @@ impl Checkout {
             return Ok(None);
         }
         let bytes = fs::read(path).map_err(|e| self.read_error(e))?;
-        if bytes.len() <= POINTER_MAX && bytes.starts_with(b"version https://git-lfs.github.com/spec/") {
-            return Err(refusal(
-                inner,
-                "is in Git LFS, which is not fetched: commit the file itself, or use an image",
-            ));
+        if bytes.len() <= POINTER_MAX {
+            LFS_POINTER.check(inner, &bytes)?;
         }
         Ok(Some(bytes))
     }
@@ -243,12 +242,7 @@ impl Files for Checkout {
         let mut bytes = self
             .stored(&inner)?
             .ok_or(ReadError::TooLarge(max.min(READ_MAX)))?;
-        if bytes.starts_with(b"\0GITCRYPT\0") {
-            return Err(refusal(
-                &inner,
-                "is encrypted with git-crypt, which the cluster cannot decrypt: encrypt it with SOPS",
-            ));
-        }
+        GIT_CRYPT.check(&inner, &bytes)?;
         if let Some(file) = sops::SopsFile::recognise(&bytes) {
             let identity = self
                 .identity
@@ -320,7 +314,7 @@ mod tests {
     const ENCRYPTED: &str = include_str!("sops/fixtures/a.bin");
 
     /// A checkout, in a folder that also has the file `outside`.
-    fn checkout() -> (TempDir, Checkout) {
+    pub(super) fn checkout() -> (TempDir, Checkout) {
         let around = tempfile::tempdir().unwrap();
         let (folder, outside) = (
             tempfile::tempdir_in(&around).unwrap(),

@@ -83,11 +83,12 @@ impl Renderer for Checkout {
             .env_clear()
             .env("HOME", "/nonexistent")
             .env("GOMAXPROCS", "2");
-        call.run(command, RENDER_LIMIT).map_err(|why| {
-            StackError::Refused(format!(
-                "{why}\nOn a manager, {} has only the files of the repository, and no network",
-                call.program
-            ))
-        })
+        self.check_rendered(&call.path, call.run(command, RENDER_LIMIT))
+            .map_err(|why| {
+                StackError::Refused(format!(
+                    "{why}\nOn a manager, {} has only the files of the repository, and no network",
+                    call.program
+                ))
+            })
     }
 }
