@@ -32,7 +32,7 @@ def compared_rows: [
 # Figures of one_node.sh. A goal bounds rswarm's share of the figure of Kubernetes.
 def pod_rows: [
   {measure: "ready_50", unit: "s", what: "Deploy 50 pods, until all are ready", share: (1 / 20)},
-  {measure: "update_50", unit: "s", what: "Rolling update of 50 pods", share: (1 / 10)},
+  {measure: "update_50", unit: "s", what: "Rolling update of 50 pods, without clients", share: (1 / 10)},
   {measure: "idle_memory", unit: "MiB", what: "Memory of the idle node", share: (1 / 20)}
 ];
 
