@@ -973,18 +973,26 @@ fn a_drain_keeps_ordered_members_apart_or_warns() {
 
 #[test]
 fn a_rollout_and_a_drain_together_stop_one_member_at_a_time() {
-    for node in 1..=3 {
+    // The rollout begins before, at and after each phase of the move.
+    for (node, rollout_at) in (1..=3).flat_map(|node| (0..20).map(move |step| (node, step))) {
         let (mut hosts, mut spec) = with_members(3);
         spec.task.force_update += 1;
-        let update = admit::update_service(&hosts.state, "many", None, spec, hosts.now);
-        hosts.admit(update);
-        hosts.drain(node);
-        for _ in 0..120 {
+        spec.update.monitor = Some(Duration::ZERO);
+        for step in 0..70 {
+            if step == rollout_at {
+                let update = admit::update_service(&hosts.state, "many", None, spec.clone(), hosts.now);
+                hosts.admit(update);
+            }
+            if step == 10 {
+                hosts.drain(node);
+            }
             hosts.steps(1);
-            assert!(
-                hosts.live("many").iter().filter(|t| t.is_ready()).count() >= 2,
-                "{node}"
-            );
+            let ready = hosts.live("many").iter().filter(|t| t.is_ready()).count();
+            assert!(ready >= 2, "{node} {rollout_at} {step}");
         }
+        let is_done = |t: &&model::object::Task| {
+            t.is_ready() && t.node != Some(NodeId(node)) && t.spec.force_update == 1
+        };
+        assert!(hosts.live("many").iter().all(is_done), "{node} {rollout_at}");
     }
 }
