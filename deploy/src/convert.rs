@@ -36,7 +36,7 @@ pub use outline::ServiceOutline;
 pub use project_volumes::{ImageMounts, ProjectVolumes};
 pub use service::IMAGE_LABEL;
 
-pub(crate) use context::{derived_name, object_name};
+pub(crate) use context::{derived_name, object_name, short_hash};
 pub(crate) use project_paths::OtherWriters;
 pub(crate) use validate::validate;
 

@@ -26,6 +26,7 @@ mod resources;
 mod routes;
 mod selector;
 mod services;
+mod stored;
 mod texts;
 mod unused;
 mod variables;
@@ -33,7 +34,9 @@ mod volumes;
 mod workloads;
 
 pub use documents::is_manifests;
+pub use kinds::served_kinds;
 pub use other_namespaces::{OutsideName, unresolved};
+pub use stored::{StoredObject, objects_of};
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -54,8 +57,14 @@ pub struct ManifestOptions<'a> {
     pub reach: &'a [String],
     /// The host of routes that have none.
     pub host: Option<&'a str>,
-    /// The same chart, rendered again. A key of a Secret that differs is generated, and any other difference is a problem.
+    /// The same chart, rendered again. A key of a Secret that differs is generated. Labels, jobs and times may differ too.
     pub second_rendering: Option<&'a [Source]>,
+    /// The objects of earlier deploys that stay, for the first and the second rendering. They get no warnings, and are not skipped.
+    pub stored: [&'a [StoredObject]; 2],
+    /// Whether the stack remembers its objects. Then they need no workload, and hooks for rollbacks are read.
+    pub is_remembered: bool,
+    /// Whether the labels and annotations of pods are left out if they differ in the second rendering.
+    pub drops_random_labels: bool,
     /// Whether all Secrets with Helm's label count as generated.
     pub keeps_secrets: bool,
     /// The secrets of the cluster that fill the gaps: those of [`ManifestGaps::certificates`], and the keys of [`ManifestGaps::secrets`].
@@ -78,6 +87,15 @@ pub struct ManifestGaps {
     pub names: Vec<OutsideName>,
     /// As [`model::spec::StackSpec::claim_sizes`].
     pub claim_sizes: BTreeMap<String, u64>,
+}
+
+/// The jobs that are hooks, by their keys in the stack file.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ManifestHooks {
+    /// Those for installs or upgrades.
+    pub of_deploys: Vec<String>,
+    /// Those for rollbacks.
+    pub of_rollbacks: Vec<String>,
 }
 
 /// The name of a stack as Kubernetes and Helm allow it.
@@ -237,25 +255,36 @@ pub(crate) struct Rewritten {
     pub tree: YamlNode,
     pub files: Vec<ManifestFile>,
     pub gaps: ManifestGaps,
+    pub hooks: ManifestHooks,
 }
 
 /// Rewrites the manifests, and reports all their problems.
 pub(crate) fn rewrite(sources: &[Source], options: &ManifestOptions<'_>, report: &mut Report) -> Rewritten {
-    let mut first = rewrite_once(sources, options, report);
+    let mut first = rewrite_once((sources, options.stored[0]), options, report);
     if let Some(again) = options.second_rendering.filter(|_| report.problems.is_empty()) {
         let mut of_second = Report::default();
-        let second = rewrite_once(again, options, &mut of_second);
+        let second = rewrite_once((again, options.stored[1]), options, &mut of_second);
         report.problems = of_second.problems;
         renderings::compare(&mut first, &second, report);
+        if options.drops_random_labels {
+            renderings::drop_random_labels(&mut first.tree, &second.tree);
+        }
     }
     first
 }
 
-fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut Report) -> Rewritten {
+fn rewrite_once(
+    (sources, stored): (&[Source], &[StoredObject]),
+    options: &ManifestOptions<'_>,
+    report: &mut Report,
+) -> Rewritten {
     let documents = documents::read(sources, report);
+    let stored = documents::read(&Vec::from_iter(stored.iter().map(StoredObject::source)), report);
     let is_partial = report.lacks_documents || !options.unread.is_empty();
     let log = FieldLog::new(std::mem::take(report));
-    let objects = kinds::objects(&documents, options.skip, &log);
+    let mut objects = kinds::unskipped(&documents, options.skip, &log);
+    objects.extend(kinds::unskipped(&stored, &[], &log));
+    let objects = kinds::objects(objects, options.is_remembered, &log);
     let top = Position::default();
     let namespace = default_namespace(options.stack);
     let mut draft = StackDraft {
@@ -273,7 +302,7 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
     workloads::add(&mut draft);
     placement::add(&mut draft);
     autoscalers::add(&mut draft);
-    hooks::add(&mut draft);
+    let hooks = hooks::add(&mut draft);
     // The list of warnings is bounded, so those about open ports and routes come first.
     let of_workloads = std::mem::take(&mut log.report.borrow_mut().warnings);
     let mut routes = routes::KubeRoutes::new(services::add(&mut draft));
@@ -302,8 +331,13 @@ fn rewrite_once(sources: &[Source], options: &ManifestOptions<'_>, report: &mut 
         let names = gaps.names.drain(..);
         report.warn_again(names.map(|name| name.warning).collect());
     }
-    if tree.get("services").is_none() && report.problems.is_empty() {
+    if tree.get("services").is_none() && report.problems.is_empty() && !options.is_remembered {
         report.problem(top, "", "the manifests have nothing to run: add the file with the Deployment, StatefulSet, DaemonSet, Job, CronJob or Pod");
     }
-    Rewritten { tree, files, gaps }
+    Rewritten {
+        tree,
+        files,
+        gaps,
+        hooks,
+    }
 }

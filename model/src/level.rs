@@ -125,6 +125,8 @@ impl Level {
     pub const HEALTH_NOTICE: Self = Self(7);
     /// Lowest level at which a task names its companions that have not started.
     pub const UNSTARTED_COMPANIONS: Self = Self(7);
+    /// Lowest level at which a stack remembers its manifests and the values of its charts. An older manager would lose them.
+    pub const RELEASES: Self = Self(7);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(7);
 

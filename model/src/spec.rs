@@ -23,6 +23,7 @@ mod placement;
 mod project_facts;
 mod protection;
 mod random_parts;
+mod release;
 mod route;
 mod route_levels;
 mod route_login;
@@ -61,6 +62,7 @@ pub use protection::*;
 pub use random_parts::{
     CERTIFIED_LABEL, CHART_INPUTS_LABEL, FITS_LABEL, RANDOM_PARTS_LABEL, RandomParts, is_password_hash,
 };
+pub use release::*;
 pub use route::*;
 pub use route_rules::*;
 pub use secret::*;

@@ -12,6 +12,7 @@ const LATER_CALLS: &[(&str, Level)] = &[
     ("/rswarm.control.Audit/", Level::ACCESS),
     ("/rswarm.control.Control/CompareCopies", Level::RENEWED_COPIES),
     ("/rswarm.control.Control/CompareStack", Level::PROJECTS),
+    ("/rswarm.control.Control/GetRelease", Level::RELEASES),
     ("/rswarm.control.Control/GetStackSource", Level::SOURCES),
     ("/rswarm.control.Control/ListClusterVolumes", Level::HOMES),
     ("/rswarm.control.Control/ListRoutes", Level::ROUTES),

@@ -2,6 +2,7 @@
 
 // The user's side.
 mod frontend;
+mod lookup;
 mod machine;
 mod render;
 pub use frontend::{Frontend, Messages, NoMessages, StackError};
@@ -11,6 +12,7 @@ pub use render::{RenderCall, Renderer};
 // From files to a request.
 mod builder_node;
 mod builds;
+mod chart;
 mod chart_inputs;
 mod docker_data;
 mod edit;
@@ -24,7 +26,9 @@ mod image_volumes;
 mod images;
 mod left_out;
 mod manifest_gaps;
+mod manifest_removal;
 mod manifests;
+mod next_release;
 mod node_volumes;
 mod open_ports;
 mod outline;
@@ -32,8 +36,10 @@ mod per_container;
 mod prepare;
 mod project;
 mod recorder;
+mod release;
 mod selection;
 mod takeover;
+pub use chart::{ChartChoices, EarlierValues};
 pub use docker_data::{
     VolumePair, docker_restart_warning, docker_stop_command, hidden_by_options, volume_pairs,
     volume_with_options,
@@ -44,12 +50,14 @@ pub use folder_facts::real_paths_of_rollback;
 pub use image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
 pub use images::ImageOptions;
 pub use left_out::orphan_warning;
+pub use manifest_removal::{ManifestRemoval, manifest_removal};
 pub use manifests::ManifestChoices;
 pub use node_volumes::{cluster_volumes, list_volumes};
 pub use outline::{CommandWords, FileState, ProjectOutline, with_related};
 pub use prepare::{DeployOptions, check, prepare};
 pub use project::{
-    FoundProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject, shell_removes_orphans,
+    FoundProject, GatheredProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject,
+    shell_removes_orphans,
 };
 pub use selection::{ServiceSelection, Start};
 

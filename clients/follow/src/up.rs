@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use client::calls::Client;
 use client::stack::{
-    DeployOptions, FoundProject, ImageOptions, LoadedProject, Machine, ManifestChoices, NoMessages,
-    ProjectOptions, StackError, Start, prepare,
+    ChartChoices, DeployOptions, FoundProject, ImageOptions, LoadedProject, Machine, ManifestChoices,
+    NoMessages, ProjectOptions, StackError, Start, prepare,
 };
 use deploy::{Converted, ProjectNode, PullPolicy, ReadError};
 use model::object::{Follow, FollowedRepository};
@@ -61,11 +61,14 @@ fn project_options(name: &str, repository: &FollowedRepository) -> ProjectOption
         env_files: repository.env_files.clone(),
         profiles: repository.profiles.clone(),
         manifests: ManifestChoices {
-            values: repository.values.clone(),
-            set: repository.set.clone(),
+            chart: ChartChoices {
+                values: repository.values.clone(),
+                settings: repository.set.iter().map(|pair| ("set", pair.clone())).collect(),
+                ..ChartChoices::default()
+            },
             skip: repository.skip.clone(),
             reach: repository.reach.clone(),
-            host: repository.host.clone(),
+            host: Some(repository.host.clone()),
             keeps_secrets: repository.keeps_secrets,
             new_secrets: repository.new_secrets.clone(),
         },
@@ -135,8 +138,11 @@ pub(crate) async fn deploy(
     let (seen, machine) = (frontend.seen, machine(repository, commit, frontend.checkout));
     let project = project_options(&seen.name, repository);
     check_env_files(&machine, &repository.env_files)?;
-    let found = FoundProject::find(&machine, &project, frontend);
-    let mut project = found.and_then(FoundProject::load).map_err(Setback::lasting)?;
+    let found = FoundProject::find(&machine, &project, frontend).map_err(Setback::lasting)?;
+    let gathered = Box::pin(found.for_deploy(client, frontend)).await?;
+    let mut project = gathered
+        .load(repository.prune, frontend)
+        .map_err(Setback::lasting)?;
     check_variables(blanks(&mut project), Box::pin(deployed_blanks(seen, check_out))).await?;
     let options = DeployOptions {
         images: ImageOptions {

@@ -137,11 +137,7 @@ pub fn service_name(namespace: &str, key: &str) -> String {
 /// As [`StackContext::derived_name`], for the stack `namespace`.
 pub(crate) fn derived_name(namespace: &str, text: &str) -> String {
     let whole = format!("{namespace}_{text}");
-    // FNV-1a, whose values no new version of a library can change.
-    let hash = (whole.bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
-        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
-    });
-    let end = format!("-{:012x}", hash & 0xffff_ffff_ffff);
+    let end = format!("-{}", short_hash(&whole));
     let words = whole.split(|c: char| !c.is_ascii_alphanumeric() && !"._-".contains(c));
     let mut name = words
         .filter(|word| !word.is_empty())
@@ -149,4 +145,12 @@ pub(crate) fn derived_name(namespace: &str, text: &str) -> String {
         .join("-");
     name.truncate(NAME_MAX - end.len());
     name + &end
+}
+
+/// Twelve digits of FNV-1a, whose values no new version of a library can change.
+pub(crate) fn short_hash(text: &str) -> String {
+    let hash = (text.bytes()).fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {
+        (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3)
+    });
+    format!("{:012x}", hash & 0xffff_ffff_ffff)
 }

@@ -141,6 +141,13 @@ fn address<A: FromStr>(
 pub(super) fn networks(stack: &mut StackContext<'_>) -> (Vec<NetworkSpec>, Vec<String>) {
     let file = stack.file;
     let mut used: BTreeSet<&str> = file.services.iter().flat_map(joined_keys).collect();
+    // Manifests may have only a Secret so far, and a stack exists only while it has an object.
+    used.extend(
+        file.services
+            .is_empty()
+            .then_some(DEFAULT_NETWORK)
+            .filter(|_| file.kubernetes.is_some()),
+    );
     let (mut new, mut external) = (Vec::new(), Vec::new());
     for network in &file.networks {
         let object = &network.object;

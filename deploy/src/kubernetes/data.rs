@@ -93,6 +93,15 @@ pub(super) fn key_in_file(name: &str, key: &str) -> String {
     format!("{}.{key}", name.replace('.', "_"))
 }
 
+/// The name of the secret or config with this key in the stack file.
+pub(super) fn name_in_cluster(stack: &str, key: &str) -> String {
+    let name = format!("{stack}_{key}");
+    match check_name("secret", &name) {
+        Ok(()) => name,
+        Err(_) => derived_name(stack, key),
+    }
+}
+
 impl StackDraft<'_> {
     /// Declares a secret for a Secret, or a config for any other object. Returns its key in the stack file.
     pub(super) fn declare(
@@ -107,9 +116,8 @@ impl StackDraft<'_> {
         if !declared.entries().is_empty() {
             return key;
         }
-        let mut name = format!("{}_{key}", self.options.stack);
-        if check_name("secret", &name).is_err() {
-            name = derived_name(self.options.stack, &key);
+        let name = name_in_cluster(self.options.stack, &key);
+        if name != format!("{}_{key}", self.options.stack) {
             declared.put("name", at, &name);
         }
         if let ("configs", Ok(text)) = (section, std::str::from_utf8(&data)) {

@@ -1,7 +1,7 @@
 //! Orders the jobs that are hooks of Helm or Argo CD, with `depends_on`.
 
-use super::kinds::hook_events;
-use super::{StackDraft, Workload};
+use super::kinds::{hook_events, is_deploy_hook, is_rollback_hook};
+use super::{ManifestHooks, StackDraft, Workload};
 use crate::node::YamlValue;
 
 const COMPLETED: &str = "service_completed_successfully";
@@ -17,7 +17,7 @@ enum HookPhase {
 }
 
 /// The phase of each workload. A hook with one phase at installs and another at upgrades becomes two jobs.
-fn phases(workloads: &mut Vec<Workload<'_>>) -> Vec<HookPhase> {
+fn phases(workloads: &mut Vec<Workload<'_>>, hooks: &mut ManifestHooks) -> Vec<HookPhase> {
     let (mut all, mut copies) = (Vec::new(), Vec::new());
     for workload in workloads.iter_mut() {
         let (object, events) = (workload.object, hook_events(workload.object));
@@ -45,7 +45,19 @@ fn phases(workloads: &mut Vec<Workload<'_>>) -> Vec<HookPhase> {
             phase("pre-install", "post-install"),
             phase("pre-upgrade", "post-upgrade"),
         );
-        all.push(upgrade.or(install).unwrap_or(HookPhase::Regular));
+        let rollback = || phase("pre-rollback", "post-rollback");
+        all.push(
+            upgrade
+                .or(install)
+                .or_else(rollback)
+                .unwrap_or(HookPhase::Regular),
+        );
+        hooks
+            .of_deploys
+            .extend(is_deploy_hook(object).then(|| workload.key.clone()));
+        hooks
+            .of_rollbacks
+            .extend(is_rollback_hook(object).then(|| workload.key.clone()));
         if install == upgrade {
             continue;
         }
@@ -53,6 +65,7 @@ fn phases(workloads: &mut Vec<Workload<'_>>) -> Vec<HookPhase> {
             let mut copy = workload.clone();
             copy.key += "_install";
             copy.service.put("deploy.install_only", object.root.at(), "true");
+            hooks.of_deploys.push(copy.key.clone());
             copies.push((copy, phase));
         }
         let key = if upgrade.is_some() {
@@ -69,9 +82,13 @@ fn phases(workloads: &mut Vec<Workload<'_>>) -> Vec<HookPhase> {
     all
 }
 
-pub(super) fn add(draft: &mut StackDraft<'_>) {
+pub(super) fn add(draft: &mut StackDraft<'_>) -> ManifestHooks {
+    let mut found = ManifestHooks::default();
     let (mut before, mut others, mut after) = (Vec::new(), Vec::new(), Vec::new());
-    for (phase, workload) in phases(&mut draft.workloads).into_iter().zip(&mut draft.workloads) {
+    for (phase, workload) in phases(&mut draft.workloads, &mut found)
+        .into_iter()
+        .zip(&mut draft.workloads)
+    {
         match phase {
             HookPhase::Before => before.push(workload),
             HookPhase::Regular => others.push(workload),
@@ -103,6 +120,7 @@ pub(super) fn add(draft: &mut StackDraft<'_>) {
             wait(hook, &workload.key, "service_healthy", repeats);
         }
     }
+    found
 }
 
 /// As in Helm, a weight that is no number counts as 0.

@@ -73,6 +73,14 @@ const KINDS: &[(&str, &str, KindRule)] = &[
     ),
 ];
 
+/// The APIs and kinds of which a chart is told. It would leave its certificates to a cert-manager that does not exist.
+pub fn served_kinds() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let rows = KINDS
+        .iter()
+        .filter(|row| !["cert-manager.io/v1", "kustomize.config.k8s.io/v1beta1"].contains(&row.0));
+    rows.flat_map(|(version, kinds, _)| kinds.split(' ').map(|kind| (*version, kind)))
+}
+
 /// The events of Helm and Argo CD that are part of a deploy.
 const DEPLOY_EVENTS: [&str; 7] = [
     "pre-install",
@@ -91,14 +99,22 @@ pub(super) fn hook_events(object: KubeObject<'_>) -> Vec<&str> {
     events.map_or(Vec::new(), |events| events.split(',').map(str::trim).collect())
 }
 
-/// Whether an object is no hook, or a hook that a deploy runs.
-fn is_deployed(object: KubeObject<'_>) -> bool {
-    let events = hook_events(object);
-    events.is_empty() || events.iter().any(|event| DEPLOY_EVENTS.contains(event))
+/// Whether an object is a hook that a deploy runs.
+pub(super) fn is_deploy_hook(object: KubeObject<'_>) -> bool {
+    hook_events(object)
+        .iter()
+        .any(|event| DEPLOY_EVENTS.contains(event))
 }
 
-/// The objects of the used kinds, without the skipped ones.
-pub(super) fn objects<'a>(
+/// Whether an object is a hook that a rollback runs.
+pub(super) fn is_rollback_hook(object: KubeObject<'_>) -> bool {
+    hook_events(object)
+        .iter()
+        .any(|event| ["pre-rollback", "post-rollback"].contains(event))
+}
+
+/// The objects of the documents, without the skipped ones.
+pub(super) fn unskipped<'a>(
     documents: &'a [YamlNode],
     skip: &[String],
     log: &'a FieldLog,
@@ -112,6 +128,20 @@ pub(super) fn objects<'a>(
         log.report.borrow_mut().warn(Position::default(), "", message);
     }
     all.retain(|object| !skip.iter().any(|pattern| is_named(*object, pattern)));
+    all
+}
+
+/// The objects of the used kinds.
+pub(super) fn objects<'a>(
+    all: Vec<KubeObject<'a>>,
+    with_rollbacks: bool,
+    log: &'a FieldLog,
+) -> Vec<KubeObject<'a>> {
+    let is_deployed = |object| {
+        hook_events(object).is_empty()
+            || is_deploy_hook(object)
+            || (with_rollbacks && is_rollback_hook(object))
+    };
     // Without a token, no program can use the rights of a role.
     let has_token = all
         .iter()

@@ -2,7 +2,11 @@
 
 use super::field::Field;
 use super::{PodContext, PodPort, StackDraft, Workload, container, variables, volumes};
+use crate::convert::short_hash;
 use crate::node::YamlNode;
+
+/// Label of a container with a hash of the annotations of its pod. Charts change an annotation to replace their pods.
+const ANNOTATIONS_LABEL: &str = "rswarm.pod.annotations";
 
 /// Longest beginning of a host name that leaves room for the ID of a task.
 const PREFIX_MAX: usize = 37;
@@ -73,6 +77,25 @@ pub(super) fn write<'a>(
     let out = &mut workload.service;
     for (key, value) in &workload.labels {
         out.put_pair("labels", metadata.at(), key, value);
+    }
+    let annotations = metadata
+        .get("annotations")
+        .node()
+        .map_or(&[][..], YamlNode::entries);
+    let mut pairs = Vec::from_iter(
+        annotations
+            .iter()
+            .map(|e| format!("{}={}", e.key, e.node.scalar().unwrap_or_default())),
+    );
+    pairs.sort_unstable();
+    // A Job or Pod of Kubernetes cannot be replaced that way.
+    if !pairs.is_empty() && !["Job", "Pod"].contains(&object.kind) {
+        out.put_pair(
+            "labels",
+            metadata.at(),
+            ANNOTATIONS_LABEL,
+            &short_hash(&pairs.join("\n")),
+        );
     }
     spec.get("shareProcessNamespace")
         .flag_to(out, "share_processes", "true");

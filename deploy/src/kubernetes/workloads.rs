@@ -7,7 +7,7 @@ use super::{KubeObject, StackDraft, Workload, api_users, pod, selector};
 use crate::node::YamlNode;
 
 /// The kinds with pods. Of two objects with one name, the later kind gets its kind as a suffix.
-const KINDS: [&str; 8] = [
+pub(super) const KINDS: [&str; 8] = [
     "StatefulSet",
     "Deployment",
     "DaemonSet",

@@ -8,7 +8,7 @@ use super::Compose;
 use super::profiles::ServiceProfiles;
 use crate::convert::{ProjectNode, StackEnvironment};
 use crate::files::{Files, FolderEntry, ReadError, Source};
-use crate::kubernetes::{ManifestFile, ManifestGaps, ManifestOptions, rewrite};
+use crate::kubernetes::{ManifestFile, ManifestGaps, ManifestHooks, ManifestOptions, StoredObject, rewrite};
 use crate::node::{Position, YamlNode};
 use crate::normalise::normalise;
 use crate::problem::{PROBLEMS_MAX, Problem, Report};
@@ -28,11 +28,14 @@ pub fn load_manifests(sources: &[Source], options: &ManifestOptions<'_>) -> Resu
         files: report.files.clone(),
         manifest_files: rewritten.files,
         manifest_gaps: rewritten.gaps,
+        manifest_hooks: rewritten.hooks,
         ..Compose::of_manifests(tree)
     };
     compose.warnings = report
         .finish()
         .map_err(|known| with_later_problems(known, &mut compose, options.stack))?;
+    let stored = BTreeSet::from_iter(options.stored[0].iter().map(StoredObject::place));
+    compose.warnings.retain(|warning| !stored.contains(&warning.file));
     Ok(compose)
 }
 
@@ -102,6 +105,7 @@ impl Compose {
             has_inline_secrets: false,
             manifest_files: Vec::new(),
             manifest_gaps: ManifestGaps::default(),
+            manifest_hooks: ManifestHooks::default(),
             warnings: Vec::new(),
             unset_variables: BTreeSet::new(),
         }
@@ -110,6 +114,31 @@ impl Compose {
     /// What manifests lack or leave open.
     pub fn manifest_gaps(&self) -> &ManifestGaps {
         &self.manifest_gaps
+    }
+
+    /// The jobs of manifests that are hooks.
+    pub fn manifest_hooks(&self) -> &ManifestHooks {
+        &self.manifest_hooks
+    }
+
+    /// The keys of the services that come from these `stored` objects, and are the same in the `earlier` manifests. Waiting for more
+    /// services is no change, because it would repeat a hook.
+    pub fn untouched_services(&self, stored: &[StoredObject], earlier: &Self) -> Vec<String> {
+        let places = BTreeSet::from_iter(stored.iter().map(StoredObject::place));
+        let is_untouched = |key: &str, service: &YamlNode| {
+            let mut old = earlier.tree.get("services")?.get(key)?.clone();
+            let mut new = service.clone();
+            let (had, has) = (old.take("depends_on"), new.take("depends_on"));
+            let is_awaited = |key: &str| has.as_ref().is_some_and(|all| all.get(key).is_some());
+            let still_waits = had
+                .iter()
+                .flat_map(YamlNode::entries)
+                .all(|on| is_awaited(&on.key));
+            Some(places.contains(self.files.get(service.at.file)?) && still_waits && old.means_the_same(&new))
+        };
+        let services = self.tree.entries_of("services").iter();
+        let same = services.filter(|service| is_untouched(&service.key, &service.node) == Some(true));
+        same.map(|service| service.key.clone()).collect()
     }
 
     /// The values of manifests that the stack file names as files. [`Compose::convert`] takes them from here.

@@ -28,6 +28,7 @@ mod placement;
 mod planner;
 mod reach;
 mod rebalance;
+mod releases;
 mod rollout;
 mod route;
 mod route_handover;
@@ -52,6 +53,7 @@ pub use balancer::{BalancerChanges, new_default_certificate};
 pub use cluster::{ClusterChanges, ClusterRequest, EXPIRY_DEFAULT, init_cluster, update_cluster};
 pub use copied_files::{outdated_copies, switch_with_copies};
 pub use floating::end_floating_trial;
+pub use hook_jobs::{has_failed_hook, is_installed};
 pub use job::run_job;
 pub use join::{
     JoinRequest, Revival, TokenRequest, begin_rotation, end_rotation, join, leave, make_token, registered,
@@ -71,8 +73,8 @@ pub use sleep::{put_to_sleep, wake_service};
 pub use stack::{deploy_stack, deploy_stack_in_its_reading};
 pub use stack_removal::{purge_stacks, remove_stacks, take_down_stacks};
 pub use stack_rollback::{
-    find_revision, require_stack_history, require_stack_sources, rollback_stack, rollback_with_links,
-    stack_record,
+    RollbackOptions, find_revision, require_stack_history, require_stack_sources, rollback_stack,
+    rollback_with, stack_record,
 };
 pub use switch::{Switch, switch_services};
 

@@ -1,6 +1,6 @@
 //! Reads earlier revisions of stacks, and forgets the revisions and versions that nothing needs.
 
-pub(crate) mod generated;
+pub mod generated;
 pub(crate) mod restore_marks;
 pub(crate) mod secret_users;
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Key, Meta, Object, RevisionOrigin};
-use crate::spec::{Reading, StackSource};
+use crate::spec::{Reading, Release, StackSource};
 use crate::{StackId, Timestamp};
 
 /// Maximum number of revisions that are kept of a stack.
@@ -59,9 +59,11 @@ pub struct StackRevision {
     pub before: Vec<Object>,
     /// The source from this revision on; absent: it stays. [`Stack::source_at`] finds that of any revision.
     pub source: Option<Arc<StackSource>>,
+    /// The release from this revision on; absent: it stays. [`Stack::release_at`] finds that of any revision.
+    pub release: Option<Arc<Release>>,
     /// What the change has to do with the source.
     pub source_role: SourceRole,
-    /// An upper bound of the size of `changed`, `before` and `source`, in bytes.
+    /// An upper bound of the size of `changed`, `before`, `source` and `release`, in bytes.
     pub bytes: u64,
 }
 
@@ -92,13 +94,23 @@ impl Stack {
         self.history.last().map(|r| r.reading).unwrap_or_default()
     }
 
-    /// The source of the revision `number`, or of the last one before it. A stack that is made again after its removal inherits none.
-    pub fn source_at(&self, number: u64) -> Option<&Arc<StackSource>> {
-        let earlier = self.history.iter().rev().skip_while(|r| r.number > number);
-        let mut life = earlier
+    /// The revision `number` and those before it, newest first. A stack that is made again after its removal inherits none.
+    fn life_until(&self, number: u64) -> impl Iterator<Item = &Arc<StackRevision>> {
+        let earlier = self.history.iter().rev().skip_while(move |r| r.number > number);
+        let life = earlier
             .enumerate()
             .take_while(|(age, r)| *age == 0 || !r.is_removed);
-        life.find_map(|(_, r)| r.source.as_ref())
+        life.map(|(_, r)| r)
+    }
+
+    /// The source of the revision `number`, or of the last one before it.
+    pub fn source_at(&self, number: u64) -> Option<&Arc<StackSource>> {
+        self.life_until(number).find_map(|r| r.source.as_ref())
+    }
+
+    /// The release of the revision `number`, or of the last one before it.
+    pub fn release_at(&self, number: u64) -> Option<&Arc<Release>> {
+        self.life_until(number).find_map(|r| r.release.as_ref())
     }
 
     /// The source of the present stack, or of the removed one.
@@ -157,11 +169,11 @@ impl Stack {
     pub fn forget_before(&mut self, number: u64) {
         self.oldest = self.oldest.max(number);
         let count = self.history.iter().take_while(|r| r.number < number).count();
-        let source = self.source_at(number).cloned();
+        let inherited = (self.source_at(number).cloned(), self.release_at(number).cloned());
         self.history.drain(..count);
         if let Some(first) = self.history.first_mut().filter(|_| count > 0) {
             let first = Arc::make_mut(first);
-            first.source = source;
+            (first.source, first.release) = inherited;
             (first.changed, first.before, first.bytes) = (Vec::new(), Vec::new(), 0);
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{ConfigSpec, Labels, NetworkSpec, ProjectFacts, SecretSpec, ServiceSpec, StackSource};
+use super::{ConfigSpec, Labels, NetworkSpec, ProjectFacts, Release, SecretSpec, ServiceSpec, StackSource};
 
 /// Label that contains the name of an object's stack. It is Docker's label, so that Docker's tools find it.
 pub const STACK_LABEL: &str = "com.docker.stack.namespace";
@@ -98,6 +98,8 @@ pub struct StackSpec {
     pub reading: Reading,
     /// The files and variables from which the stack was made; absent: the client does not tell them.
     pub source: Option<Arc<StackSource>>,
+    /// The manifests and charts that the stack has after this deploy; absent: the files are none.
+    pub release: Option<Arc<Release>>,
     /// Whether this deploy goes on although it leaves the data of another origin behind, or replaces a project with the same name.
     pub changes_origin: bool,
     /// Whether a service may get an empty volume in place of the one with its data.

@@ -2,7 +2,9 @@
 
 use model::Timestamp;
 use model::object as m;
-use model::spec::{DataOrigin, DeclaredService, ProjectFacts, StackOrigin, StackSource};
+use model::spec::{
+    DataOrigin, DeclaredService, ProjectFacts, Release, ReleaseContent, StackOrigin, StackSource,
+};
 
 use super::need;
 use super::table::Field;
@@ -14,7 +16,7 @@ checked_messages! {
 
     f: ProjectFacts, w::ProjectFacts { is_named, services, empty, elsewhere };
 
-    r: m::StackRevision, w::StackRevision, in "history" { number, reading, is_automatic, is_removed, changed, before, source, source_role, bytes }
+    r: m::StackRevision, w::StackRevision, in "history" { number, reading, is_automatic, is_removed, changed, before, source, release, source_role, bytes }
     write { made: r.origin.to_wire() }
     read { origin: need(r.made, "history.made")?.into() };
 }
@@ -28,12 +30,14 @@ messages! {
         origin, folder, folder_id, home, compose_files, env_files, profiles, files, variables, omitted, is_too_large, is_edited,
         trusted_owner, is_confined, data_origin
     };
+    r: Release, w::Release { revision, charts, objects, parts, deploy_hooks, rollback_hooks, content };
     d: DataOrigin, w::DataOrigin { origin, folder, folder_id };
     s: DeclaredService, w::DeclaredService { name, image, is_active, volumes, constraints };
 }
 
 values! {
     StackOrigin, Option<w::StackOrigin>: |origin| Some(write_origin(origin)), |wire| read_origin(wire.unwrap_or_default());
+    ReleaseContent, Vec<u8>: |content| content.0.clone(), |bytes| ReleaseContent(bytes);
 }
 
 fn write_origin(origin: &StackOrigin) -> w::StackOrigin {

@@ -60,7 +60,7 @@ pub use error::NetError;
 pub use floating::{FloatingLink, LinkObstacle};
 pub use host::docker_user::DockerUserRules;
 pub use host::firewall::BlockingFirewall;
-pub use namespace::{inside, tcp_socket_in};
+pub use namespace::{inside, isolated, tcp_socket_in};
 pub use overlay::fast_probes::FastProber;
 pub use overlay::probes::Probe;
 pub use ports::host_ports::Listener;

@@ -9,7 +9,8 @@ use tokio::net::TcpSocket;
 use tokio::sync::oneshot;
 
 use crate::error::{NetError, failed_to};
-use crate::sys;
+use crate::sys::netlink::Socket;
+use crate::sys::{self, link};
 
 /// Runs a closure in a network namespace, on a thread of its own. Processes that it starts are in that namespace as well.
 ///
@@ -20,9 +21,30 @@ pub fn inside<T: Send>(namespace: &Path, work: impl FnOnce() -> T + Send) -> Res
         "open the network namespace {}",
         namespace.display()
     )))?;
+    on_own_thread(|| sys::enter(&file), work)
+}
+
+/// As [`inside`], in a new namespace that has only its loopback interface. It ends with the last process in it.
+///
+/// # Errors
+/// [`NetError`] if the process may not make a namespace, or the closure panicked.
+pub fn isolated<T: Send>(work: impl FnOnce() -> T + Send) -> Result<T, NetError> {
+    let enter = || {
+        sys::enter_new()?;
+        let mut links = Socket::route()?;
+        let loopback = link::index(&mut links, "lo")?.ok_or(io::ErrorKind::NotFound)?;
+        link::set_up(&mut links, loopback)
+    };
+    on_own_thread(enter, work)
+}
+
+fn on_own_thread<T: Send>(
+    enter: impl FnOnce() -> io::Result<()> + Send,
+    work: impl FnOnce() -> T + Send,
+) -> Result<T, NetError> {
     std::thread::scope(|scope| {
         let thread = scope.spawn(|| {
-            sys::enter(&file).map_err(failed_to("enter a network namespace"))?;
+            enter().map_err(failed_to("enter a network namespace"))?;
             Ok(work())
         });
         let panicked = || failed_to("work in a network namespace")(io::Error::other("the thread panicked"));

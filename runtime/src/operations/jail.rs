@@ -1,7 +1,8 @@
-//! Runs a program of the host on a folder that nobody trusts: without root, network, and other files or programs of the host.
+//! Runs a program of the host on a folder that nobody trusts: without root, and without other files or programs of the host.
 //!
 //! The arguments are `PROGRAM FOLDER PLACE [SOURCE TARGET]... -- ARGUMENTS`. The folder appears at `PLACE`, and the content of each
-//! `SOURCE` covers the file `TARGET` in it. No `TARGET` may lead through a link. The caller limits time and output.
+//! `SOURCE` covers the file `TARGET` in it. No `TARGET` may lead through a link. The caller limits time and output, and
+//! starts the process in a network namespace of its own. The standard input becomes the file `/dev/stdin`.
 
 use std::fs;
 use std::os::fd::AsFd;
@@ -66,8 +67,7 @@ fn show(source: &str, target: &str) -> Step {
 fn enter(program: &str, folder: &str, place: &str, covers: &[String]) -> Step {
     sys::umask(0o022);
     fs::write("/proc/self/oom_score_adj", "1000").map_err(at("set the OOM score"))?;
-    sys::unshare(libc::CLONE_NEWNS | libc::CLONE_NEWNET | libc::CLONE_NEWIPC)
-        .map_err(at("create the namespaces"))?;
+    sys::unshare(libc::CLONE_NEWNS | libc::CLONE_NEWIPC).map_err(at("create the namespaces"))?;
     let alone = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     rustix::mount::mount_change("/", alone).map_err(at("separate the mounts from the host"))?;
     let view = read_only_view(Path::new(folder)).map_err(at("mount the folder"))?;
@@ -88,6 +88,11 @@ fn enter(program: &str, folder: &str, place: &str, covers: &[String]) -> Step {
             .map_err(at(format!("copy {target}")))?;
         rustix::mount::mount_bind(copy, format!(".{target}")).map_err(at(format!("cover {target}")))?;
     }
+    let input = std::io::read_to_string(std::io::stdin()).map_err(at("read the input"))?;
+    fs::create_dir("dev")
+        .and_then(|()| fs::write("dev/stdin", input))
+        .and_then(|()| fs::write("dev/null", ""))
+        .map_err(at("write the input"))?;
     show(program, PROGRAM)?;
     libraries().iter().try_for_each(|path| show(path, path))?;
     sys::close_on_exec_from(3).map_err(at("close the files of the caller"))?;

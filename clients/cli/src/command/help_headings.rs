@@ -6,7 +6,7 @@ use clap::Arg;
 #[rustfmt::skip]
 const HEADINGS: &[(&str, &str)] = &[
     ("Project", "file compose-file compose project-name project-directory env-file profile strict"),
-    ("Kubernetes and Helm", "values set skip host reach keep-secrets new-secrets"),
+    ("Kubernetes and Helm", "values set set-string set-file set-json set-literal reuse-values reset-then-reuse-values reset-values version repo devel plain-http skip host reach keep-secrets new-secrets"),
     ("Images", "build no-build pull resolve-image with-registry-auth"),
     ("Services", "prune force-recreate no-deps always-recreate-deps no-recreate no-start renew-anon-volumes scale stop-timeout"),
     ("After a refusal", "change-dialect change-origin start-empty take-routes"),
@@ -26,7 +26,9 @@ pub(super) fn under_heading(option: Arg) -> Arg {
 /// Hides the options of a project that have an effect only in a deploy. Scripts may still give them.
 pub(super) fn without_deploy(option: Arg) -> Arg {
     match option.get_long() {
-        Some("keep-secrets" | "new-secrets") => option.hide(true),
+        Some(
+            "keep-secrets" | "new-secrets" | "reuse-values" | "reset-values" | "reset-then-reuse-values",
+        ) => option.hide(true),
         _ => option,
     }
 }

@@ -2,11 +2,13 @@
 
 pub(super) mod apply;
 pub(super) mod args;
+mod chart_args;
 mod config;
 pub(super) mod follow;
 mod follow_args;
 mod history;
-mod outcome;
+pub(super) mod outcome;
+mod passwords;
 pub(crate) mod preview;
 pub(super) mod removal;
 mod source;
@@ -63,6 +65,7 @@ pub(crate) enum Command {
     },
     History(history::HistoryArgs),
     Source(source::SourceArgs),
+    Passwords(passwords::PasswordsArgs),
     Rollback(history::RollbackArgs),
     Follow(Box<follow_args::FollowArgs>),
     /// Stop following the repository of a stack; the stack keeps running
@@ -121,6 +124,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Config(args) => config::run(&args)?,
         Command::History(args) => history::history(client, &args).await?,
         Command::Source(args) => source::run(client, &args).await?,
+        Command::Passwords(args) => passwords::run(client, &args).await?,
         Command::Rollback(args) => return history::rollback(client, &args).await,
         Command::Diff {
             files,

@@ -11,7 +11,7 @@ use crate::command::up_flags::UpFlags;
 /// Options that say which project is meant.
 #[derive(clap::Args)]
 pub(super) struct ProjectArgs {
-    /// Compose file, file or folder of Kubernetes manifests, Helm chart, kustomization,
+    /// Compose file, file or folder of Kubernetes manifests, Helm chart (also oci://… or REPOSITORY/CHART), kustomization,
     /// or `-` for standard input (repeatable): later compose files override earlier ones [default: those in COMPOSE_FILE, else
     /// compose.yaml or docker-compose.yml in this folder or one above it, with its override file, else the Kubernetes files of this folder]
     #[arg(long, short, value_name = "FILE")]

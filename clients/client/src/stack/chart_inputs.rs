@@ -4,7 +4,6 @@ use deploy::{EntryKind, ReadError};
 use sha2::{Digest, Sha256};
 
 use super::machine::Machine;
-use super::render::RenderCall;
 
 /// Most files and folders of a chart. This also ends a loop of links.
 const ENTRIES_MAX: usize = 20_000;
@@ -12,14 +11,12 @@ const ENTRIES_MAX: usize = 20_000;
 const CHART_BYTES: usize = 100 << 20;
 
 /// The digest does not depend on the place of the files. `None` if they exceed a bound.
-pub(super) fn digest(machine: &Machine, call: &RenderCall) -> Option<String> {
+pub(super) fn digest(machine: &Machine, root: &str, values: &[u8]) -> Option<String> {
     let mut sum = Sha256::new();
     let mut add = |bytes: &[u8]| sum.update(Sha256::digest(bytes));
-    for setting in call.arguments.iter().filter(|word| word.starts_with("--set=")) {
-        add(setting.as_bytes());
-    }
+    add(values);
     let (files, mut entries, mut room) = (&machine.files, ENTRIES_MAX, CHART_BYTES);
-    for root in std::iter::once(&call.path).chain(&call.values) {
+    for root in std::iter::once(root) {
         let mut open = vec![String::new()];
         while let Some(inner) = open.pop() {
             let path = format!("{root}{inner}");
@@ -62,12 +59,12 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             std::fs::create_dir(folder.path().join("templates")).unwrap();
             std::fs::write(folder.path().join("templates/a.yaml"), text).unwrap();
-            let call = RenderCall {
-                path: folder.path().display().to_string(),
-                arguments: vec![format!("--set={setting}")],
-                ..RenderCall::default()
-            };
-            digest(&Machine::of_process().unwrap(), &call).unwrap()
+            digest(
+                &Machine::of_process().unwrap(),
+                &folder.path().display().to_string(),
+                setting.as_bytes(),
+            )
+            .unwrap()
         };
         let first = of("a", "x=1");
         assert_eq!(

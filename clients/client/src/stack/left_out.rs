@@ -37,6 +37,22 @@ pub(super) fn reached(
     stored.iter().filter(|old| !stays(&old.name)).cloned().collect()
 }
 
+/// The names of Kubernetes Services that would end.
+pub(super) fn names<'a>(stored: &'a [Arc<ServiceSpec>], new: &[ServiceSpec]) -> Vec<&'a str> {
+    let changed = stored
+        .iter()
+        .filter(|old| new.iter().any(|spec| spec.name == old.name));
+    let names = changed
+        .flat_map(|old| &old.discovery.names)
+        .map(|own| own.name.as_str());
+    let stays = |name: &str| {
+        new.iter()
+            .flat_map(|spec| &spec.discovery.names)
+            .any(|own| own.name == name)
+    };
+    names.filter(|name| !stays(name)).collect()
+}
+
 /// The live routes that would end, or lose their login or their source ranges.
 pub(super) fn routes(stored: &[Arc<ServiceSpec>], new: &[ServiceSpec], prune: bool) -> Vec<String> {
     let stays = |old: &Route| {

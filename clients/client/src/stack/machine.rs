@@ -10,7 +10,7 @@ use deploy::{EntryKind, Files, FolderEntry, ReadError};
 use model::spec::StackOrigin;
 
 use super::frontend::StackError;
-use super::render::{OwnPrograms, Renderer};
+use super::render::{OwnPrograms, RenderCall, Renderer};
 
 /// The place where a project is read.
 pub struct Machine {
@@ -54,6 +54,15 @@ impl Machine {
 
     pub(super) fn is_commit(&self) -> bool {
         matches!(self.origin, StackOrigin::Commit { .. })
+    }
+
+    /// Runs `helm` or `kubectl`. An error has the cause.
+    pub(super) fn render(&self, call: &RenderCall) -> Result<Vec<u8>, String> {
+        let renderer = self
+            .renderer
+            .as_ref()
+            .ok_or("the console runs no programs: use `rswarm up`")?;
+        renderer.render(call).map_err(|why| why.to_string())
     }
 
     /// A path for messages. The reader of those about a commit has no working folder, so it begins at the root of the repository.

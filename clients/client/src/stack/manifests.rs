@@ -1,15 +1,18 @@
 //! Gathers the Kubernetes manifests of a project from files, folders, charts and kustomizations.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use deploy::kubernetes::{ManifestOptions, is_manifests};
 use deploy::{Compose, EntryKind, FolderEntry, Problem, ReadError, Source};
 use model::spec::{RUNS_LABEL, RUNS_ON_CHANGE, SOPS_MARK, ServiceSpec, StackSpec};
 
-use super::frontend::StackError;
+use super::chart::{Chart, ChartChoices, EarlierValues, remote_name, rendered_sources};
+use super::frontend::{Messages, StackError};
 use super::generated;
 use super::machine::Machine;
+use super::next_release::{NextRelease, ReleaseInputs, problem_of};
+use super::release::KnownRelease;
 use super::render::RenderCall;
 
 /// The files that make a folder a chart or a kustomization, each with its program.
@@ -19,39 +22,24 @@ const MARKERS: [(&str, &str); 4] = [
     ("Kustomization", "kubectl"),
     ("Chart.yaml", "helm"),
 ];
-/// Helm writes this, and the name of the template, before each document.
-const HELM_HEADING: &str = "\n---\n# Source: ";
 /// Most bytes of all manifests. The reader takes no more.
 const MANIFEST_BYTES: usize = 8 * deploy::FILE_MAX;
 
 /// What the user said about manifests, charts and generated secrets.
 #[derive(Debug, Clone, Default)]
 pub struct ManifestChoices {
-    /// Files with values of the chart; later ones win.
-    pub values: Vec<String>,
-    /// Values as Helm's `--set` takes them.
-    pub set: Vec<String>,
+    /// The options that Helm has too.
+    pub chart: ChartChoices,
     /// The objects to leave out, each as `KIND` or `KIND/NAME`.
     pub skip: Vec<String>,
-    /// The stacks whose Services the workloads reach.
+    /// The stacks whose Services the workloads reach; none: those of the last deploy. An empty name stands for no stack.
     pub reach: Vec<String>,
-    /// The host of routes that have none; may be empty.
-    pub host: String,
+    /// The host of routes that have none; absent: that of the last deploy.
+    pub host: Option<String>,
     /// Whether all Secrets from Helm keep the values that the stack has.
     pub keeps_secrets: bool,
     /// The generated secrets that get new values; `*` stands for all.
     pub new_secrets: Vec<String>,
-}
-
-/// A problem of a whole file, folder or option.
-pub(super) fn problem_of(file: String, message: String) -> Problem {
-    Problem {
-        file,
-        line: 0,
-        column: 0,
-        path: String::new(),
-        message,
-    }
 }
 
 /// Whether a name means a folder. The console has none.
@@ -113,43 +101,19 @@ pub(super) fn is_project(machine: &Machine, folder: &str) -> bool {
             .is_ok_and(|entries| entries.iter().any(counts))
 }
 
-/// Divides the output of a program, so that problems name the template, and the document in which their lines count.
-fn rendered_sources(name: &str, output: &str) -> Vec<Source> {
-    let output = format!("\n{}", output.strip_suffix('\n').unwrap_or(output));
-    let documents = output
-        .split(HELM_HEADING)
-        .filter_map(|part| part.split_once('\n'));
-    let mut counts = BTreeMap::<&str, usize>::new();
-    let sources = documents.map(|(template, text)| {
-        let number = counts.entry(template).or_default();
-        *number += 1;
-        Source {
-            name: if template.is_empty() {
-                format!("{name} (rendered)")
-            } else {
-                format!("{template} (rendered document {number})")
-            },
-            text: format!("{text}\n"),
-        }
-    });
-    sources.collect()
-}
-
-/// Whether Helm has taken a text from the folder `crds` of a chart or subchart.
-fn is_from_crds(source: &Source) -> bool {
-    !source.name.contains("/templates/") && source.name.split('/').any(|part| part == "crds")
-}
-
 /// The texts of a project.
 #[derive(Default)]
 pub(super) struct ProjectTexts {
+    /// The files, and the output of kustomizations.
     pub(super) sources: Vec<Source>,
+    pub(super) charts: Vec<Chart>,
     pub(super) problems: Vec<Problem>,
     pub(super) warnings: Vec<Problem>,
     pub(super) are_manifests: bool,
-    /// The sources, with a second rendering of each chart.
-    again: Vec<Source>,
-    pub(super) has_chart: bool,
+    /// The manifests beside those of earlier deploys.
+    pub(super) next: NextRelease,
+    /// Whether the files are a commit of a followed repository.
+    pub(super) is_commit: bool,
     /// The digest of the inputs of each chart.
     inputs: Vec<Option<String>>,
     /// Whether a file is the output of `helm template`.
@@ -163,24 +127,23 @@ impl ProjectTexts {
             .text
             .lines()
             .any(|line| line.starts_with("# Source: ") && line.contains("/templates/"));
-        self.again.push(source.clone());
         self.sources.push(source);
     }
 
     /// Adds a folder, chart or kustomization. Returns false if the name means a plain file.
-    pub(super) fn add_other(
-        &mut self,
-        machine: &Machine,
-        name: &str,
-        stack: &str,
-        choices: &ManifestChoices,
-    ) -> bool {
+    pub(super) fn add_other(&mut self, machine: &Machine, name: &str, choices: &ManifestChoices) -> bool {
         let shown = machine.shown(name);
+        if let Some(chart) = remote_name(machine, name, &choices.chart) {
+            self.charts.push(Chart::remote(name, chart));
+            self.are_manifests = true;
+            return true;
+        }
         let (verb, added) = match program_for(machine, name) {
-            Some((program, path)) => (
-                "render",
-                self.add_rendered(machine, &shown, &choices.call(machine, program, path, stack)),
-            ),
+            Some(("helm", path)) => {
+                let chart = Chart::local(machine, shown.clone(), path);
+                ("render", chart.map(|chart| self.charts.push(chart)))
+            }
+            Some((program, path)) => ("render", self.add_kustomization(machine, &shown, program, path)),
             None if is_folder(machine, name) => ("read", self.add_folder(machine, name)),
             None => return false,
         };
@@ -234,71 +197,136 @@ impl ProjectTexts {
         Err("it is a folder without Chart.yaml, kustomization.yaml or Kubernetes manifests: name a file in it".into())
     }
 
-    fn add_rendered(&mut self, machine: &Machine, name: &str, call: &RenderCall) -> Result<(), String> {
-        let is_chart = call.program == "helm";
-        self.has_chart |= is_chart;
+    fn add_kustomization(
+        &mut self,
+        machine: &Machine,
+        name: &str,
+        program: &'static str,
+        path: String,
+    ) -> Result<(), String> {
         self.check_size()?;
-        let renderer = machine
-            .renderer
-            .as_ref()
-            .ok_or("the console runs no programs: use `rswarm up`")?;
-        let render = || -> Result<Vec<Source>, String> {
-            let output = renderer.render(call).map_err(|why| why.to_string())?;
-            Ok(rendered_sources(
-                name,
-                &deploy::text::decode(output).map_err(|why| why.to_string())?,
-            ))
+        let call = RenderCall {
+            program,
+            arguments: vec!["kustomize".to_owned(), path.clone()],
+            path,
+            ..RenderCall::default()
         };
-        for path in &call.values {
-            // A pipe would be empty at the second rendering, and its passwords would count as generated.
-            if !machine.is_commit() && std::fs::metadata(path).is_ok_and(|found| !found.is_file()) {
-                return Err(format!(
-                    "--values {path} is no regular file, and the chart is rendered twice: write the values to a file"
-                ));
-            }
-        }
-        let mut first = render()?;
-        let mut second = if is_chart { render()? } else { first.clone() };
-        if is_chart && first.iter().any(is_from_crds) {
-            let why = "its folders crds/ are left out, because there is no Kubernetes API: a program that needs custom resources will not work";
-            self.warnings
-                .push(problem_of(format!("chart {name}"), why.into()));
-            first.retain(|source| !is_from_crds(source));
-            second.retain(|source| !is_from_crds(source));
-        }
-        if is_chart {
-            self.inputs.push(super::chart_inputs::digest(machine, call));
-        }
-        self.again.extend(second);
-        self.sources.extend(first);
+        let output = deploy::text::decode(machine.render(&call)?).map_err(|why| why.to_string())?;
+        self.sources.extend(rendered_sources(name, &output));
         Ok(())
     }
 
-    /// Refuses unreadable files, and options that would have no effect or a harmful one.
-    pub(super) fn check(
-        &self,
+    /// Fetches the charts that are not on this machine.
+    pub(super) fn fetch(&mut self, machine: &Machine, choices: &ManifestChoices, out: &impl Messages) {
+        self.charts.retain_mut(|chart| {
+            if !chart.is_remote {
+                return true;
+            }
+            out.note(&format!("Fetching the chart {}", chart.shown));
+            let failure = chart.fetch(machine, &choices.chart).err();
+            let is_fetched = failure.is_none();
+            self.problems
+                .extend(failure.map(|why| problem_of(format!("fetch {}", chart.shown), why)));
+            is_fetched
+        });
+    }
+
+    /// Renders the charts, and merges all manifests into the `known` release. With `is_whole`, the objects of other files go.
+    pub(super) fn render(
+        &mut self,
         machine: &Machine,
         stack: &str,
         choices: &ManifestChoices,
-    ) -> Result<(), StackError> {
+        known: KnownRelease,
+        is_whole: bool,
+    ) {
+        let mut chart = choices.chart.clone();
+        if self.is_commit {
+            // The repository and the record of the following have all values.
+            chart.earlier = EarlierValues::Reset;
+        }
+        let inputs = ReleaseInputs {
+            machine,
+            stack,
+            files: &self.sources,
+            charts: &self.charts,
+            choices: &chart,
+            skip: &choices.skip,
+            new_secrets: &choices.new_secrets,
+            is_whole: is_whole || self.is_commit,
+        };
+        self.next = NextRelease::new(known, inputs);
+        self.problems.append(&mut self.next.problems);
+        self.warnings.append(&mut self.next.warnings);
+        let content = &mut self.next.content;
+        if choices.host.is_some() || self.is_commit {
+            content.host = choices.host.clone().unwrap_or_default();
+        }
+        if !choices.reach.is_empty() || self.is_commit {
+            content.reach = Vec::from_iter(choices.reach.iter().filter(|name| !name.is_empty()).cloned());
+        }
+        for chart in &self.charts {
+            let values = serde_json::to_vec(&content.values.get(&chart.name)).unwrap_or_default();
+            self.inputs
+                .push(super::chart_inputs::digest(machine, &chart.place, &values));
+        }
+    }
+
+    /// Says what a deploy takes from the last one, and what it cannot know.
+    pub(super) fn tell_earlier(&self, stack: &str, choices: &ManifestChoices, out: &impl Messages) {
+        let known = &self.next.known;
+        let charts = self
+            .charts
+            .iter()
+            .filter(|_| choices.chart.keeps_values() && !self.is_commit);
+        for chart in charts {
+            match known.content.values.get(&chart.name) {
+                Some(values) if values.has_given() => {
+                    out.note(&format!("Keeping the values of chart {}; --reset-values drops them", chart.name));
+                }
+                None if known.lacks_objects() => out.warn(&format!(
+                    "the values of the last deploy of stack {stack} are not stored, because an older rswarm or a cluster below feature level 7 has made it. This deploy has only those that you give now"
+                )),
+                Some(_) | None => {}
+            }
+        }
+        let others = self.next.staying[0]
+            .iter()
+            .filter(|old| self.charts.iter().all(|chart| chart.name != old.chart));
+        let titles = Vec::from_iter(others.map(deploy::kubernetes::StoredObject::title)).join(", ");
+        if !titles.is_empty() {
+            out.note(&format!(
+                "Keeping these objects of earlier deploys, which --prune would remove: {titles:.1000}"
+            ));
+        }
+    }
+
+    /// Refuses unreadable files, and options that would have no effect or a harmful one.
+    pub(super) fn check(&self, stack: &str, choices: &ManifestChoices) -> Result<(), StackError> {
         if !self.problems.is_empty() {
             let mut problems = self.problems.clone();
-            if self.sources.iter().any(|source| is_manifests(&source.text)) {
+            if self.next.sources[0]
+                .iter()
+                .any(|source| is_manifests(&source.text))
+            {
                 problems = self.load_manifests(stack, choices, &[]).err().unwrap_or(problems);
             }
             return Err(StackError::Problems(problems));
         }
-        let has_values = !choices.values.is_empty() || !choices.set.is_empty();
-        let why = if has_values && !self.has_chart {
+        let (chart, has_chart) = (&choices.chart, !self.charts.is_empty());
+        let why = if (chart.has_values() || chart.earlier != EarlierValues::default()) && !has_chart {
             "--values and --set are for a Helm chart, and the files are none: name the folder with Chart.yaml"
+        } else if !chart.download.is_empty() && !self.charts.iter().any(|chart| chart.is_remote) {
+            "--version, --devel and --plain-http are for a chart in a registry or repository, and the files are on this machine: remove the option"
         } else if !self.are_manifests
-            && (!choices.skip.is_empty() || !choices.host.is_empty() || choices.keeps_secrets)
+            && (!choices.skip.is_empty()
+                || choices.host.as_ref().is_some_and(|host| !host.is_empty())
+                || choices.keeps_secrets)
         {
             "--skip, --host and --keep-secrets are for Kubernetes manifests, and the files are none: remove the option. -H chooses the daemon"
         } else if !self.are_manifests && !choices.reach.is_empty() {
             "--reach is for Kubernetes manifests, and the files are none: write `reach: [STACK]` in a service, or join an external network"
-        } else if self.has_chart && machine.is_commit() && choices.new_secrets.iter().any(|name| name == "*")
-        {
+        } else if has_chart && self.is_commit && choices.new_secrets.iter().any(|name| name == "*") {
             "with --new-secrets, each commit would replace the passwords of the chart: write --new-secrets=NAME, or set them in a file of values"
         } else {
             return Ok(());
@@ -316,20 +344,24 @@ impl ProjectTexts {
             let why = "it has text that SOPS has encrypted: decrypt it first. `rswarm stack follow` decrypts the files of --values and those below the folder, if they are encrypted for the stack";
             [self.problems.clone(), vec![problem_of(name.clone(), why.into())]].concat()
         };
-        if let Some(source) = self.sources.iter().find(|source| source.text.contains(SOPS_MARK)) {
+        let (next, [sources, again]) = (&self.next, &self.next.sources);
+        if let Some(source) = sources.iter().find(|source| source.text.contains(SOPS_MARK)) {
             return Err(encrypted(&source.name));
         }
         let options = ManifestOptions {
             stack,
             skip: &choices.skip,
-            reach: &choices.reach,
-            host: Some(choices.host.as_str()).filter(|host| !host.is_empty()),
-            second_rendering: self.has_chart.then_some(self.again.as_slice()),
+            reach: &next.content.reach,
+            host: Some(next.content.host.as_str()).filter(|host| !host.is_empty()),
+            second_rendering: (!self.charts.is_empty()).then_some(again.as_slice()),
+            stored: [&next.staying[0], &next.staying[1]],
+            is_remembered: next.known.is_stored,
+            drops_random_labels: self.is_commit,
             keeps_secrets: choices.keeps_secrets,
             certificates,
             unread: &self.problems,
         };
-        let compose = deploy::load_manifests(&self.sources, &options)?;
+        let compose = deploy::load_manifests(sources, &options)?;
         if let Some(file) = compose
             .manifest_files()
             .iter()
@@ -340,25 +372,52 @@ impl ProjectTexts {
         Ok(compose)
     }
 
+    /// The keys of the services that the command neither names nor changes. They may have been scaled or stopped since their deploy.
+    pub(super) fn untouched(&self, stack: &str, compose: &Compose, certificates: &[String]) -> Vec<String> {
+        let (staying, known) = (&self.next.staying[0], &self.next.known.content);
+        if staying.is_empty() {
+            return Vec::new();
+        }
+        let options = ManifestOptions {
+            stack,
+            host: Some(known.host.as_str()).filter(|host| !host.is_empty()),
+            reach: &known.reach,
+            stored: [&known.objects, &[]],
+            is_remembered: true,
+            certificates,
+            ..ManifestOptions::default()
+        };
+        // If a newer reader refuses the earlier objects, all their services are sent.
+        let earlier = deploy::load_manifests(&[], &options);
+        earlier
+            .map(|earlier| compose.untouched_services(staying, &earlier))
+            .unwrap_or_default()
+    }
+
     /// Tells the managers what to do with secrets that Helm may have made up, and with completed jobs.
     pub(super) fn mark(
         &self,
         stack: &mut StackSpec,
         compose: &Compose,
         choices: &ManifestChoices,
-        is_commit: bool,
     ) -> Result<(), Vec<Problem>> {
         let rendering = generated::Rendering {
-            has_chart: self.has_chart,
+            has_chart: !self.charts.is_empty(),
             has_helm_output: self.has_helm_output,
-            is_commit,
+            is_commit: self.is_commit,
             keeps_secrets: choices.keeps_secrets,
             new_secrets: &choices.new_secrets,
             inputs: self.inputs.iter().cloned().collect(),
         };
-        generated::mark(stack, compose.manifest_files(), &rendering)
+        // The Secrets of earlier deploys have the values of the cluster, so they need no decision.
+        let stored = self.next.staying[0]
+            .iter()
+            .flat_map(|old| old.secrets(&stack.namespace).into_keys());
+        let (stored, mut files) = (BTreeSet::from_iter(stored), compose.manifest_files().to_vec());
+        files.retain(|file| file.second_data.is_some() || !stored.contains(&file.name));
+        generated::mark(stack, &files, &rendering)
             .map_err(|(option, why)| vec![problem_of(option, why.into())])?;
-        // Kubernetes repeats no completed Job. Helm repeats the hooks for which workloads wait.
+        // Kubernetes repeats no completed Job. The release names the hooks, which Helm repeats; without it, those repeat for which workloads wait.
         let workloads = stack.services.iter().filter(|spec| !spec.mode.is_job());
         let hooks = Vec::from_iter(
             workloads
@@ -373,37 +432,5 @@ impl ProjectTexts {
                 .or_insert_with(|| RUNS_ON_CHANGE.into());
         }
         Ok(())
-    }
-}
-
-impl ManifestChoices {
-    /// No text of a user can become an option or a URL: each is an absolute path, or follows `=` or `--`.
-    fn call(&self, machine: &Machine, program: &'static str, path: String, stack: &str) -> RenderCall {
-        let (mut arguments, mut values) = (vec!["kustomize".to_owned()], Vec::new());
-        if program == "helm" {
-            let release = deploy::kubernetes::default_namespace(stack);
-            values.extend(self.values.iter().map(|name| machine.path(name)));
-            arguments = vec![
-                "template".into(),
-                "--skip-tests".into(),
-                "--include-crds".into(),
-                format!("--namespace={release}"),
-            ];
-            // Helm reads this option as a line of CSV.
-            arguments.extend(
-                values
-                    .iter()
-                    .map(|path| format!("--values=\"{}\"", path.replace('"', "\"\""))),
-            );
-            arguments.extend(self.set.iter().map(|pair| format!("--set={pair}")));
-            arguments.extend(["--".into(), release]);
-        }
-        arguments.push(path.clone());
-        RenderCall {
-            program,
-            path,
-            values,
-            arguments,
-        }
     }
 }

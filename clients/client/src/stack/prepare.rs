@@ -6,7 +6,7 @@ use std::sync::Arc;
 use deploy::{BuildWhen, Converted, ImageMounts, Problem, ProjectNode, PullPolicy};
 use futures::future::OptionFuture;
 use model::object::Service;
-use model::spec::{ImageId, ImageRef, Mount, Reading, ServiceSpec, StackSource, StackSpec};
+use model::spec::{ImageId, ImageRef, Mount, RELEASE_BYTES, Reading, ServiceSpec, StackSource, StackSpec};
 use model::{Level, level_needs};
 use prost::Message;
 use proto::control::plan_stack_request::Subject;
@@ -198,6 +198,12 @@ pub async fn prepare<F: Frontend>(
             .position(|own| own == key)?;
         Some(converted.stack.services.get(at)?.name.clone())
     });
+    if project.has_manifests() {
+        let room =
+            REQUEST_BYTES.saturating_sub(proto::types::StackSpec::from(&converted.stack).encoded_len());
+        converted.stack.release =
+            project.release(&converted.stack, options.prune, RELEASE_BYTES.min(room / 2));
+    }
     let mut only_scaled = Vec::new();
     if reading == Reading::Compose {
         let local = info
@@ -223,6 +229,7 @@ pub async fn prepare<F: Frontend>(
                 spec.name
             ));
         }
+        selection::leave_out(&mut converted, &project.untouched_services());
         // A followed stack has only the profiles of its record, so `--prune` removes the others.
         if !is_commit {
             selection::keep_inactive(&mut converted.stack, &stored);
@@ -396,6 +403,12 @@ fn check_left_out(
             left_out::orphan_warning(&left_out::orphans(stored, new), "`stack follow` with --prune")
     {
         out.warn(&text);
+    }
+    let names = left_out::names(stored, new).join(", ");
+    if project.may_lack_objects() && !prune && !names.is_empty() {
+        return Err(StackError::Refused(format!(
+            "nothing was deployed: the files lack the Services {names:.1000}, and the cluster has not stored the earlier manifests. Give all files of the stack, or add --prune to remove what they lack"
+        )));
     }
     let lost = left_out::routes(stored, new, prune).join(", ");
     if lost.is_empty() || !project.has_manifests() {

@@ -2,16 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
+use deploy::kubernetes::{StoredObject, objects_of};
 use deploy::{Compose, Converted, Files, Problem, ProjectNode, ServiceOutline, Source, StackEnvironment};
 use model::NodeId;
-use model::spec::{Mount, ProjectFacts, Reading, ServiceSpec, StackOrigin, StackSource, check_name};
+use model::spec::{
+    Mount, ProjectFacts, Reading, Release, ServiceSpec, StackOrigin, StackSource, StackSpec, check_name,
+};
 use proto::control::RemovedProject;
 
-use super::frontend::{Messages, StackError};
+use super::chart::remote_name;
+use super::frontend::{Messages, NoMessages, StackError};
 use super::machine::Machine;
-use super::manifests::{self, ManifestChoices, ProjectTexts, problem_of};
+use super::manifests::{self, ManifestChoices, ProjectTexts};
+use super::next_release::{NextRelease, problem_of};
 use super::recorder::SourceRecorder;
+use super::release::KnownRelease;
 use super::selection::ServiceSelection;
 use crate::calls::{CallError, Client};
 
@@ -163,6 +170,7 @@ impl<'a> FoundProject<'a> {
         }
         let beside = match &options.folder {
             Some(folder) => Path::new(folder).to_owned(),
+            None if found.remote_chart().is_some() => Path::new("").to_owned(),
             None if manifests::is_folder(machine, &found.files[0]) => Path::new(&found.files[0]).to_owned(),
             None => Path::new(&found.files[0]).with_file_name(""),
         };
@@ -297,12 +305,73 @@ impl<'a> FoundProject<'a> {
         self.options.name.clone().or_else(|| self.variable(NAME_VARIABLE))
     }
 
-    /// Reads and merges the compose files.
+    /// The name of the chart, if the first file is one that `helm` fetches.
+    fn remote_chart(&self) -> Option<String> {
+        remote_name(self.machine, self.files.first()?, &self.options.manifests.chart)
+    }
+
+    /// Reads and merges the files. A chart is rendered as for a new stack.
     ///
     /// # Errors
     /// All mistakes of the files, or a name that no stack can have.
     pub fn load(mut self) -> Result<LoadedProject<'a>, StackError> {
-        self.read()?;
+        self.gather();
+        self.texts
+            .fetch(self.machine, &self.options.manifests, &NoMessages);
+        self.render(KnownRelease::default(), false)?;
+        self.into_loaded()
+    }
+
+    /// Reads the files for a deploy, and asks for the release on which manifests and charts build.
+    ///
+    /// # Errors
+    /// Those of the daemon. [`GatheredProject::load`] has those of the files.
+    pub async fn for_deploy<E>(
+        mut self,
+        client: &Client<E>,
+        out: &impl Messages,
+    ) -> Result<GatheredProject<'a>, E>
+    where
+        E: CallError + From<StackError>,
+    {
+        self.gather();
+        self.texts.fetch(self.machine, &self.options.manifests, out);
+        let known = match self.texts.are_manifests && self.texts.problems.is_empty() {
+            true => KnownRelease::read(client, &self.outer_name()).await?,
+            false => KnownRelease::default(),
+        };
+        Ok(GatheredProject { found: self, known })
+    }
+
+    /// The objects of the manifests, and the names of the charts. Absent: the files are none of these. No chart is fetched or rendered.
+    pub(super) fn named_objects(&mut self) -> Result<Option<NamedObjects>, StackError> {
+        self.gather();
+        if !self.texts.are_manifests {
+            return Ok(None);
+        }
+        let objects = match &self.texts.problems[..] {
+            [] => objects_of(&self.texts.sources, &self.options.manifests.skip, ""),
+            problems => Err(problems.to_vec()),
+        };
+        let charts = self.texts.charts.iter().map(|chart| chart.name.clone());
+        Ok(Some(NamedObjects {
+            of_files: objects.map_err(StackError::Problems)?,
+            charts: charts.collect(),
+        }))
+    }
+
+    /// Loads the objects that the `known` release keeps if some go, in place of the files.
+    pub(super) fn load_rest(
+        mut self,
+        known: KnownRelease,
+        goes: impl Fn(&StoredObject) -> bool,
+    ) -> Result<LoadedProject<'a>, StackError> {
+        self.texts = ProjectTexts::default();
+        (self.texts.are_manifests, self.texts.next) = (true, NextRelease::without(known, goes));
+        self.into_loaded()
+    }
+
+    fn into_loaded(self) -> Result<LoadedProject<'a>, StackError> {
         let compose = self.merge(&self.profiles())?;
         Ok(self.with_name(compose))
     }
@@ -323,8 +392,12 @@ impl<'a> FoundProject<'a> {
         })?;
         // A service of a profile that was never deployed may have a mistake.
         let all = deploy::ChosenProfiles::named(vec!["*".into()]);
+        found.gather();
+        if found.texts.charts.iter().any(|chart| chart.is_remote) {
+            return Ok(found.with_name(Compose::empty()));
+        }
         let merged = found
-            .read()
+            .render(KnownRelease::default(), false)
             .and_then(|()| found.merge(&all).or_else(|_| found.merge(&found.profiles())));
         match merged {
             Ok(compose) => Ok(found.with_name(compose)),
@@ -370,21 +443,30 @@ impl<'a> FoundProject<'a> {
     }
 
     /// The name of the stack, unless a compose file has one.
-    fn outer_name(&self) -> String {
-        self.given_name()
-            .unwrap_or_else(|| deploy::project_name(&self.folder))
+    pub(super) fn outer_name(&self) -> String {
+        let own = || deploy::project_name(&self.remote_chart().unwrap_or_else(|| self.folder.clone()));
+        self.given_name().unwrap_or_else(own)
     }
 
-    /// Reads the files, and renders charts and kustomizations.
-    fn read(&mut self) -> Result<(), StackError> {
-        let (stack, choices) = (self.outer_name(), &self.options.manifests);
+    /// Reads the files, renders kustomizations, and finds the charts.
+    fn gather(&mut self) {
+        let choices = &self.options.manifests;
+        self.texts.is_commit = self.machine.is_commit();
         for name in &self.files {
-            if name == STANDARD_INPUT || !self.texts.add_other(self.machine, name, &stack, choices) {
+            if name == STANDARD_INPUT || !self.texts.add_other(self.machine, name, choices) {
                 match self.source(name) {
                     Ok(source) => self.texts.add_file(source),
                     Err(problem) => self.texts.problems.push(problem),
                 }
             }
+        }
+    }
+
+    /// Renders the charts, and refuses what cannot be read.
+    fn render(&mut self, known: KnownRelease, is_whole: bool) -> Result<(), StackError> {
+        let (stack, choices) = (self.outer_name(), &self.options.manifests);
+        if self.texts.are_manifests {
+            self.texts.render(self.machine, &stack, choices, known, is_whole);
         }
         let unread = self.texts.warnings.drain(..);
         self.warnings.extend(unread.filter(|folder| {
@@ -392,7 +474,7 @@ impl<'a> FoundProject<'a> {
                 .iter()
                 .all(|name| Path::new(name) != Path::new(&folder.file))
         }));
-        self.texts.check(self.machine, &stack, choices)
+        self.texts.check(&stack, choices)
     }
 
     fn merge(&self, profiles: &deploy::ChosenProfiles) -> Result<Compose, StackError> {
@@ -418,17 +500,47 @@ impl<'a> FoundProject<'a> {
     fn with_name(mut self, compose: Compose) -> LoadedProject<'a> {
         let has_default_name = self.given_name().is_none() && compose.name().is_none();
         let name = (self.given_name().or_else(|| compose.name().map(str::to_owned)))
-            .unwrap_or_else(|| deploy::project_name(&self.folder));
+            .unwrap_or_else(|| self.outer_name());
         if self.options.reading == Reading::Compose {
             self.variables.insert(NAME_VARIABLE.into(), name.clone());
         }
         LoadedProject {
             found: self,
             has_default_name,
+            certificates: Vec::new(),
             name,
             compose,
         }
     }
+}
+
+/// A project whose files are read, beside the release of its stack.
+pub struct GatheredProject<'a> {
+    found: FoundProject<'a>,
+    known: KnownRelease,
+}
+
+impl<'a> GatheredProject<'a> {
+    /// As [`FoundProject::load`], but manifests and charts build on the release. With `prune`, they replace its objects.
+    ///
+    /// # Errors
+    /// All mistakes of the files.
+    pub fn load(mut self, prune: bool, out: &impl Messages) -> Result<LoadedProject<'a>, StackError> {
+        self.found.render(self.known, prune)?;
+        let project = self.found.into_loaded()?;
+        let found = &project.found;
+        found
+            .texts
+            .tell_earlier(&project.name, &found.options.manifests, out);
+        Ok(project)
+    }
+}
+
+/// The objects that some manifests name.
+pub(super) struct NamedObjects {
+    pub(super) of_files: Vec<StoredObject>,
+    /// The names of the charts, which stand for all their objects.
+    pub(super) charts: Vec<String>,
 }
 
 /// A project whose files are missing or have mistakes.
@@ -446,6 +558,8 @@ pub struct UnreadProject {
 pub struct LoadedProject<'a> {
     found: FoundProject<'a>,
     has_default_name: bool,
+    /// See [`Self::use_certificates`].
+    certificates: Vec<String>,
     /// Name of the stack.
     pub name: String,
     /// The merged files.
@@ -470,7 +584,7 @@ impl LoadedProject<'_> {
     /// Whether the stack may have been deployed from these files with options that give other objects.
     pub fn depends_on_options(&self) -> bool {
         let texts = &self.found.texts;
-        texts.has_chart || (texts.are_manifests && self.compose.service_names().is_empty())
+        !texts.charts.is_empty() || (texts.are_manifests && self.compose.service_names().is_empty())
     }
 
     /// Whether the user has named a stack and no files, and the folder happens to have manifests.
@@ -533,7 +647,39 @@ impl LoadedProject<'_> {
             .texts
             .load_manifests(&self.name, &found.options.manifests, names);
         self.compose = loaded.map_err(StackError::Problems)?;
+        self.certificates = names.to_vec();
         Ok(())
+    }
+
+    /// The release for the deploy of the whole converted `stack`, within `room` bytes; absent: the stack gets none.
+    pub(super) fn release(&self, stack: &StackSpec, prune: bool, room: usize) -> Option<Arc<Release>> {
+        // A followed stack loses its workloads only with `--prune`.
+        let keeps_parts = (self.is_commit() && !prune) || !self.options().selection.keys.is_empty();
+        let next = Some(&self.found.texts.next).filter(|_| self.has_manifests())?;
+        next.release(stack, self.compose.manifest_hooks(), keeps_parts, room)
+    }
+
+    /// The names of the services from earlier manifests that a deploy leaves alone.
+    pub(super) fn untouched_services(&self) -> Vec<String> {
+        let keys = self
+            .found
+            .texts
+            .untouched(&self.name, &self.compose, &self.certificates);
+        let unnamed = keys
+            .iter()
+            .filter(|key| !self.options().selection.keys.contains(key));
+        unnamed.map(|key| deploy::service_name(&self.name, key)).collect()
+    }
+
+    /// Whether the files are manifests, and the cluster does not know which others the stack has.
+    pub(super) fn may_lack_objects(&self) -> bool {
+        let texts = &self.found.texts;
+        texts.next.known.lacks_objects() && texts.charts.is_empty() && !self.is_commit()
+    }
+
+    /// The `NOTES.txt` of the charts.
+    pub fn notes(&self) -> &str {
+        &self.found.texts.next.notes
     }
 
     pub(super) fn is_commit(&self) -> bool {
@@ -601,12 +747,9 @@ impl LoadedProject<'_> {
             node,
         };
         let mut converted = self.compose.convert(&self.name, &environment)?;
-        found.texts.mark(
-            &mut converted.stack,
-            &self.compose,
-            &found.options.manifests,
-            found.machine.is_commit(),
-        )?;
+        found
+            .texts
+            .mark(&mut converted.stack, &self.compose, &found.options.manifests)?;
         Ok(converted)
     }
 

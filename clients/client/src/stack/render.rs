@@ -1,11 +1,12 @@
 //! Runs `helm` and `kubectl`, with bounds on their time and output.
 
-use std::io::{self, ErrorKind, Read};
+use std::io::{self, ErrorKind, Read, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
 use super::frontend::StackError;
+use super::lookup::LookupObjects;
 
 /// Most bytes on each output. A deploy could not carry more.
 const OUTPUT_MAX: usize = 16 << 20;
@@ -25,6 +26,14 @@ pub struct RenderCall {
     pub values: Vec<String>,
     /// All arguments, also those paths.
     pub(super) arguments: Vec<String>,
+    /// Variables for the program.
+    pub(super) variables: Vec<(&'static str, &'static str)>,
+    /// Its standard input.
+    pub(super) input: Vec<u8>,
+    /// The objects that stand for a cluster of Kubernetes; absent: the program asks none.
+    pub(super) lookups: Option<LookupObjects>,
+    /// The texts that an error must not show.
+    pub(super) hidden: Vec<String>,
 }
 
 /// The way in which a machine runs such programs.
@@ -56,8 +65,11 @@ fn drain(pipe: Box<dyn Read + Send>) -> io::Result<Receiver<io::Result<Vec<u8>>>
     Ok(receiver)
 }
 
-fn outputs(child: &mut Child, limit: Duration) -> io::Result<[Vec<u8>; 2]> {
+fn outputs(child: &mut Child, input: Vec<u8>, limit: Duration) -> io::Result<[Vec<u8>; 2]> {
     let began = Instant::now();
+    let mut pipe = child.stdin.take().expect("the input is a pipe");
+    // The program may end without reading.
+    std::thread::Builder::new().spawn(move || drop(pipe.write_all(&input)))?;
     let output = drain(Box::new(child.stdout.take().expect("the output is a pipe")))?;
     let errors = drain(Box::new(child.stderr.take().expect("the errors are a pipe")))?;
     let wait = |pipe: Receiver<io::Result<Vec<u8>>>| match pipe
@@ -76,12 +88,52 @@ fn outputs(child: &mut Child, limit: Duration) -> io::Result<[Vec<u8>; 2]> {
     Ok([wait(output)?, wait(errors)?])
 }
 
+/// A release of Helm also has all files of its chart. The checks of an output must see only those that reach the manifests.
+fn without_chart_files(output: Vec<u8>) -> Vec<u8> {
+    let Ok(mut release) = serde_json::from_slice::<serde_json::Value>(&output) else {
+        return output;
+    };
+    for list in ["/chart/templates", "/chart/files"] {
+        let files = release.pointer_mut(list).and_then(|files| files.as_array_mut());
+        for file in files
+            .into_iter()
+            .flatten()
+            .filter_map(|file| file.as_object_mut())
+        {
+            file.remove("data");
+        }
+    }
+    release.to_string().into_bytes()
+}
+
 impl RenderCall {
     /// Adds the arguments to a command that starts the program, and returns its output.
     ///
     /// # Errors
     /// The program is missing, fails, or exceeds a bound.
     pub fn run(&self, mut command: Command, limit: Duration) -> Result<Vec<u8>, StackError> {
+        let Some(lookups) = &self.lookups else {
+            return self.run_alone(command, limit);
+        };
+        // The user's own cluster must get no request, and its login must not reach this server.
+        for (name, _) in
+            std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HELM_KUBE"))
+        {
+            command.env_remove(name);
+        }
+        command
+            .env("KUBECONFIG", "/nonexistent/config")
+            .env("KUBECACHEDIR", "/dev/null/cache");
+        let served = lookups.serve(|url| {
+            command.env("HELM_KUBEAPISERVER", url);
+            self.run_alone(command, limit).map(without_chart_files)
+        });
+        served.map_err(|why| {
+            StackError::Refused(format!("listen on loopback, where helm looks up objects: {why}"))
+        })?
+    }
+
+    fn run_alone(&self, mut command: Command, limit: Duration) -> Result<Vec<u8>, StackError> {
         let program = self.program;
         let failed = |error: io::Error| {
             StackError::Refused(match error.kind() {
@@ -93,11 +145,12 @@ impl RenderCall {
         };
         command
             .args(&self.arguments)
-            .stdin(Stdio::null())
+            .envs(self.variables.iter().copied())
+            .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut child = command.spawn().map_err(failed)?;
-        let read = outputs(&mut child, limit);
+        let read = outputs(&mut child, self.input.clone(), limit);
         if read.is_err() {
             child.kill().map_err(failed)?;
         }
@@ -112,7 +165,7 @@ impl RenderCall {
         )))
     }
 
-    /// The start of an error, without the data of a quoted object, and without the passwords of `--set`.
+    /// The start of an error, without the data of a quoted object, and without the hidden texts.
     fn cleaned(&self, errors: &str) -> String {
         let marks = [
             "stringData",
@@ -122,27 +175,12 @@ impl RenderCall {
             "\nruntime stack:",
         ];
         let end = marks.into_iter().filter_map(|mark| errors.find(mark)).min();
-        let lines = errors[..end.unwrap_or(errors.len())]
-            .lines()
-            .filter(|line| !line.is_empty());
-        let mut text = Vec::from_iter(lines.take(ERROR_LINES_MAX)).join("\n");
-        let settings = self
-            .arguments
-            .iter()
-            .filter_map(|word| word.strip_prefix("--set="));
-        for (key, value) in settings
-            .flat_map(|list| list.split(','))
-            .filter_map(|pair| pair.split_once('='))
-        {
-            let key = key.to_ascii_lowercase();
-            if !value.is_empty()
-                && ["pass", "secret", "token", "key"]
-                    .into_iter()
-                    .any(|word| key.contains(word))
-            {
-                text = text.replace(value, "***");
-            }
+        let mut text = errors[..end.unwrap_or(errors.len())].to_owned();
+        for hidden in &self.hidden {
+            text = text.replace(hidden, "***");
         }
+        let lines = text.lines().filter(|line| !line.is_empty());
+        let mut text = Vec::from_iter(lines.take(ERROR_LINES_MAX)).join("\n");
         text.extend(end.map(|_| " …"));
         text.replace(|c: char| c.is_control() && c != '\n', " ")
     }
@@ -168,9 +206,8 @@ mod tests {
         ] {
             let call = RenderCall {
                 program,
-                arguments: ["-c", script, "--set=a=is,db.Password=s3cret"]
-                    .map(String::from)
-                    .into(),
+                arguments: ["-c", script].map(String::from).into(),
+                hidden: vec!["s3cret".into()],
                 ..RenderCall::default()
             };
             let error = call

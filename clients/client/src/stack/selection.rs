@@ -201,6 +201,21 @@ pub(super) fn keep_inactive(stack: &mut StackSpec, stored: &[Arc<ServiceSpec>]) 
     }
 }
 
+/// Takes services out of a deploy, as if its files lacked them. So the guards judge them as orphans.
+pub(super) fn leave_out(converted: &mut Converted, names: &[String]) {
+    let stack = &mut converted.stack;
+    let is_sent = Vec::from_iter(stack.services.iter().map(|spec| !names.contains(&spec.name)));
+    keep(&mut stack.services, &is_sent);
+    keep(&mut converted.images, &is_sent);
+    keep(&mut converted.image_mounts, &is_sent);
+    if let Some(starts) = &mut stack.starts {
+        starts.started.retain(|name| !names.contains(name));
+    }
+    if let Some(facts) = &mut stack.facts {
+        facts.services.retain(|service| !names.contains(&service.name));
+    }
+}
+
 /// Whether `other` defines or answers a login of `spec`.
 fn asks_for_login(spec: &ServiceSpec, other: &ServiceSpec) -> bool {
     let of_routes = spec.routes.iter().filter_map(|route| route.auth.as_ref());

@@ -220,7 +220,11 @@ impl StackDraft {
             return Ok(request);
         }
         let (machine, project) = self.project();
-        let mut project = FoundProject::find(&machine, &project, frontend)?.load()?;
+        let project = FoundProject::find(&machine, &project, frontend)?;
+        let mut project = project
+            .for_deploy(client, frontend)
+            .await?
+            .load(self.prune, frontend)?;
         let options = DeployOptions {
             images: ImageOptions {
                 build: Some(false),

@@ -83,12 +83,13 @@ impl Renderer for Checkout {
             .env_clear()
             .env("HOME", "/nonexistent")
             .env("GOMAXPROCS", "2");
-        self.check_rendered(&call.path, call.run(command, RENDER_LIMIT))
-            .map_err(|why| {
-                StackError::Refused(format!(
-                    "{why}\nOn a manager, {} has only the files of the repository, and no network",
-                    call.program
-                ))
-            })
+        let output = net::isolated(|| call.run(command, RENDER_LIMIT));
+        let output = output.map_err(|why| StackError::Refused(causes::chain(&why)))?;
+        self.check_rendered(&call.path, output).map_err(|why| {
+            StackError::Refused(format!(
+                "{why}\nOn a manager, {} has only the files of the repository, and no network",
+                call.program
+            ))
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! Decides which jobs with [`RUNS_LABEL`] a change of their stack runs.
+//! Decides which hooks and jobs with [`RUNS_LABEL`] a change of their stack runs.
 
 use std::sync::Arc;
 
@@ -7,6 +7,7 @@ use model::object::{ObjectKind, Service, SourceRole, Stack};
 use model::spec::{RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, ServiceMode, ServiceSpec, StackSpec};
 
 use super::Refusal;
+use super::stack::StackUpdate;
 use crate::orchestrate::dependencies::runs_for_upgrade;
 use crate::orchestrate::has_run;
 use crate::stacks::{self, StackObjects, generated};
@@ -14,13 +15,16 @@ use crate::state::{Kind, Scratch, State};
 
 /// Chooses the jobs that a deploy runs. Returns a warning.
 pub(super) fn choose(state: &State, scratch: &mut Scratch, stack: &mut StackSpec) -> Option<String> {
-    keep_completed_jobs(state, scratch, stack);
-    let own = Vec::from_iter(
-        state
-            .stack_objects(&stack.namespace)
-            .filter(|o| !o.is_one_off())
-            .filter_map(Service::of),
-    );
+    let release = stack.release.clone().unwrap_or_default();
+    let is_deploy_hook = |spec: &ServiceSpec| release.deploy_hooks.contains(&spec.name);
+    skip(stack, |spec| {
+        release.rollback_hooks.contains(&spec.name) && !is_deploy_hook(spec)
+    });
+    // As in Helm, a hook runs at each upgrade.
+    keep_completed_jobs(state, scratch, stack, |spec| {
+        is_deploy_hook(spec) && !runs_at(spec, RUNS_AT_INSTALL)
+    });
+    let own = own_services(state, &stack.namespace);
     if is_install(state, &own, stack) {
         // Such a job cannot run even on old data: it may need a database that waits for its completion.
         let skipped = skip(stack, |spec| runs_at(spec, RUNS_AT_UPGRADE));
@@ -40,6 +44,33 @@ pub(super) fn choose(state: &State, scratch: &mut Scratch, stack: &mut StackSpec
         "stack {} is installed already, so these new jobs for installs are skipped (--force-recreate runs them): {skipped:.1000}", stack.namespace))
 }
 
+fn own_services(state: &State, stack: &str) -> Vec<Arc<Service>> {
+    let objects = state.stack_objects(stack).filter(|o| !o.is_one_off());
+    objects.filter_map(Service::of).collect()
+}
+
+/// Whether the next deploy of the same files is an upgrade.
+pub fn is_installed(state: &State, stack: &str) -> bool {
+    let own = own_services(state, stack);
+    let same = StackSpec {
+        namespace: stack.to_owned(),
+        services: own.iter().map(|old| (*old.spec).clone()).collect(),
+        ..StackSpec::default()
+    };
+    !is_install(state, &own, &same)
+}
+
+/// Whether a hook of the last deploy of a stack has failed. Helm then calls the release failed.
+pub fn has_failed_hook(state: &State, stack: &str) -> bool {
+    let hooks = state.release(stack).map_or(&[][..], |r| &r.deploy_hooks);
+    let mut jobs = own_services(state, stack).into_iter();
+    jobs.any(|job| hooks.contains(&job.spec.name) && last_run(&job) == Some(RunState::Failed))
+}
+
+fn last_run(job: &Service) -> Option<RunState> {
+    Some(job.job.as_ref()?.runs.last()?.state)
+}
+
 /// The name of a job for upgrades that has kept the workloads of a revision from starting.
 fn unfinished_migration(state: &State, record: &Stack, number: u64) -> Option<String> {
     let services = Vec::from_iter(
@@ -54,9 +85,13 @@ fn unfinished_migration(state: &State, record: &Stack, number: u64) -> Option<St
             .flat_map(|s| &s.spec.task.depends_on)
             .any(|on| on.service == name)
     };
-    let job = services
-        .iter()
-        .find(|job| runs_for_upgrade(job) && !is_settled(job) && is_awaited(&job.spec.name))?;
+    let hooks = record.release_at(number).map_or(&[][..], |r| &r.deploy_hooks);
+    let is_migration = |job: &Service| {
+        runs_for_upgrade(job) || (hooks.contains(&job.spec.name) && !job.spec.labels.contains_key(RUNS_LABEL))
+    };
+    let job = services.iter().find(|job| {
+        is_migration(job) && last_run(job) != Some(RunState::Completed) && is_awaited(&job.spec.name)
+    })?;
     Some(job.spec.name.clone())
 }
 
@@ -103,14 +138,26 @@ pub(super) fn keep_install(state: &State, objects: &StackObjects, stack: &mut St
     (!skipped.is_empty()).then(|| format!("stack {} still has volumes, so these jobs for installs do not run again (`rswarm up --force-recreate` runs them): {skipped:.1000}", stack.namespace))
 }
 
-/// As [`choose`], but a rollback runs no job for upgrades.
-pub(super) fn choose_in_rollback(
-    state: &State,
-    scratch: &mut Scratch,
-    stack: &mut StackSpec,
-) -> Option<String> {
-    skip(stack, |spec| runs_at(spec, RUNS_AT_UPGRADE));
-    choose(state, scratch, stack)
+/// As [`choose`], but a rollback runs the hooks for rollbacks in place of those for upgrades. For a removed stack, it is an install.
+pub(super) fn choose_in_rollback(state: &State, change: &mut StackUpdate<'_>, stack: &mut StackSpec) {
+    let release = stack
+        .release
+        .clone()
+        .filter(|_| state.has_stack(&stack.namespace));
+    let release = release.unwrap_or_default();
+    skip(stack, |spec| {
+        runs_at(spec, RUNS_AT_UPGRADE) || release.deploy_hooks.contains(&spec.name)
+    });
+    let skipped = choose(state, &mut change.scratch, stack);
+    change.warnings.extend(skipped);
+    for spec in &mut stack.services {
+        if release.rollback_hooks.contains(&spec.name)
+            && let ServiceMode::ReplicatedJob { completions, .. } = &mut spec.mode
+        {
+            *completions = (*completions).max(1);
+            change.again.insert(spec.name.clone(), true);
+        }
+    }
 }
 
 /// Whether a request begins or continues the install of a stack with the services `own`. Every other request is an upgrade.
@@ -119,7 +166,9 @@ fn is_install(state: &State, own: &[Arc<Service>], stack: &StackSpec) -> bool {
         .services
         .iter()
         .any(|new| runs_at(new, RUNS_AT_INSTALL) && own.iter().all(|old| old.spec.name != new.name));
-    if own.is_empty() || (adds_job && was_deployed_only_in_parts(state, &stack.namespace)) {
+    let releases = stack.release.as_ref().zip(state.release(&stack.namespace));
+    let adds_chart = releases.is_some_and(|(new, known)| new.added_chart(known).is_some());
+    if own.is_empty() || adds_chart || (adds_job && was_deployed_only_in_parts(state, &stack.namespace)) {
         return true;
     }
     let is_sent = |old: &Service| stack.services.iter().any(|new| new.name == old.spec.name);
@@ -166,11 +215,10 @@ fn skip(stack: &mut StackSpec, is_meant: impl Fn(&ServiceSpec) -> bool) -> Strin
 
 /// Whether a job with [`RUNS_LABEL`] has done its work.
 pub(super) fn is_settled(service: &Service) -> bool {
-    let last = service.job.as_ref().and_then(|job| job.runs.last());
     service.spec.labels.contains_key(RUNS_LABEL)
         && service.spec.schedule.is_none()
         && !service.is_stopped
-        && last.is_some_and(|run| run.state == RunState::Completed)
+        && last_run(service) == Some(RunState::Completed)
 }
 
 /// Whether a job for installs was neither skipped nor completed.
@@ -182,12 +230,17 @@ fn is_unfinished(service: &Service) -> bool {
     runs_at(&service.spec, RUNS_AT_INSTALL) && !is_skipped && !is_settled(service)
 }
 
-/// Keeps a request from repeating the completed jobs with [`RUNS_LABEL`], unless it forces them.
-fn keep_completed_jobs(state: &State, scratch: &mut Scratch, stack: &mut StackSpec) {
+/// Keeps a request from repeating the completed jobs with [`RUNS_LABEL`], unless it forces them or `repeats` names them.
+fn keep_completed_jobs(
+    state: &State,
+    scratch: &mut Scratch,
+    stack: &mut StackSpec,
+    repeats: impl Fn(&ServiceSpec) -> bool,
+) {
     for spec in stack
         .services
         .iter_mut()
-        .filter(|spec| spec.mode.is_job() && spec.task.force_update == 0)
+        .filter(|spec| spec.mode.is_job() && spec.task.force_update == 0 && !repeats(spec))
     {
         let Some(runs) = spec
             .labels

@@ -77,7 +77,7 @@ pub(super) fn admit_rollback(state: &State, mut stack: StackSpec, number: u64) -
     stack.source = None;
     admit_deploy(state, &mut stack, true).map_err(|why| {
         Refusal::invalid(format!(
-            "{why}\nA rollback lacks these options. If both paths are links to one folder, run `rswarm stack rollback` on their node. Otherwise put the earlier files into the project's folder, and run `rswarm up`: `rswarm stack source --revision {number} -o FOLDER {}` writes them",
+            "{why}\nA rollback has only the option --start-empty. If both paths are links to one folder, run `rswarm stack rollback` on their node. Otherwise put the earlier files into the project's folder, and run `rswarm up`: `rswarm stack source --revision {number} -o FOLDER {}` writes them",
             stack.namespace
         ))
     })

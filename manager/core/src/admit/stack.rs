@@ -59,6 +59,7 @@ pub fn deploy_stack(
     super::reach::check_deploy(state, &stack)?;
     super::claim_sizes::apply(state, &mut stack);
     externals(state, &stack)?;
+    super::releases::admit(state, &mut stack)?;
     super::planner::admit_deploy(state, &mut stack, prune)?;
     let mut change = StackUpdate::new(state, "deploy");
     change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;
@@ -210,7 +211,7 @@ pub(super) struct StackUpdate<'a> {
     pub(super) changes: Vec<StackChange>,
     pub(super) warnings: Vec<String>,
     /// The services that get new tasks in any case, each with whether the user asked for it.
-    again: BTreeMap<String, bool>,
+    pub(super) again: BTreeMap<String, bool>,
 }
 
 impl<'a> StackUpdate<'a> {
@@ -296,6 +297,8 @@ impl<'a> StackUpdate<'a> {
         let external: BTreeSet<Key> = (external_names(&stack))
             .filter_map(|(kind, name)| self.state.named(kind, name))
             .collect();
+        let dropped = super::releases::dropped(self.state, &stack);
+        let goes = |name: &str| prune || dropped.contains(&name.to_owned());
         let namespace = stack.namespace;
         for spec in stack.networks {
             self.deploy_network(spec, now, ids)?;
@@ -316,7 +319,7 @@ impl<'a> StackUpdate<'a> {
         let mut services = stack.services;
         let sent = Vec::from_iter(services.iter().map(|spec| spec.name.clone()));
         let starts = stack.starts.unwrap_or_default();
-        let others = self.other_services(&namespace, &services, &starts.kept, prune);
+        let others = self.other_services(&namespace, &services, &starts.kept, &goes);
         super::moved_names::prepare(&mut self.scratch, &namespace, &services, &starts.kept)?;
         services.extend(others);
         let given: BTreeSet<String> = services.iter().map(|spec| spec.name.clone()).collect();
@@ -397,7 +400,7 @@ impl<'a> StackUpdate<'a> {
             super::first_home::choose(&mut self.scratch, &facts.services);
         }
         if self.state.level() >= Level::PROJECTS {
-            self.prune_objects(&namespace, &external, prune);
+            self.prune_objects(&namespace, &external, &goes);
         }
         if self.state.level() >= Level::SOURCES && !keeps_source {
             self.warnings
@@ -405,6 +408,7 @@ impl<'a> StackUpdate<'a> {
             self.scratch.occasion.source = stack.source.filter(|source| source.bytes() <= STACK_SOURCE_BYTES);
             self.scratch.occasion.changes_origin = stack.changes_origin;
         }
+        self.scratch.occasion.release = stack.release;
         self.scratch.occasion.reading = Some((namespace, stack.reading));
         Ok(())
     }
@@ -593,14 +597,14 @@ impl<'a> StackUpdate<'a> {
         }
     }
 
-    /// Handles the services that are neither `given` nor `kept`. Those of the stack go with `prune`, and otherwise get the new content
-    /// of its secrets and configs: returns their new specs. Services outside the stack keep their versions.
+    /// Handles the services that are neither `given` nor `kept`. Those of the stack are removed if `goes` says so, and otherwise get
+    /// the new content of its secrets and configs: returns their new specs. Services outside the stack keep their versions.
     fn other_services(
         &mut self,
         namespace: &str,
         given: &[ServiceSpec],
         kept: &[String],
-        prune: bool,
+        goes: &dyn Fn(&str) -> bool,
     ) -> Vec<ServiceSpec> {
         let state = self.state;
         let replaced: BTreeSet<Key> = (self.changes.iter())
@@ -614,6 +618,7 @@ impl<'a> StackUpdate<'a> {
             .collect();
         let mut specs = Vec::new();
         for service in state.services().filter(|s| !given.contains(s.spec.name.as_str())) {
+            let prune = goes(&service.spec.name);
             let mut used = references(&service.spec.task).filter(|key| replaced.contains(key));
             if !owner::belongs(state, Key::Service(service.id), namespace) {
                 self.warnings.extend(used.filter_map(|key| state.object(key)).map(|file| {
@@ -638,14 +643,14 @@ impl<'a> StackUpdate<'a> {
     }
 
     /// Removes the networks, secrets and configs that the request does not have. Those in use go later.
-    fn prune_objects(&mut self, namespace: &str, external: &BTreeSet<Key>, prune: bool) {
+    fn prune_objects(&mut self, namespace: &str, external: &BTreeSet<Key>, goes: &dyn Fn(&str) -> bool) {
         let mut record = self.scratch.stack_or_new(namespace);
         let waiting = std::mem::take(&mut record.pruned);
         let given: BTreeSet<Key> = self.changes.iter().map(|c| c.key).collect();
         // The handovers of this deploy may need objects that the file no longer has.
         self.scratch.record_moved_routes();
         for object in self.scratch.stack_objects(namespace).collect::<Vec<_>>() {
-            let key = object.key();
+            let (key, prune) = (object.key(), goes(object.name()));
             let is_kept = matches!(key, Key::Service(_))
                 || object.is_earlier()
                 || given.contains(&key)

@@ -146,18 +146,27 @@ pub fn rollback_stack(
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<Admitted, Refusal> {
-    rollback_with_links(state, name, to, &BTreeMap::new(), now, ids)
+    rollback_with(state, name, to, &RollbackOptions::default(), now, ids)
 }
 
-/// As [`rollback_stack`], for a client that has resolved the mounted paths of its node. Paths with one target are the same folder.
+/// What a client says about a rollback.
+#[derive(Debug, Clone, Default)]
+pub struct RollbackOptions {
+    /// The targets of the mounted paths of its node. Paths with one target are the same folder.
+    pub real_paths: BTreeMap<String, String>,
+    /// Whether a service may get an empty volume in place of the one with its data.
+    pub starts_empty: bool,
+}
+
+/// As [`rollback_stack`], with options.
 ///
 /// # Errors
 /// As for [`rollback_stack`].
-pub fn rollback_with_links(
+pub fn rollback_with(
     state: &State,
     name: &str,
     to: Option<StackPoint>,
-    real_paths: &BTreeMap<String, String>,
+    options: &RollbackOptions,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<Admitted, Refusal> {
@@ -176,7 +185,9 @@ pub fn rollback_with_links(
         namespace: name.to_owned(),
         reading: revision.reading,
         source: record.source_at(number).cloned(),
-        real_paths: real_paths.clone(),
+        release: super::releases::for_rollback(state, name, record.release_at(number)),
+        real_paths: options.real_paths.clone(),
+        starts_empty: options.starts_empty,
         ..StackSpec::default()
     };
     for object in objects.values().filter(|o| !o.is_earlier()) {
@@ -211,8 +222,7 @@ pub fn rollback_with_links(
     change
         .warnings
         .extend(hook_jobs::keep_install(state, &objects, &mut stack));
-    let skipped = hook_jobs::choose_in_rollback(state, &mut change.scratch, &mut stack);
-    change.warnings.extend(skipped);
+    hook_jobs::choose_in_rollback(state, &mut change, &mut stack);
     change.deploy(stack, true, now, ids)?;
     change.finish()
 }

@@ -78,7 +78,7 @@ pub(crate) fn stays_with_volumes(state: &State, key: Key, leaving: &[String]) ->
 }
 
 /// The generated secrets of a stack in the versions that fit its data, the smallest first.
-pub(crate) fn of_stack(state: &State, stack: &str) -> Vec<Arc<Secret>> {
+pub fn of_stack(state: &State, stack: &str) -> Vec<Arc<Secret>> {
     let is_generated = |s: &Secret| {
         s.owner.as_deref() == Some(stack)
             && s.spec.labels.contains_key(GENERATED_LABEL)

@@ -81,8 +81,17 @@ fn run(sim: &mut Sim, line: &str) -> Result<(), Refusal> {
         let links = links
             .split_whitespace()
             .map(|path| (path.to_owned(), "/shared".to_owned()));
-        let admitted =
-            admit::rollback_with_links(&sim.state, "shop", None, &links.collect(), sim.now, &mut sim.ids)?;
+        let admitted = admit::rollback_with(
+            &sim.state,
+            "shop",
+            None,
+            &admit::RollbackOptions {
+                real_paths: links.collect(),
+                starts_empty: false,
+            },
+            sim.now,
+            &mut sim.ids,
+        )?;
         sim.admit(Ok(admitted));
         return Ok(());
     }

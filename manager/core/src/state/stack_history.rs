@@ -13,7 +13,7 @@ use model::object::{
     Key, Kind, Meta, Object, RevisionOrigin, STACK_HISTORY_BYTES, STACK_REVISIONS_MAX, Service, SourceRole,
     Stack, StackRevision,
 };
-use model::spec::{RUNS_LABEL, Reading, ServiceMode, ServiceSpec, StackSource};
+use model::spec::{RUNS_LABEL, Reading, Release, ServiceMode, ServiceSpec, StackSource};
 use model::{StackId, Timestamp};
 
 use super::{State, name_key};
@@ -31,6 +31,8 @@ pub(crate) struct Occasion {
     pub(crate) reading: Option<(String, Reading)>,
     /// The source of that stack from now on; absent: it stays.
     pub(crate) source: Option<Arc<StackSource>>,
+    /// The release of that stack from now on; absent: it stays.
+    pub(crate) release: Option<Arc<Release>>,
     /// Whether the objects differ from those that this source gave.
     pub(crate) bypasses_source: bool,
     /// Whether the origin of this source is recorded even if nothing else changes.
@@ -48,6 +50,12 @@ impl State {
     /// The record of the stack with this name.
     pub fn stack(&self, name: &str) -> Option<&Arc<Stack>> {
         self.stacks.get(&id_of(name))
+    }
+
+    /// The release of a stack. A removed stack has none.
+    pub fn release(&self, name: &str) -> Option<&Arc<Release>> {
+        let stack = self.stack(name).filter(|stack| stack.removed_at().is_none())?;
+        stack.release_at(u64::MAX)
     }
 
     /// The records of all stacks, also of removed ones.
@@ -140,7 +148,12 @@ pub(super) fn next(
                     || replaces_data_folder(after, name, old, new)
             })
     });
-    let is_same = first.is_none() && !prunes_more && (reading == stack.reading() || !after.has_stack(name));
+    let release = asked.and(occasion.release.as_ref());
+    let new_release = release.filter(|_| release != before.release(name)).cloned();
+    // As in Helm, each new release is a step for rollbacks, also if it has the same objects.
+    let is_same = first.is_none()
+        && !prunes_more
+        && ((reading == stack.reading() && new_release.is_none()) || !after.has_stack(name));
     let completes_source = source.is_some_and(|source| !source.is_edited)
         && !occasion.bypasses_source
         && stack.deploy_of_source(u64::MAX).is_none();
@@ -174,8 +187,10 @@ pub(super) fn next(
             .iter()
             .map(|c| OBJECT_BYTES + c.before.as_ref().map_or(0, size)))
         .chain(new_source.iter().map(|source| source.bytes() as u64))
+        .chain(new_release.iter().map(|release| release.bytes() as u64))
         .sum(),
         source: new_source,
+        release: new_release,
         source_role,
     }));
     // A revision is of use only together with all later ones. The oldest one needs no objects.
@@ -268,7 +283,8 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stac
         let last = Arc::make_mut(last);
         last.origin.at = now;
         let old = last.changed.iter().filter_map(|key| state.object(*key));
-        last.before = old.map(without_status).collect();
+        let hooks = state.release(&logged.name).map_or(&[][..], |r| &r.deploy_hooks);
+        last.before = old.map(|object| without_status(object, hooks)).collect();
     }
     let earlier = state.stack(&stack.name).map_or(&[][..], |s| &s.history);
     stack.history.splice(..0, earlier.iter().cloned());
@@ -277,14 +293,14 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stac
 }
 
 /// Leaves out the rollout and the earlier specs of a service. A hook keeps its last run, which a rollback needs.
-fn without_status(object: Object) -> Object {
+fn without_status(object: Object, hooks: &[String]) -> Object {
     let Object::Service(service) = &object else {
         return object;
     };
     let hook = service
         .job
         .as_ref()
-        .filter(|_| service.spec.labels.contains_key(RUNS_LABEL));
+        .filter(|_| service.spec.labels.contains_key(RUNS_LABEL) || hooks.contains(&service.spec.name));
     Object::Service(Arc::new(Service {
         job: hook.map(|job| JobStatus {
             iteration: job.iteration,

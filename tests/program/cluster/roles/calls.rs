@@ -177,6 +177,7 @@ fn writes(aim: &Aim) -> Vec<Row> {
         row("Create", In(Deploy), m!(c::CreateRequest { spec: spec(c::spec::Spec::Config(config)) }), ""),
         row("Remove", In(Deploy), m!(c::RemoveRequest { kind: Kind::Config, references: [format!("{stack}_more")] }), ""),
         row("CompareCopies", In(Deploy), m!(c::CompareCopiesRequest { service: idle.to_string() }), ""),
+        row("GetRelease", In(Deploy), m!(c::GetReleaseRequest { namespace: stack }), ""),
         row("GetStackSource", In(Deploy), m!(c::GetStackSourceRequest { namespace: stack }), ""),
         row("PlanStack", In(Deploy), m!(c::PlanStackRequest { subject: c::plan_stack_request::Subject::Deploy(empty.clone()) }), "_more"),
         row("DeployStack", In(Deploy), empty, "_more"),

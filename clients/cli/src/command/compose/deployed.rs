@@ -74,6 +74,8 @@ pub(super) struct Deployed {
     pub(super) members: Vec<Member>,
     /// Whether the user has the role that removes services and asks the planner.
     pub(super) may_deploy: bool,
+    /// Whether the files are for Kubernetes.
+    pub(super) has_manifests: bool,
     /// The files as the planner judges them.
     origin: Option<RemovedProject>,
     /// Whether the command has `-p`.
@@ -128,6 +130,7 @@ impl Deployed {
         let services = stack::services_on_manager(client, &name).await?;
         let (mut outline, mut keys, mut origin) = (ProjectOutline::default(), Vec::new(), None);
         outline.is_whole = is_whole;
+        let has_manifests = loaded.as_ref().is_ok_and(LoadedProject::has_manifests);
         match loaded {
             Ok(mut project) => {
                 keys = project.compose.service_names();
@@ -157,6 +160,7 @@ impl Deployed {
         members.sort_by(|a, b| a.service.spec.name.cmp(&b.service.spec.name));
         Ok(Self {
             is_named: options.name.is_some(),
+            has_manifests,
             may_deploy: rights.has(Role::Deploy, Some(&name)),
             name,
             keys,

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use client::stack::{self, CommandWords, FileState, NoMessages, ProjectOptions, StackVolumes};
+use client::stack::{
+    self, CommandWords, DeployOptions, FileState, ManifestRemoval, NoMessages, ProjectOptions, StackVolumes,
+};
 use model::spec::{ServiceSpec, anonymous_parts};
 use proto::control::{RemoveRequest, RemoveStacksRequest};
 use proto::types::Kind;
@@ -10,6 +12,7 @@ use proto::types::Kind;
 use super::deployed::{Deployed, Member};
 use super::lifecycle::{names, stop_members, warn};
 use crate::client::{Client, Fail};
+use crate::command::stack::outcome::print_change;
 use crate::command::stack::removal::{self, PurgeArgs};
 use crate::command::stack::terminal::Terminal;
 use crate::command::up::ProjectArgs;
@@ -18,7 +21,7 @@ use crate::render;
 /// Remove the Compose project of this folder from the cluster
 #[derive(clap::Args)]
 #[command(
-    after_help = "The command removes the services of the files and their active profiles, and ends when their tasks are gone. Networks, secrets and configs go with the last service. Images stay. With --project-name and without --file and --profile, it removes the whole stack, and needs no files."
+    after_help = "The command removes the services of the files and their active profiles, and ends when their tasks are gone. Networks, secrets and configs go with the last service. Images stay. With --project-name and without --file and --profile, it removes the whole stack, and needs no files. Manifests name objects, as with `kubectl delete -f`, and a chart names all that it has made."
 )]
 pub(crate) struct DownArgs {
     #[command(flatten)]
@@ -79,10 +82,31 @@ pub(crate) async fn run(
     words.orphans = args.remove_orphans;
     words.may_be_gone = true;
     let chosen = project.select(words)?;
-    let (removed, staying): (Vec<_>, Vec<_>) = project
-        .members
-        .iter()
-        .partition(|member| outline.removes(&member.service, chosen.contains(member.key.as_str()), words));
+    let mut manifests = None;
+    if project.has_manifests && !is_whole && keys.is_empty() && !args.remove_orphans {
+        let deploy = DeployOptions {
+            change_origin: args.change_origin,
+            is_dry_run: args.dry_run,
+            ..DeployOptions::default()
+        };
+        let (machine, out) = (stack::Machine::of_process()?, Terminal::default());
+        manifests = Box::pin(stack::manifest_removal(
+            client,
+            &out,
+            (&machine, &options),
+            &deploy,
+        ))
+        .await?;
+    }
+    let (removed, staying): (Vec<_>, Vec<_>) = project.members.iter().partition(|member| {
+        let spec = &member.service.spec;
+        match &manifests {
+            Some(named) => named.services.contains(spec.one_off_of().unwrap_or(&spec.name)),
+            None => outline.removes(&member.service, chosen.contains(member.key.as_str()), words),
+        }
+    });
+    let other_objects = manifests.as_ref().map_or(&[][..], |named| &named.others);
+    let is_last = staying.is_empty() && other_objects.is_empty();
     let mut volumes = None;
     if args.volumes {
         let own = volumes.insert(outline.volumes(name, &chosen, &specs(&removed), &specs(&staying))?);
@@ -90,16 +114,19 @@ pub(crate) async fn run(
     }
     let mut origin = project.origin(args.volumes).filter(|_| !args.change_origin);
     if let Some(files) = &mut origin {
-        files.removes_orphans = args.remove_orphans || staying.is_empty();
+        files.removes_orphans = args.remove_orphans || is_last;
     }
     // A removed task cannot tell that its hook has failed.
     let stops_first = args.timeout.is_some() || removed.iter().any(|m| m.service.spec.task.has_stop_hooks());
     // The removal of a whole stack is judged in its own transaction.
-    if args.dry_run || stops_first || !staying.is_empty() {
+    if args.dry_run || stops_first || !is_last {
         project.ask_planner(client, origin.clone()).await?;
     }
-    let others = names(&staying).join(", ");
-    if args.purge.purge && !staying.is_empty() {
+    let others = match other_objects {
+        [] => names(&staying).join(", "),
+        objects => format!("{:.1000}", objects.join(", ")),
+    };
+    if args.purge.purge && !is_last {
         return Err(Fail::new(format!(
             "nothing was removed: --purge forgets the whole stack, and {others} would stay. `rswarm down -p {name} --purge` removes all services"
         )));
@@ -114,6 +141,13 @@ pub(crate) async fn run(
         for service in names(&removed) {
             render::line(format!("Would {verb} service {service}"));
         }
+        for object in manifests
+            .iter()
+            .filter(|named| named.request.is_some())
+            .flat_map(|named| &named.objects)
+        {
+            render::line(format!("Would remove {object}"));
+        }
         for volume in stack::preview_volumes(client, name, volumes.as_ref(), &Terminal::default()).await? {
             render::line(format!("Would remove volume {volume}"));
         }
@@ -125,7 +159,7 @@ pub(crate) async fn run(
         } else if stops_first && project.may_deploy {
             stop(client, &removed, args.timeout).await?;
         }
-        if staying.is_empty() {
+        if is_last {
             let request = RemoveStacksRequest {
                 namespaces: vec![name.clone()],
                 purge: args.purge.purge,
@@ -139,17 +173,46 @@ pub(crate) async fn run(
                 }
                 sent => sent?,
             }
+        } else if let Some(named) = &manifests {
+            remove_objects(client, named, &removed).await?;
         } else if !removed.is_empty() {
             remove_part(client, &removed).await?;
         }
         finish(client, name, &removed, volumes).await?;
     }
-    if keys.is_empty() && !staying.is_empty() {
+    if keys.is_empty() && !is_last {
+        let what = if other_objects.is_empty() {
+            "services"
+        } else {
+            "objects"
+        };
         render::progress(&format!(
-            "These services stay, because the files and profiles do not name them: {others}. `rswarm down -p {name}` removes all"
+            "These {what} stay, because the files and profiles do not name them: {others}. `rswarm down -p {name}` removes all"
         ));
     }
     Ok(0)
+}
+
+/// Removes the objects of some manifests, by a deploy of the others.
+async fn remove_objects(client: &Client, named: &ManifestRemoval, removed: &[&Member]) -> Result<(), Fail> {
+    let Some(request) = named.request.clone() else {
+        render::warn(
+            "only workloads are removed, because the cluster has not stored the manifests of this stack: `rswarm up --prune` with the other files removes the rest",
+        );
+        return if removed.is_empty() {
+            Ok(())
+        } else {
+            remove_part(client, removed).await
+        };
+    };
+    let reply = client.control().deploy_stack(request).await?.into_inner();
+    warn(&reply.warnings);
+    named
+        .objects
+        .iter()
+        .for_each(|object| render::line(format!("Removing {object}")));
+    reply.changes.iter().for_each(print_change);
+    Ok(())
 }
 
 pub(super) fn specs<'a>(members: &[&'a Member]) -> Vec<&'a ServiceSpec> {

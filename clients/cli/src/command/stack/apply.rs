@@ -71,7 +71,7 @@ pub(crate) async fn deploy(
         quiet: args.waiting.quiet,
         check_index: args.preview.check_index,
     };
-    let request = args.change.request(client, project, &mode).await?;
+    let (request, notes) = args.change.request_and_notes(client, project, &mode).await?;
     let request = request.expect("only a dry run goes on without a cluster");
     let name = request.stack.as_ref().map_or("", |stack| &stack.namespace);
     let mut before = Before::read(client, name).await?;
@@ -81,6 +81,25 @@ pub(crate) async fn deploy(
         .map(|stack| stack.reading().into())
         .unwrap_or_default();
     before.starts = request.stack.as_ref().and_then(|stack| stack.starts.clone());
+    let release = request.stack.as_ref().and_then(|stack| stack.release.as_ref());
+    before.of_release = release.map(|release| release.parts.clone()).unwrap_or_default();
+    let secrets = request.stack.iter().flat_map(|stack| &stack.secrets);
+    let has_passwords = secrets
+        .into_iter()
+        .any(|spec| spec.labels.contains_key(model::spec::GENERATED_LABEL));
+    let hint = has_passwords
+        .then(|| format!("`rswarm stack passwords {name}` lists the generated passwords, and prints one"));
     let reply = client.control().deploy_stack(request).await?.into_inner();
-    outcome::follow(client, &before, &reply, &args.waiting).await
+    let code = outcome::follow(client, &before, &reply, &args.waiting).await?;
+    if code == 0 && !args.waiting.quiet {
+        if !notes.trim().is_empty() {
+            let is_shown = |c: &char| !c.is_control() || "\n\t".contains(*c);
+            render::line(format!(
+                "NOTES:\n{}",
+                String::from_iter(notes.trim_end().chars().filter(is_shown))
+            ));
+        }
+        hint.iter().for_each(|text| render::progress(text));
+    }
+    Ok(code)
 }

@@ -3,12 +3,13 @@
 use std::io::Read;
 
 use client::stack::{
-    self, DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices, ProjectOptions,
+    self, ChartChoices, DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices, ProjectOptions,
 };
 use deploy::PullPolicy;
 use model::spec::Reading;
 use proto::control::{DeployStackRequest, ResolveImage};
 
+use super::chart_args::ChartArgs;
 use super::terminal::Terminal;
 use crate::choice::choice;
 use crate::client::{Client, Fail};
@@ -36,10 +37,10 @@ pub(super) struct ManifestArgs {
     /// Leave out these Kubernetes objects (repeatable)
     #[arg(long, value_name = "KIND[/NAME]", value_delimiter = ',')]
     skip: Vec<String>,
-    /// Use this host name for each Ingress or HTTPRoute that has none
+    /// Use this host name for each Ingress or HTTPRoute that has none [default: that of the last deploy]
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
-    /// Let the workloads reach the Services of this stack, by names such as db.STACK.svc (repeatable)
+    /// Let the workloads reach the Services of this stack, by names such as db.STACK.svc (repeatable); '' means none [default: those of the last deploy]
     #[arg(long, value_name = "STACK", value_delimiter = ',')]
     reach: Vec<String>,
     /// Keep the values that the stack has for all Secrets from Helm
@@ -58,11 +59,14 @@ impl ManifestArgs {
             ));
         }
         Ok(ManifestChoices {
-            values: self.values.clone(),
-            set: self.set.clone(),
+            chart: ChartChoices {
+                values: self.values.clone(),
+                settings: self.set.iter().map(|pair| ("set", pair.clone())).collect(),
+                ..ChartChoices::default()
+            },
             skip: self.skip.clone(),
             reach: self.reach.clone(),
-            host: self.host.clone().unwrap_or_default(),
+            host: self.host.clone(),
             keeps_secrets: self.keep_secrets,
             new_secrets: self.new_secrets.clone(),
         })
@@ -81,6 +85,8 @@ pub(crate) struct VariableArgs {
     profile: Vec<String>,
     #[command(flatten)]
     manifests: Box<ManifestArgs>,
+    #[command(flatten)]
+    chart: Box<ChartArgs>,
 }
 
 impl VariableArgs {
@@ -107,6 +113,8 @@ impl VariableArgs {
                 )));
             }
         }
+        let mut manifests = self.manifests.choices()?;
+        self.chart.add_to(&mut manifests.chart);
         Ok(ProjectOptions {
             reading,
             files: files.to_vec(),
@@ -114,7 +122,7 @@ impl VariableArgs {
             name: name.map(str::to_owned),
             env_files: self.env_file.clone(),
             profiles: self.profile.clone(),
-            manifests: self.manifests.choices()?,
+            manifests,
             ..ProjectOptions::default()
         })
     }
@@ -123,7 +131,7 @@ impl VariableArgs {
 /// The files and the name of a stack.
 #[derive(clap::Args)]
 pub(crate) struct FileArgs {
-    /// Compose file, file or folder of Kubernetes manifests, Helm chart, kustomization,
+    /// Compose file, file or folder of Kubernetes manifests, Helm chart (also oci://… or REPOSITORY/CHART), kustomization,
     /// or `-` for standard input (repeatable): later compose files override earlier ones [default with --compose: compose.yaml and
     /// its override file]
     #[arg(
@@ -259,9 +267,19 @@ impl ChangeArgs {
     pub(crate) async fn request(
         &self,
         client: &Client,
-        mut project: ProjectOptions,
+        project: ProjectOptions,
         mode: &DeployMode,
     ) -> Result<Option<DeployStackRequest>, Fail> {
+        Ok(self.request_and_notes(client, project, mode).await?.0)
+    }
+
+    /// As [`Self::request`], with the notes of the charts.
+    pub(super) async fn request_and_notes(
+        &self,
+        client: &Client,
+        mut project: ProjectOptions,
+        mode: &DeployMode,
+    ) -> Result<(Option<DeployStackRequest>, String), Fail> {
         if project.reading == Reading::Swarm && project.name.is_none() {
             return Err(no_name());
         }
@@ -285,8 +303,13 @@ impl ChangeArgs {
             is_dry_run: mode.is_dry_run,
         };
         let (machine, terminal) = (Machine::of_process()?, Terminal::new(mode.quiet));
-        let mut project = FoundProject::find(&machine, &project, &terminal)?.load()?;
+        let found = FoundProject::find(&machine, &project, &terminal)?;
+        let mut project = found
+            .for_deploy(client, &terminal)
+            .await?
+            .load(self.prune, &terminal)?;
         options.prune |= self.is_up && project.removes_orphans();
-        stack::prepare(client, &terminal, &mut project, &options).await
+        let request = stack::prepare(client, &terminal, &mut project, &options).await?;
+        Ok((request, project.notes().to_owned()))
     }
 }

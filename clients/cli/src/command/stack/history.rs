@@ -49,6 +49,9 @@ pub(crate) struct RollbackArgs {
     /// Return to the stack as it was at this time, such as 2h (ago) or 2024-05-01T12:00:00Z
     #[arg(long, value_name = "TIME", conflicts_with = "to")]
     at: Option<String>,
+    /// Start services with empty volumes or folders although their data is in another place, where it stays
+    #[arg(long)]
+    start_empty: bool,
     #[command(flatten)]
     preview: PreviewArgs,
     #[command(flatten)]
@@ -177,6 +180,7 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8,
         namespace: stack.clone(),
         to: target.map(|r| StackPoint::Revision(r.number).into()),
         check_index: args.preview.check_index,
+        starts_empty: args.start_empty,
         real_paths: client::stack::real_paths_of_rollback(client, stack, target.map(|r| r.number)).await?,
     };
     if args.preview.dry_run {

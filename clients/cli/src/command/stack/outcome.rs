@@ -27,6 +27,8 @@ pub(crate) struct Before {
     pub(crate) reading: Reading,
     /// What `up` starts and leaves alone; absent for other commands.
     pub(crate) starts: Option<Starts>,
+    /// The names of the services that earlier manifests have made. They are no orphans.
+    pub(crate) of_release: Vec<String>,
 }
 
 impl Before {
@@ -38,12 +40,13 @@ impl Before {
             services: services.collect(),
             reading: Reading::Swarm,
             starts: None,
+            of_release: Vec::new(),
         })
     }
 }
 
 /// Prints a change of the stack in one line, in Docker's words.
-pub(super) fn print_change(change: &StackChange) {
+pub(crate) fn print_change(change: &StackChange) {
     let kind = change.kind().word();
     let (name, id) = (&change.name, &change.id);
     match change.change() {
@@ -130,7 +133,10 @@ fn tell_the_unchanged(before: &Before, changes: &[StackChange]) {
     let orphans = (before.services.iter()).filter(|(id, _)| changes.iter().all(|change| change.id != **id));
     let orphans =
         orphans.filter(|(_, (name, _))| before.starts.as_ref().is_none_or(|s| !s.kept.contains(name)));
-    let orphans: Vec<&str> = orphans.map(|(_, (name, _))| name.as_str()).collect();
+    let names = orphans
+        .map(|(_, (name, _))| name)
+        .filter(|name| !before.of_release.contains(name));
+    let orphans: Vec<&str> = names.map(String::as_str).collect();
     if let Some(text) = stack::orphan_warning(&orphans, "--remove-orphans") {
         render::progress(&format!("Warning: {text}"));
     }

@@ -48,11 +48,13 @@ pub(super) async fn run(client: &Client, args: &SourceArgs) -> Result<(), Fail> 
             "revision {revision} of stack {name} has no source, because an older release or another client made it: the next `rswarm up` or `rswarm stack deploy` stores one"
         ))
     })?);
+    let release = reply.release.unwrap_or_default();
     if args.format.is_some() {
         let all = json!({
             "Name": name, "Revision": revision, "Reading": reading.as_str(), "Origin": source.place(), "Commit": source.commit(),
             "ComposeFiles": source.compose_files, "EnvFiles": source.env_files, "Profiles": source.profiles, "Files": source.files,
             "Variables": source.variables, "Omitted": source.omitted, "TooLarge": source.is_too_large, "Changed": reply.is_changed,
+            "Charts": release.charts, "Objects": release.objects,
         });
         return render::formatted(&[all], args.format.as_deref());
     }
@@ -64,6 +66,17 @@ pub(super) async fn run(client: &Client, args: &SourceArgs) -> Result<(), Fail> 
         "Revision {revision} of stack {name} is from {}{commit}",
         source.place()
     );
+    if !release.objects.is_empty() && source.is_too_large && args.output.is_none() {
+        render::progress(&format!(
+            "{heading}. Its manifests and values are stored, but they are as secret as a secret"
+        ));
+        release
+            .charts
+            .iter()
+            .for_each(|(name, version)| render::line(format!("chart {name} {version}")));
+        release.objects.iter().for_each(render::line);
+        return Ok(());
+    }
     if source.is_too_large {
         return Err(Fail::new(format!(
             "{heading}. Its files were not kept, because they are Kubernetes files, are too large or contain a secret: read them there"

@@ -243,16 +243,24 @@ fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
     struct CountingHelm(AtomicU8);
     impl Renderer for CountingHelm {
         fn render(&self, _: &RenderCall) -> Result<Vec<u8>, StackError> {
-            let crds = b"---\n# Source: shop/crds/a.yaml\nkind: CustomResourceDefinition\n";
-            Ok([crds.to_vec(), output(self.0.fetch_add(1, Ordering::Relaxed))].concat())
+            let release = serde_json::json!({
+                "manifest": String::from_utf8(output(self.0.fetch_add(1, Ordering::Relaxed))).unwrap(),
+                "info": {},
+                "chart": {"metadata": {"version": "1"}, "files": [{"name": "crds/a.yaml"}]},
+            });
+            Ok(release.to_string().into())
         }
     }
     let mut machine = Machine::of_process().unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::create_dir(folder.path().join("shop")).unwrap();
+    std::fs::write(folder.path().join("shop/Chart.yaml"), "name: shop").unwrap();
+    machine.folder = folder.path().display().to_string();
     machine.renderer = Some(Box::new(CountingHelm(AtomicU8::new(0))));
     for (file, keeps_secrets, new, wanted) in [
-        ("shop.tgz", false, None, [None, Some(Keep)]),
-        ("shop.tgz", false, Some("*"), [None, Some(Replace)]),
-        ("shop.tgz", false, Some("db"), [None, Some(Replace)]),
+        ("shop", false, None, [None, Some(Keep)]),
+        ("shop", false, Some("*"), [None, Some(Replace)]),
+        ("shop", false, Some("db"), [None, Some(Replace)]),
         ("-", false, None, [Some(Ask), Some(Ask)]),
         ("-", true, Some("shop_db.fixed"), [Some(Replace), Some(Keep)]),
     ] {
@@ -271,7 +279,7 @@ fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
             .unwrap()
             .load()
             .unwrap();
-        let name = &project.found.texts.sources[0].name;
+        let name = &project.found.texts.next.sources[0][0].name;
         assert_eq!(name.ends_with("db.yaml (rendered document 1)"), file != "-");
         let warns = project.found.warnings.iter().any(|w| w.message.contains("crds/"));
         assert_eq!(warns, file != "-");
@@ -339,6 +347,6 @@ fn a_problem_of_a_commit_names_the_path_in_the_repository() {
     };
     assert_eq!(machine.shown("."), "charts/shop");
     let mut texts = ProjectTexts::default();
-    texts.add_other(&machine, "./a.tgz", "shop", &ManifestChoices::default());
+    texts.add_other(&machine, "./a.tgz", &ManifestChoices::default());
     assert_eq!(texts.problems[0].file, "render charts/shop/a.tgz");
 }

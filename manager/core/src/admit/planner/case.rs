@@ -1,5 +1,6 @@
 //! A command of a project, beside all that the cluster knows about its stack.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -7,6 +8,7 @@ use model::Level;
 use model::spec::{ProjectFacts, Reading, ServiceSpec, StackSource, StackSpec};
 
 use super::places::is_on_node;
+use crate::admit::releases;
 use crate::stacks::{last_services, remembered_services};
 use crate::state::State;
 
@@ -37,6 +39,8 @@ pub(super) struct ProjectCase<'a> {
     pub(super) last: Vec<Arc<ServiceSpec>>,
     /// Also the services in its history, because their data may still exist.
     pub(super) remembered: Vec<Arc<ServiceSpec>>,
+    /// The parts that a deploy takes out of its release.
+    dropped: BTreeSet<&'a String>,
 }
 
 impl<'a> ProjectCase<'a> {
@@ -47,12 +51,21 @@ impl<'a> ProjectCase<'a> {
             known: state.stack(request.name).and_then(|stack| stack.source()),
             last: last_services(state, request.name),
             remembered: remembered_services(state, request.name),
+            dropped: request
+                .deploy
+                .map(|stack| releases::dropped(state, stack))
+                .unwrap_or_default(),
         }
     }
 
     /// Whether the stack lacks this service.
     pub(super) fn is_new(&self, name: &str) -> bool {
         self.last.iter().all(|old| old.name != name)
+    }
+
+    /// Whether the command removes this orphan.
+    pub(super) fn removes(&self, name: &String) -> bool {
+        self.request.removes_orphans || self.dropped.contains(name)
     }
 
     /// Whether no profile of the files has this service.

@@ -41,7 +41,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
                 Some(is) => is.describe(state),
                 None if *writer == new.name
                     && gained.is_empty()
-                    && (is_foreign || is_needed(was, &mounted)) =>
+                    && (is_foreign || is_needed(was, &mounted, &written)) =>
                 {
                     format!("an empty {}", was.mount.target)
                 }
@@ -81,7 +81,7 @@ fn replaces(
     let name = new.one_off_of().unwrap_or(&new.name);
     let has_target = is.mount.target == was.mount.target;
     let is_dropped =
-        has_target || (case.request.removes_orphans && case.state.named(Kind::Service, writer).is_some());
+        has_target || (case.removes(writer) && case.state.named(Kind::Service, writer).is_some());
     let inherits = is_dropped && case.is_new(name) && case.is_orphan(writer) && !was.is_kept_in(written);
     // The other mounts of a job are those of `run --volume`.
     let is_for_data = !is.mount.read_only && (has_target || new.one_off_of().is_none());
@@ -94,12 +94,11 @@ fn replaces(
     (is_for_data && (writer == name || inherits)) || is_same_project_path
 }
 
-/// Whether a service still writes at the target of a lost volume: that of a slot's claim, or that of an image inside another mount.
-fn is_needed(was: &DataPlace<'_>, mounted: &[DataPlace<'_>]) -> bool {
-    let is_of_slot = was.mount.disk_volume().is_some_and(|v| v.is_named_by_slot());
+/// Whether a service still writes at the target of a lost volume: that of a claim, or that of an image inside another mount.
+fn is_needed(was: &DataPlace<'_>, mounted: &[DataPlace<'_>], written: &[DataPlace<'_>]) -> bool {
+    let is_claim = has_claims(was.service) && !was.is_folder() && !is_anonymous(&was.name);
     let covers = |is: &DataPlace<'_>| Path::new(&was.mount.target).starts_with(&is.mount.target);
-    (has_claims(was.service) && is_of_slot && !is_anonymous(&was.name))
-        || (was.mount.is_of_image() && mounted.iter().any(covers))
+    (is_claim && !was.is_kept_in(written)) || (was.mount.is_of_image() && mounted.iter().any(covers))
 }
 
 /// The data of a missing volume beside a restored one is in the same backup. A new cluster does not know the groups of its backups.

@@ -20,6 +20,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     };
     let is_named = request.facts.is_named || request.deploy.is_some_and(|stack| stack.changes_origin);
     let mut reasons = Vec::from_iter(renamed_folder(case, is_named));
+    reasons.extend(other_chart(case).filter(|_| !is_named));
     if !case.is_foreign() {
         return reasons;
     }
@@ -39,9 +40,19 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     reasons
 }
 
+/// Another chart is another release. Charts in folders such as `chart` or `helm` get the same default name.
+fn other_chart(case: &ProjectCase<'_>) -> Option<String> {
+    let (name, new) = (case.request.name, case.request.deploy?.release.as_ref()?);
+    let known = case.state.release(name)?;
+    let (was, is) = (known.charts.keys().next()?, new.added_chart(known)?);
+    Some(format!(
+        "it is a release of the chart {was}, and not of {is}. Choose another name with -p NAME. If you mean that stack, add -p {name}"
+    ))
+}
+
 /// Whether only images of other repositories take the place of a service. The new services take that of an orphan, if any old one is touched.
 fn is_exchanged(case: &ProjectCase<'_>, old: &ServiceSpec) -> bool {
-    let touches = case.request.removes_orphans || case.last.iter().any(|own| !case.is_orphan(&own.name));
+    let touches = case.removes(&old.name) || case.last.iter().any(|own| !case.is_orphan(&own.name));
     let is_dropped = touches && case.is_orphan(&old.name);
     let active = case.request.facts.services.iter().filter(|own| own.is_active);
     let successors = active.filter(|own| own.name == old.name || (is_dropped && case.is_new(&own.name)));

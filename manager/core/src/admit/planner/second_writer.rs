@@ -25,7 +25,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     let mut reasons = Vec::new();
     let objects = state.stack_objects(request.name).filter(|o| !o.is_one_off());
     for orphan in objects.filter_map(Service::of) {
-        if !case.is_orphan(&orphan.spec.name) {
+        if !case.is_orphan(&orphan.spec.name) || case.removes(&orphan.spec.name) {
             continue;
         }
         let theirs = places::written(state, stack, &orphan.spec);

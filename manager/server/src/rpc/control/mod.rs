@@ -552,6 +552,13 @@ impl Control for ControlRpc {
         self.read_as(request, stacks::source).await
     }
 
+    async fn get_release(
+        &self,
+        request: Request<wire::GetReleaseRequest>,
+    ) -> RpcResult<wire::GetReleaseReply> {
+        self.read_as(request, stacks::release).await
+    }
+
     async fn compare_stack(
         &self,
         request: Request<wire::CompareStackRequest>,

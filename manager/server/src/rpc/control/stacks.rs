@@ -94,10 +94,13 @@ impl ControlRpc {
     ) -> Result<Decision, Status> {
         self.manager.require_cluster()?;
         let to = request.to.map(StackPoint::try_from).transpose()?;
+        let options = admit::RollbackOptions {
+            real_paths: request.real_paths,
+            starts_empty: request.starts_empty,
+        };
         Ok(Box::new(move |state, now, ids| {
             Sight::new(state, &rights).require(Role::Deploy, Some(&request.namespace))?;
-            let admitted =
-                admit::rollback_with_links(state, &request.namespace, to, &request.real_paths, now, ids)?;
+            let admitted = admit::rollback_with(state, &request.namespace, to, &options, now, ids)?;
             if let Some(shown) = request.check_index {
                 preview::check(state, &admitted, &request.namespace, &[], shown)?;
             }
@@ -273,6 +276,26 @@ pub(super) fn source(
         revision: revision.number,
         is_changed: stacks::differs_from_source(sight.state, stack, revision.number),
         is_admitted: false,
+        release: stack.release_at(revision.number).map(|release| types::Release {
+            content: Vec::new(),
+            ..(&**release).into()
+        }),
+    })
+}
+
+/// All that the next deploy of manifests or a chart builds on.
+pub(super) fn release(
+    sight: Sight<'_>,
+    request: &wire::GetReleaseRequest,
+) -> Result<wire::GetReleaseReply, Status> {
+    let (state, name) = (sight.state, request.namespace.as_str());
+    (sight.require(Role::Deploy, Some(name))).map_err(refused)?;
+    let passwords = stacks::generated::of_stack(state, name);
+    Ok(wire::GetReleaseReply {
+        release: state.release(name).map(|release| (&**release).into()),
+        passwords: passwords.iter().map(|secret| (&*secret.spec).into()).collect(),
+        is_installed: admit::is_installed(state, name),
+        has_failed_hook: admit::has_failed_hook(state, name),
     })
 }
 

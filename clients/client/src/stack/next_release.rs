@@ -1,0 +1,178 @@
+//! Renders the charts of a command against the known release, and makes the release that follows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use deploy::kubernetes::{ManifestHooks, StoredObject, objects_of};
+use deploy::{Problem, Source};
+use model::spec::{Release, StackSpec};
+
+use super::chart::{Chart, ChartChoices};
+use super::machine::Machine;
+use super::release::{KnownRelease, StoredManifests, staying};
+
+/// The files and options of a command that bear on the release.
+#[derive(Clone, Copy)]
+pub(super) struct ReleaseInputs<'a> {
+    pub(super) machine: &'a Machine,
+    pub(super) stack: &'a str,
+    /// The manifests that are from no chart.
+    pub(super) files: &'a [Source],
+    pub(super) charts: &'a [Chart],
+    pub(super) choices: &'a ChartChoices,
+    pub(super) skip: &'a [String],
+    pub(super) new_secrets: &'a [String],
+    /// Whether the files are meant to be the whole stack, as with `--prune`.
+    pub(super) is_whole: bool,
+}
+
+/// The manifests of a stack after a command.
+#[derive(Default)]
+pub(super) struct NextRelease {
+    pub(super) known: KnownRelease,
+    /// The files and the rendered charts, with the first and the second rendering.
+    pub(super) sources: [Vec<Source>; 2],
+    /// The objects of earlier deploys that stay, for each rendering.
+    pub(super) staying: [Vec<StoredObject>; 2],
+    pub(super) content: StoredManifests,
+    /// The version of each chart.
+    versions: BTreeMap<String, String>,
+    /// Whether the release counts as new even if nothing differs, as each `helm upgrade` does.
+    is_new_revision: bool,
+    /// The `NOTES.txt` of the charts.
+    pub(super) notes: String,
+    pub(super) problems: Vec<Problem>,
+    pub(super) warnings: Vec<Problem>,
+}
+
+/// A problem of a whole file, folder or option.
+pub(super) fn problem_of(file: String, message: String) -> Problem {
+    Problem {
+        file,
+        line: 0,
+        column: 0,
+        path: String::new(),
+        message,
+    }
+}
+
+impl NextRelease {
+    /// The release without some of its objects.
+    pub(super) fn without(known: KnownRelease, goes: impl Fn(&StoredObject) -> bool) -> Self {
+        let mut content = known.content.clone();
+        content.objects.retain(|object| !goes(object));
+        Self {
+            staying: [content.objects.clone(), Vec::new()],
+            versions: known.release.charts.clone(),
+            content,
+            known,
+            ..Self::default()
+        }
+    }
+
+    /// Renders each chart twice, and merges all objects into the `known` release.
+    pub(super) fn new(known: KnownRelease, inputs: ReleaseInputs<'_>) -> Self {
+        let mut next = Self::without(known, |_| false);
+        next.is_new_revision = !inputs.charts.is_empty() && !inputs.machine.is_commit();
+        next.sources = [inputs.files.to_vec(), inputs.files.to_vec()];
+        let mut stored = [next.content.objects.clone(), next.content.objects.clone()];
+        let mut given = vec![objects_of(inputs.files, inputs.skip, "")];
+        for chart in inputs.charts {
+            match next.add_chart(chart, inputs, &mut stored) {
+                Ok(sources) => given.push(objects_of(&sources, inputs.skip, &chart.name)),
+                Err(why) => next
+                    .problems
+                    .push(problem_of(format!("render {}", chart.shown), why)),
+            }
+        }
+        // The load names the documents that cannot be read. Their stored versions would only add false problems.
+        let Ok(given) = given.into_iter().collect::<Result<Vec<_>, _>>() else {
+            next.staying = Default::default();
+            return next;
+        };
+        let (given, charts) = (
+            given.concat(),
+            Vec::from_iter(inputs.charts.iter().map(|chart| &*chart.name)),
+        );
+        next.staying = stored.map(|objects| staying(objects, &given, &charts, inputs.is_whole));
+        next.content.objects = [given, next.staying[0].clone()].concat();
+        next.content.objects.sort_by_key(StoredObject::title);
+        next
+    }
+
+    /// Returns the documents of the first rendering.
+    fn add_chart(
+        &mut self,
+        chart: &Chart,
+        inputs: ReleaseInputs<'_>,
+        stored: &mut [Vec<StoredObject>; 2],
+    ) -> Result<Vec<Source>, String> {
+        let render = |objects| {
+            self.known.render(
+                (inputs.machine, inputs.stack),
+                (chart, inputs.choices),
+                inputs.new_secrets,
+                objects,
+            )
+        };
+        let [first, second] = stored;
+        let (first, second) = (render(first)?, render(second)?);
+        if first.has_crds {
+            let why = "its folder crds/ is left out, because there is no Kubernetes API: a program that needs custom resources will not work";
+            self.warnings
+                .push(problem_of(format!("chart {}", chart.shown), why.into()));
+        }
+        let earlier = self.content.values.insert(chart.name.clone(), first.values);
+        if let Some(earlier) = earlier.filter(|_| self.is_new_revision && self.known.is_installed) {
+            self.content.earlier_values.insert(chart.name.clone(), earlier);
+        }
+        self.versions.insert(chart.name.clone(), first.version);
+        self.notes += &first.notes;
+        self.sources[0].extend(first.sources.iter().cloned());
+        self.sources[1].extend(second.sources);
+        Ok(first.sources)
+    }
+
+    /// The release for the deploy of the whole converted `stack`; absent: the cluster stores none. With `keeps_parts`, the deploy
+    /// removes nothing. A release of more than `room` bytes has only its values.
+    pub(super) fn release(
+        &self,
+        stack: &StackSpec,
+        hooks: &ManifestHooks,
+        keeps_parts: bool,
+        room: usize,
+    ) -> Option<Arc<Release>> {
+        let (known, mut content) = (
+            Some(&self.known).filter(|known| known.is_stored)?,
+            self.content.clone(),
+        );
+        let services = stack.services.iter().map(|spec| &spec.name);
+        let secrets = stack.secrets.iter().map(|spec| &spec.name);
+        let configs = stack.configs.iter().map(|spec| &spec.name);
+        let kept = known.release.parts.iter().filter(|_| keeps_parts);
+        let parts = BTreeSet::from_iter(services.chain(secrets).chain(configs).chain(kept));
+        let names = |keys: &[String]| {
+            Vec::from_iter(keys.iter().map(|key| deploy::service_name(&stack.namespace, key)))
+        };
+        let mut charts = self.versions.clone();
+        charts.retain(|name, _| content.objects.iter().any(|object| object.chart == *name));
+        content.values.retain(|name, _| charts.contains_key(name));
+        let mut release = Release {
+            revision: known.release.revision,
+            charts,
+            objects: content.objects.iter().map(StoredObject::title).collect(),
+            parts: parts.into_iter().cloned().collect(),
+            deploy_hooks: names(&hooks.of_deploys),
+            rollback_hooks: names(&hooks.of_rollbacks),
+            content: content.encode(),
+        };
+        if release.bytes() > room {
+            content.objects.clear();
+            (release.objects, release.content) = (Vec::new(), content.encode());
+        }
+        if self.is_new_revision || release != known.release {
+            release.revision = known.revision() + 1;
+        }
+        Some(Arc::new(release))
+    }
+}

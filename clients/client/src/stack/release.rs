@@ -1,0 +1,208 @@
+//! Reads the release of a stack, merges the files of a command into it, and writes the next release.
+//!
+//! As with kubectl, an object stays until a command names it. As with Helm, a chart replaces all its objects, and keeps its values.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
+
+use deploy::kubernetes::{StoredObject, objects_of};
+use model::Level;
+use model::spec::{Release, ReleaseContent};
+use proto::control::{GetReleaseReply, GetReleaseRequest};
+use serde::{Deserialize, Serialize};
+
+use super::chart::{Chart, ChartChoices, ChartValues, HelmRelease, RenderedChart};
+use super::frontend::StackError;
+use super::machine::Machine;
+use crate::calls::{CallError, Client};
+
+/// Most bytes of a content after its decompression. The reader takes no larger manifests.
+const CONTENT_BYTES: u64 = 64 << 20;
+
+/// The secret part of a release.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct StoredManifests {
+    /// The values of each chart, by its name.
+    pub(super) values: BTreeMap<String, ChartValues>,
+    /// The values that were in force before the last upgrade. As in Helm, they count again if one of its hooks fails.
+    pub(super) earlier_values: BTreeMap<String, ChartValues>,
+    pub(super) objects: Vec<StoredObject>,
+    /// The last `--host`.
+    pub(super) host: String,
+    /// The last `--reach`.
+    pub(super) reach: Vec<String>,
+}
+
+impl StoredManifests {
+    fn decode(content: &ReleaseContent) -> std::io::Result<Self> {
+        if content.0.is_empty() {
+            return Ok(Self::default());
+        }
+        let mut text = Vec::new();
+        flate2::read::GzDecoder::new(&content.0[..])
+            .take(CONTENT_BYTES)
+            .read_to_end(&mut text)?;
+        // The message of the parser could quote a password.
+        serde_json::from_slice(&text).map_err(|_| std::io::Error::other("they have an unknown format"))
+    }
+
+    pub(super) fn encode(&self) -> ReleaseContent {
+        let text = serde_json::to_vec(self).expect("all keys are texts");
+        let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+        let packed = packed.write_all(&text).and_then(|()| packed.finish());
+        ReleaseContent(packed.expect("a vector takes all bytes"))
+    }
+}
+
+/// What the cluster knows about a stack of manifests. The default is a new stack in no cluster.
+#[derive(Default)]
+pub(super) struct KnownRelease {
+    /// Whether the cluster will store the next release.
+    pub(super) is_stored: bool,
+    /// Whether the next deploy is an upgrade.
+    pub(super) is_installed: bool,
+    pub(super) release: Release,
+    /// The content of the release. Its Secrets have the present values, and its values are those in force.
+    pub(super) content: StoredManifests,
+    /// The values of the generated secrets, by their names.
+    passwords: BTreeMap<String, Vec<u8>>,
+}
+
+impl KnownRelease {
+    /// Asks the managers. Without a cluster, the deploy says later what is wrong, or makes one.
+    pub(super) async fn read<E>(client: &Client<E>, stack: &str) -> Result<Self, E>
+    where
+        E: CallError + From<StackError>,
+    {
+        let Some(info) = client.info().await.ok().filter(|info| info.active) else {
+            return Ok(Self {
+                is_stored: true,
+                ..Self::default()
+            });
+        };
+        let services = super::services_on_manager(client, stack).await?;
+        let request = GetReleaseRequest {
+            namespace: stack.to_owned(),
+        };
+        let reply = match client.control().get_release(request).await {
+            Err(status) if status.code() == tonic::Code::Unimplemented => GetReleaseReply {
+                is_installed: !services.is_empty(),
+                ..GetReleaseReply::default()
+            },
+            reply => client.reply(reply).await?,
+        };
+        Ok(Self::of(stack, reply, info.level >= Level::RELEASES.number())?)
+    }
+
+    pub(super) fn of(stack: &str, reply: GetReleaseReply, is_stored: bool) -> Result<Self, StackError> {
+        let release = Release::from(reply.release.unwrap_or_default());
+        let mut content = StoredManifests::decode(&release.content).map_err(|why| {
+            StackError::Refused(format!(
+                "read the stored values and manifests of stack {stack}: {why}. Use the rswarm of its last deploy, or a newer one"
+            ))
+        })?;
+        let earlier = std::mem::take(&mut content.earlier_values);
+        if reply.has_failed_hook {
+            content.values.extend(earlier);
+        }
+        let passwords = BTreeMap::from_iter(reply.passwords.into_iter().map(|spec| (spec.name, spec.data)));
+        for object in &mut content.objects {
+            object.set_secrets(stack, &passwords);
+        }
+        Ok(Self {
+            is_stored,
+            is_installed: reply.is_installed,
+            release,
+            content,
+            passwords,
+        })
+    }
+
+    /// Whether the stack runs, and nothing tells from which manifests.
+    pub(super) fn lacks_objects(&self) -> bool {
+        self.is_installed && !self.release.knows_objects()
+    }
+
+    /// The number of the last revision; 0: there is none.
+    pub(super) fn revision(&self) -> u64 {
+        self.release.revision.max(self.is_installed.into())
+    }
+
+    /// Renders a chart once. `objects` are those of the stack, and get the passwords that this rendering has made up.
+    pub(super) fn render(
+        &self,
+        (machine, stack): (&Machine, &str),
+        (chart, choices): (&Chart, &ChartChoices),
+        new_secrets: &[String],
+        objects: &mut Vec<StoredObject>,
+    ) -> Result<RenderedChart, String> {
+        let is_upgrade =
+            self.lacks_objects() || (self.is_installed && self.release.charts.contains_key(&chart.name));
+        let install = HelmRelease {
+            stack,
+            revision: 0,
+            values: self.content.values.get(&chart.name),
+            objects: &[],
+        };
+        // Many charts fail at an upgrade if `lookup` finds no password. Only their install makes one up.
+        let mut fresh = Vec::new();
+        if self.lacks_objects() || !new_secrets.is_empty() {
+            let sources = chart.render(machine, choices, install)?.sources;
+            fresh = objects_of(&sources, &[], &chart.name).unwrap_or_default();
+            fresh.retain(|object| object.kind == "Secret");
+        }
+        let mut values = self.passwords.clone();
+        for object in &fresh {
+            let is_named = |secret: &String| {
+                let means = |name: &String| [secret, &object.name].contains(&name) || name == "*";
+                new_secrets.iter().any(means) && self.passwords.contains_key(secret)
+            };
+            values.extend(
+                object
+                    .secrets(stack)
+                    .into_iter()
+                    .filter(|(name, _)| is_named(name)),
+            );
+        }
+        if self.lacks_objects() {
+            objects.extend(fresh);
+        }
+        objects
+            .iter_mut()
+            .for_each(|object| object.set_secrets(stack, &values));
+        let revision = if is_upgrade { self.revision() } else { 0 };
+        chart.render(
+            machine,
+            choices,
+            HelmRelease {
+                revision,
+                objects,
+                ..install
+            },
+        )
+    }
+}
+
+/// The `stored` objects that stay beside the `given` ones of these `charts` and of files. With `is_whole`, nothing else is meant to stay.
+pub(super) fn staying(
+    mut stored: Vec<StoredObject>,
+    given: &[StoredObject],
+    charts: &[&str],
+    is_whole: bool,
+) -> Vec<StoredObject> {
+    let replaced = BTreeSet::from_iter(given.iter().map(StoredObject::title));
+    stored.retain(|old| {
+        let is_of_given_chart = charts.contains(&old.chart.as_str());
+        let stays = if is_of_given_chart {
+            old.outlives_chart
+        } else {
+            !is_whole
+        };
+        stays && !replaced.contains(&old.title())
+    });
+    stored
+}
+
+#[cfg(test)]
+mod tests;

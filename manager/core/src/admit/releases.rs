@@ -1,0 +1,71 @@
+//! Decides which release a stack has after a deploy, and which of its parts go.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::Level;
+use model::spec::{RELEASE_BYTES, Release, StackSpec};
+
+use super::{Refusal, RefusalKind};
+use crate::state::State;
+
+/// Checks the release of a request. Afterwards it is absent only if the stack keeps its release, or gets none.
+///
+/// The client has merged its files into the release that it has read, so no other deploy may have come in between.
+pub(super) fn admit(state: &State, stack: &mut StackSpec) -> Result<(), Refusal> {
+    let (name, known) = (&stack.namespace, state.release(&stack.namespace));
+    let next = known.map(|known| known.revision.saturating_add(1));
+    let is_edit = stack.source.as_ref().is_some_and(|source| source.is_edited);
+    let is_job = stack.services.iter().any(|spec| spec.one_off_of().is_some());
+    match &stack.release {
+        _ if state.level() < Level::RELEASES || is_edit || is_job => stack.release = None,
+        // Other files or an older client replace the services, so the stored values and objects no longer describe them.
+        None => {
+            let outdated = next.filter(|_| known.is_some_and(|known| !known.content.0.is_empty()));
+            stack.release = outdated.map(|revision| {
+                Arc::new(Release {
+                    revision,
+                    ..Release::default()
+                })
+            });
+        }
+        Some(new) if new.bytes() > RELEASE_BYTES => {
+            return Err(Refusal::invalid(format!(
+                "stack {name} was not changed: its values have more than {} MiB after compression. Move large files out of them",
+                RELEASE_BYTES >> 20
+            )));
+        }
+        Some(new) if Some(new) != known && next.is_some_and(|next| next != new.revision) => {
+            return Err(Refusal::new(
+                RefusalKind::InUse,
+                format!(
+                    "stack {name} was not changed: another deploy has changed it meanwhile. Run the command again"
+                ),
+            ));
+        }
+        Some(_) => {}
+    }
+    Ok(())
+}
+
+/// The names of the services, secrets and configs that a deploy takes out of its release.
+pub(super) fn dropped<'a>(state: &'a State, stack: &StackSpec) -> BTreeSet<&'a String> {
+    let new = stack.release.as_ref().filter(|new| !new.content.0.is_empty());
+    let known = state
+        .release(&stack.namespace)
+        .filter(|known| known.knows_objects());
+    let Some((known, new)) = known.zip(new) else {
+        return BTreeSet::new();
+    };
+    let staying = BTreeSet::from_iter(&new.parts);
+    BTreeSet::from_iter(known.parts.iter().filter(|name| !staying.contains(name)))
+}
+
+/// The release for a rollback: that of the target, as the next revision.
+pub(super) fn for_rollback(state: &State, name: &str, target: Option<&Arc<Release>>) -> Option<Arc<Release>> {
+    let last = state.stack(name)?.release_at(u64::MAX).or(target)?;
+    Some(Arc::new(Release {
+        revision: last.revision.saturating_add(1),
+        ..target.map(|target| (**target).clone()).unwrap_or_default()
+    }))
+}

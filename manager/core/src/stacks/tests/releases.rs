@@ -1,0 +1,171 @@
+//! What a stack remembers of its manifests, and what follows from it for removals and hooks.
+
+use std::sync::Arc;
+
+use model::spec::{
+    RELEASE_BYTES, RUNS_LABEL, RUNS_ON_CHANGE, Release, ReleaseContent, RestartCondition, StackOrigin,
+    StackSource, Starts,
+};
+
+use super::*;
+
+/// The stack of [`shop`] as a release of the chart `store`.
+fn released(revision: u64, edit: impl FnOnce(&mut StackSpec, &mut Release)) -> StackSpec {
+    let mut stack = shop("one", "key");
+    let mut release = Release {
+        revision,
+        charts: [("store".into(), "1".into())].into(),
+        objects: vec!["Deployment/web".into()],
+        content: ReleaseContent(format!("values {revision}").into()),
+        ..Release::default()
+    };
+    edit(&mut stack, &mut release);
+    release
+        .parts
+        .extend(stack.services.iter().map(|spec| spec.name.clone()));
+    release
+        .parts
+        .extend(stack.secrets.iter().map(|spec| spec.name.clone()));
+    let started = stack.services.iter().map(|spec| spec.name.clone()).collect();
+    StackSpec {
+        reading: Reading::Compose,
+        release: Some(Arc::new(release)),
+        starts: Some(Starts {
+            started,
+            ..Starts::default()
+        }),
+        source: Some(Arc::new(StackSource {
+            origin: StackOrigin::Outside {
+                host: "laptop".into(),
+            },
+            ..StackSource::default()
+        })),
+        ..stack
+    }
+}
+
+fn stored(sim: &Sim) -> Option<(u64, String)> {
+    let release = sim.state.release("shop")?;
+    Some((
+        release.revision,
+        String::from_utf8_lossy(&release.content.0).into_owned(),
+    ))
+}
+
+fn add_job(stack: &mut StackSpec, name: &str) {
+    let mut job = service(name);
+    job.mode = ServiceMode::ReplicatedJob {
+        completions: 1,
+        max_concurrent: 1,
+    };
+    job.labels.insert(RUNS_LABEL.into(), RUNS_ON_CHANGE.into());
+    job.task.container.image = "exit".into();
+    job.task.restart.condition = RestartCondition::None;
+    (job.update, job.rollback) = Default::default();
+    stack.services.push(job);
+}
+
+#[test]
+fn each_release_is_a_step_for_rollbacks_and_a_removal_ends_it() {
+    let mut sim = Sim::new(2);
+    assert!(!admit::is_installed(&sim.state, "shop"));
+    sim.deploys(released(1, |_, _| {}), false);
+    assert!(admit::is_installed(&sim.state, "shop"));
+    assert_eq!(told(&sim.deploys(released(2, |_, _| {}), false)), "");
+    sim.deploys(released(2, |_, _| {}), false);
+    assert_eq!(sim.causes().len(), 2);
+    sim.goes_back(None);
+    assert_eq!(stored(&sim), Some((3, "values 1".into())));
+    assert!(!format!("{:?}", sim.state.stack("shop")).contains("118, 97, 108"));
+    sim.removes_shop();
+    assert_eq!(stored(&sim), None);
+    sim.goes_back(None);
+    assert_eq!(stored(&sim), Some((4, "values 1".into())));
+}
+
+#[test]
+fn a_deploy_removes_only_the_parts_that_its_release_drops() {
+    let mut sim = Sim::new(2);
+    let mut first = released(1, |_, _| {});
+    first.services.push(service("shop_other"));
+    sim.deploys(first, false);
+    let without_db = released(2, |stack, _| {
+        stack.services.pop();
+        stack.secrets.clear();
+    });
+    assert_eq!(told(&sim.deploys(without_db, false)), "-db -key");
+}
+
+#[test]
+fn a_release_that_is_outdated_too_large_or_of_another_chart_is_refused() {
+    let mut sim = Sim::new(2);
+    sim.deploys(released(1, |_, _| {}), false);
+    let other_chart = || {
+        released(2, |_, release| {
+            drop(release.charts.insert("blog".into(), "1".into()))
+        })
+    };
+    for (stack, wanted) in [
+        (released(1, |_, release| release.objects.clear()), "meanwhile"),
+        (released(3, |_, _| {}), "meanwhile"),
+        (
+            released(2, |_, release| release.content.0.resize(RELEASE_BYTES, 0)),
+            "1 MiB",
+        ),
+        (other_chart(), "release of the chart store, and not of blog"),
+    ] {
+        assert!(refusal(sim.tries(stack, false)).contains(wanted), "{wanted}");
+    }
+    let mut named = other_chart();
+    named.facts.get_or_insert_default().is_named = true;
+    sim.deploys(named, false);
+}
+
+#[test]
+fn a_deploy_without_a_release_makes_the_cluster_forget_the_values_but_an_edit_does_not() {
+    let mut sim = Sim::new(2);
+    sim.deploys(released(1, |_, _| {}), false);
+    for (is_edited, wanted) in [(true, (1, "values 1")), (false, (2, "")), (false, (2, ""))] {
+        let mut stack = released(1, |_, _| {});
+        Arc::make_mut(stack.source.as_mut().unwrap()).is_edited = is_edited;
+        stack.release = None;
+        assert_eq!(told(&sim.deploys(stack, false)), "");
+        assert_eq!(stored(&sim), Some((wanted.0, wanted.1.into())));
+    }
+}
+
+#[test]
+fn a_hook_runs_at_each_of_its_events_and_at_no_other() {
+    let with_hooks = |revision| {
+        released(revision, |stack, release| {
+            ["shop_plain", "shop_forward", "shop_back", "shop_both"]
+                .iter()
+                .for_each(|name| add_job(stack, name));
+            release.deploy_hooks = vec!["shop_forward".into(), "shop_both".into()];
+            release.rollback_hooks = vec!["shop_back".into(), "shop_both".into()];
+        })
+    };
+    let mut sim = Sim::new(2);
+    let mut seen = std::collections::BTreeSet::new();
+    for (revision, wanted) in [
+        (Some(1), "both forward plain"),
+        (Some(2), "both forward"),
+        (None, "back both"),
+        (Some(4), "both forward"),
+    ] {
+        match revision {
+            Some(revision) => drop(sim.deploys(with_hooks(revision), false)),
+            None => drop(sim.goes_back(None)),
+        }
+        let mut names = vec!["back", "both", "forward", "plain"];
+        names.retain(|name| {
+            sim.tasks(&format!("shop_{name}"))
+                .iter()
+                .filter(|task| seen.insert(task.id))
+                .count()
+                > 0
+        });
+        assert_eq!(names.join(" "), wanted, "{revision:?}");
+        assert!(!admit::has_failed_hook(&sim.state, "shop"));
+    }
+}

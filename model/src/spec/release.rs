@@ -1,0 +1,61 @@
+//! The release of a stack: what the cluster remembers of the Kubernetes manifests and charts that were deployed to it.
+
+use std::collections::BTreeMap;
+
+/// Maximum size of a release, in bytes. Helm has the same limit.
+pub const RELEASE_BYTES: usize = 1 << 20;
+
+/// The manifests and charts of a stack. A release without objects stands for manifests that are not known.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Release {
+    /// Counts the deploys and rollbacks since the install, from 1. Charts see it as `.Release.Revision`.
+    pub revision: u64,
+    /// The version of each chart, by its name.
+    pub charts: BTreeMap<String, String>,
+    /// The objects of the manifests, each as `KIND/NAME`.
+    pub objects: Vec<String>,
+    /// The names of the services, secrets and configs that belong to the release. A deploy removes those that it takes off this list.
+    pub parts: Vec<String>,
+    /// The names of the jobs that are hooks for installs or upgrades.
+    pub deploy_hooks: Vec<String>,
+    /// The names of the jobs that are hooks for rollbacks.
+    pub rollback_hooks: Vec<String>,
+    /// The values of the charts, and the texts of the objects.
+    pub content: ReleaseContent,
+}
+
+/// The secret part of a release. Only clients decode it, and the `Debug` output does not contain it.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct ReleaseContent(pub Vec<u8>);
+
+impl std::fmt::Debug for ReleaseContent {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(out, "({} bytes)", self.0.len())
+    }
+}
+
+impl Release {
+    /// An upper bound of the stored size, in bytes.
+    pub fn bytes(&self) -> usize {
+        let charts = self.charts.iter().flat_map(|(name, version)| [name, version]);
+        let lists = [
+            &self.objects,
+            &self.parts,
+            &self.deploy_hooks,
+            &self.rollback_hooks,
+        ];
+        let texts = charts.chain(lists.into_iter().flatten());
+        32 + self.content.0.len() + texts.map(|text| text.len() + 8).sum::<usize>()
+    }
+
+    /// Whether the release tells which objects its stack has.
+    pub fn knows_objects(&self) -> bool {
+        !self.objects.is_empty()
+    }
+
+    /// The name of a chart that the `earlier` release does not have.
+    pub fn added_chart(&self, earlier: &Self) -> Option<&String> {
+        let mut names = self.charts.keys().filter(|_| earlier.knows_objects());
+        names.find(|name| !earlier.charts.contains_key(*name))
+    }
+}
