@@ -119,7 +119,7 @@ pub fn of_file<const IS_SECRET: bool>(spec: &FileSpec<IS_SECRET>) -> Vec<LevelNe
         "give tasks an empty file",
     );
     needs.add_if(
-        spec.labels.contains_key(crate::spec::GENERATED_LABEL),
+        spec.generated.is_some(),
         Level::COMPANIONS,
         "generated",
         "replace its value",

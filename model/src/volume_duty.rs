@@ -19,6 +19,8 @@ pub struct VolumeDuty {
     pub secret: Option<Arc<Secret>>,
     /// The generated secrets of the volume's stack, only while this node must write a backup.
     pub generated_secrets: Vec<Arc<Secret>>,
+    /// The values that those secrets had before.
+    pub earlier_secrets: Vec<Arc<Secret>>,
     /// The images of the volume's tasks, for the target of a handover and for standbys. With them, the tasks start there at once.
     pub images: Vec<String>,
     /// One task of each service, with only its demands on the host. The node checks that it could start them.

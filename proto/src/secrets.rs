@@ -70,8 +70,14 @@ fn options(mut options: BTreeMap<String, String>) -> BTreeMap<String, String> {
 
 /// Drops the digest of a chart's values. If the secret is a public certificate, it would confirm a guessed password.
 fn secret_labels(mut labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    labels.remove(model::spec::FITS_LABEL);
+    labels.remove(crate::convert::generated::INPUTS);
     labels
+}
+
+/// Drops the same digest in its typed form.
+fn generated_state(mut state: Option<types::Generated>) -> Option<types::Generated> {
+    state.iter_mut().for_each(|own| own.inputs.clear());
+    state
 }
 
 /// Hides the variables in the JSON of an image, or of its configuration.
@@ -207,7 +213,7 @@ classify! {
     types::EndpointSpec { dnsrr, ports }
     types::PortSpec { name, protocol, target, published, host_mode, host_ip, proxy, published_end }
     types::NetworkSpec { name, labels, driver, options, internal, attachable, ingress, ipv6, subnets, gateways, ranges, reserved }
-    types::SecretSpec { name, labels: secret_labels, data: nothing, template, driver }
+    types::SecretSpec { name, labels: secret_labels, data: nothing, template, driver, generated: generated_state }
     types::SecretDriver { name, options: options }
     types::ConfigSpec { name, labels, data: nothing, template }
     types::NodeSpec { labels, availability, manager, drain }
@@ -555,8 +561,8 @@ mod tests {
 
     #[test]
     fn a_viewer_gets_no_digest_of_the_values_of_a_chart() {
-        let mut spec = types::SecretSpec::default();
-        spec.labels.insert(model::spec::FITS_LABEL.into(), "00".into());
-        assert!(spec.for_viewer().labels.is_empty());
+        let mut spec = model::spec::SecretSpec::default();
+        spec.generated.get_or_insert_default().inputs = "c0ffee".into();
+        assert!(!format!("{:?}", types::SecretSpec::from(&spec).for_viewer()).contains("c0ffee"));
     }
 }

@@ -491,6 +491,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         releases::from_level_6,
     ),
     (
+        releases::PASSWORDS.scenario,
+        Start::Hosts(1),
+        releases::keeps_passwords,
+    ),
+    (
         "two hosts are upgraded over ssh",
         Start::Hosts(2),
         upgrading::two_hosts_are_upgraded,

@@ -17,20 +17,19 @@ use crate::request::StackSecret;
 const FIELD: &str = "excludes";
 /// The first word of an entry. The stack, the name and the value in Base64 follow.
 const MARK: &str = "rswarm-secret";
+/// The same for a value that was not in use any more. It comes after the entry with its name, and release 0.6.0 skips it.
+const EARLIER: &str = "rswarm-earlier-secret";
 
 /// The record of a snapshot with these secrets.
 pub(crate) fn record(snapshot: &SnapshotFile, secrets: &[StackSecret]) -> Result<Value, String> {
     let mut record = serde_json::to_value(snapshot).map_err(causes::chain)?;
+    let mut names = std::collections::BTreeSet::new();
+    let entries = secrets.iter().map(|s| {
+        let mark = if names.insert(&s.name) { MARK } else { EARLIER };
+        format!("{mark} {} {} {}", s.stack, s.name, STANDARD.encode(&s.value))
+    });
     if !secrets.is_empty() {
-        let entry = |s: &StackSecret| {
-            Value::String(format!(
-                "{MARK} {} {} {}",
-                s.stack,
-                s.name,
-                STANDARD.encode(&s.value)
-            ))
-        };
-        record[FIELD] = Value::Array(secrets.iter().map(entry).collect());
+        record[FIELD] = entries.collect();
     }
     Ok(record)
 }
@@ -50,7 +49,7 @@ pub(crate) fn read(repository: &OpenRepository, snapshot: &SnapshotFile) -> Resu
         .flatten()
         .filter_map(Value::as_str)
     {
-        if let [MARK, stack, name, value] = Vec::from_iter(entry.split(' '))[..] {
+        if let [MARK | EARLIER, stack, name, value] = Vec::from_iter(entry.split(' '))[..] {
             secrets.push(StackSecret {
                 stack: stack.into(),
                 name: name.into(),

@@ -210,9 +210,21 @@ fn generated_secrets_outlast_a_rewrite_by_restic_and_are_no_files() {
         name: "shop_db".into(),
         value: b"a \xff\n".to_vec(),
     });
+    new.secrets.push(StackSecret {
+        value: b"earlier".to_vec(),
+        ..new.secrets[0].clone()
+    });
     assert!(back_up::back_up(&repository, &new).unwrap().has_secrets);
     bench.restic("tag --add checked").unwrap();
     let snapshot = restore::find(&repository, "one").unwrap();
+    let record = stack_secrets::record(&snapshot, &new.secrets)
+        .unwrap()
+        .to_string();
+    assert_eq!(
+        record.matches("rswarm-secret ").count(),
+        1,
+        "release 0.6.0 refuses a second one"
+    );
     assert_eq!(stack_secrets::read(&repository, &snapshot), Ok(new.secrets));
     restore::restore(&repository, "one", &bench.path("back")).unwrap();
     bench.assert_restored("back");

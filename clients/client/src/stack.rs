@@ -13,7 +13,6 @@ pub use render::{RenderCall, Renderer};
 mod builder_node;
 mod builds;
 mod chart;
-mod chart_inputs;
 mod docker_data;
 mod edit;
 mod external_networks;

@@ -10,9 +10,7 @@ use client::stack::{
 };
 use deploy::{Converted, ProjectNode, PullPolicy, ReadError};
 use model::object::{Follow, FollowedRepository};
-use model::spec::{
-    CHART_INPUTS_LABEL, Generated, Labels, RANDOM_PARTS_LABEL, Reading, StackOrigin, StackSpec,
-};
+use model::spec::{Labels, Reading, SecretWish, StackOrigin, StackSpec};
 use prost::Message;
 use ring::digest;
 
@@ -171,10 +169,8 @@ pub(crate) async fn deploy(
         .map_err(StackError::Problems)?;
     // Otherwise each commit would seem to change the stack.
     for secret in &mut converted.stack.secrets {
-        let is_mixed = secret.labels.remove(RANDOM_PARTS_LABEL).is_some();
-        if secret.labels.contains_key(CHART_INPUTS_LABEL)
-            || (!is_mixed && Generated::of(&secret.labels) == Some(Generated::Keep))
-        {
+        let wish = secret.generated.as_ref().map(|own| own.wish);
+        if wish.is_some_and(|wish| !matches!(wish, SecretWish::Ask | SecretWish::Replace)) {
             secret.data.clear();
         }
     }

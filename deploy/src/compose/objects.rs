@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use model::spec::{GENERATED_LABEL, Generated, Labels};
+use model::spec::Labels;
 
 use super::lookup::{entries, flag, items, pairs, parsed, positioned, text};
 use crate::node::{Position, Positioned, YamlEntry, YamlNode, YamlValue};
@@ -158,6 +158,7 @@ pub(crate) struct ComposeData {
     pub sources: Vec<DataSource>,
     /// Whether each task fills in the data as a template.
     pub is_template: bool,
+    pub is_generated: bool,
     /// The program that gives each task its value; empty: none.
     pub driver: String,
     pub driver_opts: Labels,
@@ -188,13 +189,10 @@ impl ComposeData {
             source(DATA.content, |text| DataSource::Content(text.into_bytes())),
             source(DATA.content_base64, DataSource::Base64),
         ];
-        let mut labels = pairs(&entry.node, DATA.labels);
-        if flag(&entry.node, DATA.generated) {
-            labels.insert(GENERATED_LABEL.into(), Generated::Keep.as_str().into());
-        }
         Self {
             object: ComposeObject::read(entry, DATA.name, DATA.external),
-            labels,
+            labels: pairs(&entry.node, DATA.labels),
+            is_generated: flag(&entry.node, DATA.generated),
             sources: sources.into_iter().flatten().collect(),
             is_template: entry.node.get(DATA.template_driver).is_some(),
             driver: text(&entry.node, DATA.driver),

@@ -71,6 +71,7 @@ pub(super) fn objects<const IS_SECRET: bool>(
             labels,
             data,
             is_template: item.is_template,
+            generated: (IS_SECRET && item.is_generated).then(Default::default),
             driver: (!item.driver.is_empty()).then(|| SecretDriver {
                 name: item.driver.clone(),
                 options: item.driver_opts.clone(),

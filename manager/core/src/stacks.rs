@@ -1,8 +1,6 @@
 //! Reads earlier revisions of stacks, and forgets the revisions and versions that nothing needs.
 
 pub mod generated;
-pub(crate) mod restore_marks;
-pub(crate) mod secret_users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -260,7 +258,10 @@ fn unneeded_versions(state: &State) -> BTreeSet<Key> {
             unneeded.remove(&key);
         }
     }
-    unneeded.retain(|key| !generated::stays_with_volumes(state, *key, &[]));
+    let candidates = state.secrets().filter(|s| unneeded.contains(&Key::Secret(s.id)));
+    for stack in BTreeSet::from_iter(candidates.filter_map(|s| s.owner.as_deref())) {
+        unneeded = &unneeded - &generated::kept_for_data(state, stack, &[]);
+    }
     unneeded
 }
 

@@ -228,6 +228,7 @@ impl<const IS_SECRET: bool> Flatten for FileSpec<IS_SECRET> {
             data: _,
             is_template,
             driver,
+            generated: _,
         } = self;
         field!(name, path, into;;);
         field!(labels, path, into;;);

@@ -29,6 +29,8 @@ pub struct FileSpec<const IS_SECRET: bool> {
     pub is_template: bool,
     /// The program that gives each task its value. Only a secret can have one, and it has no `data` then.
     pub driver: Option<SecretDriver>,
+    /// Present if the value was made up, so that deploys keep it. Only a secret can have this.
+    pub generated: Option<super::Generated>,
 }
 
 impl<const IS_SECRET: bool> FileSpec<IS_SECRET> {

@@ -18,8 +18,6 @@ pub fn is_copied_file(labels: &Labels) -> bool {
     labels.contains_key(PROJECT_FILE_LABEL) || labels.contains_key(FILE_PATH_LABEL)
 }
 
-/// Label of a secret whose value was made up, as Helm charts do with passwords. Its value is a [`Generated`].
-pub const GENERATED_LABEL: &str = "rswarm.project.generated";
 /// Label of a job that does not run at every `up`.
 pub const RUNS_LABEL: &str = "rswarm.project.runs";
 /// Value of [`RUNS_LABEL`]: the job runs again if it changes.
@@ -28,45 +26,6 @@ pub const RUNS_ON_CHANGE: &str = "on-change";
 pub const RUNS_AT_INSTALL: &str = "at-install";
 /// Value of [`RUNS_LABEL`]: the job has no tasks at the first deploy of its stack, and runs at each later one.
 pub const RUNS_AT_UPGRADE: &str = "at-upgrade";
-
-/// What a deploy does with a generated secret that has another value already. Stored secrets always have [`Self::Keep`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Generated {
-    /// The secret keeps its value.
-    Keep,
-    /// The secret gets the new value.
-    Replace,
-    /// All such secrets get their new values together, if the names in a certificate among them have changed.
-    Renew,
-    /// Only salts are random, so the secret gets the new value if the chart or its values have changed.
-    Rehash,
-    /// The deploy is refused, because only the user knows whether the new value is meant.
-    Ask,
-}
-
-impl Generated {
-    /// The value of [`GENERATED_LABEL`].
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Self::Keep => "keep",
-            Self::Replace => "replace",
-            Self::Renew => "renew",
-            Self::Rehash => "rehash",
-            Self::Ask => "ask",
-        }
-    }
-
-    /// Reads the labels of a secret; `None`: it is not generated.
-    pub fn of(labels: &Labels) -> Option<Self> {
-        let value = labels.get(GENERATED_LABEL)?;
-        Some(
-            [Self::Replace, Self::Renew, Self::Rehash, Self::Ask]
-                .into_iter()
-                .find(|wish| value == wish.as_str())
-                .unwrap_or(Self::Keep),
-        )
-    }
-}
 
 /// The rules by which the files of a stack are read. Swarm and Compose give the same text different meanings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

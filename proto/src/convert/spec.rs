@@ -106,10 +106,9 @@ messages! {
     write { scratch: None };
     p: m::Placement, w::Placement { constraints, spread, max_replicas_per_node, platforms, strategy, affinity, image_architecture };
     p: m::Platform, w::Platform { os, arch };
-    s: m::SecretSpec, w::SecretSpec { name, labels, data, driver; is_template: template };
     d: m::SecretDriver, w::SecretDriver { name, options };
     c: m::ConfigSpec, w::ConfigSpec { name, labels, data; is_template: template }
-    read { driver: None };
+    read { driver: None, generated: None };
 
     r: m::Reservations, w::Limits { ; cpu: nano_cpus, memory: memory_bytes }
     write { generic: wire_reserved(r), pids: 0, disk_bytes: 0, swap_bytes: None }

@@ -17,7 +17,7 @@ checked_messages! {
     b: m::WayBack, w::WayBack { number, node, services };
     o: m::VolumeOrder, w::VolumeOrder { number, kind, id, node };
     o: m::WorkOutcome, w::WorkOutcome { number, kind, error, id, node, bytes; at: at_ms, time: time_ns };
-    u: VolumeDuty, d::VolumeDuty { volume, home_address, secret, images, tasks, is_home_away, life, is_first_life, generated_secrets };
+    u: VolumeDuty, d::VolumeDuty { volume, home_address, secret, images, tasks, is_home_away, life, is_first_life, generated_secrets, earlier_secrets };
 }
 
 messages! {

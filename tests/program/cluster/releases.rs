@@ -32,6 +32,11 @@ pub(crate) const LEVEL_6: Release = Release {
     scenario: "a cluster of the real release of level 6 is upgraded",
 };
 
+pub(crate) const PASSWORDS: Release = Release {
+    level: 6,
+    scenario: "stacks and backups of the real release of level 6 keep their passwords",
+};
+
 impl Release {
     /// Its program, if the folder in `RSWARM_RELEASES` has it.
     pub(crate) fn program(&self) -> Option<PathBuf> {
@@ -44,7 +49,7 @@ impl Release {
 
 /// Whether a scenario needs a program that is not at hand.
 pub(crate) fn lacks_program(scenario: &str) -> bool {
-    ([LEVEL_4, LEVEL_5, LEVEL_6].iter())
+    ([LEVEL_4, LEVEL_5, LEVEL_6, PASSWORDS].iter())
         .any(|release| release.scenario == scenario && release.program().is_none())
 }
 
@@ -396,4 +401,68 @@ pub(crate) fn from_level_5(bed: &Bed) -> Outcome {
 
 pub(crate) fn from_level_6(bed: &Bed) -> Outcome {
     upgrade_from(bed, &LEVEL_6)
+}
+
+/// Its database remembers the first password.
+const VAULT: &str = r#"
+services:
+  db:
+    image: web:v1
+    command: [sh, -c, "[ -f /data/word ] || cat /run/secrets/word >/data/word; exec sleep 1000000"]
+    stop_grace_period: 0s
+    secrets: [word]
+    volumes: ["data:/data"]
+volumes: {data: {}}
+secrets:
+  word: {file: word, generated: true}
+"#;
+
+/// Each deploy offers another password. Both commands meet both daemons, and each daemon restores a backup of the other.
+pub(crate) fn keeps_passwords(bed: &Bed) -> Outcome {
+    let old = PASSWORDS
+        .program()
+        .ok_or("RSWARM_RELEASES does not have the program")?;
+    let (old, new, host) = (old.as_path(), Path::new(NEW), bed.host(1));
+    let restart = |program: &Path| -> Outcome {
+        host.stop();
+        host.install(program);
+        host.start()?;
+        Ok(())
+    };
+    let up = |word: &str, options: &str, wanted: &str| {
+        fs::write(host.dir().join("word"), word)?;
+        bed.ok(1, &format!("up -d -f vault.yml -p vault {options}"))?;
+        prints(
+            bed,
+            1,
+            "exec vault_db.1 cat /data/word /run/secrets/word",
+            &format!("first{wanted}"),
+        )
+    };
+    restart(old)?;
+    bed.form(1, 0)?;
+    let folder = bed.hosts.dir().display();
+    fs::write(host.dir().join("vault.yml"), VAULT)?;
+    fs::write(host.dir().join("restic.env"), "RESTIC_PASSWORD=test")?;
+    bed.ok(1, "secret create restic restic.env")?;
+    up("first", "", "first")?;
+    bed.ok(
+        1,
+        &format!("volume update vault_data backup.to={folder} backup.secret=restic"),
+    )?;
+    for (daemon, command) in [(new, old), (old, new)] {
+        bed.ok(1, "volume backup vault_data")?;
+        bed.ok(1, "stack rm vault")?;
+        restart(daemon)?;
+        bed.settled(1, 0)?;
+        for program in [command, daemon] {
+            host.install(program);
+            up("other", "", "first")?;
+        }
+        up("wrong", "--new-secrets", "wrong")?;
+        bed.ok(1, "service rm vault_db")?;
+        bed.ok(1, "volume restore vault_data latest")?;
+        up("other", "", "first")?;
+    }
+    Ok(())
 }

@@ -73,6 +73,7 @@ fn node(home: NodeId) -> Node {
         home_address: "192.0.2.1:2377".into(),
         secret: None,
         generated_secrets: Vec::new(),
+        earlier_secrets: Vec::new(),
         images: Vec::new(),
         tasks: Vec::new(),
         is_home_away: false,

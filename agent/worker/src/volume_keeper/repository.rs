@@ -125,11 +125,15 @@ impl RunningStep {
         let mut mirror = Replica::open(&self.store().lent_folder(name, number)).map_err(copy_failure)?;
         let whole = mirror.verify(&self.progress).map_err(proof_failure)?;
         let totals = mirror.status().totals;
-        let secrets = duty.generated_secrets.iter().map(|secret| StackSecret {
-            stack: secret.owner.clone().unwrap_or_default(),
-            name: secret.spec.name.clone(),
-            value: secret.spec.data.clone(),
-        });
+        let secrets = duty
+            .generated_secrets
+            .iter()
+            .chain(&duty.earlier_secrets)
+            .map(|secret| StackSecret {
+                stack: secret.owner.clone().unwrap_or_default(),
+                name: secret.spec.name.clone(),
+                value: secret.spec.data.clone(),
+            });
         let new = RepositoryOperation::BackUp(NewBackup {
             id: id.into(),
             volume: name.into(),

@@ -164,6 +164,7 @@ async fn create(
             labels,
             data,
             is_template,
+            generated: None,
             driver: content.driver.map(|name| SecretDriver {
                 name,
                 options: pairs(&content.driver_opt),
@@ -176,6 +177,7 @@ async fn create(
             labels,
             data,
             is_template,
+            generated: None,
             driver: None,
         };
         spec::Spec::Config((&spec).into())

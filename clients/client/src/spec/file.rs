@@ -145,6 +145,7 @@ fn file_of_cluster<const IS_SECRET: bool>(
         labels: body.labels,
         data,
         is_template: templating == GOLANG,
+        generated: None,
         driver: driver.map(|driver| SecretDriver {
             name: driver.name,
             options: driver.options.unwrap_or_default(),

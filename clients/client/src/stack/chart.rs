@@ -77,6 +77,15 @@ pub(super) struct ChartValues {
 }
 
 impl ChartValues {
+    /// The values of the user as JSON, one in a line.
+    pub(super) fn given_lines(&self) -> String {
+        if self.has_given() {
+            format!("{:#}\n", self.given)
+        } else {
+            String::new()
+        }
+    }
+
     /// Whether the user has given any.
     pub(super) fn has_given(&self) -> bool {
         self.given.as_object().is_some_and(|all| !all.is_empty())

@@ -1,17 +1,15 @@
-//! Finds out how much of a generated secret depends on the values of the user.
-
-use std::collections::{BTreeMap, BTreeSet};
+//! Tells the managers which secrets a chart has made up, and how they can see a change of their inputs.
 
 use deploy::kubernetes::ManifestFile;
-use model::spec::{
-    CERTIFIED_LABEL, CHART_INPUTS_LABEL, GENERATED_LABEL, Generated, Labels, RANDOM_PARTS_LABEL, RandomParts,
-    StackSpec, is_password_hash,
-};
+use model::spec::{Generated, SecretWish, StackSpec, words_of_secret};
+use sha2::{Digest, Sha256};
 
-/// Most passwords that are tried for all secrets of a project. Each takes about 60 ms, so all take a minute.
-const TRIES_MAX: usize = 1_000;
-/// bcrypt takes no longer password.
-const PASSWORD_BYTES: usize = 72;
+/// Shorter random words may be equal in two renderings by chance, or be pieces of one password.
+const WORD_BYTES: usize = 6;
+/// If two words begin or end with so many equal bytes, they are not wholly random.
+const SHARED_BYTES: usize = 4;
+/// The length of Helm's shortest digest, that of `sha1sum`.
+const DIGEST_BYTES: usize = 40;
 
 /// How the manifests of a deploy were made, and what the user said about their secrets.
 pub(super) struct Rendering<'a> {
@@ -25,7 +23,7 @@ pub(super) struct Rendering<'a> {
     pub(super) keeps_secrets: bool,
     /// The names of `--new-secrets`; `*` stands for all.
     pub(super) new_secrets: &'a [String],
-    /// A digest of the charts and their values.
+    /// The values that the user has given to the chart, one in a line, as in YAML or indented JSON.
     pub(super) inputs: Option<String>,
 }
 
@@ -35,145 +33,79 @@ pub(super) fn mark(
     files: &[ManifestFile],
     how: &Rendering<'_>,
 ) -> Result<(), (String, &'static str)> {
-    let hashes = std::cell::OnceCell::new();
-    let means = |name: &str, secret: &str| {
-        name == "*"
-            || name == secret
-            || files
-                .iter()
-                .any(|file| file.name == secret && file.is_key_of(name))
-    };
+    let secrets = || files.iter().filter(|file| file.section == "secrets");
+    let file_of = |secret: &str| secrets().find(|file| file.name == secret);
+    let means = |name: &str, key: &str| name == key || file_of(key).is_some_and(|f| f.is_key_of(name));
     let is_known = |name: &String| name == "*" || stack.secrets.iter().any(|spec| means(name, &spec.name));
     if let Some(name) = how.new_secrets.iter().find(|name| !is_known(name)) {
         let why = "the files have no such secret: write the name of a Secret, or a name that `rswarm secret ls` shows";
         return Err((format!("--new-secrets={name}"), why));
     }
     for spec in &mut stack.secrets {
-        let file = files
-            .iter()
-            .find(|file| file.section == "secrets" && file.name == spec.name);
+        let file = file_of(&spec.name);
+        let second = file.and_then(|file| file.second_data.as_deref());
         let is_doubtful = file.is_some_and(|file| how.has_helm_output || (file.is_of_helm && !how.has_chart));
-        let is_kept = spec.labels.contains_key(GENERATED_LABEL)
-            || (how.keeps_secrets && (is_doubtful || how.has_chart));
-        let is_named = how.new_secrets.iter().any(|name| means(name, &spec.name));
-        let mut usual = Generated::Keep;
-        let random = file.filter(|file| file.second_data.is_some());
-        if let Some(file) = random.filter(|_| is_named || !how.keeps_secrets) {
-            if let Some(inputs) = &how.inputs {
-                spec.labels.insert(CHART_INPUTS_LABEL.into(), inputs.clone());
-            }
-            describe(file, &mut spec.labels);
-            let hashes = hashes.get_or_init(|| check_hashes(files));
-            usual = wish(file, files, hashes);
-        }
+        let is_named = how.new_secrets.iter().any(|n| n == "*" || means(n, &spec.name));
+        let is_marked = spec.generated.is_some() || is_doubtful || (how.keeps_secrets && how.has_chart);
         // The options of a followed repository apply to each commit.
-        let only_renews = how.is_commit && random.is_some();
-        let wish = if !is_kept && !is_doubtful {
-            continue;
-        } else if is_named && only_renews && usual == Generated::Keep {
-            Generated::Renew
-        } else if is_named && !only_renews {
-            Generated::Replace
-        } else if is_kept {
-            usual
-        } else {
-            Generated::Ask
+        let repeats = how.is_commit && second.is_some();
+        let wish = match (is_named, repeats) {
+            _ if !is_marked => continue,
+            (true, true) if spec.data.windows(4).any(|bytes| bytes == b"$2a$") => SecretWish::Rehash,
+            (true, true) => SecretWish::Renew,
+            (true, false) => SecretWish::Replace,
+            _ if how.keeps_secrets => SecretWish::Retain,
+            _ if spec.generated.is_some() => SecretWish::Keep,
+            _ => SecretWish::Ask,
         };
-        spec.labels.insert(GENERATED_LABEL.into(), wish.as_str().into());
+        let values = how.inputs.as_deref().unwrap_or_default();
+        spec.generated = second.map(|second| compare(&spec.data, second, values));
+        spec.generated.get_or_insert_default().wish = wish;
     }
     Ok(())
 }
 
-fn parts(file: &ManifestFile) -> Option<RandomParts> {
-    RandomParts::between(&file.data, file.second_data.as_ref()?)
-}
-
-fn random_texts(file: &ManifestFile) -> Vec<String> {
-    parts(file)
-        .map(|parts| parts.split(&file.data).1)
-        .unwrap_or_default()
-}
-
-/// Adds the labels by which the managers see whether the stored value still fits the chart.
-fn describe(file: &ManifestFile, labels: &mut Labels) {
-    if let Some(parts) = parts(file).filter(|parts| parts.split(&file.data).0.contains(char::is_alphanumeric))
-    {
-        labels.insert(RANDOM_PARTS_LABEL.into(), parts.to_label());
+/// Describes a value by two renderings. Text beside random words is compared. A hash, or a word that is only partly random, hides its
+/// inputs, so it depends on all `values` but the images.
+fn compare(first: &[u8], second: &[u8], values: &str) -> Generated {
+    let (a, b) = (words_of_secret(first), words_of_secret(second));
+    let (fixed, random): (Vec<_>, Vec<_>) = a.iter().zip(&b).partition(|(x, y)| x == y);
+    let is_aligned = a.len() == b.len() && random.iter().all(|(x, y)| x.len().min(y.len()) >= WORD_BYTES);
+    let hides = |x: &str, y: &str| {
+        let equal = |(p, q): &(u8, u8)| p == q;
+        let start = x.bytes().zip(y.bytes()).take_while(equal).count();
+        let end = x.bytes().rev().zip(y.bytes().rev()).take_while(equal).count();
+        start.max(end) >= SHARED_BYTES || x.bytes().take_while(u8::is_ascii_hexdigit).count() >= DIGEST_BYTES
+    };
+    let (text, other) = (a.concat(), b.concat());
+    let mut found = Generated::default();
+    let mut inputs = Vec::new();
+    if random.iter().any(|(x, y)| is_aligned && hides(x, y)) || (!is_aligned && hides(&text, &other)) {
+        let is_image = |line: &str| {
+            let key = line
+                .split([':', '='])
+                .next()
+                .unwrap_or_default()
+                .trim_end_matches('"');
+            ["image", "tag", "Tag"].iter().any(|end| key.ends_with(end))
+        };
+        let leaves = values.lines().map(|line| line.trim_end_matches(','));
+        inputs.extend(leaves.filter(|line| !line.ends_with(['{', '}', ':']) && !is_image(line)));
+        let lines = text.split('\n').zip(other.split('\n'));
+        inputs.extend(lines.map(|(x, y)| if x == y { x } else { "" }));
+    } else if is_aligned && fixed.iter().any(|(word, _)| word.contains(char::is_alphanumeric)) {
+        found.random_words = random.len().try_into().ok();
+        // Only `stack follow` needs this digest, to see that a commit changes something.
+        inputs.extend(fixed.iter().map(|(word, _)| word.as_str()));
     }
-    let second = file
-        .second_data
-        .as_deref()
-        .and_then(proto::identity::digest_of_names);
-    if let Some(names) =
-        proto::identity::digest_of_names(&file.data).filter(|names| Some(names) == second.as_ref())
-    {
-        labels.insert(CERTIFIED_LABEL.into(), names);
+    if !inputs.is_empty() {
+        found.inputs = format!("{:x}", Sha256::digest(inputs.join("\n")));
     }
-}
-
-/// Whether a value may have a generated password whose start and end are unknown.
-fn may_hide_password(file: &ManifestFile) -> bool {
-    let is_whole = file.data.len() <= PASSWORD_BYTES && file.data.iter().all(u8::is_ascii_alphanumeric);
-    let random = random_texts(file);
-    // The body of a PEM block begins with the end of a line.
-    let has_none = !random.is_empty()
-        && random
-            .iter()
-            .all(|text| is_password_hash(text) || text.starts_with('\n'));
-    file.second_data.is_some() && !is_whole && !has_none
-}
-
-/// Tells for each hash whether its password is generated. Hashes beyond [`TRIES_MAX`] are absent.
-fn check_hashes(all: &[ManifestFile]) -> BTreeMap<String, bool> {
-    check_hashes_within(all, TRIES_MAX)
-}
-
-fn check_hashes_within(all: &[ManifestFile], mut tries: usize) -> BTreeMap<String, bool> {
-    let (mut passwords, mut checked) = (BTreeSet::new(), BTreeMap::new());
-    for file in all.iter().filter(|file| file.second_data.is_some()) {
-        passwords.insert(String::from_utf8_lossy(&file.data).into_owned());
-        passwords.extend(random_texts(file));
-    }
-    passwords.retain(|text| text.len() <= PASSWORD_BYTES && !text.contains("$2a$"));
-    for hash in all
-        .iter()
-        .flat_map(random_texts)
-        .filter(|text| is_password_hash(text))
-    {
-        if passwords.len() > tries {
-            break;
-        }
-        checked.entry(hash).or_insert_with_key(|hash: &String| {
-            passwords.iter().any(|text| {
-                tries -= 1;
-                bcrypt::verify(text, hash).unwrap_or(false)
-            })
-        });
-    }
-    checked
-}
-
-/// A salt hides whether the user has changed a password. So a hash is kept only if its password is generated too.
-fn wish(file: &ManifestFile, all: &[ManifestFile], checked: &BTreeMap<String, bool>) -> Generated {
-    let random = random_texts(file);
-    let hashes = Vec::from_iter(
-        random
-            .iter()
-            .filter(|text| is_password_hash(text))
-            .map(|hash| checked.get(hash).copied()),
-    );
-    if hashes.contains(&None) {
-        return Generated::Ask;
-    }
-    match hashes
-        .iter()
-        .filter(|is_generated| **is_generated == Some(false))
-        .count()
-    {
-        0 => Generated::Keep,
-        of_user if of_user == random.len() && !all.iter().any(may_hide_password) => Generated::Rehash,
-        _ => Generated::Ask,
-    }
+    let [names, again] = [first, second].map(proto::identity::digest_of_names);
+    found.names = names
+        .filter(|own| again.as_ref() == Some(own))
+        .unwrap_or_default();
+    found
 }
 
 #[cfg(test)]
@@ -181,58 +113,52 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hash_is_kept_only_with_a_generated_password() {
-        let file = |first: String, second: String| ManifestFile {
-            section: "secrets",
-            key: String::new(),
-            name: String::new(),
-            is_of_helm: true,
-            data: first.into_bytes(),
-            second_data: Some(second.into_bytes()),
-        };
-        let hash = |text: &str, salt: u8| {
-            bcrypt::hash_with_salt(text, 4, [salt; 16])
-                .unwrap()
-                .format_for_version(bcrypt::Version::TwoA)
-        };
-        // The first of two passwords fits, so each hash takes one try.
-        let login = |salt: u8| {
-            file(
-                format!("ann:{} same", hash("aaaa", salt)),
-                format!("ann:{} same", hash("aaaa", 9)),
-            )
-        };
-        let logins = [
-            login(1),
-            login(2),
-            file("aaaa".into(), "bbbb".into()),
-            file("cccc".into(), "dddd".into()),
-        ];
-        for (tries, wanted) in [(2, Generated::Ask), (3, Generated::Keep)] {
-            assert_eq!(
-                wish(&logins[1], &logins, &check_hashes_within(&logins, tries)),
-                wanted
-            );
-        }
-        for (password, token, made_up, wanted) in [
-            ("mine", "same", "aaaa", Generated::Rehash),
-            ("aaaa", "same", "aaaa", Generated::Keep),
-            ("mine", "other", "aaaa", Generated::Ask),
-            ("a!a", "same", "p=a!a", Generated::Ask),
+    fn only_hidden_inputs_make_a_value_depend_on_the_values() {
+        let pem = |body| format!("-----BEGIN KEY-----\n{body}\n-----END KEY-----\n");
+        let (key, other_key) = (pem("MIIEaaaa"), pem("MIIEbbbb\nb="));
+        let (digest, other_digest) = ("1f".repeat(20), "2e".repeat(20));
+        for (first, second, random_words, hides) in [
+            ("aaaaaaaa", "bbbbbbbb", None, false),
+            ("a!a aaa#", "a!bbbbb?", None, false),
+            ("aaaa-4aaa-aaaa", "bbbb-4aaa-bbbb", None, false),
+            (&key, &other_key, None, false),
+            ("db://ann:aaaaaa@db", "db://ann:bbbbbb@db", Some(1), false),
+            ("aaaaaa,1,aaaaaa", "bbbbbb,1,bbbbbb", Some(2), false),
+            (
+                &format!("x=1\n{key}"),
+                &format!("x=1\n{other_key}"),
+                Some(0),
+                false,
+            ),
+            (&digest, &other_digest, None, true),
+            (&digest[1..], &other_digest[1..], None, false),
+            ("ann:$2a$10$aa.aaa", "ann:$2a$10$bbbb.b", None, true),
+            ("ann-aaaaaa", "ann-bbbbbb", None, true),
+            ("aaaaaa-ann", "bbbbbb-ann", None, true),
+            ("pass=!a;a", "pass=!bbb", None, true),
         ] {
-            let all = [
-                file(
-                    format!("ann:{} same", hash(password, 1)),
-                    format!("ann:{} {token}", hash(password, 2)),
-                ),
-                file(made_up.into(), "bbbb".into()),
-            ];
-            assert_eq!(wish(&all[0], &all, &BTreeMap::new()), Generated::Ask);
-            let checked = check_hashes(&all);
+            let [was, image, changed] = [
+                "tag: 1\nx: 1",
+                "db: {\n\"tag\": 2\n},\nx: 1,\nweb.image=b",
+                "tag: 1\nx: 2",
+            ]
+            .map(|values| compare(first.as_bytes(), second.as_bytes(), values));
             assert_eq!(
-                (wish(&all[0], &all, &checked), wish(&all[1], &all, &checked)),
-                (wanted, Generated::Keep)
+                (was.random_words, was != changed),
+                (random_words, hides),
+                "{first}"
             );
+            assert_eq!(was, image, "{first}");
         }
+    }
+
+    #[test]
+    fn the_text_beside_a_hash_is_one_of_its_inputs() {
+        let inputs = |line: &str, salts: [&str; 2]| {
+            let [first, second] = salts.map(|salt| format!("{line}\nann:$2a$10${salt}"));
+            compare(first.as_bytes(), second.as_bytes(), "").inputs
+        };
+        assert_eq!(inputs("x=1", ["a", "b"]), inputs("x=1", ["c", "d"]));
+        assert_ne!(inputs("x=1", ["a", "b"]), inputs("x=2", ["a", "b"]));
     }
 }

@@ -114,8 +114,6 @@ pub(super) struct ProjectTexts {
     pub(super) next: NextRelease,
     /// Whether the files are a commit of a followed repository.
     pub(super) is_commit: bool,
-    /// The digest of the inputs of each chart.
-    inputs: Vec<Option<String>>,
     /// Whether a file is the output of `helm template`.
     has_helm_output: bool,
 }
@@ -265,11 +263,6 @@ impl ProjectTexts {
         if !choices.reach.is_empty() || self.is_commit {
             content.reach = Vec::from_iter(choices.reach.iter().filter(|name| !name.is_empty()).cloned());
         }
-        for chart in &self.charts {
-            let values = serde_json::to_vec(&content.values.get(&chart.name)).unwrap_or_default();
-            self.inputs
-                .push(super::chart_inputs::digest(machine, &chart.place, &values));
-        }
     }
 
     /// Says what a deploy takes from the last one, and what it cannot know.
@@ -407,7 +400,9 @@ impl ProjectTexts {
             is_commit: self.is_commit,
             keeps_secrets: choices.keeps_secrets,
             new_secrets: &choices.new_secrets,
-            inputs: self.inputs.iter().cloned().collect(),
+            inputs: Some(String::from_iter(self.charts.iter().filter_map(|chart| {
+                Some(self.next.content.values.get(&chart.name)?.given_lines())
+            }))),
         };
         // The Secrets of earlier deploys have the values of the cluster, so they need no decision.
         let stored = self.next.staying[0]

@@ -84,6 +84,7 @@ impl KnownRelease {
         let services = super::services_on_manager(client, stack).await?;
         let request = GetReleaseRequest {
             namespace: stack.to_owned(),
+            wants_earlier: false,
         };
         let reply = match client.control().get_release(request).await {
             Err(status) if status.code() == tonic::Code::Unimplemented => GetReleaseReply {

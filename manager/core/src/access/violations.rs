@@ -177,6 +177,7 @@ impl<'a> Inspection<'a> {
             data: _,
             is_template: _,
             driver,
+            generated: _,
         } = spec;
         self.labels(labels, &["rswarm.project."]);
         if let Some(SecretDriver { name, options: _ }) = driver {

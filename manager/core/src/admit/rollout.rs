@@ -51,14 +51,17 @@ pub fn rollback_service(
 ) -> Result<Admitted, Refusal> {
     let service = named(state, reference, expected)?;
     super::route::check_rollback(state, service, to)?;
-    go_back(
+    let mut kept = None;
+    let mut admitted = go_back(
         state,
         service,
         to,
         now,
         ("manually requested rollback", "rollback"),
-        |_| {},
-    )
+        |s| kept = super::generated_secrets::keep_secrets_of_service(state, s),
+    )?;
+    admitted.warnings.extend(kept);
+    Ok(admitted)
 }
 
 /// Starts a rollback. `then` changes the service further.

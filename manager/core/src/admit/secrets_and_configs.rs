@@ -17,7 +17,7 @@ use crate::state::{Kind, Scratch, State};
 /// [`Refusal`] if its name is in use or its size is out of bounds.
 pub fn create_file<Id: Copy, const IS_SECRET: bool>(
     state: &State,
-    spec: FileSpec<IS_SECRET>,
+    mut spec: FileSpec<IS_SECRET>,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<Admitted, Refusal>
@@ -31,6 +31,8 @@ where
             spec.name
         )));
     }
+    // Only deploys and restores record more.
+    spec.generated = spec.generated.map(|_| Default::default());
     let mut scratch = Scratch::new(state);
     let key = add::<Id, IS_SECRET>(&mut scratch, spec, now, ids)?;
     Ok(Admitted::new(scratch, vec![key]))
@@ -113,7 +115,7 @@ where
     let stored = |object: Object| Some((object.key(), StoredFile::<Id, IS_SECRET>::of(object)?));
     let current = (scratch.named(kind, &spec.name)).and_then(|key| stored(scratch.object(key)?));
     let verdict = (current.as_ref()).map_or(StackVerdict::Created, |(_, old)| {
-        StackVerdict::of_existing(*old.spec == spec)
+        StackVerdict::of_existing(has_same_content(&old.spec, &spec) && old.spec.labels == spec.labels)
     });
     let same = match current {
         Some((key, old)) if !has_same_content(&old.spec, &spec) => {
@@ -128,7 +130,7 @@ where
         let stack = spec.labels.get(STACK_LABEL).map(String::as_str);
         let versions = (scratch.objects_of(kind)).filter(|o| o.name() == spec.name && o.stack() == stack);
         let versions =
-            versions.filter(|o| !matches!(o, Object::Secret(s) if stacks::restore_marks::is_set_aside(s)));
+            versions.filter(|o| !matches!(o, Object::Secret(s) if stacks::generated::is_set_aside(s)));
         (versions.filter_map(stored)).find(|(_, old)| has_same_content(&old.spec, &spec))
     });
     let Some((key, old)) = same else {

@@ -72,11 +72,10 @@ fn remove(
                 format!("nothing found in stack {namespace}{hint}"),
             ));
         }
-        let mut has_generated = false;
+        let kept = generated::kept_for_data(state, namespace, &[]);
+        let has_generated = !generated::kept_for_data(state, namespace, leaving).is_empty();
         for object in state.stack_objects(namespace) {
-            let stays = generated::stays_with_volumes(state, object.key(), &[]);
-            has_generated |= generated::stays_with_volumes(state, object.key(), leaving);
-            if stays && !purge {
+            if kept.contains(&object.key()) && !purge {
                 stacks::retire(&mut change.scratch, object.key());
             } else {
                 change.remove(&object);

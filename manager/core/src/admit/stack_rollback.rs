@@ -215,9 +215,7 @@ pub fn rollback_with(
     super::planner::admit_rollback(state, stack.clone(), number)?;
     change
         .warnings
-        .extend(generated_secrets::keep_secrets_in_rollback(
-            state, &mut stack, record, number,
-        ));
+        .extend(generated_secrets::keep_secrets_in_rollback(state, &mut stack));
     hook_jobs::check_migrated(state, record, number)?;
     change
         .warnings

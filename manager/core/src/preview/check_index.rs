@@ -129,13 +129,11 @@ impl Parts {
             data,
             is_template,
             driver,
+            generated,
         } = spec;
-        // This label depends on the generated value.
-        let mut labels = labels.clone();
-        labels.remove(model::spec::FITS_LABEL);
-        self.add(format!("{:?}", (IS_SECRET, name, &labels, is_template, driver)));
+        self.add(format!("{:?}", (IS_SECRET, name, labels, is_template, driver)));
         // The plan and the deploy each make up a value. The services show whether it replaces another one.
-        if !(IS_SECRET && labels.contains_key(model::spec::GENERATED_LABEL)) {
+        if generated.is_none() {
             self.add(data);
         }
     }

@@ -25,7 +25,7 @@ mod fit;
 
 mod group;
 mod reports;
-mod saved_secrets;
+pub(crate) mod saved_secrets;
 
 #[cfg(test)]
 mod tests;

@@ -83,10 +83,8 @@ pub(crate) async fn deploy(
     before.starts = request.stack.as_ref().and_then(|stack| stack.starts.clone());
     let release = request.stack.as_ref().and_then(|stack| stack.release.as_ref());
     before.of_release = release.map(|release| release.parts.clone()).unwrap_or_default();
-    let secrets = request.stack.iter().flat_map(|stack| &stack.secrets);
-    let has_passwords = secrets
-        .into_iter()
-        .any(|spec| spec.labels.contains_key(model::spec::GENERATED_LABEL));
+    let mut secrets = request.stack.iter().flat_map(|stack| &stack.secrets);
+    let has_passwords = secrets.any(|spec| spec.generated.is_some());
     let hint = has_passwords
         .then(|| format!("`rswarm stack passwords {name}` lists the generated passwords, and prints one"));
     let reply = client.control().deploy_stack(request).await?.into_inner();

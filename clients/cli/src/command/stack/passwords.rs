@@ -11,6 +11,9 @@ use crate::render;
 #[derive(clap::Args)]
 #[command(after_help = "The command needs the role deploy in the stack, and the audit log records it.")]
 pub(crate) struct PasswordsArgs {
+    /// Take the values that the passwords had earlier: print the last ten, one in a line, the latest first
+    #[arg(long)]
+    earlier: bool,
     /// Stack whose passwords are listed
     stack: String,
     /// Print the value of this password: its name in the list, SECRET.KEY, or a KEY that only one Secret has
@@ -21,11 +24,18 @@ pub(super) async fn run(client: &Client, args: &PasswordsArgs) -> Result<(), Fai
     let stack = &args.stack;
     let request = GetReleaseRequest {
         namespace: stack.clone(),
+        wants_earlier: args.earlier,
     };
     let reply = client.control().get_release(request).await;
     let reply = client.reply(reply).await?;
     let mut names = Vec::from_iter(reply.passwords.iter().map(|spec| spec.name.as_str()));
     names.sort_unstable();
+    names.dedup();
+    if names.is_empty() && args.earlier {
+        return Err(Fail::new(format!(
+            "no generated password of stack {stack} has had another value"
+        )));
+    }
     if names.is_empty() {
         return Err(Fail::new(format!(
             "stack {stack} has no generated password. A password from your values is not printed, and `rswarm stack ls` shows the stacks"
@@ -44,10 +54,10 @@ pub(super) async fn run(client: &Client, args: &PasswordsArgs) -> Result<(), Fai
     let mut out = std::io::stdout().lock();
     for spec in reply.passwords.iter().filter(|spec| spec.name == name) {
         out.write_all(&spec.data)?;
-    }
-    // A pipe gets the exact bytes.
-    if out.is_terminal() {
-        writeln!(out)?;
+        // A pipe gets the exact bytes of the present value.
+        if args.earlier || out.is_terminal() {
+            writeln!(out)?;
+        }
     }
     Ok(out.flush()?)
 }

@@ -231,7 +231,7 @@ fn a_file_in_another_encoding_hides_no_problem_of_other_manifests() {
 fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
     use std::sync::atomic::{AtomicU8, Ordering};
 
-    use model::spec::Generated::{self, Ask, Keep, Replace};
+    use model::spec::SecretWish::{Ask, Keep, Replace, Retain};
 
     use crate::stack::render::{RenderCall, Renderer};
 
@@ -262,7 +262,7 @@ fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
         ("shop", false, Some("*"), [None, Some(Replace)]),
         ("shop", false, Some("db"), [None, Some(Replace)]),
         ("-", false, None, [Some(Ask), Some(Ask)]),
-        ("-", true, Some("shop_db.fixed"), [Some(Replace), Some(Keep)]),
+        ("-", true, Some("shop_db.fixed"), [Some(Replace), Some(Retain)]),
     ] {
         let options = ProjectOptions {
             files: vec![file.into()],
@@ -285,7 +285,11 @@ fn secrets_that_helm_may_have_made_up_are_marked_and_no_source_has_them() {
         assert_eq!(warns, file != "-");
         let secrets = project.convert(ProjectNode::Unknown, &[]).unwrap().stack.secrets;
         assert_eq!(
-            Vec::from_iter(secrets.iter().map(|spec| Generated::of(&spec.labels))),
+            Vec::from_iter(
+                secrets
+                    .iter()
+                    .map(|spec| spec.generated.as_ref().map(|own| own.wish))
+            ),
             wanted
         );
         assert!(!format!("{:?}", project.source(ProjectNode::Unknown, "")).contains("s3cret"));

@@ -4,22 +4,20 @@ use std::sync::Arc;
 
 use model::object::{Volume, VolumeOwner};
 use model::spec::{
-    Dependency, DependencyCondition, GENERATED_LABEL, Generated, Mount, MountKind, RUNS_AT_INSTALL,
-    RUNS_LABEL, RUNS_ON_CHANGE, RestartCondition, Starts, VolumeScope,
+    Dependency, DependencyCondition, Mount, MountKind, RUNS_AT_INSTALL, RUNS_LABEL, RUNS_ON_CHANGE,
+    RestartCondition, SecretWish, Starts, VolumeScope,
 };
 
 use super::*;
 use crate::state::Scratch;
 
-fn rendered(password: &str, wish: Generated) -> StackSpec {
+pub(super) fn rendered(password: &str, wish: SecretWish) -> StackSpec {
     let mut stack = shop("one", password);
-    stack.secrets[0]
-        .labels
-        .insert(GENERATED_LABEL.into(), wish.as_str().into());
+    stack.secrets[0].generated.get_or_insert_default().wish = wish;
     stack
 }
 
-fn add_volume(sim: &mut Sim) {
+pub(super) fn add_volume(sim: &mut Sim) {
     let mut scratch = Scratch::new(&sim.state);
     scratch.put(Object::Volume(Arc::new(Volume {
         owner: Some(VolumeOwner::Stack("shop".into())),
@@ -30,69 +28,11 @@ fn add_volume(sim: &mut Sim) {
 }
 
 #[test]
-fn only_other_inputs_change_or_refuse_a_partly_random_secret() {
-    use Generated::{Ask, Keep, Rehash, Renew};
-    use model::spec::{CERTIFIED_LABEL, CHART_INPUTS_LABEL, RANDOM_PARTS_LABEL};
-    let mixed = |text: &str, wish, inputs: &str, names: &str| {
-        let mut stack = rendered(text, wish);
-        for (key, value) in [
-            (RANDOM_PARTS_LABEL, "0:2:0:"),
-            (CHART_INPUTS_LABEL, inputs),
-            (CERTIFIED_LABEL, names),
-        ] {
-            stack.secrets[0].labels.insert(key.into(), value.into());
-        }
-        stack
-    };
-    let mut sim = Sim::new(2);
-    sim.deploys(mixed("ann:a", Keep, "1", "x"), false);
-    for wish in [Keep, Renew, Rehash, Ask] {
-        assert_eq!(told(&sim.deploys(mixed("bob:b", wish, "1", "y"), false)), "");
-    }
-    for wish in [Keep, Renew] {
-        assert!(refusal(sim.tries(mixed("bob:c", wish, "2", "x"), false)).contains("generated parts"));
-    }
-    for (text, wish, inputs, names, wanted) in [
-        ("ann:d", Keep, "2", "x", "ann:a"),
-        ("ann:e", Rehash, "3", "x", "ann:e"),
-        ("ann:f", Renew, "4", "y", "ann:f"),
-        // The Base64 of `ann:aaaaaaaa` and of `ann:bbbbbbbb`.
-        ("YW5uOmFhYWFhYWFh", Renew, "5", "z", "YW5uOmFhYWFhYWFh"),
-        ("YW5uOmJiYmJiYmJi", Keep, "6", "z", "YW5uOmFhYWFhYWFh"),
-    ] {
-        sim.deploys(mixed(text, wish, inputs, names), false);
-        assert_eq!(sim.files_of("shop_db").1, wanted);
-    }
-    let of_bob = mixed("Ym9iOmFhYWFhYWFh", Keep, "7", "z");
-    assert!(refusal(sim.tries(of_bob, false)).contains("generated parts"));
-}
-
-#[test]
-fn a_generated_secret_changes_only_on_request() {
-    let mut sim = Sim::new(2);
-    sim.deploys(rendered("a", Generated::Keep), false);
-    assert_eq!(told(&sim.deploys(rendered("b", Generated::Keep), true)), "");
-    assert_eq!(told(&sim.deploys(rendered("a", Generated::Ask), true)), "");
-    assert!(refusal(sim.tries(rendered("c", Generated::Ask), false)).contains("--keep-secrets"));
-    sim.deploys(rendered("d", Generated::Replace), false);
-    assert_eq!(sim.files_of("shop_db").1, "d");
-    for wanted in ["a", "d"] {
-        sim.goes_back(None);
-        assert_eq!(sim.files_of("shop_db").1, wanted);
-    }
-    sim.deploys(shop("one", "set by mistake"), false);
-    sim.goes_back(None);
-    assert_eq!(sim.files_of("shop_db").1, "d");
-    sim.goes_back(Some(StackPoint::Revision(1)));
-    assert_eq!(sim.files_of("shop_db").1, "d");
-}
-
-#[test]
 fn a_generated_secret_lasts_as_long_as_the_volumes() {
     let mut sim = Sim::new(2);
-    sim.deploys(rendered("a", Generated::Keep), false);
+    sim.deploys(rendered("a", SecretWish::Keep), false);
     sim.removes_shop();
-    sim.deploys(rendered("b", Generated::Keep), false);
+    sim.deploys(rendered("b", SecretWish::Keep), false);
     sim.goes_back(Some(StackPoint::Revision(1)));
     assert_eq!(sim.files_of("shop_db").1, "b");
 
@@ -117,7 +57,7 @@ fn a_generated_secret_lasts_as_long_as_the_volumes() {
     sim.now = sim.now + STACK_HISTORY_AGE;
     sim.run(15);
     assert!(sim.state.stack("shop").is_none());
-    sim.deploys(rendered("c", Generated::Keep), false);
+    sim.deploys(rendered("c", SecretWish::Keep), false);
     assert_eq!(sim.files_of("shop_db").1, "b");
     sim.admit(admit::purge_stacks(&sim.state, &["shop".into()]));
     assert_eq!(sim.state.secrets().count(), 0);
@@ -126,17 +66,17 @@ fn a_generated_secret_lasts_as_long_as_the_volumes() {
 #[test]
 fn a_failed_first_deploy_settles_the_password() {
     let mut sim = Sim::new(2);
-    let mut broken = rendered("a", Generated::Keep);
+    let mut broken = rendered("a", SecretWish::Keep);
     broken.services[0].task.container.image = "missing".into();
     sim.deploys(broken, false);
-    sim.deploys(rendered("b", Generated::Keep), false);
+    sim.deploys(rendered("b", SecretWish::Keep), false);
     assert_eq!(sim.files_of("shop_db").1, "a");
 }
 
 #[test]
 fn with_data_in_a_host_path_a_generated_secret_outlasts_the_history() {
     let mut sim = Sim::new(2);
-    let mut first = rendered("a", Generated::Keep);
+    let mut first = rendered("a", SecretWish::Keep);
     first.services[1].task.container.mounts.push(Mount {
         kind: MountKind::Bind {
             source: "/srv".into(),
@@ -152,7 +92,7 @@ fn with_data_in_a_host_path_a_generated_secret_outlasts_the_history() {
     sim.now = sim.now + STACK_HISTORY_AGE;
     sim.run(15);
     assert!(sim.state.stack("shop").is_none());
-    sim.deploys(rendered("b", Generated::Keep), false);
+    sim.deploys(rendered("b", SecretWish::Keep), false);
     assert_eq!(sim.files_of("shop_db").1, "a");
 }
 
@@ -179,19 +119,19 @@ fn a_renamed_password_or_volume_of_slots_is_refused() {
         stack
     };
     let mut sim = Sim::new(2);
-    sim.deploys(named("shop_a", "data", Generated::Keep), false);
+    sim.deploys(named("shop_a", "data", SecretWish::Keep), false);
     for (secret, volume, want) in [
         ("shop_b", "data", "--new-secrets=shop_b"),
         ("shop_a", "pg", "--start-empty"),
     ] {
-        assert!(refusal(sim.tries(named(secret, volume, Generated::Keep), false)).contains(want));
+        assert!(refusal(sim.tries(named(secret, volume, SecretWish::Keep), false)).contains(want));
     }
-    sim.deploys(named("shop_b", "data", Generated::Replace), false);
+    sim.deploys(named("shop_b", "data", SecretWish::Replace), false);
 
     // After `up -V`, an anonymous volume has another name than in the request.
     let mut sim = Sim::new(2);
     for volume in ["db-0123456789ab-r2", "db-0123456789ab"] {
-        sim.deploys(named("shop_a", volume, Generated::Keep), false);
+        sim.deploys(named("shop_a", volume, SecretWish::Keep), false);
     }
 }
 
@@ -402,48 +342,6 @@ fn a_secret_alone_gives_a_stack_no_dialect() {
 }
 
 #[test]
-fn a_login_of_the_values_follows_each_rollback() {
-    let mut sim = Sim::new(2);
-    for users in ["ann:a", "guest:b", "guest:c"] {
-        sim.deploys(rendered(users, Generated::Rehash), false);
-    }
-    sim.goes_back(Some(StackPoint::Revision(1)));
-    assert_eq!(sim.files_of("shop_db").1, "ann:a");
-}
-
-#[test]
-fn a_deploy_keeps_the_password_that_the_services_have_rolled_back_to() {
-    let shared = |password: &str, wish| {
-        let mut stack = rendered(password, wish);
-        let secret = stack.services[1].task.container.secrets[0].clone();
-        stack.services[0].task.container.secrets = vec![secret];
-        stack
-    };
-    for is_down in [false, true] {
-        let mut sim = Sim::new(2);
-        sim.deploys(shared("a", Generated::Keep), false);
-        add_volume(&mut sim);
-        sim.deploys(shared("b", Generated::Replace), false);
-        sim.finishes(admit::rollback_service(
-            &sim.state, "shop_db", None, None, sim.now,
-        ));
-        for wish in [Generated::Keep, Generated::Renew] {
-            assert!(refusal(sim.tries(shared("c", wish), false)).contains("different values"));
-        }
-        sim.finishes(admit::rollback_service(
-            &sim.state, "shop_web", None, None, sim.now,
-        ));
-        if is_down {
-            sim.removes_shop();
-            sim.run(15);
-        }
-        sim.deploys(shared("c", Generated::Keep), false);
-        assert_eq!(sim.files_of("shop_db").1, "a", "down: {is_down}");
-        assert_eq!(told(&sim.deploys(shared("d", Generated::Keep), false)), "");
-    }
-}
-
-#[test]
 fn a_rollback_refuses_a_revision_whose_migration_has_failed() {
     for image in ["exit", "broken"] {
         let mut sim = Sim::new(2);
@@ -482,7 +380,7 @@ fn a_password_stays_equal_in_all_secrets_that_contain_it() {
     for prefix in ["", "db://app:"] {
         let both = |password: &str, wish| {
             let mut stack = rendered(password, wish);
-            let mut url = rendered(&format!("{prefix}{password}"), Generated::Keep)
+            let mut url = rendered(&format!("{prefix}{password}"), SecretWish::Keep)
                 .secrets
                 .remove(0);
             url.name = "shop_url".into();
@@ -491,22 +389,17 @@ fn a_password_stays_equal_in_all_secrets_that_contain_it() {
             stack
         };
         let mut sim = Sim::new(2);
-        sim.deploys(rendered("aaaaaaaa", Generated::Keep), false);
-        sim.deploys(both("bbbbbbbb", Generated::Keep), false);
+        sim.deploys(rendered("aaaaaaaa", SecretWish::Keep), false);
+        sim.deploys(both("bbbbbbbb", SecretWish::Keep), false);
         assert_eq!(sim.files_of("shop_db").1, format!("{prefix}aaaaaaaa"));
         assert!(
-            refusal(sim.tries(both("cccccccc", Generated::Replace), false))
+            refusal(sim.tries(both("cccccccc", SecretWish::Replace), false))
                 .contains("--new-secrets=shop_url")
         );
-        let mut renewed = both("dddddddd", Generated::Replace);
-        renewed.secrets[1]
-            .labels
-            .insert(GENERATED_LABEL.into(), Generated::Replace.as_str().into());
+        let mut renewed = both("dddddddd", SecretWish::Replace);
+        renewed.secrets[1].generated.get_or_insert_default().wish = SecretWish::Replace;
         sim.deploys(renewed, false);
-        sim.finishes(admit::rollback_service(
-            &sim.state, "shop_db", None, None, sim.now,
-        ));
-        assert!(refusal(sim.tries(both("eeeeeeee", Generated::Keep), false)).contains("different passwords"));
+        assert_eq!(sim.files_of("shop_db").1, format!("{prefix}dddddddd"));
     }
 }
 
@@ -532,116 +425,14 @@ fn no_change_of_a_stack_removes_an_ordered_service_from_a_silent_node() {
 #[test]
 fn a_service_that_a_deploy_left_out_gets_the_new_password_later() {
     let mut sim = Sim::new(2);
-    sim.deploys(rendered("a", Generated::Keep), false);
-    let mut partial = rendered("b", Generated::Replace);
+    sim.deploys(rendered("a", SecretWish::Keep), false);
+    let mut partial = rendered("b", SecretWish::Replace);
     partial.starts = Some(Starts {
         kept: vec![partial.services.remove(1).name],
         ..Starts::default()
     });
     sim.deploys(partial, false);
     sim.finishes(admit::scale_services(&sim.state, &[("shop_db".into(), 2)]));
-    sim.deploys(rendered("c", Generated::Keep), false);
+    sim.deploys(rendered("c", SecretWish::Keep), false);
     assert_eq!(sim.files_of("shop_db").1, "b");
-}
-
-#[test]
-fn a_rejected_password_is_in_no_backup_and_does_not_return_with_its_service() {
-    for (is_left_out, wanted) in [(false, "a"), (true, "b")] {
-        let mut sim = Sim::new(2);
-        sim.deploys(rendered("a", Generated::Keep), false);
-        let mut second = rendered("b", Generated::Replace);
-        if is_left_out {
-            second.starts = Some(Starts {
-                kept: vec![second.services.remove(1).name],
-                ..Starts::default()
-            });
-        }
-        sim.deploys(second, false);
-        if !is_left_out {
-            sim.finishes(admit::rollback_service(
-                &sim.state, "shop_db", None, None, sim.now,
-            ));
-        }
-        let saved = stacks::generated::of_stack(&sim.state, "shop");
-        assert_eq!(saved[0].spec.data, wanted.as_bytes());
-        sim.finishes(admit::remove_services(&sim.state, &["shop_db".into()]));
-        sim.deploys(rendered("c", Generated::Keep), false);
-        assert_eq!(sim.files_of("shop_db").1, wanted);
-    }
-}
-
-#[test]
-fn a_backup_has_the_password_of_the_service_that_writes_data() {
-    let shared = |password: &str, wish| {
-        let mut stack = rendered(password, wish);
-        let db = &mut stack.services[1].task.container;
-        db.mounts.push(crate::volumes::tests::volume("shop_data", None));
-        let secret = db.secrets[0].clone();
-        stack.services[0].task.container.secrets = vec![secret];
-        stack
-    };
-    let saved = |sim: &Sim| stacks::generated::of_stack(&sim.state, "shop").remove(0);
-    for (back, wanted) in [("shop_db", "a"), ("shop_web", "b")] {
-        let mut sim = Sim::new(2);
-        sim.deploys(shared("a", Generated::Keep), false);
-        sim.deploys(shared("b", Generated::Replace), false);
-        sim.finishes(admit::rollback_service(&sim.state, back, None, None, sim.now));
-        assert_eq!(saved(&sim).spec.data, wanted.as_bytes(), "{back}");
-        for removed in ["shop_db", "shop_web"] {
-            sim.finishes(admit::remove_services(&sim.state, &[removed.into()]));
-            assert_eq!(saved(&sim).spec.data, wanted.as_bytes(), "{back} {removed}");
-            assert!(refusal(sim.tries(shared("c", Generated::Keep), false)).contains("different values"));
-        }
-    }
-}
-
-#[test]
-fn a_rejected_password_does_not_return_with_an_older_revision() {
-    let mut sim = Sim::new(2);
-    sim.deploys(rendered("a", Generated::Keep), false);
-    sim.deploys(rendered("b", Generated::Replace), false);
-    sim.finishes(admit::rollback_service(
-        &sim.state, "shop_db", None, None, sim.now,
-    ));
-    sim.goes_back(Some(StackPoint::Revision(1)));
-    assert_eq!(sim.files_of("shop_db").1, "a");
-}
-
-#[test]
-fn undoing_the_rollback_of_a_service_warns_of_its_password() {
-    let mut sim = Sim::new(2);
-    sim.deploys(rendered("a", Generated::Keep), false);
-    sim.deploys(rendered("b", Generated::Replace), false);
-    sim.finishes(admit::rollback_service(
-        &sim.state, "shop_db", None, None, sim.now,
-    ));
-    let said = sim
-        .tries_back(None)
-        .expect("the stack has a past")
-        .warnings
-        .concat();
-    assert!(said.contains("roll back once more"), "{said}");
-}
-
-#[test]
-fn of_two_writers_the_remaining_one_gives_a_backup_its_password() {
-    let mut sim = Sim::new(2);
-    for (password, wish) in [("a", Generated::Keep), ("b", Generated::Replace)] {
-        let mut stack = rendered(password, wish);
-        let secret = stack.services[1].task.container.secrets[0].clone();
-        for service in &mut stack.services {
-            let own = &mut service.task.container;
-            own.mounts.push(crate::volumes::tests::volume("shop_data", None));
-            own.secrets = vec![secret.clone()];
-        }
-        sim.deploys(stack, false);
-    }
-    sim.finishes(admit::rollback_service(
-        &sim.state, "shop_db", None, None, sim.now,
-    ));
-    sim.finishes(admit::remove_services(&sim.state, &["shop_web".into()]));
-    assert_eq!(
-        stacks::generated::of_stack(&sim.state, "shop")[0].spec.data,
-        "a".as_bytes()
-    );
 }

@@ -377,15 +377,13 @@ pub fn restore_volume(
     }
     let (mut admitted, work) = begun(group, target, work);
     if !request.keep_secrets {
-        warnings.extend(restore_secrets::newer_than_snapshot(state, name, line));
         let contents = (line, histories[name].secrets.as_slice());
         warnings.extend(restore_secrets::admit(
             state,
             (name, to),
             contents,
             &work,
-            &mut admitted.txn,
-            now,
+            (&mut admitted.txn, now),
         )?);
     }
     Ok((Admitted { warnings, ..admitted }, work))

@@ -58,13 +58,15 @@ pub fn assignments(state: &State, node: NodeId) -> Vec<VolumeDuty> {
             .flatten()
             .filter(|_| may_get_tasks)
             .flat_map(|user| user.service.spec.task.containers().map(|own| &own.image));
+        let [generated_secrets, earlier_secrets] = secrets_to_save(state, volume, node);
         VolumeDuty {
             volume: volume.clone(),
             home_address: home
                 .map(|home| home.description.address.clone())
                 .unwrap_or_default(),
             secret: secret_for(state, volume, node).cloned(),
-            generated_secrets: secrets_to_save(state, volume, node),
+            generated_secrets,
+            earlier_secrets,
             tasks: tasks.flat_map(|user| demands(&user.service, user.slot)).collect(),
             is_home_away: volume.home.is_some() && home.is_none_or(|home| home.status.is_away()),
             images: BTreeSet::from_iter(images)
@@ -101,10 +103,10 @@ fn secret_for<'a>(state: &'a State, volume: &Volume, node: NodeId) -> Option<&'a
 }
 
 /// The generated secrets for the backup that a node must write now.
-fn secrets_to_save(state: &State, volume: &Volume, node: NodeId) -> Vec<Arc<Secret>> {
+fn secrets_to_save(state: &State, volume: &Volume, node: NodeId) -> [Vec<Arc<Secret>>; 2] {
     let mut orders = volume.upkeep.orders.iter();
     if volume.home != Some(node) || !orders.any(|order| order.kind == WorkKind::Backup) {
-        return Vec::new();
+        return Default::default();
     }
     saved_secrets::choose(state, volume).0
 }

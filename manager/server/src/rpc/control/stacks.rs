@@ -290,7 +290,10 @@ pub(super) fn release(
 ) -> Result<wire::GetReleaseReply, Status> {
     let (state, name) = (sight.state, request.namespace.as_str());
     (sight.require(Role::Deploy, Some(name))).map_err(refused)?;
-    let passwords = stacks::generated::of_stack(state, name);
+    let passwords = match request.wants_earlier {
+        true => stacks::generated::earlier_values(state, name),
+        false => stacks::generated::of_stack(state, name),
+    };
     Ok(wire::GetReleaseReply {
         release: state.release(name).map(|release| (&**release).into()),
         passwords: passwords.iter().map(|secret| (&*secret.spec).into()).collect(),

@@ -1,7 +1,7 @@
 //! The commands of users: their refusals, the contents that a restore chooses, and the volumes of a restored cluster.
 
 use model::object::{NodeDescription, WorkKind};
-use model::spec::{GENERATED_LABEL, Generated, STACK_LABEL, SecretSpec, StackSpec};
+use model::spec::{Generated, STACK_LABEL, SecretSpec, SecretWish, StackSpec};
 use model::{Level, Timestamp};
 
 use super::*;
@@ -19,8 +19,7 @@ fn password(stack: &str, value: &str) -> SecretSpec {
         ..SecretSpec::default()
     };
     spec.labels.insert(STACK_LABEL.into(), stack.into());
-    spec.labels
-        .insert(GENERATED_LABEL.into(), Generated::Keep.as_str().into());
+    spec.generated = Some(Generated::default());
     spec
 }
 
@@ -284,18 +283,19 @@ fn generated_secrets_change_together_with_the_files() {
     hosts.steps(10);
     for (line, wanted) in [
         (restore("shop_b", "", "shop=a"), "ok shop_b"),
-        (restore("shop_b", "", "shop=b"), "Choose backups of the same time"),
-        (restore("shop_b", "", "=a"), "are malformed"),
-        (restore("shop_b", "", "b0"), "the backup has no generated secrets"),
+        (restore("shop_b", "", "shop=b"), "from the same time"),
+        (restore("shop_b", "", "=a"), "does not own the volume"),
+        (restore("shop_b", "", "b0"), "add --keep-secrets"),
         (restore("blog_a", "", "shop=a"), "does not own the volume"),
         (restore("shop_a", "to=copy", "shop=a"), "ok copy"),
-        (restore("shop_a", "to=drill_a", "shop=a"), "to no other stack"),
+        (restore("shop_a", "to=copy", "shop=b"), "--to changes no secret"),
+        (restore("shop_b", "", &format!("shop={}", "x".repeat(model::spec::SECRET_MAX + 1))), "are malformed"),
     ] {
         let kept = line.replace(" | ", " keep= | ");
         check(&hosts, &[(line.as_str(), wanted), (kept.as_str(), "ok")]);
     }
     assert_eq!(deploy_shop(&mut hosts).unwrap(), b"a");
-    assert!(answer(&hosts, "restore shop_a s | shop_a:s@1").contains("newer than snapshot s"));
+    assert!(answer(&hosts, "restore shop_a s | shop_a:s@1").contains("newer than these files"));
     let other = restore("shop_a", "", "shop=b");
     for (lines, wanted) in [
         (vec![other.as_str(), "cancel shop_a"], b"a"),
@@ -332,7 +332,7 @@ fn generated_secrets_change_together_with_the_files() {
         let mut volume = Volume::clone(hosts.state.volume("shop_a").unwrap());
         volume.upkeep.protection.backup.as_mut().unwrap().secret = key.into();
         let (chosen, warning) = crate::volumes::replication::saved_secrets::choose(&hosts.state, &volume);
-        assert!(chosen.len() == count && warning.unwrap().contains(words), "{words}");
+        assert!(chosen[0].len() == count && warning.unwrap().contains(words), "{words}");
     }
 }
 
@@ -363,52 +363,49 @@ fn deploy_database(hosts: &mut Hosts, secret: SecretSpec, volumes: &[&str]) {
 }
 
 #[test]
-fn a_restore_follows_the_password_that_a_service_has_rolled_back_to() {
-    let restore =
-        |value: &str| format!("restore shop_a b1 from=/b secret=key node=n1 | shop_a:b1 shop_a:shop={value}");
-    let (mut hosts, mut rejected) = (with_backups(), password("shop", "b"));
-    rejected
-        .labels
-        .insert(GENERATED_LABEL.into(), Generated::Replace.as_str().into());
-    deploy_database(&mut hosts, password("shop", "a"), &[]);
-    deploy_database(&mut hosts, rejected, &[]);
-    let back = admit::rollback_service(&hosts.state, "shop_db", None, None, hosts.now);
-    hosts.admit(back);
-    hosts.steps(10);
-    for (value, wanted) in [("a", "ok shop_a"), ("b", "service rm shop_db")] {
-        check(&hosts, &[(restore(value).as_str(), wanted)]);
-    }
-    let removal = admit::remove_services(&hosts.state, &["shop_db".into()]);
-    hosts.admit(removal);
-    for value in ["a", "b"] {
-        assert!(answer(&hosts, &restore(value)).contains("come back"), "{value}");
-    }
-    for (line, wanted) in [
-        (restore("c").as_str(), b"c"),
-        ("restore shop_a before | shop_a:before@1", b"a"),
-    ] {
+fn a_backup_has_all_values_and_a_restore_takes_the_one_in_use() {
+    let (mut hosts, mut second) = (with_backups(), password("shop", "b"));
+    second.generated.get_or_insert_default().wish = SecretWish::Replace;
+    deploy_database(&mut hosts, password("shop", "a"), &["shop_a"]);
+    deploy_database(&mut hosts, second, &["shop_a"]);
+    let saved = |hosts: &mut Hosts| {
+        carry_out(hosts, "update shop_a backup.to=/b backup.secret=key");
+        carry_out(hosts, "backup shop_a");
+        let home = hosts.state.volume("shop_a").unwrap().home.unwrap();
+        let duties = assignments(&hosts.state, home);
+        let duty = duties.iter().find(|duty| duty.volume.name == "shop_a").unwrap();
+        [&duty.generated_secrets, &duty.earlier_secrets]
+            .map(|all| Vec::from_iter(all.iter().flat_map(|s| s.spec.data.clone())))
+    };
+    assert_eq!(saved(&mut hosts), [b"b", b"a"]);
+
+    let line = "restore shop_a b1 from=/b secret=key node=n1 | shop_a:b1 shop_a:shop=b shop_a:shop=a";
+    for mut hosts in [hosts, with_backups()] {
+        hosts.steps(10);
+        assert!(answer(&hosts, line).contains("that were in use at the time of the backup"));
         carry_out(&mut hosts, line);
         hosts.steps(10);
-        assert_eq!(deploy_shop(&mut hosts).unwrap(), wanted);
+        assert_eq!(deploy_shop(&mut hosts).unwrap(), b"b");
+        hosts.steps(10);
+        assert_eq!(saved(&mut hosts), [b"b", b"a"]);
     }
 }
 
 #[test]
-fn only_the_files_are_restored_if_a_secret_cannot_change() {
-    for (flags, is_generated, wanted) in [
-        ("to=copy", true, "--to changes no secret"),
-        ("", false, "a user has set shop_password"),
-        ("", true, "service rm shop_db"),
-    ] {
+fn a_restore_changes_no_password_that_a_service_uses() {
+    for generated in [Some(Generated::default()), None] {
         let mut hosts = with_backups();
-        let mut secret = password("shop", "new");
-        if !is_generated {
-            secret.labels.remove(GENERATED_LABEL);
-        }
-        deploy_database(&mut hosts, secret, &["shop_a"]);
-        let line = format!("restore shop_a b1 from=/b secret=key {flags} | shop_a:b1 shop_a:shop=a");
+        deploy_database(
+            &mut hosts,
+            SecretSpec {
+                generated,
+                ..password("shop", "new")
+            },
+            &["shop_a"],
+        );
+        let line = "restore shop_a b1 from=/b secret=key | shop_a:b1 shop_a:shop=a";
         let kept = line.replace(" | ", " keep= | ");
-        check(&hosts, &[(line.as_str(), wanted), (kept.as_str(), "ok")]);
+        check(&hosts, &[(line, "service rm shop_db"), (kept.as_str(), "ok")]);
     }
 }
 
