@@ -299,6 +299,7 @@ fn a_visitor_sees_only_the_long_names_of_a_stack_and_has_no_host_name_there() {
         name: "api".into(),
         ..Default::default()
     });
+    edit(&mut set, DB).backends[0].hostname = "node-2".into();
     let seen = |set: &AssignmentSet| {
         let net = network(set);
         let asked = &net.dns_clients[&TaskId(1)].0;
@@ -309,7 +310,7 @@ fn a_visitor_sees_only_the_long_names_of_a_stack_and_has_no_host_name_there() {
         };
         let has_hostname = net.names.contains_key(&(7, "node-2".to_owned()));
         (
-            ["api", "api.ns", "api.ns.svc.cluster.local", "node-4"].map(finds),
+            ["api", "api.ns", "api.ns.svc.cluster.local", "node-3"].map(finds),
             has_hostname,
         )
     };
