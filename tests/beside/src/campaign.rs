@@ -167,6 +167,9 @@ impl<J: Judge> Campaign<J> {
                 .excused
                 .iter()
                 .for_each(|row| note(format!("excused by {row}")));
+            if verdict.ends_early {
+                note("ended early at a row of the list".to_owned());
+            }
             if let Some(defect) = verdict.unjudged {
                 note(format!("ended without a verdict, because {} {defect}", J::NAME));
             }

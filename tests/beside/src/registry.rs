@@ -1,6 +1,7 @@
 //! A registry on the loopback address of each host, with images of busybox and `app.sh`.
 //!
 //! Each repository has the tags 1 and 2. An image names itself in the variable `IMAGE`, and those of `db` have a volume.
+//! A life may add its chart.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -11,7 +12,7 @@ use std::{fs, thread};
 
 use hosts::Hosts;
 use parking_lot::Mutex;
-use serde_json::json;
+use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use tar::EntryType;
 
@@ -78,15 +79,36 @@ impl Registry {
             },
         })
         .to_string();
+        let layer =
+            json!({"mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": layer, "size": size});
+        self.tag(name, "application/vnd.oci.image.config.v1+json", &config, &layer);
+    }
+
+    /// Stores the result of `helm package`, as `helm push` does.
+    pub(crate) fn push_chart(&self, name: &str, about: &Value, archive: &[u8]) {
+        let layer = json!({
+            "mediaType": "application/vnd.cncf.helm.chart.content.v1.tar+gzip",
+            "digest": store(&self.contents, archive),
+            "size": archive.len(),
+        });
+        self.tag(
+            name,
+            "application/vnd.cncf.helm.config.v1+json",
+            &about.to_string(),
+            &layer,
+        );
+    }
+
+    fn tag(&self, name: &str, config_type: &str, config: &str, layer: &Value) {
         let manifest = json!({
             "schemaVersion": 2,
             "mediaType": MANIFEST,
             "config": {
-                "mediaType": "application/vnd.oci.image.config.v1+json",
+                "mediaType": config_type,
                 "digest": store(&self.contents, config.as_bytes()),
                 "size": config.len(),
             },
-            "layers": [{"mediaType": "application/vnd.oci.image.layer.v1.tar", "digest": layer, "size": size}],
+            "layers": [layer],
         })
         .to_string();
         let digest = store(&self.contents, manifest.as_bytes());
@@ -161,10 +183,11 @@ fn answer(mut stream: &TcpStream, contents: &Contents) -> io::Result<()> {
     let path: Vec<&str> = request.split(' ').nth(1).unwrap_or_default().split('/').collect();
     let found = match path[..] {
         ["", "v2", ""] => Some(Default::default()),
-        ["", "v2", _, _, digest] if digest.starts_with("sha256:") => contents.lock().get(digest).cloned(),
-        ["", "v2", repository, "manifests", tag] => {
-            contents.lock().get(&format!("{repository}:{tag}")).cloned()
-        }
+        ["", "v2", .., digest] if digest.starts_with("sha256:") => contents.lock().get(digest).cloned(),
+        ["", "v2", ref repository @ .., "manifests", tag] => contents
+            .lock()
+            .get(&format!("{}:{tag}", repository.join("/")))
+            .cloned(),
         _ => None,
     };
     let status = if found.is_some() {

@@ -38,6 +38,8 @@ pub struct Verdict {
     pub difference: Option<Difference>,
     /// The rows of the list that the life has needed.
     pub excused: BTreeSet<&'static str>,
+    /// Whether the life has ended at a row of the list, after which no command gives the state of the judge.
+    pub ends_early: bool,
     /// The defect of the judge at which the life has ended without a verdict.
     pub unjudged: Option<&'static str>,
     /// The number of steps that have agreed.

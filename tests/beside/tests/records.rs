@@ -7,14 +7,43 @@ use std::{fs, io, thread};
 
 use beside::compose::Compose;
 use beside::helm::Kubernetes;
-use beside::{Candidate, Judge, Record};
+use beside::{Candidate, Judge, Record, Verdict};
 use libtest_mimic::{Arguments, Failed, Trial};
 
 /// A passing life does not wait for this time, so it can be long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// The rows of the list that each record of Kubernetes needs. So no excuse grows or falls out of use unnoticed.
+const HELM_EXCUSES: [(&str, &[&str]); 4] = [
+    ("10-", &["kept-volumes"]),
+    ("failed-hook-", &["no-rollback-past-hook"]),
+    ("new-data-", &["no-delete-hooks", "restart-for-data"]),
+    (
+        "renamed-claim-",
+        &["generated-passwords", "kept-volumes", "no-empty-start"],
+    ),
+];
+
+/// Returns the rows that the record with this file name must need, if they are known.
+type Excuses = fn(&str) -> Option<&'static [&'static str]>;
+
+fn helm_excuses(name: &str) -> &'static [&'static str] {
+    let found = HELM_EXCUSES.iter().find(|(start, _)| name.starts_with(start));
+    found.map_or(&[], |(_, rows)| rows)
+}
+
+fn fault(verdict: &Verdict, excuses: Option<&[&str]>) -> Option<String> {
+    if let Some(difference) = &verdict.difference {
+        return Some(difference.to_string());
+    }
+    let needed = Vec::from_iter(verdict.excused.iter().copied());
+    excuses
+        .filter(|rows| *rows != needed)
+        .map(|rows| format!("needs the rows {needed:?}, instead of {rows:?}"))
+}
+
 /// The lives of a folder mostly wait, so they run side by side in one test.
-fn all_agree<J: Judge>(candidate: &Candidate, folder: &str) -> Result<(), Failed> {
+fn all_agree<J: Judge>(candidate: &Candidate, folder: &str, excuses: Excuses) -> Result<(), Failed> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("records").join(folder);
     let files = fs::read_dir(folder)?
         .map(|entry| Ok(entry?.path()))
@@ -26,7 +55,7 @@ fn all_agree<J: Judge>(candidate: &Candidate, folder: &str) -> Result<(), Failed
         Ok(verdict) => Some(format!(
             "{}: {}\n{}",
             file.display(),
-            verdict.difference?,
+            fault(&verdict, excuses(&file.file_name()?.to_string_lossy()))?,
             verdict.transcript
         )),
         Err(error) => Some(format!("{}: {error}\n", file.display())),
@@ -67,20 +96,20 @@ fn main() -> ExitCode {
             "lives on one host agree with Compose",
             1,
             "one-host",
-            all_agree::<Compose>,
+            |candidate, folder| all_agree::<Compose>(candidate, folder, |_| None),
         ),
         trial(
             "lives on three hosts agree with Compose",
             3,
             "three-hosts",
-            all_agree::<Compose>,
+            |candidate, folder| all_agree::<Compose>(candidate, folder, |_| None),
         ),
         // Without helm, `tests/run` skips this test by its name.
         trial(
             "recorded lives of manifests or a chart of helm agree with Kubernetes",
             1,
             "helm",
-            all_agree::<Kubernetes>,
+            |candidate, folder| all_agree::<Kubernetes>(candidate, folder, |name| Some(helm_excuses(name))),
         ),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials.into()).exit_code()

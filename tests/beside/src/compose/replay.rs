@@ -49,6 +49,7 @@ pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdi
             break;
         }
         let Ending::Taken(output) = replay.take(step.clone())? else {
+            replay.verdict.ends_early = true;
             break;
         };
         let ending =

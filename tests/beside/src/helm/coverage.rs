@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::life::{Life, Step};
+use super::life::{Life, Step, Verb};
 
 /// Texts by which the habits show in the files.
 const HABITS: &[&str] = &[
@@ -14,9 +14,14 @@ const HABITS: &[&str] = &[
     ".Release.Revision",
     "PersistentVolumeClaim",
     "checksum",
+    "configMapGenerator",
     "dependencies",
+    "fail ",
+    "key: url",
     "lookup",
+    "newTag",
     "post-install",
+    "post-install,post-upgrade,post-rollback",
     "post-rollback",
     "post-upgrade",
     "pre-delete",
@@ -35,7 +40,14 @@ pub(super) fn count(lives: &[Life]) -> BTreeMap<String, usize> {
             .iter()
             .filter(|habit| life.files.values().any(|text| text.contains(**habit)));
         let mut items: BTreeSet<String> = habits.map(ToString::to_string).collect();
+        items.extend(life.packaged.then(|| "packaged".to_owned()));
+        if matches!(life.steps.first(), Some(Step::Command { run: Verb::Apply, flags }) if flags != "-f .") {
+            items.insert("first only a ConfigMap or Secret".to_owned());
+        }
         for step in &life.steps {
+            if let Step::Edit { edit, .. } = step {
+                items.insert(format!("edit {edit}"));
+            }
             items.insert(step.verb());
             if let Step::Command { flags, .. } = step {
                 let flags = flags.split(' ').filter(|word| word.starts_with("--"));
@@ -57,7 +69,7 @@ mod tests {
     #[test]
     fn each_habit_and_command_is_drawn() {
         let counts = count(&Vec::from_iter((1..=200).map(draw)));
-        let verbs = [
+        let others = [
             "install",
             "upgrade",
             "rollback",
@@ -65,8 +77,13 @@ mod tests {
             "apply",
             "prune",
             "delete",
+            "packaged",
+            "first only a ConfigMap or Secret",
+            "edit values.yaml",
+            "upgrade --reuse-values",
+            "upgrade --set-file",
         ];
-        for item in HABITS.iter().chain(&verbs) {
+        for item in HABITS.iter().chain(&others) {
             assert!(counts.contains_key(*item), "{item}");
         }
     }

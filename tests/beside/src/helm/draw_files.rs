@@ -2,8 +2,8 @@
 //!
 //! Each object has a file and each variable a line, so that commands can name them and a life can shrink.
 
-use super::life::Files;
-use super::player::{PASSWORD_LENGTH, PEERS};
+use super::life::{Files, KUSTOMIZATION};
+use super::player::{AROUND_PASSWORD, PASSWORD_LENGTH, PEERS};
 use crate::dice::Dice;
 use crate::registry::ADDRESS;
 
@@ -38,7 +38,7 @@ const FACTS: [(usize, &str, &str); 8] = [
         r#"{{ .Capabilities.APIVersions.Has "gateway.networking.k8s.io/v1" }}"#,
     ),
 ];
-const HOOK_EVENTS: [&str; 9] = [
+const HOOK_EVENTS: [&str; 10] = [
     "pre-install",
     "post-install",
     "pre-upgrade",
@@ -46,6 +46,7 @@ const HOOK_EVENTS: [&str; 9] = [
     "pre-install,pre-upgrade",
     "post-install,post-upgrade",
     "post-install,pre-upgrade",
+    "post-install,post-upgrade,post-rollback",
     "pre-delete",
     "post-rollback",
 ];
@@ -91,9 +92,11 @@ impl Pod {
         self
     }
 
-    fn read_password(&mut self) {
-        self.variables
-            .push("{name: APP_PASSWORD, valueFrom: {secretKeyRef: {name: login, key: password}}}".into());
+    fn read_secret(&mut self, key: &str) {
+        self.variables.push(format!(
+            "{{name: APP_{}, valueFrom: {{secretKeyRef: {{name: login, key: {key}}}}}}}",
+            key.to_uppercase()
+        ));
     }
 
     fn read_config(&mut self, dice: &mut Dice) {
@@ -205,10 +208,20 @@ fn generated_secret(dice: &mut Dice) -> String {
     let mut text = format!("{{{{- $password := randAlphaNum {PASSWORD_LENGTH} }}}}\n");
     if dice.percent(70) {
         text += "{{- with lookup \"v1\" \"Secret\" .Release.Namespace \"login\" }}\n";
-        text += "{{- $password = b64dec .data.password }}\n{{- end }}\n";
+        text += "{{- $password = b64dec .data.password }}\n";
+        // The charts of Bitnami do this.
+        if dice.percent(50) {
+            text += "{{- else }}\n";
+            text += &only_if(
+                "and .Release.IsUpgrade (not .Values.password)",
+                "{{- fail \"give the current password\" }}\n",
+            );
+        }
+        text += "{{- end }}\n";
     }
-    text + &head("v1", "Secret", "login")
-        + "data:\n  password: {{ .Values.password | default $password | b64enc }}\n"
+    text + "{{- $password = .Values.password | default $password }}\n"
+        + &head("v1", "Secret", "login")
+        + "data:\n  password: {{ b64enc $password }}\n"
 }
 
 fn draw_jobs(dice: &mut Dice, add: &mut impl FnMut(&str, String)) {
@@ -272,9 +285,16 @@ pub(super) fn draw_chart(dice: &mut Dice) -> Files {
         }
     }
     if dice.percent(60) {
-        add("templates/credentials.yaml", generated_secret(dice));
-        web.read_password();
-        db.read_password();
+        let mut secret = generated_secret(dice);
+        if dice.percent(35) {
+            let (start, end) = AROUND_PASSWORD;
+            secret += &format!("  url: {{{{ print {start:?} $password {end:?} | b64enc }}}}\n");
+            web.read_secret("url");
+        } else {
+            web.read_secret("password");
+        }
+        db.read_secret("password");
+        add("templates/credentials.yaml", secret);
     }
     if dice.percent(60) {
         let keep = dice.percent(30).then_some("helm.sh/resource-policy: keep");
@@ -327,6 +347,7 @@ pub(super) fn draw_chart(dice: &mut Dice) -> Files {
         format!("{VALUES}persistence: {}\n", dice.percent(50)),
     );
     add("production.yaml", "mode: production\npersistence: true\n".into());
+    add("mode.txt", "from-file".into());
     files
 }
 
@@ -345,7 +366,7 @@ pub(super) fn draw_manifests(dice: &mut Dice) -> Files {
             "credentials.yaml",
             head("v1", "Secret", "login") + "stringData: {password: word-1.0.0}\n",
         );
-        web.read_password();
+        web.read_secret("password");
     }
     if dice.percent(40) {
         add("claim.yaml", claim("data", &[]));
@@ -367,6 +388,19 @@ pub(super) fn draw_manifests(dice: &mut Dice) -> Files {
             .workload("Deployment", "worker", "1"),
     );
     files
+}
+
+/// Makes the manifests the resources of a kustomization. The name of a generated ConfigMap changes with its data.
+pub(super) fn kustomize(dice: &mut Dice, files: &mut Files) {
+    let mut text = String::new();
+    if files.remove("config.yaml").is_some() {
+        text += "configMapGenerator: [{name: settings, literals: [color=red-1.0.0]}]\n";
+    }
+    if dice.percent(50) {
+        text += &format!("images: [{{name: '{ADDRESS}/app', newTag: '2'}}]\n");
+    }
+    text += &block(0, "resources", "- ", &Vec::from_iter(files.keys()));
+    files.insert(KUSTOMIZATION.to_owned(), text);
 }
 
 /// Whether the other files work without this one.

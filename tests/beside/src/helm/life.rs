@@ -20,6 +20,8 @@ const PRUNED_KINDS: [&str; 7] = [
     "core/v1/PersistentVolumeClaim",
 ];
 
+pub(super) const KUSTOMIZATION: &str = "kustomization.yaml";
+
 pub(super) type Record = crate::record::Record<Life>;
 /// The texts of files by their paths.
 pub(super) type Files = BTreeMap<String, String>;
@@ -28,6 +30,9 @@ pub(super) type Files = BTreeMap<String, String>;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Life {
+    /// Whether the chart is packaged before each deploy, and comes from the registry.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) packaged: bool,
     pub(super) files: Files,
     pub(super) steps: Vec<Step>,
 }
@@ -41,7 +46,7 @@ pub(super) enum Step {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         flags: String,
     },
-    /// Replaces a text in a file.
+    /// Replaces a text, which the file must have.
     Edit { edit: String, from: String, to: String },
     /// Removes a file.
     Remove { remove: String },
@@ -67,10 +72,10 @@ impl Verb {
         }
     }
 
-    pub(super) fn for_kubernetes(self) -> String {
+    pub(super) fn for_kubernetes(self, chart: &str) -> String {
         match self {
-            Self::Install => format!("helm install {RELEASE} ."),
-            Self::Upgrade => format!("helm upgrade --install {RELEASE} ."),
+            Self::Install => format!("helm install {RELEASE} {chart}"),
+            Self::Upgrade => format!("helm upgrade --install {RELEASE} {chart}"),
             Self::Rollback => format!("helm rollback {RELEASE}"),
             Self::Uninstall => format!("helm uninstall {RELEASE}"),
             Self::Apply => "kubectl apply".to_owned(),
@@ -82,11 +87,9 @@ impl Verb {
         }
     }
 
-    pub(super) fn for_rswarm(self) -> String {
+    pub(super) fn for_rswarm(self, chart: &str) -> String {
         match self {
-            Self::Install => format!("up -p {RELEASE} -f ."),
-            // The row `kept-objects` of the list.
-            Self::Upgrade => format!("up -p {RELEASE} -f . --prune"),
+            Self::Install | Self::Upgrade => format!("up -p {RELEASE} -f {chart}"),
             Self::Rollback => format!("stack rollback {RELEASE}"),
             Self::Uninstall | Self::Delete => format!("down -p {RELEASE}"),
             Self::Apply => format!("up -p {RELEASE}"),
@@ -96,6 +99,10 @@ impl Verb {
 }
 
 impl Step {
+    pub(super) fn runs(&self, verb: Verb) -> bool {
+        matches!(self, Self::Command { run, .. } if *run == verb)
+    }
+
     pub(super) fn verb(&self) -> String {
         match self {
             Self::Command { run, .. } => format!("{run:?}").to_lowercase(),

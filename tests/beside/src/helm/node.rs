@@ -6,13 +6,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, fs, io, thread};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::{Value, json};
 
 use super::draw_files::draw_manifests;
 use super::life::{Life, Record, Verb};
-use super::player::{Player, System, folder_of_helm};
+use super::player::{NOBODY, PASSWORD, Player, System, folder_of};
 use crate::dice::Dice;
-use crate::observation::Observation;
+use crate::observation::{Observation, View};
 use crate::record::{Answer, failure};
 use crate::registry::ADDRESS;
 use crate::site::{COMMAND_LIMIT, POLL_INTERVAL, Site, succeeded};
@@ -24,6 +25,18 @@ const REST: Duration = Duration::from_secs(3);
 /// Interval between two questions to the API.
 const API_INTERVAL: Duration = Duration::from_secs(1);
 const SOCKET: &str = "api.sock";
+/// Words of a command, and reasons of events, which tell that the node was too slow or broken. No drawn life causes them.
+const TROUBLE_WORDS: [&str; 8] = [
+    "timed out",
+    "timeout",
+    "deadline",
+    "connection re",
+    "unreachable",
+    "etcdserver",
+    "the server is currently unable",
+    "has been modified",
+];
+const TROUBLE_EVENTS: [&str; 4] = ["Failed", "BackOff", "Evicted", "TaintManagerEviction"];
 
 pub(super) struct Node {
     script: Child,
@@ -37,7 +50,7 @@ impl Node {
     pub(super) fn start(programs: &Path) -> io::Result<Self> {
         let mut site = Site::new(programs, 1)?;
         site.add_programs(programs);
-        site.add_programs(&folder_of_helm()?);
+        site.add_programs(&folder_of("helm")?);
         let host = site.hosts.host(1);
         let file = host.dir().join("node.sh");
         fs::write(&file, include_str!("node.sh"))?;
@@ -85,6 +98,7 @@ impl Node {
     /// Two broken systems would agree, so the judge must show that one pod reaches another by the name of its Service.
     fn prove(&self) -> io::Result<()> {
         let record = self.ask(&Life {
+            packaged: false,
             files: draw_manifests(&mut Dice(0)),
             steps: vec![Verb::Apply.with("-f .")],
         })?;
@@ -158,21 +172,37 @@ impl Node {
     }
 
     fn play(&self, namespace: &str, life: &Life) -> io::Result<Vec<Answer>> {
-        let mut player = Player::new(&self.site, System::Kubernetes { namespace }, &life.files)?;
+        let mut player = Player::new(&self.site, System::Kubernetes { namespace }, life)?;
         let mut answers = Vec::new();
         for step in &life.steps {
             let output = player.take(step)?;
             let rest = if output.is_some() { REST } else { Duration::ZERO };
+            let failure = failure(step, output)?;
+            if let Some(why) = failure.as_ref().filter(|why| tells_of_trouble(why)) {
+                return Err(io::Error::other(format!(
+                    "the node is disturbed in {step}: {why}"
+                )));
+            }
             answers.push(Answer {
-                failure: failure(step, output)?,
+                failure,
                 seen: self.settle(namespace, &mut player, rest)?,
             });
             player.watch.end_step();
         }
-        Ok(answers)
+        let events = self.list("api/v1", namespace, "events")?;
+        match events
+            .iter()
+            .find(|event| TROUBLE_EVENTS.iter().any(|reason| event["reason"] == *reason))
+        {
+            Some(event) => Err(io::Error::other(format!(
+                "the node is disturbed: {}",
+                event["message"]
+            ))),
+            None => Ok(answers),
+        }
     }
 
-    /// Waits until Kubernetes has nothing left to do. Its API only tells when to look, and which folder a claim has.
+    /// Waits until Kubernetes has nothing left to do. Its API tells when to look, which folder a claim has, and what a new pod would get.
     fn settle(&self, namespace: &str, player: &mut Player, rest: Duration) -> io::Result<Observation> {
         let (began, mut last) = (Instant::now(), None);
         while began.elapsed() < COMMAND_LIMIT {
@@ -180,7 +210,13 @@ impl Node {
             let is_done = !player.watch.has_unfinished_runs()
                 && self.is_done(namespace, player.watch.running().len())?;
             let claims = if is_done { self.claims(namespace)? } else { None };
-            last = match (claims.map(|claims| player.observe(&claims)), last) {
+            let mut seen = None;
+            if let Some(claims) = claims {
+                let services = self.list("api/v1", namespace, "services")?;
+                seen = Some(player.observe(&claims, self.keys(namespace)?))
+                    .filter(|seen| answers_fit(seen, &services));
+            }
+            last = match (seen, last) {
                 (Some(seen), Some((earlier, since))) if seen == earlier => {
                     if Instant::now() >= since + rest {
                         return Ok(seen);
@@ -223,6 +259,31 @@ impl Node {
                 .all(has_ended))
     }
 
+    /// The keys of the drawn ConfigMap and Secret.
+    fn keys(&self, namespace: &str) -> io::Result<View> {
+        let read = |kind: &str, name: &str, key: &str| -> io::Result<Option<String>> {
+            let found = self.list(
+                "api/v1",
+                namespace,
+                &format!("{kind}?fieldSelector=metadata.name={name}"),
+            )?;
+            Ok(found
+                .first()
+                .and_then(|object| object["data"][key].as_str().map(str::to_owned)))
+        };
+        let mut keys = View::from_iter(
+            read("configmaps", "settings", "color")?.map(|color| ("color".to_owned(), color)),
+        );
+        if let Some(encoded) = read("secrets", "login", PASSWORD)? {
+            let password = BASE64_STANDARD.decode(encoded).map_err(io::Error::other)?;
+            keys.insert(
+                PASSWORD.to_owned(),
+                String::from_utf8_lossy(&password).into_owned(),
+            );
+        }
+        Ok(keys)
+    }
+
     /// The claims with their folders, or nothing while one comes or goes.
     fn claims(&self, namespace: &str) -> io::Result<Option<Vec<(String, PathBuf)>>> {
         let place = |claim: &Value| {
@@ -242,10 +303,69 @@ impl Node {
     }
 }
 
+fn tells_of_trouble(failure: &str) -> bool {
+    TROUBLE_WORDS
+        .iter()
+        .any(|words| failure.to_lowercase().contains(words))
+}
+
+/// Whether exactly those addresses answer that name a Service with a running pod. Otherwise a call was too slow, or kube-proxy or CoreDNS lags.
+fn answers_fit(seen: &Observation, services: &[Value]) -> bool {
+    let has_server = |address: &str| {
+        services.iter().any(|service| {
+            address
+                .split(['.', ':'])
+                .any(|name| service["metadata"]["name"] == name)
+                && service["spec"]["selector"]["app"]
+                    .as_str()
+                    .is_some_and(|app| seen.0.contains_key(app))
+        })
+    };
+    seen.0.values().flatten().all(|(aspect, answers)| {
+        aspect.strip_prefix("answer ").is_none_or(|address| {
+            answers
+                .iter()
+                .all(|answer| (answer != NOBODY) == has_server(address))
+        })
+    })
+}
+
 impl Drop for Node {
     fn drop(&mut self) {
         // The script may have ended already. All programs and pods end with it.
         let _ = self.script.kill();
         let _ = self.script.wait();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_call_or_a_late_proxy_is_no_answer() {
+        let services = [json!({"metadata": {"name": "api"}, "spec": {"selector": {"app": "web"}}})];
+        for (text, fits) in [
+            ("{web: {}, worker: {answer api.shop: [web]}}", true),
+            ("{web: {}, worker: {answer api.shop: [nobody]}}", false),
+            ("{worker: {answer api.shop: [nobody]}}", true),
+            ("{web: {}, worker: {answer gone: [web]}}", false),
+        ] {
+            assert_eq!(
+                answers_fit(&serde_yaml::from_str(text).unwrap(), &services),
+                fits,
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_slow_api_is_no_failure_of_a_command() {
+        assert!(tells_of_trouble(
+            "Error: UPGRADE FAILED: etcdserver: request timed out"
+        ));
+        assert!(!tells_of_trouble(
+            "Error: UPGRADE FAILED: pre-upgrade hooks failed"
+        ));
     }
 }

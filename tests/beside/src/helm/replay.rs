@@ -5,10 +5,10 @@ use std::{fs, io, thread};
 
 use hosts::CommandOutput;
 
-use super::excuses::History;
-use super::life::{RELEASE, Record, Step};
-use super::player::{Player, System, folder_of_helm};
-use crate::observation::{DISK, Mismatch, Observation};
+use super::excuses::{DELETE_HOOK, History, WayOn};
+use super::life::{KUSTOMIZATION, Life, RELEASE, Record, Step};
+use super::player::{OBJECTS, Player, System, folder_of};
+use crate::observation::{DISK, Mismatch, Observation, View};
 use crate::process::entries;
 use crate::site::Site;
 use crate::verdict::{Candidate, HOLD, LONG_HOLD, Verdict, Wait, other_ending};
@@ -18,34 +18,52 @@ struct Replay<'a> {
     site: &'a Site,
     player: Player<'a>,
     last: Observation,
+    /// Whether rswarm has warned of a hook for deletes.
+    has_warned: bool,
     verdict: Verdict,
 }
 
+/// The end of a step, after the refusals that the list allows.
+enum Ending {
+    Taken(Option<CommandOutput>),
+    LifeEnds,
+}
+
 pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdict> {
-    let site = &cluster(candidate)?;
+    let site = &cluster(candidate, &record.life)?;
     let player = Player::new(
         site,
         System::Rswarm {
             program: &candidate.rswarm,
         },
-        &record.life.files,
+        &record.life,
     )?;
     let mut replay = Replay {
         candidate,
         site,
         player,
         last: Observation::default(),
+        has_warned: false,
         verdict: Verdict::default(),
     };
     let mut seen = Vec::new();
     for (index, step) in record.life.steps.iter().enumerate() {
+        let failure = record.answers[index].failure.as_deref();
+        replay.verdict.unjudged = failure.and_then(defect_of_judge);
+        if replay.verdict.unjudged.is_some() {
+            break;
+        }
         let history = History {
+            life: &record.life,
             answers: &record.answers,
             seen: &seen,
+            has_warned: replay.has_warned,
         };
-        let output = replay.take_past_guard(step, &history)?;
-        let ending =
-            output.and_then(|output| other_ending(&output, record.answers[index].failure.as_deref()));
+        let Ending::Taken(output) = replay.take_past_guard(step, &history)? else {
+            replay.verdict.ends_early = true;
+            break;
+        };
+        let ending = output.and_then(|output| other_ending(&output, failure));
         replay.verdict.difference = candidate.difference(index, step, &step.verb(), ending, || {
             replay.settle(step, &history)
         });
@@ -59,9 +77,19 @@ pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdi
     Ok(replay.verdict)
 }
 
-fn cluster(candidate: &Candidate) -> io::Result<Site> {
+/// Names the defect by which Helm has failed a sound command. Such an answer is no expectation.
+fn defect_of_judge(failure: &str) -> Option<&'static str> {
+    failure
+        .contains("another operation (install/upgrade/rollback) is in progress")
+        .then_some("keeps a release locked after a failed rollback")
+}
+
+fn cluster(candidate: &Candidate, life: &Life) -> io::Result<Site> {
     let mut site = Site::new(&candidate.rswarm, candidate.hosts)?;
-    site.add_programs(&folder_of_helm()?);
+    if life.files.contains_key(KUSTOMIZATION) {
+        site.add_programs(&folder_of("kubectl")?);
+    }
+    site.add_programs(&folder_of("helm")?);
     for host in site.hosts.all() {
         // The question for a Service that is gone stays on the host.
         let file = host.dir().join("resolv.conf");
@@ -104,13 +132,18 @@ impl Replay<'_> {
             .iter()
             .flat_map(|host| entries(&host.data().join("volumes")));
         let claims = Vec::from_iter(volumes.map(|(name, path)| (claim_of(&name), path.join("_data"))));
-        self.player.observe(&claims)
+        self.player.observe(&claims, View::new())
     }
 
     fn take(&mut self, step: &Step) -> io::Result<Option<CommandOutput>> {
         self.verdict.transcript += &format!("  step {}: {step}\n", self.player.watch.step);
         let output = self.player.take(step)?;
         if let Some(output) = &output {
+            self.has_warned |= output
+                .err
+                .to_lowercase()
+                .lines()
+                .any(|line| line.starts_with("warning") && line.contains(DELETE_HOOK));
             self.verdict
                 .transcript
                 .extend(output.all().lines().map(|line| format!("    > {line}\n")));
@@ -119,19 +152,30 @@ impl Replay<'_> {
     }
 
     /// Repeats a command with the flag that its refusal names, if the list allows the refusal and nothing has changed.
-    fn take_past_guard(&mut self, step: &Step, history: &History) -> io::Result<Option<CommandOutput>> {
+    fn take_past_guard(&mut self, step: &Step, history: &History) -> io::Result<Ending> {
         let before = self.observe();
         let output = self.take(step)?;
+        if output.as_ref().is_some_and(CommandOutput::ok)
+            && let Some(row) = history.excuse_success(&self.observe())
+        {
+            self.verdict.excused.insert(row);
+            return Ok(Ending::LifeEnds);
+        }
         let refusal = output.as_ref().filter(|output| output.code == Some(1));
         let excuse = refusal.and_then(|output| history.excuse_refusal(&output.err, &before));
-        if let (Some((row, flag)), Step::Command { run, flags }) = (excuse, step) {
+        if let (Some((row, way_on)), Step::Command { run, flags }) = (excuse, step) {
             thread::sleep(HOLD);
             if self.observe() == before {
                 self.verdict.excused.insert(row);
-                return self.take(&run.with(&format!("{flags} {flag}")));
+                return match way_on {
+                    WayOn::Flag(flag) => self
+                        .take(&run.with(&format!("{flags} {flag}")))
+                        .map(Ending::Taken),
+                    WayOn::End => Ok(Ending::LifeEnds),
+                };
             }
         }
-        Ok(output)
+        Ok(Ending::Taken(output))
     }
 
     /// Waits until the containers agree with the record for a while. Returns the mismatches that outlast the patience.
@@ -141,7 +185,7 @@ impl Replay<'_> {
         loop {
             self.last = self.observe();
             let (mut mismatches, mut excused) = (history.expected().mismatches(&self.last), Vec::new());
-            mismatches.retain(|mismatch| !is_unused_claim(mismatch));
+            mismatches.retain(|mismatch| mismatch.subject != OBJECTS && !is_unused_claim(mismatch));
             mismatches.retain(|mismatch| {
                 let row = history.excuse(mismatch, &self.last);
                 excused.extend(row);
