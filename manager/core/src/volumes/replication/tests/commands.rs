@@ -283,12 +283,12 @@ fn generated_secrets_change_together_with_the_files() {
     hosts.steps(10);
     for (line, wanted) in [
         (restore("shop_b", "", "shop=a"), "ok shop_b"),
-        (restore("shop_b", "", "shop=b"), "from the same time"),
+        (restore("shop_b", "", "shop=b"), "ok shop_b b1 on 1. other values"),
         (restore("shop_b", "", "=a"), "does not own the volume"),
         (restore("shop_b", "", "b0"), "add --keep-secrets"),
         (restore("blog_a", "", "shop=a"), "does not own the volume"),
         (restore("shop_a", "to=copy", "shop=a"), "ok copy"),
-        (restore("shop_a", "to=copy", "shop=b"), "--to changes no secret"),
+        (restore("shop_a", "to=copy", "shop=b"), "ok copy b1 on 1. other values"),
         (restore("shop_b", "", &format!("shop={}", "x".repeat(model::spec::SECRET_MAX + 1))), "are malformed"),
     ] {
         let kept = line.replace(" | ", " keep= | ");
