@@ -56,6 +56,14 @@ impl TaskSpec {
         (&self.restart, &self.depends_on, of_companions)
     }
 
+    /// Whether the start rules of a task can become those of `other` while its containers run. A pod, which has a named container,
+    /// does so for its dependencies, because the hooks of its chart come and go.
+    pub fn takes_start_rules_of(&self, other: &Self) -> bool {
+        let (own, new) = (self.start_rules(), other.start_rules());
+        let is_pod = !self.container_name.is_empty() && (own.0, &own.2) == (new.0, &new.2);
+        own != new && (self.life() == Life::Compose || is_pod)
+    }
+
     /// Copies the [`Self::start_rules`] of a spec with the same containers.
     pub fn take_start_rules(&mut self, from: &Self) {
         self.restart = from.restart.clone();

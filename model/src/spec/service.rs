@@ -222,11 +222,10 @@ impl TaskSpec {
     }
 
     /// Whether two specs give the same containers. The standbys and backups of volumes have no effect on a container, and neither
-    /// have the [`Self::start_rules`] of a Compose service.
+    /// have the rules of [`Self::takes_start_rules_of`].
     pub fn runs_like(&self, other: &Self) -> bool {
         let is_protected = |spec: &Self| spec.mounts().any(super::Mount::has_protection);
-        let has_other_rules =
-            self.life() == super::Life::Compose && self.start_rules() != other.start_rules();
+        let has_other_rules = self.takes_start_rules_of(other);
         let bare = |spec: &Self| {
             let mut spec = spec.clone();
             if has_other_rules {

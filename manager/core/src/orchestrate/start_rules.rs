@@ -1,4 +1,4 @@
-//! Gives the tasks of a Compose service its present restart policy and dependencies, without replacing their containers.
+//! Gives the tasks of a Compose service or a pod its present restart policy and dependencies, without replacing their containers.
 
 use std::sync::Arc;
 
@@ -10,11 +10,11 @@ use crate::state::Scratch;
 /// Updates the tasks that run the containers of the present spec. Nodes restart containers too, so the rules must be in the task.
 pub(super) fn hand_down(scratch: &mut Scratch, service: &Service) {
     let wanted = &service.spec.task;
-    if wanted.life() == Life::Swarm {
+    if wanted.life() == Life::Swarm && wanted.container_name.is_empty() {
         return;
     }
     let tasks = scratch.tasks_of_service(service.id);
-    let behind = tasks.filter(|t| t.spec.start_rules() != wanted.start_rules() && t.spec.runs_like(wanted));
+    let behind = tasks.filter(|t| t.spec.takes_start_rules_of(wanted) && t.spec.runs_like(wanted));
     for id in Vec::from_iter(behind.map(|t| t.id)) {
         if scratch.has_room(service.id) {
             scratch.edit_task(id, |t| Arc::make_mut(&mut t.spec).take_start_rules(wanted));

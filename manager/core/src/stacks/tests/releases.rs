@@ -169,3 +169,26 @@ fn a_hook_runs_at_each_of_its_events_and_at_no_other() {
         assert!(!admit::has_failed_hook(&sim.state, "shop"));
     }
 }
+
+#[test]
+fn a_hook_that_comes_or_goes_replaces_no_pod() {
+    let mut sim = Sim::new(2);
+    let mut tasks = Vec::new();
+    for (revision, has_hook) in [(1, false), (2, true), (3, false)] {
+        let stack = released(revision, |stack, _| {
+            stack.services[1].task.container_name = "main".into();
+            if has_hook {
+                add_job(stack, "shop_hook");
+                stack.services[1].task.depends_on.push(model::spec::Dependency {
+                    service: "shop_hook".into(),
+                    condition: model::spec::DependencyCondition::Completed,
+                    optional: false,
+                    restart: false,
+                });
+            }
+        });
+        sim.deploys(stack, false);
+        tasks.push(sim.files_of("shop_db").0);
+    }
+    assert_eq!(tasks, [tasks[0]; 3]);
+}
