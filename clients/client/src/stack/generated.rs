@@ -41,17 +41,34 @@ pub(super) fn mark(
         let why = "the files have no such secret: write the name of a Secret, or a name that `rswarm secret ls` shows";
         return Err((format!("--new-secrets={name}"), why));
     }
+    let names = |secret: &str| {
+        how.new_secrets
+            .iter()
+            .any(|name| name == "*" || means(name, secret))
+    };
     for spec in &mut stack.secrets {
         let file = file_of(&spec.name);
         let second = file.and_then(|file| file.second_data.as_deref());
         let is_doubtful = file.is_some_and(|file| how.has_helm_output || (file.is_of_helm && !how.has_chart));
-        let is_named = how.new_secrets.iter().any(|n| n == "*" || means(n, &spec.name));
-        let is_marked = spec.generated.is_some() || is_doubtful || (how.keeps_secrets && how.has_chart);
+        let is_named = names(&spec.name);
+        let is_marked = spec.generated.is_some() || is_doubtful;
         // The options of a followed repository apply to each commit.
         let repeats = how.is_commit && second.is_some();
+        // A hash may be that of a generated password beside it, so neither changes alone.
+        let is_hash = spec.data.windows(4).any(|bytes| bytes == b"$2a$");
+        let object = file
+            .and_then(|file| file.key.split('.').next())
+            .unwrap_or_default();
+        let mut beside = secrets()
+            .filter(|own| own.name != spec.name && own.second_data.is_some() && own.is_key_of(object));
+        if is_hash && is_named && !repeats && second.is_some() && !beside.clone().all(|own| names(&own.name))
+        {
+            let why = "this hash may belong to a generated password of the same Secret: name the whole Secret, or set that password in the values";
+            return Err((format!("--new-secrets={}", spec.name), why));
+        }
         let wish = match (is_named, repeats) {
             _ if !is_marked => continue,
-            (true, true) if spec.data.windows(4).any(|bytes| bytes == b"$2a$") => SecretWish::Rehash,
+            (true, true) if is_hash && beside.next().is_none() => SecretWish::Rehash,
             (true, true) => SecretWish::Renew,
             (true, false) => SecretWish::Replace,
             _ if how.keeps_secrets => SecretWish::Retain,

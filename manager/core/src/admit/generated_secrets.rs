@@ -7,8 +7,10 @@ use model::SecretId;
 use model::object::{ObjectKind, Secret, Service};
 use model::spec::SecretWish::{Ask, Keep, Rehash, Renew, Replace, Retain};
 use model::spec::{
-    Generated, Mount, MountKind, STACK_LABEL, SecretSpec, ServiceSpec, StackSpec, words_of_secret,
+    Generated, Mount, MountKind, RestoreStage, STACK_LABEL, SecretSpec, ServiceSpec, StackSpec,
+    words_of_secret,
 };
+use sha2::{Digest, Sha256};
 
 use super::Refusal;
 use crate::network::routes::secret_named;
@@ -16,7 +18,7 @@ use crate::stacks::{self, generated};
 use crate::state::State;
 
 const OUTDATED: &str = "may have other inputs now, but a database would refuse a new password. Keep their values with --keep-secrets, or replace them with --new-secrets=NAME, or set their random parts in the values of the chart. For a certificate, name its whole Secret. `stack follow` replaces only certificates and hashes of bcrypt";
-const IN_ROLLBACK: &str = "keep their present values, because a rollback does not change data (`rswarm stack passwords --earlier` shows the others, and --set gives one back)";
+const IN_ROLLBACK: &str = "keep their present values, because a rollback does not change data (`rswarm stack passwords --earlier STACK NAME` shows the others, and `up --reuse-values --set KEY=VALUE --new-secrets=NAME` gives one back)";
 /// The lengths of a password that other secrets may contain. A shorter text occurs in them by chance.
 const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 6..=256;
 
@@ -47,6 +49,17 @@ fn has_other_inputs(last: &SecretSpec, data: &[u8], own: &Generated) -> bool {
     let (old, new) = (words_of_secret(&last.data), words_of_secret(data));
     match own.random_words {
         _ if differs(&was.names, &own.names) => true,
+        // Release 0.6.0 has stored a digest of the inputs together with the value.
+        None if was.inputs
+            == format!(
+                "{:x}",
+                Sha256::new_with_prefix(&own.inputs)
+                    .chain_update(&last.data)
+                    .finalize()
+            ) =>
+        {
+            false
+        }
         None => differs(&was.inputs, &own.inputs),
         // Random signs can split a word, but do not change the length.
         Some(_) if old.len() != new.len() => old.concat().len() != new.concat().len(),
@@ -79,6 +92,17 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         let mut own = match (spec.generated.take(), same) {
             (_, Some(last)) if last.generated.is_some() => was.clone(),
             (Some(own), _) if same.is_none() || own.wish != Retain => own,
+            (None, None)
+                if was
+                    .restore
+                    .as_ref()
+                    .is_some_and(|mark| mark.stage == RestoreStage::Restored) =>
+            {
+                return Err(refuse(format!(
+                    "a restore has brought back the secret {0}, and the values give it another password than the data has. Deploy once with the restored one, which `rswarm stack passwords {name} {0}` prints",
+                    spec.name
+                )));
+            }
             (None | Some(_), _) => continue,
         };
         let has_changed = last.is_some_and(|last| has_other_inputs(last, &spec.data, &own));
@@ -176,7 +200,7 @@ fn check_service(
         .flat_map(|r| r.spec.task.secrets());
     if gets_last && had != last.id && tried.any(|used| used.id == last.id) {
         return Err(format!(
-            "service {service} has gone back to an earlier value of the generated secret {name}. Set the value that its database knows (`rswarm stack passwords --earlier` shows them), or add --new-secrets={name}. To give it the present value, first run `rswarm service rm {service}`, which leaves all data"
+            "service {service} has gone back to an earlier value of the generated secret {name}. Set the value that its database knows (`rswarm stack passwords --earlier STACK {name}` shows them), or add --new-secrets={name}. To give it the present value, first run `rswarm service rm {service}`, which leaves all data"
         ));
     }
     Ok(())

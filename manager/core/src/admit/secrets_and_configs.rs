@@ -137,7 +137,14 @@ where
         return Ok((add::<Id, IS_SECRET>(scratch, spec, now, ids)?, verdict));
     };
     validate::labels(kind.as_str(), &spec.name, &spec.labels)?;
-    let mut new = Arc::unwrap_or_clone(old);
+    let (mut new, mut spec) = (Arc::unwrap_or_clone(old), spec);
+    // A generated value that the user gives back is still the one that the data needs.
+    let known = new
+        .spec
+        .generated
+        .clone()
+        .map(|own| model::spec::Generated { restore: None, ..own });
+    spec.generated = spec.generated.or(known);
     (new.spec, new.is_earlier) = (Arc::new(spec), false);
     scratch.put(new.into_object());
     Ok((key, verdict))

@@ -43,7 +43,7 @@ pub(super) struct ManifestArgs {
     /// Let the workloads reach the Services of this stack, by names such as db.STACK.svc (repeatable); '' means none [default: those of the last deploy]
     #[arg(long, value_name = "STACK", value_delimiter = ',')]
     reach: Vec<String>,
-    /// Keep the values that the stack has for all Secrets from Helm
+    /// Keep the values of generated secrets although their inputs have changed, and of all Secrets in the output of `helm template`
     #[arg(long)]
     keep_secrets: bool,
     /// Replace the values of all generated secrets, or of the named one (repeatable); a database may refuse its new password

@@ -38,7 +38,7 @@ pub(super) async fn run(client: &Client, args: &PasswordsArgs) -> Result<(), Fai
     }
     if names.is_empty() {
         return Err(Fail::new(format!(
-            "stack {stack} has no generated password. A password from your values is not printed, and `rswarm stack ls` shows the stacks"
+            "stack {stack} has no generated password. Other passwords are in your values, and `rswarm stack ls` shows the stacks"
         )));
     }
     let Some(wanted) = &args.name else {

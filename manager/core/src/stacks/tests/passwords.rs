@@ -45,6 +45,7 @@ fn only_set_and_new_secrets_change_a_password_and_no_value_is_lost() {
         ("set:x back up:b", "x a"),
         ("set:x back set:a up:b", "a x"),
         ("set:x down wait up:b", "x a"),
+        ("set:x set:a down wait up:b", "a x"),
         ("new:b back", "b a"),
         ("new:b new:c back:1", "c b a"),
         ("new:b wait set:a", "a b"),
@@ -80,6 +81,22 @@ fn a_rollback_says_that_it_keeps_a_password() {
                 .contains("shop_key keep their present values")
         );
     }
+}
+
+#[test]
+fn the_values_do_not_replace_a_password_that_a_restore_has_just_brought_back() {
+    let mut sim = Sim::new(2);
+    step(&mut sim, "up:a");
+    let mut secret = (*generated::of_stack(&sim.state, "shop")[0]).clone();
+    secret.spec = generated::marked(&secret.spec, model::spec::RestoreStage::Restored, 1, &[]);
+    let mut scratch = crate::state::Scratch::new(&sim.state);
+    scratch.put(Object::Secret(secret.into()));
+    sim.admit(Ok(Admitted::new(scratch, Vec::new())));
+    assert!(refusal(sim.tries(shop("one", "x"), false)).contains("a restore has brought back"));
+    ["set:a", "set:x"]
+        .into_iter()
+        .for_each(|word| step(&mut sim, word));
+    assert_eq!(values(&sim), "x a");
 }
 
 #[test]
