@@ -172,8 +172,14 @@ impl History<'_> {
             })
             .last()
             .is_some_and(|(step, _)| step.runs(Verb::Rollback));
+        let was_generated = self
+            .seen
+            .iter()
+            .flat_map(passwords)
+            .any(|value| value.starts_with(GENERATED));
         let is_remembered = passwords(before).next().is_some() || before.aspects(DISK).next().is_some();
-        (is_remembered && (of_helm.starts_with(GENERATED) || is_rolled_back)).then_some(last)
+        (is_remembered && (of_helm.starts_with(GENERATED) || (is_rolled_back && was_generated)))
+            .then_some(last)
     }
 
     /// Whether this job has run in Kubernetes as a hook of this uninstall, and rswarm has warned of it.
