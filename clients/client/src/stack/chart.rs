@@ -17,6 +17,8 @@ use super::render::RenderCall;
 
 /// Helm writes this, and the name of the template, before each document.
 const HELM_HEADING: &str = "\n---\n# Source: ";
+/// A shorter text occurs in a message by chance.
+const HIDDEN_BYTES_MIN: usize = 4;
 /// Helm loads no larger chart.
 const CHART_BYTES: usize = 100 << 20;
 
@@ -133,6 +135,14 @@ fn is_url(name: &str) -> bool {
         .any(|scheme| name.starts_with(scheme))
 }
 
+fn without_login(url: &str) -> String {
+    let parts = url.split_once("://").and_then(|(scheme, rest)| {
+        let at = rest.split('/').next()?.rfind('@')?;
+        Some(format!("{scheme}://{}", &rest[at + 1..]))
+    });
+    parts.unwrap_or_else(|| url.to_owned())
+}
+
 /// The name of the chart, if only `helm` can fetch what `name` means: a URL, or `REPOSITORY/CHART` where no file has that name.
 pub(super) fn remote_name(machine: &Machine, name: &str, choices: &ChartChoices) -> Option<String> {
     let parts = Vec::from_iter(name.split('/'));
@@ -142,7 +152,7 @@ pub(super) fn remote_name(machine: &Machine, name: &str, choices: &ChartChoices)
         let has_form = parts.len() == 2 && !parts[0].is_empty() && !parts[0].starts_with('.');
         has_form && !last.is_empty() && !last.contains('.') && is_missing(name)
     };
-    let is_remote = is_url(name) || choices.has_repository() || is_in_repository();
+    let is_remote = is_url(name) || (choices.has_repository() && !name.contains('.')) || is_in_repository();
     if !is_remote || machine.renderer.is_none() || machine.is_commit() {
         return None;
     }
@@ -207,7 +217,7 @@ impl Chart {
     /// A chart that is not fetched yet.
     pub(super) fn remote(place: &str, name: String) -> Self {
         Self {
-            shown: place.to_owned(),
+            shown: without_login(place),
             name,
             place: place.to_owned(),
             is_remote: true,
@@ -387,7 +397,7 @@ fn hide(key: &str, value: &Value, hidden: &mut Vec<String>) {
             .iter()
             .for_each(|(inner, value)| hide(&format!("{key}.{inner}"), value, hidden)),
         Value::Array(all) => all.iter().for_each(|value| hide(key, value, hidden)),
-        Value::String(text) if text.is_empty() => {}
+        Value::String(text) if text.len() < HIDDEN_BYTES_MIN => {}
         Value::String(text) if is_password(key.to_ascii_lowercase()) => hidden.push(text.clone()),
         Value::String(text) => hidden.extend([format!("'{text}'"), format!("\"{text}\"")]),
         Value::Null | Value::Bool(_) | Value::Number(_) => {}
@@ -491,13 +501,25 @@ mod tests {
     }
 
     #[test]
+    fn a_message_has_no_login_of_a_url() {
+        assert_eq!(
+            without_login("https://ann:s3cret@charts.test/a.tgz"),
+            "https://charts.test/a.tgz"
+        );
+        assert_eq!(
+            without_login("oci://charts.test/a@sha256:1"),
+            "oci://charts.test/a@sha256:1"
+        );
+    }
+
+    #[test]
     fn passwords_are_hidden_anywhere_and_other_values_in_quotes() {
         let mut hidden = Vec::new();
         hide(
             "",
-            &json!({"auth": {"Password": "s3cret"}, "hosts": ["a"], "port": 1, "token": ""}),
+            &json!({"auth": {"Password": "s3cret"}, "hosts": ["mail", "a"], "port": 1, "token": ""}),
             &mut hidden,
         );
-        assert_eq!(hidden, ["s3cret", "'a'", "\"a\""]);
+        assert_eq!(hidden, ["s3cret", "'mail'", "\"mail\""]);
     }
 }

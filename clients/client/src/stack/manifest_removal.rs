@@ -24,7 +24,7 @@ pub struct ManifestRemoval {
     pub request: Option<DeployStackRequest>,
 }
 
-/// Plans the removal of the manifests that `options` name. Absent: the files are no manifests, or they can only mean the whole stack.
+/// Plans the removal of the manifests that `options` name. Absent: the files are no manifests, or they mean the whole stack, as with `prune`.
 ///
 /// # Errors
 /// A file cannot be read, the stack is a release of another chart, or the other objects cannot do without those of the files.
@@ -38,18 +38,26 @@ pub async fn manifest_removal<F: Frontend>(
     let Some(NamedObjects {
         of_files: named,
         charts,
+        remote,
     }) = found.named_objects()?
     else {
         return Ok(None);
     };
     let stack = found.outer_name();
     let known = KnownRelease::read(client, &stack).await?;
+    let is_known = charts.iter().all(|name| known.release.charts.contains_key(name));
+    if let Some(name) = remote.filter(|_| !is_known && !known.services.is_empty()) {
+        return Err(StackError::Refused(format!(
+            "nothing was removed: there is no file {name}, and stack {stack} has no such chart. `rswarm down -p {stack}` removes all of it"
+        ))
+        .into());
+    }
     if !known.release.knows_objects() {
         let workloads = named.iter().filter(|object| object.is_workload());
         let keys = workloads.flat_map(|own| {
             ["", "_install", &format!("_{}", own.kind.to_lowercase())].map(|end| own.name.clone() + end)
         });
-        return Ok(charts.is_empty().then(|| ManifestRemoval {
+        return Ok((charts.is_empty() && !deploy.prune).then(|| ManifestRemoval {
             services: keys.map(|key| deploy::service_name(&stack, &key)).collect(),
             objects: named.iter().map(StoredObject::title).collect(),
             others: Vec::new(),
@@ -64,6 +72,9 @@ pub async fn manifest_removal<F: Frontend>(
             "nothing was removed: stack {stack} is no release of the chart {chart}. `rswarm stack source {stack}` names its charts, and `rswarm down -p {stack}` removes all of it"
         ))
         .into());
+    }
+    if deploy.prune {
+        return Ok(None);
     }
     let titles = BTreeSet::from_iter(named.iter().map(StoredObject::title));
     let goes = |object: &StoredObject| titles.contains(&object.title()) || charts.contains(&object.chart);

@@ -308,7 +308,7 @@ impl ProjectTexts {
         }
         let (chart, has_chart) = (&choices.chart, !self.charts.is_empty());
         let why = if (chart.has_values() || chart.earlier != EarlierValues::default()) && !has_chart {
-            "--values and --set are for a Helm chart, and the files are none: name the folder with Chart.yaml"
+            "--values and --set are for a Helm chart, as all options for values are, and the files are none: name the folder with Chart.yaml"
         } else if !chart.download.is_empty() && !self.charts.iter().any(|chart| chart.is_remote) {
             "--version, --devel and --plain-http are for a chart in a registry or repository, and the files are on this machine: remove the option"
         } else if !self.are_manifests
@@ -350,7 +350,8 @@ impl ProjectTexts {
             stored: [&next.staying[0], &next.staying[1]],
             is_remembered: next.known.is_stored,
             drops_random_labels: self.is_commit,
-            keeps_secrets: choices.keeps_secrets,
+            // Two renderings show which values a chart makes up. The others are changes of the user.
+            keeps_secrets: choices.keeps_secrets && self.charts.is_empty(),
             certificates,
             unread: &self.problems,
         };

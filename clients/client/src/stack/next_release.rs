@@ -39,6 +39,8 @@ pub(super) struct NextRelease {
     versions: BTreeMap<String, String>,
     /// Whether the release counts as new even if nothing differs, as each `helm upgrade` does.
     is_new_revision: bool,
+    /// Whether the deploy removes the services that its files lack.
+    is_whole: bool,
     /// The `NOTES.txt` of the charts.
     pub(super) notes: String,
     pub(super) problems: Vec<Problem>,
@@ -74,6 +76,7 @@ impl NextRelease {
     pub(super) fn new(known: KnownRelease, inputs: ReleaseInputs<'_>) -> Self {
         let mut next = Self::without(known, |_| false);
         next.is_new_revision = !inputs.charts.is_empty() && !inputs.machine.is_commit();
+        next.is_whole = inputs.is_whole;
         next.sources = [inputs.files.to_vec(), inputs.files.to_vec()];
         let mut stored = [next.content.objects.clone(), next.content.objects.clone()];
         let mut given = vec![objects_of(inputs.files, inputs.skip, "")];
@@ -94,6 +97,18 @@ impl NextRelease {
             given.concat(),
             Vec::from_iter(inputs.charts.iter().map(|chart| &*chart.name)),
         );
+        // A renamed chart would replace its objects without the values that they have.
+        let is_taken = |old: &&StoredObject| {
+            let is_rival = |new: &StoredObject| !new.chart.is_empty() && new.title() == old.title();
+            !inputs.is_whole
+                && !old.chart.is_empty()
+                && !charts.contains(&old.chart.as_str())
+                && given.iter().any(is_rival)
+        };
+        next.problems.extend(stored[0].iter().find(is_taken).map(|old| {
+            let why = format!("belongs to the chart {} of this stack. To replace that chart, give all values and add --prune", old.chart);
+            problem_of(old.title(), why)
+        }));
         next.staying = stored.map(|objects| staying(objects, &given, &charts, inputs.is_whole));
         next.content.objects = [given, next.staying[0].clone()].concat();
         next.content.objects.sort_by_key(StoredObject::title);
@@ -134,7 +149,8 @@ impl NextRelease {
     }
 
     /// The release for the deploy of the whole converted `stack`; absent: the cluster stores none. With `keeps_parts`, the deploy
-    /// removes nothing. A release of more than `room` bytes has only its values.
+    /// removes nothing. A release of more than `room` bytes has only its values, and so has one that
+    /// begins with only some files of a running stack.
     pub(super) fn release(
         &self,
         stack: &StackSpec,
@@ -155,7 +171,11 @@ impl NextRelease {
             Vec::from_iter(keys.iter().map(|key| deploy::service_name(&stack.namespace, key)))
         };
         let mut charts = self.versions.clone();
-        charts.retain(|name, _| content.objects.iter().any(|object| object.chart == *name));
+        charts.retain(|name, _| {
+            known.lacks_objects() || content.objects.iter().any(|object| object.chart == *name)
+        });
+        let is_complete =
+            !known.lacks_objects() || self.is_whole || known.services.iter().all(|name| parts.contains(name));
         content.values.retain(|name, _| charts.contains_key(name));
         let mut release = Release {
             revision: known.release.revision,
@@ -166,7 +186,7 @@ impl NextRelease {
             rollback_hooks: names(&hooks.of_rollbacks),
             content: content.encode(),
         };
-        if release.bytes() > room {
+        if release.bytes() > room || !is_complete {
             content.objects.clear();
             (release.objects, release.content) = (Vec::new(), content.encode());
         }

@@ -204,6 +204,15 @@ pub async fn prepare<F: Frontend>(
         converted.stack.release =
             project.release(&converted.stack, options.prune, RELEASE_BYTES.min(room / 2));
     }
+    if converted
+        .stack
+        .release
+        .as_ref()
+        .is_some_and(|release| !release.knows_objects())
+        && !converted.stack.services.is_empty()
+    {
+        frontend.warn("the cluster does not store these manifests, because the stack has other services too, or because they are too large. Give all files to each deploy; one deploy with --prune removes the other services");
+    }
     let mut only_scaled = Vec::new();
     if reading == Reading::Compose {
         let local = info

@@ -357,6 +357,12 @@ impl<'a> FoundProject<'a> {
         Ok(Some(NamedObjects {
             of_files: objects.map_err(StackError::Problems)?,
             charts: charts.collect(),
+            remote: self
+                .texts
+                .charts
+                .iter()
+                .find(|chart| chart.is_remote)
+                .map(|chart| chart.shown.clone()),
         }))
     }
 
@@ -541,6 +547,8 @@ pub(super) struct NamedObjects {
     pub(super) of_files: Vec<StoredObject>,
     /// The names of the charts, which stand for all their objects.
     pub(super) charts: Vec<String>,
+    /// The first chart that is not on this machine. Its name may be a mistyped path.
+    pub(super) remote: Option<String>,
 }
 
 /// A project whose files are missing or have mistakes.

@@ -11,7 +11,7 @@ use model::spec::{Release, ReleaseContent};
 use proto::control::{GetReleaseReply, GetReleaseRequest};
 use serde::{Deserialize, Serialize};
 
-use super::chart::{Chart, ChartChoices, ChartValues, HelmRelease, RenderedChart};
+use super::chart::{Chart, ChartChoices, ChartValues, EarlierValues, HelmRelease, RenderedChart};
 use super::frontend::StackError;
 use super::machine::Machine;
 use crate::calls::{CallError, Client};
@@ -63,6 +63,8 @@ pub(super) struct KnownRelease {
     /// Whether the next deploy is an upgrade.
     pub(super) is_installed: bool,
     pub(super) release: Release,
+    /// The names of the services that the stack has.
+    pub(super) services: Vec<String>,
     /// The content of the release. Its Secrets have the present values, and its values are those in force.
     pub(super) content: StoredManifests,
     /// The values of the generated secrets, by their names.
@@ -93,7 +95,13 @@ impl KnownRelease {
             },
             reply => client.reply(reply).await?,
         };
-        Ok(Self::of(stack, reply, info.level >= Level::RELEASES.number())?)
+        let own = services
+            .iter()
+            .filter(|service| service.spec.one_off_of().is_none());
+        Ok(Self {
+            services: own.map(|service| service.spec.name.clone()).collect(),
+            ..Self::of(stack, reply, info.level >= Level::RELEASES.number())?
+        })
     }
 
     pub(super) fn of(stack: &str, reply: GetReleaseReply, is_stored: bool) -> Result<Self, StackError> {
@@ -115,6 +123,7 @@ impl KnownRelease {
             is_stored,
             is_installed: reply.is_installed,
             release,
+            services: Vec::new(),
             content,
             passwords,
         })
@@ -146,6 +155,12 @@ impl KnownRelease {
             values: self.content.values.get(&chart.name),
             objects: &[],
         };
+        let reuses = choices.keeps_values() && choices.earlier != EarlierValues::Replaceable;
+        if reuses && self.lacks_objects() && install.values.is_none() {
+            return Err(format!(
+                "the cluster has not stored the values of stack {stack}, so none can be reused: give all values, without --reuse-values"
+            ));
+        }
         // Many charts fail at an upgrade if `lookup` finds no password. Only their install makes one up.
         let mut fresh = Vec::new();
         if self.lacks_objects() || !new_secrets.is_empty() {
@@ -185,7 +200,7 @@ impl KnownRelease {
     }
 }
 
-/// The `stored` objects that stay beside the `given` ones of these `charts` and of files. With `is_whole`, nothing else is meant to stay.
+/// The `stored` objects that stay beside the `given` ones of these `charts` and of files. With `is_whole`, only data that a chart keeps does.
 pub(super) fn staying(
     mut stored: Vec<StoredObject>,
     given: &[StoredObject],
@@ -196,7 +211,7 @@ pub(super) fn staying(
     stored.retain(|old| {
         let is_of_given_chart = charts.contains(&old.chart.as_str());
         let stays = if is_of_given_chart {
-            old.outlives_chart
+            old.outlives_chart && !(is_whole && old.is_workload())
         } else {
             !is_whole
         };

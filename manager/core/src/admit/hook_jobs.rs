@@ -17,9 +17,16 @@ use crate::state::{Kind, Scratch, State};
 pub(super) fn choose(state: &State, scratch: &mut Scratch, stack: &mut StackSpec) -> Option<String> {
     let release = stack.release.clone().unwrap_or_default();
     let is_deploy_hook = |spec: &ServiceSpec| release.deploy_hooks.contains(&spec.name);
-    skip(stack, |spec| {
-        release.rollback_hooks.contains(&spec.name) && !is_deploy_hook(spec)
-    });
+    // The job of `compose run` brings its dependencies, but no release.
+    if let Some(hooks) = stack
+        .release
+        .clone()
+        .or_else(|| state.release(&stack.namespace).cloned())
+    {
+        skip(stack, |spec| {
+            hooks.rollback_hooks.contains(&spec.name) && !hooks.deploy_hooks.contains(&spec.name)
+        });
+    }
     // As in Helm, a hook runs at each upgrade.
     keep_completed_jobs(state, scratch, stack, |spec| {
         is_deploy_hook(spec) && !runs_at(spec, RUNS_AT_INSTALL)

@@ -316,6 +316,7 @@ mod tests {
             }
         };
         let project = Deployed {
+            has_manifests: false,
             name: "shop".into(),
             keys: Vec::new(),
             outline: ProjectOutline::default(),

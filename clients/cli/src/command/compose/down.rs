@@ -71,21 +71,24 @@ pub(crate) async fn run(
     keys: &[String],
     mut args: DownOptions,
 ) -> Result<u8, Fail> {
-    args.remove_orphans |= stack::shell_removes_orphans(&stack::Machine::of_process()?);
     options.selection.keys = keys.to_vec();
     // Unlike Compose, `down` never ignores a profile.
     let has_profile = options.profiles.iter().any(|profile| profile != "*");
     let is_whole = options.stack_as_a_whole() && !has_profile;
     let project = Deployed::open(client, &options, true, is_whole, &Terminal::default()).await?;
+    // As with `up`, the variable of Compose does not count for manifests.
+    args.remove_orphans |=
+        !project.has_manifests && stack::shell_removes_orphans(&stack::Machine::of_process()?);
     let (name, outline) = (&project.name, &project.outline);
     let mut words = CommandWords::of(keys);
     words.orphans = args.remove_orphans;
     words.may_be_gone = true;
     let chosen = project.select(words)?;
     let mut manifests = None;
-    if project.has_manifests && !is_whole && keys.is_empty() && !args.remove_orphans {
+    if project.has_manifests && !is_whole && keys.is_empty() {
         let deploy = DeployOptions {
             change_origin: args.change_origin,
+            prune: args.remove_orphans,
             is_dry_run: args.dry_run,
             ..DeployOptions::default()
         };
@@ -205,6 +208,10 @@ async fn remove_objects(client: &Client, named: &ManifestRemoval, removed: &[&Me
             remove_part(client, removed).await
         };
     };
+    if named.objects.is_empty() && removed.is_empty() {
+        render::warn("the stack has none of the objects of these files");
+        return Ok(());
+    }
     let reply = client.control().deploy_stack(request).await?.into_inner();
     warn(&reply.warnings);
     named

@@ -3,7 +3,6 @@
 use proto::types::SecretSpec;
 
 use super::*;
-use crate::stack::EarlierValues;
 use crate::stack::next_release::{NextRelease, ReleaseInputs};
 
 const TEMPLATE: &str = r#"
@@ -170,6 +169,11 @@ fn with_helm_lookup_finds_the_present_password_also_without_a_stored_release() {
         assert!(first != second && first.len() == 20);
         life.reply.release = None;
     }
+    assert!(
+        life.up("", EarlierValues::Reuse, &[]).problems[0]
+            .message
+            .contains("none can be reused")
+    );
 }
 
 #[test]
@@ -198,6 +202,31 @@ fn an_object_stays_until_a_command_names_it_or_its_chart() {
             String::from_iter(staying.into_iter().map(|object| object.name)),
             wanted
         );
+    }
+}
+
+#[test]
+fn with_helm_a_renamed_chart_does_not_take_over_the_objects_with_its_defaults() {
+    let mut life = ChartLife::new();
+    life.up("size=large", EarlierValues::default(), &[]);
+    life.charts[0].name = "market".into();
+    let refused = life.up("", EarlierValues::default(), &[]);
+    assert!(refused.problems[0].message.contains("belongs to the chart store"));
+}
+
+#[test]
+fn some_files_of_a_stack_without_a_release_do_not_become_its_release() {
+    let mut next = NextRelease::default();
+    let (name, text) = (
+        String::new(),
+        "{apiVersion: v1, kind: Service, metadata: {name: a}}".into(),
+    );
+    next.content.objects = objects_of(&[deploy::Source { name, text }], &[], "").unwrap();
+    (next.known.is_stored, next.known.is_installed) = (true, true);
+    for (services, wanted) in [(vec!["shop_web".to_owned()], false), (Vec::new(), true)] {
+        next.known.services = services;
+        let release = next.release(&Default::default(), &Default::default(), false, usize::MAX);
+        assert_eq!(release.unwrap().knows_objects(), wanted);
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     };
     let is_named = request.facts.is_named || request.deploy.is_some_and(|stack| stack.changes_origin);
     let mut reasons = Vec::from_iter(renamed_folder(case, is_named));
-    reasons.extend(other_chart(case).filter(|_| !is_named));
+    reasons.extend(other_chart(case).filter(|_| !is_named && here.commit().is_none()));
     if !case.is_foreign() {
         return reasons;
     }
