@@ -36,7 +36,7 @@ mod workloads;
 pub use documents::is_manifests;
 pub use kinds::served_kinds;
 pub use other_namespaces::{OutsideName, unresolved};
-pub use stored::{StoredObject, objects_of};
+pub use stored::{StoredObject, json_for_yaml, objects_of};
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

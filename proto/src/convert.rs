@@ -11,7 +11,7 @@ mod access;
 mod assignment;
 mod certificate;
 mod dependencies;
-pub(crate) mod generated;
+mod generated;
 mod health;
 mod ingress;
 mod job;

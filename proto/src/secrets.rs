@@ -15,6 +15,8 @@ use crate::{control, host, types};
 
 /// The text in place of a value that may be secret.
 const HIDDEN: &str = "(hidden)";
+/// The label in which release 0.6.0 keeps the digest of a generated secret's inputs.
+pub(crate) const INPUTS_LABEL: &str = "rswarm.project.fits";
 
 /// A message, or a part of one, in which each field is classified.
 pub trait Classified {
@@ -70,7 +72,7 @@ fn options(mut options: BTreeMap<String, String>) -> BTreeMap<String, String> {
 
 /// Drops the digest of a chart's values. If the secret is a public certificate, it would confirm a guessed password.
 fn secret_labels(mut labels: BTreeMap<String, String>) -> BTreeMap<String, String> {
-    labels.remove(crate::convert::generated::INPUTS);
+    labels.remove(INPUTS_LABEL);
     labels
 }
 

@@ -68,9 +68,23 @@ fn set_data<'a>(secret: &mut YamlNode, values: impl Iterator<Item = (&'a str, Ve
     }
 }
 
+/// Writes JSON that a reader of YAML understands too. YAML forbids some characters that JSON allows, and ends a line at others.
+pub fn json_for_yaml(value: &Value) -> String {
+    let mut text = String::new();
+    for sign in value.to_string().chars() {
+        match sign {
+            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
+                text += &format!("\\u{:04x}", u32::from(sign));
+            }
+            _ => text.push(sign),
+        }
+    }
+    text
+}
+
 /// Writes JSON, apart from numbers such as `0440`, which keep their text.
 fn one_line(node: &YamlNode) -> String {
-    let quoted = |text: &str| Value::from(text).to_string();
+    let quoted = |text: &str| json_for_yaml(&text.into());
     match &node.value {
         YamlValue::Null => "null".to_owned(),
         YamlValue::Bool(value) => value.to_string(),
@@ -180,7 +194,8 @@ mod tests {
             }],
             &mut Report::default(),
         );
-        assert!(stored(&text)[0].tree().means_the_same(&written[0]));
+        let again = stored(&text)[0].tree();
+        assert!(again.means_the_same(&written[0]), "{again:?}\n{written:?}");
     }
 
     #[test]

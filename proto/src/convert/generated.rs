@@ -3,12 +3,12 @@
 use model::spec::SecretWish::{self, Ask, Keep, Rehash, Renew, Replace, Retain};
 use model::spec::{self as m, Labels, RestoreStage};
 
+use crate::secrets::INPUTS_LABEL as INPUTS;
 use crate::types as w;
 
 const WISH: &str = "rswarm.project.generated";
 const NAMES: &str = "rswarm.project.certified";
 const OUTSIDE: &str = "rswarm.project.outside-data";
-pub(crate) const INPUTS: &str = "rswarm.project.fits";
 const STAGES: [(RestoreStage, &str); 3] = [
     (RestoreStage::Awaited, "rswarm.project.awaited"),
     (RestoreStage::Restored, "rswarm.project.restored"),

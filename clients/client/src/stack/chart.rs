@@ -361,7 +361,7 @@ impl Chart {
                 ("HELM_DRIVER", "memory"),
                 ("HELM_MEMORY_DRIVER_DATA", releases.unwrap_or("/dev/null")),
             ],
-            input: as_yaml(&input),
+            input: deploy::kubernetes::json_for_yaml(&input).into_bytes(),
             lookups: Some(LookupObjects {
                 namespace: name,
                 objects: release.objects.to_vec(),
@@ -369,20 +369,6 @@ impl Chart {
             hidden,
         }
     }
-}
-
-/// Helm reads its input as YAML, which forbids some characters that JSON allows.
-fn as_yaml(value: &Value) -> Vec<u8> {
-    let mut text = String::new();
-    for sign in value.to_string().chars() {
-        match sign {
-            '\u{7f}'..='\u{9f}' | '\u{2028}' | '\u{2029}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}' => {
-                text += &format!("\\u{:04x}", u32::from(sign));
-            }
-            _ => text.push(sign),
-        }
-    }
-    text.into_bytes()
 }
 
 /// Collects the texts that an error must not show: each password, and each value in quotes, as the check of a schema prints it.

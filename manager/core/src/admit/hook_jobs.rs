@@ -7,7 +7,6 @@ use model::object::{ObjectKind, Service, SourceRole, Stack};
 use model::spec::{RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, ServiceMode, ServiceSpec, StackSpec};
 
 use super::Refusal;
-use super::stack::StackUpdate;
 use crate::orchestrate::dependencies::runs_for_upgrade;
 use crate::orchestrate::has_run;
 use crate::stacks::{self, StackObjects, generated};
@@ -146,7 +145,12 @@ pub(super) fn keep_install(state: &State, objects: &StackObjects, stack: &mut St
 }
 
 /// As [`choose`], but a rollback runs the hooks for rollbacks in place of those for upgrades. For a removed stack, it is an install.
-pub(super) fn choose_in_rollback(state: &State, change: &mut StackUpdate<'_>, stack: &mut StackSpec) {
+/// Returns a warning, and the names of the hooks that must run again.
+pub(super) fn choose_in_rollback(
+    state: &State,
+    scratch: &mut Scratch,
+    stack: &mut StackSpec,
+) -> (Option<String>, Vec<String>) {
     let release = stack
         .release
         .clone()
@@ -155,16 +159,15 @@ pub(super) fn choose_in_rollback(state: &State, change: &mut StackUpdate<'_>, st
     skip(stack, |spec| {
         runs_at(spec, RUNS_AT_UPGRADE) || release.deploy_hooks.contains(&spec.name)
     });
-    let skipped = choose(state, &mut change.scratch, stack);
-    change.warnings.extend(skipped);
+    let skipped = choose(state, scratch, stack);
     for spec in &mut stack.services {
         if release.rollback_hooks.contains(&spec.name)
             && let ServiceMode::ReplicatedJob { completions, .. } = &mut spec.mode
         {
             *completions = (*completions).max(1);
-            change.again.insert(spec.name.clone(), true);
         }
     }
+    (skipped, release.rollback_hooks.clone())
 }
 
 /// Whether a request begins or continues the install of a stack with the services `own`. Every other request is an upgrade.

@@ -220,7 +220,9 @@ pub fn rollback_with(
     change
         .warnings
         .extend(hook_jobs::keep_install(state, &objects, &mut stack));
-    hook_jobs::choose_in_rollback(state, &mut change, &mut stack);
+    let (skipped, hooks) = hook_jobs::choose_in_rollback(state, &mut change.scratch, &mut stack);
+    change.warnings.extend(skipped);
+    change.again.extend(hooks.into_iter().map(|name| (name, true)));
     change.deploy(stack, true, now, ids)?;
     change.finish()
 }
