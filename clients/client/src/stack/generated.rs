@@ -51,7 +51,9 @@ pub(super) fn mark(
         let second = file.and_then(|file| file.second_data.as_deref());
         let is_doubtful = file.is_some_and(|file| how.has_helm_output || (file.is_of_helm && !how.has_chart));
         let is_named = names(&spec.name);
-        let is_marked = spec.generated.is_some() || is_doubtful;
+        // With its full name, the user insists on a value that --set gives back.
+        let is_meant = !how.is_commit && how.new_secrets.contains(&spec.name);
+        let is_marked = spec.generated.is_some() || is_doubtful || is_meant;
         // The options of a followed repository apply to each commit.
         let repeats = how.is_commit && second.is_some();
         // A hash may be that of a generated password beside it, so neither changes alone.
@@ -61,8 +63,7 @@ pub(super) fn mark(
             .unwrap_or_default();
         let mut beside = secrets()
             .filter(|own| own.name != spec.name && own.second_data.is_some() && own.is_key_of(object));
-        if is_hash && is_named && !repeats && second.is_some() && !beside.clone().all(|own| names(&own.name))
-        {
+        if is_hash && is_named && second.is_some() && !beside.clone().all(|own| names(&own.name)) {
             let why = "this hash may belong to a generated password of the same Secret: name the whole Secret, or set that password in the values";
             return Err((format!("--new-secrets={}", spec.name), why));
         }

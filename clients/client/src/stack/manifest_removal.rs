@@ -53,6 +53,20 @@ pub async fn manifest_removal<F: Frontend>(
         .into());
     }
     if !known.release.knows_objects() {
+        let has_others = known
+            .services
+            .iter()
+            .any(|name| !known.release.parts.contains(name));
+        if !charts.is_empty()
+            && !known.release.charts.is_empty()
+            && !deploy.prune
+            && (has_others || !is_known)
+        {
+            return Err(StackError::Refused(format!(
+                "nothing was removed: stack {stack} has services that are not from this chart, and the cluster has not stored its manifests. `rswarm down -p {stack} SERVICE` removes one, and `rswarm down -p {stack}` all"
+            ))
+            .into());
+        }
         let workloads = named.iter().filter(|object| object.is_workload());
         let keys = workloads.flat_map(|own| {
             ["", "_install", &format!("_{}", own.kind.to_lowercase())].map(|end| own.name.clone() + end)

@@ -165,7 +165,11 @@ impl NextRelease {
         let services = stack.services.iter().map(|spec| &spec.name);
         let secrets = stack.secrets.iter().map(|spec| &spec.name);
         let configs = stack.configs.iter().map(|spec| &spec.name);
-        let kept = known.release.parts.iter().filter(|_| keeps_parts);
+        let kept = known
+            .release
+            .parts
+            .iter()
+            .filter(|_| keeps_parts && !known.lacks_objects());
         let parts = BTreeSet::from_iter(services.chain(secrets).chain(configs).chain(kept));
         let names = |keys: &[String]| {
             Vec::from_iter(keys.iter().map(|key| deploy::service_name(&stack.namespace, key)))

@@ -99,7 +99,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
                     .is_some_and(|mark| mark.stage == RestoreStage::Restored) =>
             {
                 return Err(refuse(format!(
-                    "a restore has brought back the secret {0}, and the values give it another password than the data has. Deploy once with the restored one, which `rswarm stack passwords {name} {0}` prints",
+                    "a restore has brought back the secret {0}, and the values give it another password. Set the restored one, which `rswarm stack passwords {name} {0}` prints, or add --new-secrets={0} if the data has yours",
                     spec.name
                 )));
             }

@@ -61,7 +61,7 @@ impl ChartLife {
     fn up(&mut self, set: &str, earlier: EarlierValues, new_secrets: &[String]) -> NextRelease {
         let choices = ChartChoices {
             settings: set
-                .split_whitespace()
+                .split_terminator(' ')
                 .map(|pair| ("set", pair.to_owned()))
                 .collect(),
             earlier,
