@@ -17,9 +17,9 @@ use causes::chain;
 
 /// Interval between two checks of the ports.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Longest interval between two checks of the ports. The interval grows while the ports keep changing, because the
-/// managers write each change to the Raft log.
-const LOOK_EVERY_MAX: Duration = Duration::from_secs(60);
+/// Most checks between two that report new ports. The number grows while new ports keep coming, because the managers write each
+/// change to the Raft log. Each check reports freed ports, because the managers refuse deploys for them.
+const LOOKS_PER_ADDITION_MAX: u32 = 60;
 
 /// The ports on which programs of this host listen outside of containers.
 pub(crate) struct HostPorts {
@@ -50,9 +50,13 @@ impl HostPorts {
         self.in_use.subscribe()
     }
 
-    /// Checks which ports are in use, and returns whether they have changed. If the kernel does not provide the list,
-    /// no port counts as used.
-    pub(crate) async fn look(&self) -> bool {
+    /// Checks which ports are in use. If the kernel does not provide the list, no port counts as used.
+    pub(crate) async fn look(&self) {
+        self.update(true).await;
+    }
+
+    /// Drops the freed ports. With `adds`, it also adds the new ones, and returns whether there were any.
+    async fn update(&self, adds: bool) -> bool {
         let mut own = self.proxy_addresses.lock().clone();
         let listeners = self.plane.listeners().await;
         // The proxy may have started or ended in the meantime.
@@ -62,7 +66,9 @@ impl HostPorts {
             .filter(|listener| !own.iter().any(|address| is_at(listener, *address)))
             .map(in_use)
             .collect();
-        let found = found.into_iter().take(PORTS_IN_USE_MAX).collect();
+        let mut found: BTreeSet<_> = found.into_iter().take(PORTS_IN_USE_MAX).collect();
+        found.retain(|port| adds || self.in_use.borrow().contains(port));
+        let has_new = !found.is_subset(&self.in_use.borrow());
         let is_other = |known: &mut BTreeSet<PortInUse>| std::mem::replace(known, found) != *known;
         let changed = self.in_use.send_if_modified(is_other);
         if changed && self.network.lacks_ports() {
@@ -74,18 +80,22 @@ impl HostPorts {
                 );
             }
         }
-        changed
+        has_new
     }
 
-    /// Checks the ports at regular intervals, and less often while they keep changing. Runs as long as the agent.
+    /// Checks the ports at regular intervals. Runs as long as the agent.
     pub(super) async fn watch(&self) {
-        let mut pause = LOOK_EVERY;
+        let mut looks = 1;
         loop {
-            tokio::time::sleep(pause).await;
-            pause = if self.look().await {
-                (pause * 4).min(LOOK_EVERY_MAX)
+            let mut has_new = false;
+            for number in 1..=looks {
+                tokio::time::sleep(LOOK_EVERY).await;
+                has_new = self.update(number == looks).await;
+            }
+            looks = if has_new {
+                (looks * 4).min(LOOKS_PER_ADDITION_MAX)
             } else {
-                (pause / 2).max(LOOK_EVERY)
+                (looks / 2).max(1)
             };
         }
     }
