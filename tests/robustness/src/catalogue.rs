@@ -16,6 +16,7 @@ const TABLES: &[&[Action]] = &[
     steps::follow::STEPS,
     steps::tenant::STEPS,
     steps::pod::STEPS,
+    steps::chart::STEPS,
     steps::on_call::STEPS,
     faults::daemon::FAULTS,
     faults::host::FAULTS,

@@ -25,7 +25,6 @@ const EXCUSED: &[(&str, &[&str])] = &[
     ("It is another name of a command in this list or in a step.", &["container", "build", "builder build", "service exec"]),
     ("It changes only files of the person who types it.", &["login", "logout", "context", "auth"]),
     ("It needs the data of Docker, which the hosts lack. The move from Compose has its own scenario.", &["migrate compose", "migrate volume"]),
-    ("It only reads the passwords of a chart, and no workload is one.", &["stack passwords"]),
     ("It needs no daemon, or makes hosts of its own.", &["oci", "demo"]),
     ("It needs a server that the hosts lack: ssh, a registry, an authority or a provider of logins.", &[
         "swarm add", "swarm upgrade", "pull", "push", "image pull", "image push", "compose push", "route renew", "issuer", "grant",

@@ -48,6 +48,7 @@ pub fn draw(seed: u64) -> Schedule {
         Workload::Project,
         Workload::Follow,
         Workload::Pod,
+        Workload::Chart,
     ]);
     let focus = [main, dice.pick(&Workload::ALL)];
 

@@ -1,5 +1,6 @@
 //! The steps of an operator, by their subject. Each file has a table of actions, and a function for each.
 
+pub(crate) mod chart;
 pub(crate) mod cluster;
 pub(crate) mod compose;
 pub(crate) mod floating;

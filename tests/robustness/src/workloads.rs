@@ -8,6 +8,11 @@ pub(crate) const VOLUME: &str = "shop_ledger";
 pub(crate) const BLOG: &str = "blog_web";
 /// The service of [`Workload::Pod`].
 pub(crate) const POD: &str = "pod_app";
+/// The database of [`Workload::Chart`], and its port.
+pub(crate) const WIKI: &str = "wiki_db";
+pub(crate) const WIKI_PORT: u16 = 8012;
+/// A value that only installs give, so each upgrade must keep it.
+pub(crate) const WIKI_TITLE: &str = " --set title=kept";
 /// The address of the git server, on the machine of the clients.
 pub(crate) const GIT_SERVER: &str = "10.99.0.200:8418";
 /// Makes the rest of a command line use the token of the stack `shop`.
@@ -24,6 +29,11 @@ pub(crate) const FILES: &[(&str, &str)] = &[
     ("restic.env", "RESTIC_PASSWORD=a-long-text\n"),
     ("shop.yml", include_str!("../files/shop.yml")),
     ("pod.yml", include_str!("../files/pod.yml")),
+    ("wiki/Chart.yaml", include_str!("../files/wiki/Chart.yaml")),
+    (
+        "wiki/templates/db.yaml",
+        include_str!("../files/wiki/templates/db.yaml"),
+    ),
     ("notes/compose.yaml", include_str!("../files/notes/compose.yaml")),
     ("notes/migrations/schema", "0"),
     ("notes/photos/cat", ""),
@@ -43,16 +53,19 @@ pub(crate) enum Workload {
     Follow,
     /// The stack `pod`: tasks with an init container, an early one and a sidecar.
     Pod,
+    /// The release `wiki` of a chart: a database with a claim and a generated password.
+    Chart,
 }
 
 impl Workload {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Web,
         Self::Ledger,
         Self::Project,
         Self::Tenant,
         Self::Follow,
         Self::Pod,
+        Self::Chart,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -63,6 +76,7 @@ impl Workload {
             Self::Tenant => "tenant",
             Self::Follow => "follow",
             Self::Pod => "pod",
+            Self::Chart => "chart",
         }
     }
 
@@ -71,6 +85,7 @@ impl Workload {
         match self {
             Self::Follow => Some("stack follow"),
             Self::Pod => Some("port-forward"),
+            Self::Chart => Some("up --reuse-values"),
             Self::Web | Self::Ledger | Self::Project | Self::Tenant => None,
         }
     }
@@ -85,6 +100,9 @@ impl Workload {
             Self::Project => format!("cd notes && VERSION={version} rswarm up"),
             Self::Tenant => format!("VERSION={version} {WITH_TOKEN} rswarm stack deploy -c shop.yml shop"),
             Self::Pod => format!("VERSION={version} rswarm stack deploy -c pod.yml pod"),
+            Self::Chart => {
+                format!("rswarm up -d --wait -p wiki -f wiki --reuse-values --set version={version}")
+            }
             Self::Follow => format!(
                 "rswarm stack follow --interval 1s -e RUNS=$LAN/runs http://{GIT_SERVER}/blog.git#main:deploy blog"
             ),
@@ -101,6 +119,7 @@ impl Workload {
                 "rswarm policy allow shop --port 8004 --image 127.0.0.1:5000/app",
                 "rswarm token create ci --grant deploy:shop >$LAN/token",
             ],
+            Self::Chart => &["rswarm up -d --wait -p wiki -f wiki --set version=0 --set title=kept"],
             Self::Web | Self::Project | Self::Follow | Self::Pod => &[],
         }
     }
@@ -155,4 +174,5 @@ const SERVICES: &[Service] = &[
     Service { name: "notes_front", workload: Workload::Project, replicas: 2, port: 8008, route: None,              keeps: Keeps::Nothing,    has_version: false },
     Service { name: BLOG,          workload: Workload::Follow,  replicas: 2, port: 8010, route: None,              keeps: Keeps::Nothing,    has_version: true },
     Service { name: POD,           workload: Workload::Pod,     replicas: 2, port: 8011, route: None,              keeps: Keeps::Nothing,    has_version: true },
+    Service { name: WIKI,          workload: Workload::Chart,   replicas: 1, port: WIKI_PORT, route: None,         keeps: Keeps::Rows,       has_version: true },
 ];

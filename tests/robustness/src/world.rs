@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, last_words};
 use crate::patience::Patience;
 use crate::routes::Probe;
 use crate::violation::{Check, Outcome};
-use crate::workloads::{IMAGE, POD, Service, VOLUME, Workload};
+use crate::workloads::{IMAGE, POD, Service, VOLUME, WIKI, Workload};
 
 /// The question of a fact that the kernel answers. All other questions are paths of requests.
 pub(crate) const REPLICAS: &str = "replicas";
@@ -136,6 +136,7 @@ pub(crate) fn deployed(workload: Workload, version: &str) -> Vec<Fact> {
             (POD, "/neighbor/8081", "reached".to_owned()),
             (POD, "/neighbor/8082", "reached".to_owned()),
         ]),
+        Workload::Chart => facts.push((WIKI, "/variable/TITLE", "kept".to_owned())),
         Workload::Ledger | Workload::Tenant | Workload::Follow => {}
     }
     facts

@@ -43,12 +43,18 @@ fn main() -> io::Result<()> {
     }
 }
 
-/// Begins a new ledger in an empty folder, as a database does.
+/// Begins a new ledger in an empty folder, as a database does. It opens an existing one only with the `$PASSWORD` of that time.
 fn open_ledger(folder: &Path) -> io::Result<()> {
     fs::create_dir_all(folder.join("log"))?;
     if !folder.join("log/rows").exists() {
         fs::write(folder.join("table"), "accounts")?;
+        fs::write(folder.join("password"), variable("PASSWORD"))?;
         append(&folder.join("log/rows"), "")?;
+    }
+    if !variable("PASSWORD").is_empty()
+        && fs::read_to_string(folder.join("password"))? != variable("PASSWORD")
+    {
+        return Err(io::Error::other("the ledger has another password"));
     }
     Ok(())
 }

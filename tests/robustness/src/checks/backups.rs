@@ -7,7 +7,7 @@ use hosts::Host;
 use super::rows;
 use crate::cluster::text;
 use crate::violation::{Check, Outcome, Violation};
-use crate::workloads::VOLUME;
+use crate::workloads::{VOLUME, Workload};
 use crate::world::World;
 
 fn unreadable(symptom: &'static str, subject: &'static str) -> impl Fn(Violation) -> Violation {
@@ -54,10 +54,10 @@ pub(crate) fn of_cluster(world: &World, rehearse: impl Fn(&Host) -> Outcome) -> 
             .patience
             .until(|| world.cluster.read(spare, "service ls --format json"))?;
         let names: BTreeSet<&str> = services.iter().map(|service| text(service, "Name")).collect();
-        // A project may be down at this moment.
+        // A project or a release may be down at this moment.
         let mut lasting = world
             .services()
-            .filter(|service| !service.name.starts_with("notes_"));
+            .filter(|service| ![Workload::Project, Workload::Chart].contains(&service.workload));
         match lasting.find(|service| !names.contains(service.name)) {
             Some(service) => {
                 Err(Check::ItCanBeReadAgain.broken("backup-lacks-a-service", "cluster", service.name))

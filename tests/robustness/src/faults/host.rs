@@ -64,8 +64,8 @@ pub(crate) fn stay_lost(turn: &Turn) -> Outcome {
 
 fn is_replaceable(turn: &Turn) -> bool {
     let (cluster, host) = (&turn.world.cluster, turn.host);
-    // The project has no copy of its data.
-    let mut project = Workload::Project.services();
+    // These have no copy of their data.
+    let mut project = Workload::Project.services().chain(Workload::Chart.services());
     turn.round.events.len() == 1
         && !cluster.is_manager(host)
         && project.all(|service| cluster.server_on(host, service.name).is_none())
@@ -169,8 +169,8 @@ fn remove_without_daemon(turn: &Turn) -> Outcome {
     sleep(turn.time);
     let output = match world.insist(world.manager(), &format!("rswarm node rm {}", host.name)) {
         Ok(output) => output,
-        // The node may have the only copy of a volume that the project has used.
-        Err(_) if world.has(Workload::Project) => return world.start(host),
+        // The node may have the only copy of a volume that the project or the chart has used.
+        Err(_) if world.has(Workload::Project) || world.has(Workload::Chart) => return world.start(host),
         Err(violation) => return world.start(host).and(Err(violation)),
     };
     let is_early = world.cluster.server_on(host, &name).is_some();
