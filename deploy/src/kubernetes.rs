@@ -121,9 +121,9 @@ pub struct ManifestFile {
 }
 
 impl ManifestFile {
-    /// Whether this is a key of the object with this name.
-    pub fn is_key_of(&self, object: &str) -> bool {
-        self.key.starts_with(&data::key_in_file(object, ""))
+    /// The name of the object of which this is a key.
+    pub fn object(&self) -> String {
+        data::object_of(&self.key)
     }
 }
 

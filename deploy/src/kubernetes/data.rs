@@ -93,6 +93,11 @@ pub(super) fn key_in_file(name: &str, key: &str) -> String {
     format!("{}.{key}", name.replace('.', "_"))
 }
 
+/// The name that [`key_in_file`] was given. No name of an object has a `_`.
+pub(super) fn object_of(key: &str) -> String {
+    key.split('.').next().unwrap_or_default().replace('_', ".")
+}
+
 /// The name of the secret or config with this key in the stack file.
 pub(super) fn name_in_cluster(stack: &str, key: &str) -> String {
     let name = format!("{stack}_{key}");

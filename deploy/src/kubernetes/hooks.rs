@@ -5,6 +5,8 @@ use super::{ManifestHooks, StackDraft, Workload};
 use crate::node::YamlValue;
 
 const COMPLETED: &str = "service_completed_successfully";
+/// Ends the key of the job for installs, if a hook becomes two jobs.
+pub(super) const INSTALL_SUFFIX: &str = "_install";
 
 /// When a workload starts in a deploy.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,7 +65,7 @@ fn phases(workloads: &mut Vec<Workload<'_>>, hooks: &mut ManifestHooks) -> Vec<H
         }
         if let (Some(phase), Some(_)) = (install, upgrade) {
             let mut copy = workload.clone();
-            copy.key += "_install";
+            copy.key += INSTALL_SUFFIX;
             copy.service.put("deploy.install_only", object.root.at(), "true");
             hooks.of_deploys.push(copy.key.clone());
             copies.push((copy, phase));

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::field::FieldLog;
-use super::{KubeObject, data, documents, kinds, workloads};
+use super::{KubeObject, data, documents, hooks, kinds, workloads};
 use crate::files::Source;
 use crate::node::{Position, YamlNode, YamlValue};
 use crate::problem::{Problem, Report};
@@ -120,6 +120,17 @@ impl StoredObject {
     /// Whether the object has pods.
     pub fn is_workload(&self) -> bool {
         workloads::KINDS.contains(&self.kind.as_str())
+    }
+
+    /// The keys that the services of a workload can have, whatever other objects its stack has. Other objects have none.
+    pub fn possible_keys(&self) -> Vec<String> {
+        let keys = [
+            self.name.clone(),
+            workloads::key_with_kind(&self.name, &self.kind),
+        ];
+        let keys = keys.into_iter().filter(|_| self.is_workload());
+        keys.flat_map(|key| [key.clone() + hooks::INSTALL_SUFFIX, key])
+            .collect()
     }
 
     /// The name of the object's place in messages.

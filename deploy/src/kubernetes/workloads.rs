@@ -49,6 +49,11 @@ pub(super) fn may_get_token(object: KubeObject<'_>) -> bool {
     KINDS.contains(&object.kind) && pod().get("automountServiceAccountToken").flag() != Some(false)
 }
 
+/// The key of a workload whose name another one has too.
+pub(super) fn key_with_kind(name: &str, kind: &str) -> String {
+    format!("{name}_{}", kind.to_lowercase())
+}
+
 fn workload<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Workload<'a> {
     let (at, kind) = (object.root.at(), object.kind);
     let (spec, template) = spec_and_template(object);
@@ -57,7 +62,7 @@ fn workload<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Workload<
     let mut workload = Workload {
         object,
         key: if is_taken {
-            format!("{}_{}", object.name, kind.to_lowercase())
+            key_with_kind(object.name, kind)
         } else {
             object.name.to_owned()
         },

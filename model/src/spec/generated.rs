@@ -15,6 +15,8 @@ pub struct Generated {
     pub has_outside_data: bool,
     /// The restore that has brought or replaced this version.
     pub restore: Option<RestoreMark>,
+    /// Whether messages leave out the labels that repeat this state for clusters below level 7.
+    pub omits_labels: bool,
 }
 
 /// What a deploy does with a generated secret that has another value already.
@@ -52,7 +54,7 @@ pub enum RestoreStage {
     /// The stack gets this version if the work succeeds.
     #[default]
     Awaited,
-    /// The work has succeeded. The next deploy removes the mark.
+    /// The work has succeeded, or a rollback has kept this version against its values. The next deploy removes the mark.
     Restored,
     /// The volumes had this version until that time, so their older snapshots need it.
     Replaced,

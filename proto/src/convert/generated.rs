@@ -1,4 +1,4 @@
-//! Converts the state of generated secrets. Release 0.6.0 knows it only as labels, so a message has it in both forms.
+//! Converts the state of generated secrets. Release 0.6.0 knows it only as labels, so below level 7 a message has both forms.
 
 use model::spec::SecretWish::{self, Ask, Keep, Rehash, Renew, Replace, Retain};
 use model::spec::{self as m, Labels, RestoreStage};
@@ -16,7 +16,7 @@ const STAGES: [(RestoreStage, &str); 3] = [
 ];
 
 messages! {
-    g: m::Generated, w::Generated { wish, random_words, inputs, names, has_outside_data, restore };
+    g: m::Generated, w::Generated { wish, random_words, inputs, names, has_outside_data, restore, omits_labels };
     r: m::RestoreMark, w::RestoreMark { stage, number, volumes };
     s: m::SecretSpec, w::SecretSpec { name, data, driver; is_template: template }
     write { labels: with_old_labels(s), generated: s.generated.as_ref().map(Into::into) }
@@ -38,7 +38,9 @@ fn word(wish: SecretWish) -> String {
 
 fn with_old_labels(spec: &m::SecretSpec) -> Labels {
     let mut labels = spec.labels.clone();
-    let Some(own) = &spec.generated else { return labels };
+    let Some(own) = spec.generated.as_ref().filter(|own| !own.omits_labels) else {
+        return labels;
+    };
     labels.insert(WISH.into(), word(own.wish));
     labels.extend(own.has_outside_data.then(|| (OUTSIDE.into(), "true".into())));
     for (key, digest) in [(NAMES, &own.names), (INPUTS, &own.inputs)] {
@@ -108,6 +110,15 @@ mod tests {
             message.generated = None;
             assert_eq!(m::SecretSpec::from(message), spec);
         }
+    }
+
+    #[test]
+    fn the_state_of_level_7_is_in_no_label() {
+        let mut spec = read("generated=keep;certified=n;fits=i;outside-data=true;restored=7 a");
+        spec.generated.as_mut().unwrap().omits_labels = true;
+        let message = w::SecretSpec::from(&spec);
+        assert!(message.labels.is_empty());
+        assert_eq!(m::SecretSpec::from(message), spec);
     }
 
     #[test]

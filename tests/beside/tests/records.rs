@@ -36,6 +36,9 @@ fn fault(verdict: &Verdict, excuses: Option<&[&str]>) -> Option<String> {
     if let Some(difference) = &verdict.difference {
         return Some(difference.to_string());
     }
+    if let Some(defect) = verdict.unjudged {
+        return Some(format!("ends without a verdict: {defect}"));
+    }
     let needed = Vec::from_iter(verdict.excused.iter().copied());
     excuses
         .filter(|rows| *rows != needed)

@@ -79,13 +79,26 @@ pub(super) struct ChartValues {
 }
 
 impl ChartValues {
-    /// The values of the user as JSON, one in a line.
-    pub(super) fn given_lines(&self) -> String {
-        if self.has_given() {
-            format!("{:#}\n", self.given)
-        } else {
-            String::new()
+    /// The values of the user as text, without those for images, which change at most upgrades.
+    pub(super) fn given_without_images(&self) -> String {
+        fn leaves(path: &str, value: &Value) -> String {
+            let is_image = |key: &str| {
+                ["image", "Image", "tag", "Tag"]
+                    .iter()
+                    .any(|end| key.ends_with(end))
+            };
+            match value {
+                Value::Object(all) => {
+                    let own = BTreeMap::from_iter(all.iter().filter(|(key, _)| !is_image(key)));
+                    own.iter()
+                        .map(|(key, value)| leaves(&format!("{path}.{key}"), value))
+                        .collect()
+                }
+                Value::Null => String::new(),
+                leaf => format!("{path}={leaf}\n"),
+            }
         }
+        leaves("", &self.given)
     }
 
     /// Whether the user has given any.
@@ -484,6 +497,25 @@ mod tests {
                 "{name}"
             );
         }
+    }
+
+    #[test]
+    fn images_are_no_inputs_of_a_hash() {
+        let text = |given| {
+            ChartValues {
+                given,
+                ..ChartValues::default()
+            }
+            .given_without_images()
+        };
+        let with_images =
+            json!({"user": "ann", "db": {"image": {"repository": "a", "tag": 2}}, "imageTag": 3});
+        assert_eq!(text(with_images), text(json!({"user": "ann"})));
+        assert_ne!(
+            text(json!({"a": {"user": "ann"}})),
+            text(json!({"b": {"user": "ann"}}))
+        );
+        assert_eq!(text(Value::Null), text(json!({})));
     }
 
     #[test]

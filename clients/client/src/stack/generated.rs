@@ -11,6 +11,19 @@ const SHARED_BYTES: usize = 4;
 /// The length of Helm's shortest digest, that of `sha1sum`.
 const DIGEST_BYTES: usize = 40;
 
+/// The names of `--new-secrets`. Each is that of a secret, or of a Secret with all its keys, or `*` for all.
+#[derive(Clone, Copy)]
+pub(super) struct NewSecrets<'a>(pub(super) &'a [String]);
+
+impl NewSecrets<'_> {
+    /// Whether they name a secret, which is a key of the Secret `object`.
+    pub(super) fn names(self, secret: &str, object: &str) -> bool {
+        self.0
+            .iter()
+            .any(|name| ["*", secret, object].contains(&name.as_str()))
+    }
+}
+
 /// How the manifests of a deploy were made, and what the user said about their secrets.
 pub(super) struct Rendering<'a> {
     /// Whether a chart was rendered twice.
@@ -19,12 +32,13 @@ pub(super) struct Rendering<'a> {
     pub(super) has_helm_output: bool,
     /// Whether the files are a commit of a followed repository.
     pub(super) is_commit: bool,
+    /// Whether the command gives values, and does not only keep the stored ones.
+    pub(super) has_values: bool,
     /// `--keep-secrets`.
     pub(super) keeps_secrets: bool,
-    /// The names of `--new-secrets`; `*` stands for all.
-    pub(super) new_secrets: &'a [String],
-    /// The values that the user has given to the chart, one in a line, as in YAML or indented JSON.
-    pub(super) inputs: Option<String>,
+    pub(super) new_secrets: NewSecrets<'a>,
+    /// The values of the user on which a hash may depend.
+    pub(super) inputs: String,
 }
 
 /// Tells the managers what to do with secrets that Helm may have made up. An error has a wrong option and the reason.
@@ -33,58 +47,88 @@ pub(super) fn mark(
     files: &[ManifestFile],
     how: &Rendering<'_>,
 ) -> Result<(), (String, &'static str)> {
-    let secrets = || files.iter().filter(|file| file.section == "secrets");
-    let file_of = |secret: &str| secrets().find(|file| file.name == secret);
-    let means = |name: &str, key: &str| name == key || file_of(key).is_some_and(|f| f.is_key_of(name));
-    let is_known = |name: &String| name == "*" || stack.secrets.iter().any(|spec| means(name, &spec.name));
-    if let Some(name) = how.new_secrets.iter().find(|name| !is_known(name)) {
-        let why = "the files have no such secret: write the name of a Secret, or a name that `rswarm secret ls` shows";
-        return Err((format!("--new-secrets={name}"), why));
-    }
-    let names = |secret: &str| {
-        how.new_secrets
+    let file_of = |name: &str| {
+        files
             .iter()
-            .any(|name| name == "*" || means(name, secret))
+            .find(|file| file.section == "secrets" && file.name == name)
     };
-    for spec in &mut stack.secrets {
+    let keys = Vec::from_iter(stack.secrets.iter().map(|spec| {
         let file = file_of(&spec.name);
-        let second = file.and_then(|file| file.second_data.as_deref());
-        let is_doubtful = file.is_some_and(|file| how.has_helm_output || (file.is_of_helm && !how.has_chart));
-        let is_named = names(&spec.name);
-        // With its full name, the user insists on a value that --set gives back.
-        let is_meant = !how.is_commit && how.new_secrets.contains(&spec.name);
-        let is_marked = spec.generated.is_some() || is_doubtful || is_meant;
-        // The options of a followed repository apply to each commit.
-        let repeats = how.is_commit && second.is_some();
-        // A hash may be that of a generated password beside it, so neither changes alone.
-        let is_hash = spec.data.windows(4).any(|bytes| bytes == b"$2a$");
-        let object = file
-            .and_then(|file| file.key.split('.').next())
-            .unwrap_or_default();
-        let mut beside = secrets()
-            .filter(|own| own.name != spec.name && own.second_data.is_some() && own.is_key_of(object));
-        if is_hash && is_named && second.is_some() && !beside.clone().all(|own| names(&own.name)) {
-            let why = "this hash may belong to a generated password of the same Secret: name the whole Secret, or set that password in the values";
-            return Err((format!("--new-secrets={}", spec.name), why));
+        SecretKey {
+            name: spec.name.clone(),
+            object: file.map_or_else(|| spec.name.clone(), ManifestFile::object),
+            second: file.and_then(|file| file.second_data.as_deref()),
+            is_doubtful: file.is_some_and(|file| how.has_helm_output || (file.is_of_helm && !how.has_chart)),
+            is_hash: spec.data.windows(4).any(|bytes| bytes == b"$2a$"),
         }
-        let wish = match (is_named, repeats) {
-            _ if !is_marked => continue,
-            (true, true) if is_hash && beside.next().is_none() => SecretWish::Rehash,
-            (true, true) => SecretWish::Renew,
-            (true, false) => SecretWish::Replace,
-            _ if how.keeps_secrets => SecretWish::Retain,
-            _ if spec.generated.is_some() => SecretWish::Keep,
-            _ => SecretWish::Ask,
+    }));
+    check_names(&keys, how)?;
+    for (spec, key) in stack.secrets.iter_mut().zip(&keys) {
+        // With its full name, the user insists on a value that --set gives back.
+        let is_meant = !how.is_commit && how.new_secrets.0.contains(&spec.name);
+        let wish = match how.new_secrets.names(&key.name, &key.object) {
+            _ if spec.generated.is_none() && !key.is_doubtful && !is_meant => continue,
+            // The options of a followed repository apply to each commit.
+            true if !how.is_commit || key.second.is_none() => SecretWish::Replace,
+            true if key.is_hash && key.partners(&keys).count() == 1 => SecretWish::Rehash,
+            true => SecretWish::Renew,
+            false if how.keeps_secrets => SecretWish::Retain,
+            false if spec.generated.is_some() => SecretWish::Keep,
+            false => SecretWish::Ask,
         };
-        let values = how.inputs.as_deref().unwrap_or_default();
-        spec.generated = second.map(|second| compare(&spec.data, second, values));
+        spec.generated = key.second.map(|second| compare(&spec.data, second, &how.inputs));
         spec.generated.get_or_insert_default().wish = wish;
     }
     Ok(())
 }
 
+/// One secret of a deploy, as its manifests show it.
+struct SecretKey<'a> {
+    name: String,
+    /// The name of its Secret. In a stack file, that is its own.
+    object: String,
+    /// Its value in the second rendering, if that is another.
+    second: Option<&'a [u8]>,
+    /// Whether Helm may have made it up in a rendering of the user.
+    is_doubtful: bool,
+    is_hash: bool,
+}
+
+impl SecretKey<'_> {
+    /// The generated keys of its Secret.
+    fn partners<'a>(&self, all: &'a [Self]) -> impl Iterator<Item = &'a Self> {
+        all.iter()
+            .filter(|own| own.object == self.object && own.second.is_some())
+    }
+}
+
+/// Refuses a name of `--new-secrets` that would change nothing, or would part a hash from its password.
+fn check_names(keys: &[SecretKey<'_>], how: &Rendering<'_>) -> Result<(), (String, &'static str)> {
+    let is_left = |key: &SecretKey<'_>| !how.new_secrets.names(&key.name, &key.object);
+    let is_fixed = |key: &&SecretKey<'_>| key.second.is_none() && !key.is_doubtful;
+    for name in how.new_secrets.0.iter().filter(|name| *name != "*") {
+        let named = Vec::from_iter(keys.iter().filter(|key| [&key.name, &key.object].contains(&name)));
+        let is_parted = |key: &&SecretKey<'_>| {
+            key.second.is_some()
+                && key.partners(keys).any(|own| own.is_hash)
+                && key.partners(keys).any(is_left)
+        };
+        let why = if named.is_empty() {
+            "the files have no such secret: write the name of a Secret, or a name that `rswarm secret ls` shows"
+        } else if how.has_chart && !how.has_values && !how.is_commit && named.iter().all(is_fixed) {
+            "the stored values set it, so the chart makes up no new one: add --reuse-values --set KEY=VALUE, with an empty VALUE for a generated one"
+        } else if named.iter().any(is_parted) {
+            "its Secret has a hash, which may belong to a generated password beside it: name the whole Secret, or set that password in the values"
+        } else {
+            continue;
+        };
+        return Err((format!("--new-secrets={name}"), why));
+    }
+    Ok(())
+}
+
 /// Describes a value by two renderings. Text beside random words is compared. A hash, or a word that is only partly random, hides its
-/// inputs, so it depends on all `values` but the images.
+/// inputs, so it depends on all `values`.
 fn compare(first: &[u8], second: &[u8], values: &str) -> Generated {
     let (a, b) = (words_of_secret(first), words_of_secret(second));
     let (fixed, random): (Vec<_>, Vec<_>) = a.iter().zip(&b).partition(|(x, y)| x == y);
@@ -99,16 +143,7 @@ fn compare(first: &[u8], second: &[u8], values: &str) -> Generated {
     let mut found = Generated::default();
     let mut inputs = Vec::new();
     if random.iter().any(|(x, y)| is_aligned && hides(x, y)) || (!is_aligned && hides(&text, &other)) {
-        let is_image = |line: &str| {
-            let key = line
-                .split([':', '='])
-                .next()
-                .unwrap_or_default()
-                .trim_end_matches('"');
-            ["image", "tag", "Tag"].iter().any(|end| key.ends_with(end))
-        };
-        let leaves = values.lines().map(|line| line.trim_end_matches(','));
-        inputs.extend(leaves.filter(|line| !line.ends_with(['{', '}', ':']) && !is_image(line)));
+        inputs.push(values);
         let lines = text.split('\n').zip(other.split('\n'));
         inputs.extend(lines.map(|(x, y)| if x == y { x } else { "" }));
     } else if is_aligned && fixed.iter().any(|(word, _)| word.contains(char::is_alphanumeric)) {
@@ -155,18 +190,54 @@ mod tests {
             ("aaaaaa-ann", "bbbbbb-ann", None, true),
             ("pass=!a;a", "pass=!bbb", None, true),
         ] {
-            let [was, image, changed] = [
-                "tag: 1\nx: 1",
-                "db: {\n\"tag\": 2\n},\nx: 1,\nweb.image=b",
-                "tag: 1\nx: 2",
-            ]
-            .map(|values| compare(first.as_bytes(), second.as_bytes(), values));
+            let [was, changed] =
+                ["x=1", "x=2"].map(|values| compare(first.as_bytes(), second.as_bytes(), values));
             assert_eq!(
                 (was.random_words, was != changed),
                 (random_words, hides),
                 "{first}"
             );
-            assert_eq!(was, image, "{first}");
+        }
+    }
+
+    #[test]
+    fn a_new_secret_must_get_a_new_value_and_keep_its_hash() {
+        let key = |object: &str, key: &str, is_generated: bool| SecretKey {
+            name: format!("shop_{object}.{key}"),
+            object: object.to_owned(),
+            second: is_generated.then_some(&[]),
+            is_doubtful: false,
+            is_hash: key == "hash",
+        };
+        let keys = [
+            key("db", "root", true),
+            key("db", "ann", true),
+            key("db", "set", false),
+            key("web", "word", true),
+            key("web", "hash", true),
+        ];
+        for (name, has_values, wanted) in [
+            ("*", false, ""),
+            ("db", false, ""),
+            ("shop_db.root", false, ""),
+            ("shop_db.set", true, ""),
+            ("shop_db.set", false, "the stored values set it"),
+            ("shop_db", false, "the files have no such secret"),
+            ("web", false, ""),
+            ("shop_web.hash", false, "its Secret has a hash"),
+            ("shop_web.word", false, "its Secret has a hash"),
+        ] {
+            let how = Rendering {
+                has_chart: true,
+                has_helm_output: false,
+                is_commit: false,
+                has_values,
+                keeps_secrets: false,
+                new_secrets: NewSecrets(&[name.to_owned()]),
+                inputs: String::new(),
+            };
+            let why = check_names(&keys, &how).err().map_or("", |(_, why)| why);
+            assert_eq!(why.split([',', ':']).next(), Some(wanted), "{name}");
         }
     }
 

@@ -5,22 +5,25 @@ use std::collections::BTreeSet;
 use deploy::kubernetes::StoredObject;
 use proto::control::DeployStackRequest;
 
+use super::chart::Chart;
 use super::frontend::{Frontend, NoMessages, StackError};
 use super::machine::Machine;
-use super::prepare::{DeployOptions, prepare};
+use super::prepare::{DeployOptions, judge, prepare};
 use super::project::{FoundProject, NamedObjects, ProjectOptions};
 use super::release::KnownRelease;
 use crate::calls::Client;
 
 /// The part of a stack that some manifests name.
 pub struct ManifestRemoval {
-    /// The names of the services that go.
+    /// The names of the services that go with their stored objects.
     pub services: BTreeSet<String>,
-    /// The objects that go, each as `KIND/NAME`.
+    /// The names of the other services that go. The cluster has not stored their manifests, so only their workloads are known.
+    pub unlisted: BTreeSet<String>,
+    /// The stored objects that go, each as `KIND/NAME`.
     pub objects: Vec<String>,
-    /// The objects that stay.
+    /// The stored objects that stay.
     pub others: Vec<String>,
-    /// The deploy that leaves only these; absent: the cluster does not know the objects of the stack.
+    /// The deploy that leaves only these, which the manager has judged; absent: no stored object goes, or the whole stack does.
     pub request: Option<DeployStackRequest>,
 }
 
@@ -35,82 +38,103 @@ pub async fn manifest_removal<F: Frontend>(
     deploy: &DeployOptions,
 ) -> Result<Option<ManifestRemoval>, F::Error> {
     let mut found = FoundProject::find(machine, options, &NoMessages)?;
-    let Some(NamedObjects {
-        of_files: named,
-        charts,
-        remote,
-    }) = found.named_objects()?
-    else {
+    let Some(NamedObjects { of_files, charts }) = found.named_objects()? else {
         return Ok(None);
     };
     let stack = found.outer_name();
     let known = KnownRelease::read(client, &stack).await?;
-    let is_known = charts.iter().all(|name| known.release.charts.contains_key(name));
-    if let Some(name) = remote.filter(|_| !is_known && !known.services.is_empty()) {
-        return Err(StackError::Refused(format!(
-            "nothing was removed: there is no file {name}, and stack {stack} has no such chart. `rswarm down -p {stack}` removes all of it"
-        ))
-        .into());
-    }
-    if !known.release.knows_objects() {
-        let has_others = known
-            .services
-            .iter()
-            .any(|name| !known.release.parts.contains(name));
-        if !charts.is_empty()
-            && !known.release.charts.is_empty()
-            && !deploy.prune
-            && (has_others || !is_known)
-        {
-            return Err(StackError::Refused(format!(
-                "nothing was removed: stack {stack} has services that are not from this chart, and the cluster has not stored its manifests. `rswarm down -p {stack} SERVICE` removes one, and `rswarm down -p {stack}` all"
-            ))
-            .into());
-        }
-        let workloads = named.iter().filter(|object| object.is_workload());
-        let keys = workloads.flat_map(|own| {
-            ["", "_install", &format!("_{}", own.kind.to_lowercase())].map(|end| own.name.clone() + end)
-        });
-        return Ok((charts.is_empty() && !deploy.prune).then(|| ManifestRemoval {
-            services: keys.map(|key| deploy::service_name(&stack, &key)).collect(),
-            objects: named.iter().map(StoredObject::title).collect(),
-            others: Vec::new(),
-            request: None,
-        }));
-    }
-    if let Some(chart) = charts
-        .iter()
-        .find(|name| !known.release.charts.contains_key(*name))
-    {
-        return Err(StackError::Refused(format!(
-            "nothing was removed: stack {stack} is no release of the chart {chart}. `rswarm stack source {stack}` names its charts, and `rswarm down -p {stack}` removes all of it"
-        ))
-        .into());
-    }
-    if deploy.prune {
+    if means_whole_stack(&known, &stack, &charts)? || deploy.prune {
         return Ok(None);
     }
-    let titles = BTreeSet::from_iter(named.iter().map(StoredObject::title));
-    let goes = |object: &StoredObject| titles.contains(&object.title()) || charts.contains(&object.chart);
+    let titles = BTreeSet::from_iter(of_files.iter().map(StoredObject::title));
+    let goes = |object: &StoredObject| {
+        titles.contains(&object.title()) || charts.iter().any(|chart| chart.name == object.chart)
+    };
     let (objects, others): (Vec<_>, Vec<_>) = known.content.objects.iter().partition(|object| goes(object));
     let [objects, others] =
         [objects, others].map(|all| Vec::from_iter(all.into_iter().map(StoredObject::title)));
-    let mut services = BTreeSet::from_iter(known.release.parts.iter().cloned());
-    let needed = |why| {
-        StackError::Refused(format!(
-            "nothing was removed, because the other objects need those of the files:\n{why}"
-        ))
-    };
-    let mut rest = found.load_rest(known, goes).map_err(needed)?;
-    let request = prepare(client, frontend, &mut rest, deploy).await?;
-    let release = request
-        .as_ref()
-        .and_then(|request| request.stack.as_ref()?.release.as_ref());
-    services.retain(|name| release.is_some_and(|release| !release.parts.contains(name)));
+    let keys = of_files.iter().flat_map(StoredObject::possible_keys);
+    let unlisted = &BTreeSet::from_iter(keys.map(|key| deploy::service_name(&stack, &key))) & &known.unlisted;
+    let has_unlisted_rest = unlisted != known.unlisted;
+    if has_unlisted_rest
+        && of_files
+            .iter()
+            .any(|own| !own.is_workload() && !objects.contains(&own.title()))
+    {
+        frontend.warn("the cluster has not stored all manifests of this stack, and removes only the workloads of the others: `rswarm up --prune` with the remaining files removes the rest");
+    }
+    let (mut services, mut request) = (BTreeSet::new(), None);
+    if !objects.is_empty() {
+        services.extend(known.parts().iter().cloned());
+    }
+    if !objects.is_empty() && (!others.is_empty() || has_unlisted_rest) {
+        let needed = |why| {
+            StackError::Refused(format!(
+                "nothing was removed, because the other objects need those of the files:\n{why}"
+            ))
+        };
+        let mut rest = found.load_rest(known, goes).map_err(needed)?;
+        request = prepare(client, frontend, &mut rest, deploy).await?;
+    }
+    if let Some(request) = &request {
+        judge(client, request.clone()).await?;
+        let release = request.stack.as_ref().and_then(|stack| stack.release.as_ref());
+        services.retain(|name| release.is_some_and(|release| !release.parts.contains(name)));
+    }
     Ok(Some(ManifestRemoval {
         services,
+        unlisted,
         objects,
         others,
         request,
     }))
+}
+
+/// A chart names its stored objects. In a stack without any release, a chart on this machine names all; another name may be a mistyped path.
+fn means_whole_stack(known: &KnownRelease, stack: &str, charts: &[Chart]) -> Result<bool, StackError> {
+    let Some(chart) = charts.iter().find(|chart| !known.has_objects_of(&chart.name)) else {
+        return Ok(false);
+    };
+    let has_release = known.release.knows_objects() || !known.release.charts.is_empty();
+    if !has_release && (!chart.is_remote || known.unlisted.is_empty()) {
+        return Ok(true);
+    }
+    Err(StackError::Refused(format!(
+        "nothing was removed: stack {stack} has no stored objects of the chart {}. `rswarm stack source {stack}` names its charts, and `rswarm down -p {stack}` removes all of it",
+        chart.shown
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_chart_names_a_whole_stack_only_if_that_has_no_release() {
+        let text = "{apiVersion: v1, kind: Service, metadata: {name: a}}".to_owned();
+        let sources = [deploy::Source {
+            name: String::new(),
+            text,
+        }];
+        // The chart of the stored objects, whether there are other services, whether the chart is remote, and the verdict.
+        for (stored, has_others, is_remote, wanted) in [
+            (Some("store"), true, true, Some(false)),
+            (Some("blog"), false, false, None),
+            (Some(""), true, false, None),
+            (None, true, false, Some(true)),
+            (None, true, true, None),
+            (None, false, true, Some(true)),
+        ] {
+            let mut known = KnownRelease::default();
+            if let Some(chart) = stored {
+                known.content.objects = deploy::kubernetes::objects_of(&sources, &[], chart).unwrap();
+                known.release.objects.push("Service/a".into());
+            }
+            known.unlisted.extend(has_others.then(|| "shop_web".to_owned()));
+            let mut chart = Chart::remote("stable/store", "store".into());
+            chart.is_remote = is_remote;
+            let found = means_whole_stack(&known, "shop", &[chart]).ok();
+            assert_eq!(found, wanted, "{stored:?} {has_others} {is_remote}");
+        }
+    }
 }

@@ -9,10 +9,10 @@ use model::spec::{RUNS_LABEL, RUNS_ON_CHANGE, SOPS_MARK, ServiceSpec, StackSpec}
 
 use super::chart::{Chart, ChartChoices, EarlierValues, remote_name, rendered_sources};
 use super::frontend::{Messages, StackError};
-use super::generated;
+use super::generated::{self, NewSecrets};
 use super::machine::Machine;
 use super::next_release::{NextRelease, ReleaseInputs, problem_of};
-use super::release::KnownRelease;
+use super::release::{ChartPast, KnownRelease};
 use super::render::RenderCall;
 
 /// The files that make a folder a chart or a kustomization, each with its program.
@@ -114,6 +114,8 @@ pub(super) struct ProjectTexts {
     pub(super) next: NextRelease,
     /// Whether the files are a commit of a followed repository.
     pub(super) is_commit: bool,
+    /// Whether one rendering of each chart is enough, because the files are not deployed.
+    pub(super) renders_once: bool,
     /// Whether a file is the output of `helm template`.
     has_helm_output: bool,
 }
@@ -250,7 +252,8 @@ impl ProjectTexts {
             charts: &self.charts,
             choices: &chart,
             skip: &choices.skip,
-            new_secrets: &choices.new_secrets,
+            new_secrets: NewSecrets(&choices.new_secrets),
+            renders_once: self.renders_once,
             is_whole: is_whole || self.is_commit,
         };
         self.next = NextRelease::new(known, inputs);
@@ -277,7 +280,7 @@ impl ProjectTexts {
                 Some(values) if values.has_given() => {
                     out.note(&format!("Keeping the values of chart {}; --reset-values drops them", chart.name));
                 }
-                None if known.lacks_objects() => out.warn(&format!(
+                None if known.past_of(&chart.name) == ChartPast::Unknown => out.warn(&format!(
                     "the values of the last deploy of stack {stack} are not stored, because an older rswarm or a cluster below feature level 7 has made it. This deploy has only those that you give now"
                 )),
                 Some(_) | None => {}
@@ -308,7 +311,7 @@ impl ProjectTexts {
         }
         let (chart, has_chart) = (&choices.chart, !self.charts.is_empty());
         let why = if (chart.has_values() || chart.earlier != EarlierValues::default()) && !has_chart {
-            "--values and --set are for a Helm chart, as all options for values are, and the files are none: name the folder with Chart.yaml"
+            "the options for values need a Helm chart, and the files have none: name the folder with Chart.yaml"
         } else if !chart.download.is_empty() && !self.charts.iter().any(|chart| chart.is_remote) {
             "--version, --devel and --plain-http are for a chart in a registry or repository, and the files are on this machine: remove the option"
         } else if !self.are_manifests
@@ -367,10 +370,15 @@ impl ProjectTexts {
     }
 
     /// The keys of the services that the command neither names nor changes. They may have been scaled or stopped since their deploy.
-    pub(super) fn untouched(&self, stack: &str, compose: &Compose, certificates: &[String]) -> Vec<String> {
+    pub(super) fn untouched(
+        &self,
+        stack: &str,
+        compose: &Compose,
+        certificates: &[String],
+    ) -> Result<Vec<String>, Vec<Problem>> {
         let (staying, known) = (&self.next.staying[0], &self.next.known.content);
         if staying.is_empty() {
-            return Vec::new();
+            return Ok(Vec::new());
         }
         let options = ManifestOptions {
             stack,
@@ -381,11 +389,7 @@ impl ProjectTexts {
             certificates,
             ..ManifestOptions::default()
         };
-        // If a newer reader refuses the earlier objects, all their services are sent.
-        let earlier = deploy::load_manifests(&[], &options);
-        earlier
-            .map(|earlier| compose.untouched_services(staying, &earlier))
-            .unwrap_or_default()
+        Ok(compose.untouched_services(staying, &deploy::load_manifests(&[], &options)?))
     }
 
     /// Tells the managers what to do with secrets that Helm may have made up, and with completed jobs.
@@ -395,16 +399,18 @@ impl ProjectTexts {
         compose: &Compose,
         choices: &ManifestChoices,
     ) -> Result<(), Vec<Problem>> {
-        let rendering = generated::Rendering {
-            has_chart: !self.charts.is_empty(),
-            has_helm_output: self.has_helm_output,
-            is_commit: self.is_commit,
-            keeps_secrets: choices.keeps_secrets,
-            new_secrets: &choices.new_secrets,
-            inputs: Some(String::from_iter(self.charts.iter().filter_map(|chart| {
-                Some(self.next.content.values.get(&chart.name)?.given_lines())
-            }))),
-        };
+        let rendering =
+            generated::Rendering {
+                has_chart: !self.charts.is_empty(),
+                has_helm_output: self.has_helm_output,
+                is_commit: self.is_commit,
+                keeps_secrets: choices.keeps_secrets,
+                new_secrets: NewSecrets(&choices.new_secrets),
+                has_values: choices.chart.has_values(),
+                inputs: String::from_iter(self.charts.iter().filter_map(|chart| {
+                    Some(self.next.content.values.get(&chart.name)?.given_without_images())
+                })),
+            };
         // The Secrets of earlier deploys have the values of the cluster, so they need no decision.
         let stored = self.next.staying[0]
             .iter()

@@ -8,6 +8,7 @@ use deploy::{Problem, Source};
 use model::spec::{Release, StackSpec};
 
 use super::chart::{Chart, ChartChoices};
+use super::generated::NewSecrets;
 use super::machine::Machine;
 use super::release::{KnownRelease, StoredManifests, staying};
 
@@ -21,7 +22,9 @@ pub(super) struct ReleaseInputs<'a> {
     pub(super) charts: &'a [Chart],
     pub(super) choices: &'a ChartChoices,
     pub(super) skip: &'a [String],
-    pub(super) new_secrets: &'a [String],
+    pub(super) new_secrets: NewSecrets<'a>,
+    /// Whether one rendering is enough, because nobody asks which values are generated.
+    pub(super) renders_once: bool,
     /// Whether the files are meant to be the whole stack, as with `--prune`.
     pub(super) is_whole: bool,
 }
@@ -39,8 +42,6 @@ pub(super) struct NextRelease {
     versions: BTreeMap<String, String>,
     /// Whether the release counts as new even if nothing differs, as each `helm upgrade` does.
     is_new_revision: bool,
-    /// Whether the deploy removes the services that its files lack.
-    is_whole: bool,
     /// The `NOTES.txt` of the charts.
     pub(super) notes: String,
     pub(super) problems: Vec<Problem>,
@@ -76,7 +77,6 @@ impl NextRelease {
     pub(super) fn new(known: KnownRelease, inputs: ReleaseInputs<'_>) -> Self {
         let mut next = Self::without(known, |_| false);
         next.is_new_revision = !inputs.charts.is_empty() && !inputs.machine.is_commit();
-        next.is_whole = inputs.is_whole;
         next.sources = [inputs.files.to_vec(), inputs.files.to_vec()];
         let mut stored = [next.content.objects.clone(), next.content.objects.clone()];
         let mut given = vec![objects_of(inputs.files, inputs.skip, "")];
@@ -131,7 +131,11 @@ impl NextRelease {
             )
         };
         let [first, second] = stored;
-        let (first, second) = (render(first)?, render(second)?);
+        let first = render(first)?;
+        let second = match inputs.renders_once {
+            true => first.sources.clone(),
+            false => render(second)?.sources,
+        };
         if first.has_crds {
             let why = "its folder crds/ is left out, because there is no Kubernetes API: a program that needs custom resources will not work";
             self.warnings
@@ -144,13 +148,12 @@ impl NextRelease {
         self.versions.insert(chart.name.clone(), first.version);
         self.notes += &first.notes;
         self.sources[0].extend(first.sources.iter().cloned());
-        self.sources[1].extend(second.sources);
+        self.sources[1].extend(second);
         Ok(first.sources)
     }
 
     /// The release for the deploy of the whole converted `stack`; absent: the cluster stores none. With `keeps_parts`, the deploy
-    /// removes nothing. A release of more than `room` bytes has only its values, and so has one that
-    /// begins with only some files of a running stack.
+    /// removes nothing. A release of more than `room` bytes has only its values.
     pub(super) fn release(
         &self,
         stack: &StackSpec,
@@ -165,21 +168,15 @@ impl NextRelease {
         let services = stack.services.iter().map(|spec| &spec.name);
         let secrets = stack.secrets.iter().map(|spec| &spec.name);
         let configs = stack.configs.iter().map(|spec| &spec.name);
-        let kept = known
-            .release
-            .parts
-            .iter()
-            .filter(|_| keeps_parts && !known.lacks_objects());
+        let kept = known.parts().iter().filter(|_| keeps_parts);
         let parts = BTreeSet::from_iter(services.chain(secrets).chain(configs).chain(kept));
         let names = |keys: &[String]| {
             Vec::from_iter(keys.iter().map(|key| deploy::service_name(&stack.namespace, key)))
         };
         let mut charts = self.versions.clone();
         charts.retain(|name, _| {
-            known.lacks_objects() || content.objects.iter().any(|object| object.chart == *name)
+            !known.release.knows_objects() || content.objects.iter().any(|object| object.chart == *name)
         });
-        let is_complete =
-            !known.lacks_objects() || self.is_whole || known.services.iter().all(|name| parts.contains(name));
         content.values.retain(|name, _| charts.contains_key(name));
         let mut release = Release {
             revision: known.release.revision,
@@ -190,7 +187,7 @@ impl NextRelease {
             rollback_hooks: names(&hooks.of_rollbacks),
             content: content.encode(),
         };
-        if release.bytes() > room || !is_complete {
+        if release.bytes() > room {
             content.objects.clear();
             (release.objects, release.content) = (Vec::new(), content.encode());
         }

@@ -211,7 +211,7 @@ pub async fn prepare<F: Frontend>(
         .is_some_and(|release| !release.knows_objects())
         && !converted.stack.services.is_empty()
     {
-        frontend.warn("the cluster does not store these manifests, because the stack has other services too, or because they are too large. Give all files to each deploy; one deploy with --prune removes the other services");
+        frontend.warn("the cluster does not store these manifests, because they are too large: give all files to each deploy");
     }
     let mut only_scaled = Vec::new();
     if reading == Reading::Compose {
@@ -238,7 +238,7 @@ pub async fn prepare<F: Frontend>(
                 spec.name
             ));
         }
-        selection::leave_out(&mut converted, &project.untouched_services());
+        selection::leave_out(&mut converted, &project.untouched_services(frontend));
         // A followed stack has only the profiles of its record, so `--prune` removes the others.
         if !is_commit {
             selection::keep_inactive(&mut converted.stack, &stored);
@@ -334,6 +334,19 @@ pub async fn prepare<F: Frontend>(
     Ok(Some(request))
 }
 
+/// Fails if the manager would refuse a deploy. It changes nothing.
+pub(super) async fn judge<E: CallError>(client: &Client<E>, deploy: DeployStackRequest) -> Result<(), E> {
+    let request = PlanStackRequest {
+        subject: Some(Subject::Deploy(deploy)),
+        ..PlanStackRequest::default()
+    };
+    match client.control().plan_stack(request).await {
+        // An older manager makes no plans.
+        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(()),
+        planned => client.reply(planned).await.map(drop),
+    }
+}
+
 /// Enables the running sidecars of active services. As in Compose, `up` ends no service of an inactive profile.
 async fn keep_sidecars<E: CallError + From<StackError>>(
     client: &Client<E>,
@@ -413,8 +426,9 @@ fn check_left_out(
     {
         out.warn(&text);
     }
-    let names = left_out::names(stored, new).join(", ");
-    if project.may_lack_objects() && !prune && !names.is_empty() {
+    let unlisted = stored.iter().filter(|old| project.may_lack_objects_of(&old.name));
+    let names = left_out::names(&Vec::from_iter(unlisted.cloned()), new).join(", ");
+    if !prune && !names.is_empty() {
         return Err(StackError::Refused(format!(
             "nothing was deployed: the files lack the Services {names:.1000}, and the cluster has not stored the earlier manifests. Give all files of the stack, or add --prune to remove what they lack"
         )));
@@ -696,16 +710,7 @@ impl<F: Frontend> Deploy<'_, F> {
             .stack
             .iter_mut()
             .for_each(|stack| stack.starts_empty = true);
-        let subject = Some(Subject::Deploy(deploy));
-        let request = PlanStackRequest {
-            subject,
-            ..PlanStackRequest::default()
-        };
-        match self.client.control().plan_stack(request).await {
-            // An older manager makes no plans.
-            Err(status) if status.code() == tonic::Code::Unimplemented => Ok(()),
-            planned => self.client.reply(planned).await.map(drop),
-        }
+        judge(self.client, deploy).await
     }
 
     /// Makes private images available: the cluster gets the logins, or else this node pulls the images and passes them on.

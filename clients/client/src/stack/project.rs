@@ -12,7 +12,7 @@ use model::spec::{
 };
 use proto::control::RemovedProject;
 
-use super::chart::remote_name;
+use super::chart::{Chart, remote_name};
 use super::frontend::{Messages, NoMessages, StackError};
 use super::machine::Machine;
 use super::manifests::{self, ManifestChoices, ProjectTexts};
@@ -353,16 +353,10 @@ impl<'a> FoundProject<'a> {
             [] => objects_of(&self.texts.sources, &self.options.manifests.skip, ""),
             problems => Err(problems.to_vec()),
         };
-        let charts = self.texts.charts.iter().map(|chart| chart.name.clone());
+        let charts = std::mem::take(&mut self.texts.charts);
         Ok(Some(NamedObjects {
             of_files: objects.map_err(StackError::Problems)?,
-            charts: charts.collect(),
-            remote: self
-                .texts
-                .charts
-                .iter()
-                .find(|chart| chart.is_remote)
-                .map(|chart| chart.shown.clone()),
+            charts,
         }))
     }
 
@@ -399,6 +393,7 @@ impl<'a> FoundProject<'a> {
         // A service of a profile that was never deployed may have a mistake.
         let all = deploy::ChosenProfiles::named(vec!["*".into()]);
         found.gather();
+        found.texts.renders_once = true;
         if found.texts.charts.iter().any(|chart| chart.is_remote) {
             return Ok(found.with_name(Compose::empty()));
         }
@@ -545,10 +540,8 @@ impl<'a> GatheredProject<'a> {
 /// The objects that some manifests name.
 pub(super) struct NamedObjects {
     pub(super) of_files: Vec<StoredObject>,
-    /// The names of the charts, which stand for all their objects.
-    pub(super) charts: Vec<String>,
-    /// The first chart that is not on this machine. Its name may be a mistyped path.
-    pub(super) remote: Option<String>,
+    /// The charts, which stand for all their objects.
+    pub(super) charts: Vec<Chart>,
 }
 
 /// A project whose files are missing or have mistakes.
@@ -668,21 +661,26 @@ impl LoadedProject<'_> {
     }
 
     /// The names of the services from earlier manifests that a deploy leaves alone.
-    pub(super) fn untouched_services(&self) -> Vec<String> {
+    pub(super) fn untouched_services(&self, out: &impl Messages) -> Vec<String> {
         let keys = self
             .found
             .texts
             .untouched(&self.name, &self.compose, &self.certificates);
+        let keys = keys.unwrap_or_else(|problems| {
+            let first = problems.first().map(ToString::to_string).unwrap_or_default();
+            out.warn(&format!("the stored manifests do not load alone, so all workloads get the replicas of their manifests: {first}"));
+            Vec::new()
+        });
         let unnamed = keys
             .iter()
             .filter(|key| !self.options().selection.keys.contains(key));
         unnamed.map(|key| deploy::service_name(&self.name, key)).collect()
     }
 
-    /// Whether the files are manifests, and the cluster does not know which others the stack has.
-    pub(super) fn may_lack_objects(&self) -> bool {
+    /// Whether the files are manifests, and the cluster does not know which others a service has.
+    pub(super) fn may_lack_objects_of(&self, service: &str) -> bool {
         let texts = &self.found.texts;
-        texts.next.known.lacks_objects() && texts.charts.is_empty() && !self.is_commit()
+        texts.next.known.unlisted.contains(service) && texts.charts.is_empty() && !self.is_commit()
     }
 
     /// The `NOTES.txt` of the charts.

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::chart::{Chart, ChartChoices, ChartValues, EarlierValues, HelmRelease, RenderedChart};
 use super::frontend::StackError;
+use super::generated::NewSecrets;
 use super::machine::Machine;
 use crate::calls::{CallError, Client};
 
@@ -63,12 +64,23 @@ pub(super) struct KnownRelease {
     /// Whether the next deploy is an upgrade.
     pub(super) is_installed: bool,
     pub(super) release: Release,
-    /// The names of the services that the stack has.
-    pub(super) services: Vec<String>,
+    /// The names of the services whose manifests are not stored: an older rswarm, a cluster below level 7 or a stack file has made them.
+    pub(super) unlisted: BTreeSet<String>,
     /// The content of the release. Its Secrets have the present values, and its values are those in force.
     pub(super) content: StoredManifests,
     /// The values of the generated secrets, by their names.
     passwords: BTreeMap<String, Vec<u8>>,
+}
+
+/// What a stack knows about a chart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ChartPast {
+    /// The chart is new in the stack, or its install has not ended.
+    None,
+    /// The release has its objects.
+    Stored,
+    /// The stack runs without stored manifests, in whole or in part. These may be from the chart.
+    Unknown,
 }
 
 impl KnownRelease {
@@ -77,12 +89,13 @@ impl KnownRelease {
     where
         E: CallError + From<StackError>,
     {
-        let Some(info) = client.info().await.ok().filter(|info| info.active) else {
+        let info = client.info().await?;
+        if !info.active {
             return Ok(Self {
                 is_stored: true,
                 ..Self::default()
             });
-        };
+        }
         let services = super::services_on_manager(client, stack).await?;
         let request = GetReleaseRequest {
             namespace: stack.to_owned(),
@@ -95,13 +108,14 @@ impl KnownRelease {
             },
             reply => client.reply(reply).await?,
         };
-        let own = services
-            .iter()
-            .filter(|service| service.spec.one_off_of().is_none());
-        Ok(Self {
-            services: own.map(|service| service.spec.name.clone()).collect(),
-            ..Self::of(stack, reply, info.level >= Level::RELEASES.number())?
-        })
+        let mut known = Self::of(stack, reply, info.level >= Level::RELEASES.number())?;
+        let own = services.iter().filter(|own| own.spec.one_off_of().is_none());
+        let names = own.map(|service| &service.spec.name);
+        known.unlisted = names
+            .filter(|name| !known.parts().contains(name))
+            .cloned()
+            .collect();
+        Ok(known)
     }
 
     pub(super) fn of(stack: &str, reply: GetReleaseReply, is_stored: bool) -> Result<Self, StackError> {
@@ -123,15 +137,34 @@ impl KnownRelease {
             is_stored,
             is_installed: reply.is_installed,
             release,
-            services: Vec::new(),
+            unlisted: BTreeSet::new(),
             content,
             passwords,
         })
     }
 
-    /// Whether the stack runs, and nothing tells from which manifests.
-    pub(super) fn lacks_objects(&self) -> bool {
-        self.is_installed && !self.release.knows_objects()
+    /// The names of the services, secrets and configs that are made from the stored objects.
+    pub(super) fn parts(&self) -> &[String] {
+        match self.release.knows_objects() {
+            true => &self.release.parts,
+            false => &[],
+        }
+    }
+
+    pub(super) fn has_objects_of(&self, chart: &str) -> bool {
+        self.content.objects.iter().any(|object| object.chart == chart)
+    }
+
+    pub(super) fn past_of(&self, chart: &str) -> ChartPast {
+        if !self.is_installed {
+            ChartPast::None
+        } else if self.has_objects_of(chart) {
+            ChartPast::Stored
+        } else if self.release.knows_objects() && self.unlisted.is_empty() {
+            ChartPast::None
+        } else {
+            ChartPast::Unknown
+        }
     }
 
     /// The number of the last revision; 0: there is none.
@@ -144,11 +177,10 @@ impl KnownRelease {
         &self,
         (machine, stack): (&Machine, &str),
         (chart, choices): (&Chart, &ChartChoices),
-        new_secrets: &[String],
+        new_secrets: NewSecrets<'_>,
         objects: &mut Vec<StoredObject>,
     ) -> Result<RenderedChart, String> {
-        let is_upgrade =
-            self.lacks_objects() || (self.is_installed && self.release.charts.contains_key(&chart.name));
+        let past = self.past_of(&chart.name);
         let install = HelmRelease {
             stack,
             revision: 0,
@@ -156,38 +188,36 @@ impl KnownRelease {
             objects: &[],
         };
         let reuses = choices.keeps_values() && choices.earlier != EarlierValues::Replaceable;
-        if reuses && self.lacks_objects() && install.values.is_none() {
+        if reuses && past == ChartPast::Unknown && install.values.is_none() {
             return Err(format!(
                 "the cluster has not stored the values of stack {stack}, so none can be reused: give all values, without --reuse-values"
             ));
         }
         // Many charts fail at an upgrade if `lookup` finds no password. Only their install makes one up.
         let mut fresh = Vec::new();
-        if self.lacks_objects() || !new_secrets.is_empty() {
+        if past == ChartPast::Unknown || !new_secrets.0.is_empty() {
             let sources = chart.render(machine, choices, install)?.sources;
-            fresh = objects_of(&sources, &[], &chart.name).unwrap_or_default();
+            fresh = objects_of(&sources, &[], &chart.name)
+                .map_err(|problems| Vec::from_iter(problems.iter().map(ToString::to_string)).join("\n"))?;
             fresh.retain(|object| object.kind == "Secret");
         }
         let mut values = self.passwords.clone();
         for object in &fresh {
-            let is_named = |secret: &String| {
-                let means = |name: &String| [secret, &object.name].contains(&name) || name == "*";
-                new_secrets.iter().any(means) && self.passwords.contains_key(secret)
-            };
-            values.extend(
-                object
-                    .secrets(stack)
-                    .into_iter()
-                    .filter(|(name, _)| is_named(name)),
-            );
+            let mut own = object.secrets(stack);
+            own.retain(|name, _| new_secrets.names(name, &object.name) && values.contains_key(name));
+            values.extend(own);
         }
-        if self.lacks_objects() {
+        if past == ChartPast::Unknown {
             objects.extend(fresh);
         }
         objects
             .iter_mut()
             .for_each(|object| object.set_secrets(stack, &values));
-        let revision = if is_upgrade { self.revision() } else { 0 };
+        let revision = if past == ChartPast::None {
+            0
+        } else {
+            self.revision()
+        };
         chart.render(
             machine,
             choices,

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::SecretId;
 use model::object::{ObjectKind, Secret, Service};
 use model::spec::SecretWish::{Ask, Keep, Rehash, Renew, Replace, Retain};
 use model::spec::{
     Generated, Mount, MountKind, RestoreStage, STACK_LABEL, SecretSpec, ServiceSpec, StackSpec,
     words_of_secret,
 };
+use model::{Level, SecretId};
 use sha2::{Digest, Sha256};
 
 use super::Refusal;
@@ -99,7 +99,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
                     .is_some_and(|mark| mark.stage == RestoreStage::Restored) =>
             {
                 return Err(refuse(format!(
-                    "a restore has brought back the secret {0}, and the values give it another password. Set the restored one, which `rswarm stack passwords {name} {0}` prints, or add --new-secrets={0} if the data has yours",
+                    "a restore or a rollback has set the secret {0}, and the values give it another password. Set the present one, which `rswarm stack passwords {name} {0}` prints, or add --new-secrets={0} if the data has yours",
                     spec.name
                 )));
             }
@@ -119,6 +119,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             new.push(spec.name.clone());
         }
         (own.has_outside_data, own.restore) = (is_outside || was.has_outside_data, None);
+        own.omits_labels = state.level() >= Level::RELEASES;
         spec.generated = Some(own);
     }
     if let Some(why) = told(&outdated, OUTDATED) {
@@ -213,7 +214,11 @@ pub(super) fn keep_secrets_in_rollback(state: &State, stack: &mut StackSpec) -> 
         let last = present.get(&spec.name).map(|last| &*last.spec);
         if let Some(last) = last.filter(|last| last.generated.is_some() || spec.generated.is_some()) {
             kept.extend((last.data != spec.data).then(|| spec.name.clone()));
-            spec.clone_from(last);
+            // The values of the target set another password, which the next deploy must not write in silence.
+            *spec = match spec.generated.is_none() && last.data != spec.data {
+                true => Arc::unwrap_or_clone(generated::marked(last, RestoreStage::Restored, 0, &[])),
+                false => last.clone(),
+            };
         }
     }
     told(&kept, IN_ROLLBACK)

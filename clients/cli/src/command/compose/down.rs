@@ -104,7 +104,10 @@ pub(crate) async fn run(
     let (removed, staying): (Vec<_>, Vec<_>) = project.members.iter().partition(|member| {
         let spec = &member.service.spec;
         match &manifests {
-            Some(named) => named.services.contains(spec.one_off_of().unwrap_or(&spec.name)),
+            Some(named) => {
+                let name = spec.one_off_of().unwrap_or(&spec.name);
+                named.services.contains(name) || named.unlisted.contains(name)
+            }
             None => outline.removes(&member.service, chosen.contains(member.key.as_str()), words),
         }
     });
@@ -144,11 +147,7 @@ pub(crate) async fn run(
         for service in names(&removed) {
             render::line(format!("Would {verb} service {service}"));
         }
-        for object in manifests
-            .iter()
-            .filter(|named| named.request.is_some())
-            .flat_map(|named| &named.objects)
-        {
+        for object in manifests.iter().flat_map(|named| &named.objects) {
             render::line(format!("Would remove {object}"));
         }
         for volume in stack::preview_volumes(client, name, volumes.as_ref(), &Terminal::default()).await? {
@@ -198,28 +197,26 @@ pub(crate) async fn run(
 
 /// Removes the objects of some manifests, by a deploy of the others.
 async fn remove_objects(client: &Client, named: &ManifestRemoval, removed: &[&Member]) -> Result<(), Fail> {
-    let Some(request) = named.request.clone() else {
-        render::warn(
-            "only workloads are removed, because the cluster has not stored the manifests of this stack: `rswarm up --prune` with the other files removes the rest",
-        );
-        return if removed.is_empty() {
-            Ok(())
-        } else {
-            remove_part(client, removed).await
-        };
-    };
     if named.objects.is_empty() && removed.is_empty() {
         render::warn("the stack has none of the objects of these files");
-        return Ok(());
     }
-    let reply = client.control().deploy_stack(request).await?.into_inner();
-    warn(&reply.warnings);
-    named
-        .objects
-        .iter()
-        .for_each(|object| render::line(format!("Removing {object}")));
-    reply.changes.iter().for_each(print_change);
-    Ok(())
+    if let Some(request) = named.request.clone() {
+        let reply = client.control().deploy_stack(request).await?.into_inner();
+        warn(&reply.warnings);
+        for object in &named.objects {
+            render::line(format!("Removing {object}"));
+        }
+        reply.changes.iter().for_each(print_change);
+    }
+    let mut unlisted = removed.to_vec();
+    unlisted.retain(|member| {
+        let spec = &member.service.spec;
+        named.unlisted.contains(spec.one_off_of().unwrap_or(&spec.name))
+    });
+    match unlisted.is_empty() {
+        true => Ok(()),
+        false => remove_part(client, &unlisted).await,
+    }
 }
 
 pub(super) fn specs<'a>(members: &[&'a Member]) -> Vec<&'a ServiceSpec> {

@@ -74,7 +74,8 @@ impl ChartLife {
             charts: &self.charts,
             choices: &choices,
             skip: &[],
-            new_secrets,
+            new_secrets: NewSecrets(new_secrets),
+            renders_once: false,
             is_whole: false,
         };
         let next = NextRelease::new(
@@ -215,18 +216,29 @@ fn with_helm_a_renamed_chart_does_not_take_over_the_objects_with_its_defaults() 
 }
 
 #[test]
-fn some_files_of_a_stack_without_a_release_do_not_become_its_release() {
-    let mut next = NextRelease::default();
-    let (name, text) = (
-        String::new(),
-        "{apiVersion: v1, kind: Service, metadata: {name: a}}".into(),
-    );
-    next.content.objects = objects_of(&[deploy::Source { name, text }], &[], "").unwrap();
-    (next.known.is_stored, next.known.is_installed) = (true, true);
-    for (services, wanted) in [(vec!["shop_web".to_owned()], false), (Vec::new(), true)] {
-        next.known.services = services;
-        let release = next.release(&Default::default(), &Default::default(), false, usize::MAX);
-        assert_eq!(release.unwrap().knows_objects(), wanted);
+fn a_chart_may_be_old_only_beside_services_whose_manifests_are_not_stored() {
+    let text = "{apiVersion: v1, kind: Service, metadata: {name: a}}".to_owned();
+    let sources = [deploy::Source {
+        name: String::new(),
+        text,
+    }];
+    for (is_installed, stored, has_unlisted, wanted) in [
+        (false, Some("store"), false, ChartPast::None),
+        (true, Some("store"), true, ChartPast::Stored),
+        (true, Some("blog"), false, ChartPast::None),
+        (true, Some(""), true, ChartPast::Unknown),
+        (true, None, true, ChartPast::Unknown),
+    ] {
+        let mut known = KnownRelease {
+            is_installed,
+            ..KnownRelease::default()
+        };
+        if let Some(chart) = stored {
+            known.content.objects = objects_of(&sources, &[], chart).unwrap();
+            known.release.objects.push("Service/a".into());
+        }
+        known.unlisted.extend(has_unlisted.then(|| "shop_web".to_owned()));
+        assert_eq!(known.past_of("store"), wanted, "{stored:?} {has_unlisted}");
     }
 }
 

@@ -92,11 +92,22 @@ fn the_values_do_not_replace_a_password_that_a_restore_has_just_brought_back() {
     let mut scratch = crate::state::Scratch::new(&sim.state);
     scratch.put(Object::Secret(secret.into()));
     sim.admit(Ok(Admitted::new(scratch, Vec::new())));
-    assert!(refusal(sim.tries(shop("one", "x"), false)).contains("a restore has brought back"));
+    assert!(refusal(sim.tries(shop("one", "x"), false)).contains("a restore or a rollback has set"));
     ["set:a", "set:x"]
         .into_iter()
         .for_each(|word| step(&mut sim, word));
     assert_eq!(values(&sim), "x a");
+}
+
+#[test]
+fn the_values_of_a_rollback_do_not_replace_the_password_that_it_has_kept() {
+    let mut sim = Sim::new(2);
+    ["set:x", "new:b", "back"]
+        .into_iter()
+        .for_each(|word| step(&mut sim, word));
+    assert!(refusal(sim.tries(shop("one", "x"), false)).contains("a restore or a rollback has set"));
+    step(&mut sim, "new:x");
+    assert_eq!(values(&sim), "x b");
 }
 
 #[test]
