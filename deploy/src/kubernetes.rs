@@ -96,6 +96,10 @@ pub struct ManifestHooks {
     pub of_deploys: Vec<String>,
     /// Those for rollbacks.
     pub of_rollbacks: Vec<String>,
+    /// Those that an upgrade deploys before all other objects, with the workloads that are hooks too. Empty: it has no such job.
+    pub before_upgrade: Vec<String>,
+    /// The names in the cluster of the secrets and configs that are hooks before upgrades.
+    pub files_before_upgrade: Vec<String>,
 }
 
 /// The name of a stack as Kubernetes and Helm allow it.
@@ -206,6 +210,8 @@ struct StackDraft<'a> {
     /// The top level, without `services`.
     file: YamlNode,
     files: Vec<ManifestFile>,
+    /// See [`ManifestHooks::files_before_upgrade`].
+    hook_files: Vec<String>,
     gaps: RefCell<ManifestGaps>,
     /// Whether a file or a document could not be read, so that `objects` may lack some.
     is_partial: bool,
@@ -294,6 +300,7 @@ fn rewrite_once(
         workloads: Vec::new(),
         file: YamlNode::mapping(top),
         files: Vec::new(),
+        hook_files: Vec::new(),
         gaps: RefCell::default(),
         is_partial,
     };

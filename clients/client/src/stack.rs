@@ -53,7 +53,7 @@ pub use manifest_removal::{ManifestRemoval, manifest_removal};
 pub use manifests::ManifestChoices;
 pub use node_volumes::{cluster_volumes, list_volumes};
 pub use outline::{CommandWords, FileState, ProjectOutline, with_related};
-pub use prepare::{DeployOptions, check, prepare};
+pub use prepare::{DeployOptions, check, judge, prepare};
 pub use project::{
     FoundProject, GatheredProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject,
     shell_removes_orphans,

@@ -122,6 +122,8 @@ impl StackDraft<'_> {
             return key;
         }
         let name = name_in_cluster(self.options.stack, &key);
+        self.hook_files
+            .extend(super::kinds::precedes_upgrade(object).then(|| name.clone()));
         if name != format!("{}_{key}", self.options.stack) {
             declared.put("name", at, &name);
         }

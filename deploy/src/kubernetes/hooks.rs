@@ -1,6 +1,6 @@
 //! Orders the jobs that are hooks of Helm or Argo CD, with `depends_on`.
 
-use super::kinds::{hook_events, is_deploy_hook, is_rollback_hook};
+use super::kinds::{hook_events, is_deploy_hook, is_rollback_hook, precedes_upgrade};
 use super::{ManifestHooks, StackDraft, Workload};
 use crate::node::YamlValue;
 
@@ -91,12 +91,22 @@ pub(super) fn add(draft: &mut StackDraft<'_>) -> ManifestHooks {
         .into_iter()
         .zip(&mut draft.workloads)
     {
+        // The weights make a job wait for all earlier ones, also for those that an upgrade skips.
+        if phase == HookPhase::Before || (phase == HookPhase::Unordered && precedes_upgrade(workload.object))
+        {
+            found.before_upgrade.push(workload.key.clone());
+        }
         match phase {
             HookPhase::Before => before.push(workload),
             HookPhase::Regular => others.push(workload),
             HookPhase::After => after.push(workload),
             HookPhase::Unordered => {}
         }
+    }
+    if before.iter().any(|hook| precedes_upgrade(hook.object)) {
+        found.files_before_upgrade = std::mem::take(&mut draft.hook_files);
+    } else {
+        found.before_upgrade.clear();
     }
     for hooks in [&mut before, &mut after] {
         hooks.sort_by(|a, b| (weight(a), &a.key).cmp(&(weight(b), &b.key)));

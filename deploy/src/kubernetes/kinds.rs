@@ -106,6 +106,13 @@ pub(super) fn is_deploy_hook(object: KubeObject<'_>) -> bool {
         .any(|event| DEPLOY_EVENTS.contains(event))
 }
 
+/// Whether an object is a hook that comes before the other objects of an upgrade.
+pub(super) fn precedes_upgrade(object: KubeObject<'_>) -> bool {
+    hook_events(object)
+        .iter()
+        .any(|event| ["pre-upgrade", "PreSync"].contains(event))
+}
+
 /// Whether an object is a hook that a rollback runs.
 pub(super) fn is_rollback_hook(object: KubeObject<'_>) -> bool {
     hook_events(object)

@@ -8,6 +8,7 @@ mod claim_sizes;
 mod cluster;
 mod copied_files;
 mod dependencies;
+mod deploy_phases;
 pub mod duplicate;
 mod first_home;
 mod floating;

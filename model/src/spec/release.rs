@@ -20,8 +20,22 @@ pub struct Release {
     pub deploy_hooks: Vec<String>,
     /// The names of the jobs that are hooks for rollbacks.
     pub rollback_hooks: Vec<String>,
+    /// The names of the services, secrets and configs that this upgrade deploys in [`DeployPhase::Hooks`].
+    pub before_upgrade: Vec<String>,
     /// The values of the charts, and the texts of the objects.
     pub content: ReleaseContent,
+}
+
+/// The part of its request that a deploy carries out. The two phases of an upgrade are one revision of the stack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum DeployPhase {
+    /// All at once. New tasks wait for the hooks.
+    #[default]
+    Whole,
+    /// Only [`Release::before_upgrade`]. All other objects and the stored values stay.
+    Hooks,
+    /// All else, after these hooks have completed.
+    Rest,
 }
 
 /// The secret part of a release. Only clients decode it, and the `Debug` output does not contain it.
@@ -43,6 +57,7 @@ impl Release {
             &self.parts,
             &self.deploy_hooks,
             &self.rollback_hooks,
+            &self.before_upgrade,
         ];
         let texts = charts.chain(lists.into_iter().flatten());
         32 + self.content.0.len() + texts.map(|text| text.len() + 8).sum::<usize>()

@@ -59,6 +59,8 @@ pub struct StackSpec {
     pub source: Option<Arc<StackSource>>,
     /// The manifests and charts that the stack has after this deploy; absent: the files are none.
     pub release: Option<Arc<Release>>,
+    /// The part of this request that is deployed now. Without a release, it is all.
+    pub phase: super::DeployPhase,
     /// Whether this deploy goes on although it leaves the data of another origin behind, or replaces a project with the same name.
     pub changes_origin: bool,
     /// Whether a service may get an empty volume in place of the one with its data.

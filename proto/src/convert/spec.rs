@@ -83,7 +83,7 @@ checked_messages! {
 
     s: m::StackSpec, w::StackSpec {
         namespace, reading, starts, services, networks, secrets, configs, external_networks, claim_sizes, external_secrets, external_configs, takes_routes,
-        source, release, changes_origin, starts_empty, real_paths, renews_volumes, facts;
+        source, release, phase, changes_origin, starts_empty, real_paths, renews_volumes, facts;
         stop_grace: stop_grace_ns
     }
     read { has_default_restarts: false };
@@ -118,6 +118,7 @@ messages! {
 enums! {
     m::CompanionRole, w::CompanionRole { Sidecar: Sidecar, Init: Init, Early: Early, Late: Late }
     m::FailureAction, w::FailureAction { Pause: Pause, Continue: Continue, Rollback: Rollback }
+    m::DeployPhase, w::DeployPhase { Whole: Whole, Hooks: Hooks, Rest: Rest }
     m::Reading, w::Reading { Swarm: Swarm, Compose: Compose }
     m::UpdateOrder, w::UpdateOrder { StopFirst: StopFirst, StartFirst: StartFirst }
     m::RestartCondition, w::RestartCondition { Any: Any, OnFailure: OnFailure, None: None }

@@ -279,8 +279,12 @@ impl Chart {
         let files =
             files.flat_map(|(_, list)| list.split(',').filter_map(|pair| Some(pair.split_once('=')?.1)));
         for path in call.values.iter().map(String::as_str).chain(files) {
-            // A pipe would be empty at the second rendering, and its passwords would count as generated.
-            let is_special = path == "-" || std::fs::metadata(path).is_ok_and(|found| !found.is_file());
+            // A pipe would be empty at the second rendering, and its passwords would count as generated. Helm has other open files than we do.
+            let is_special = path == "-"
+                || ["/dev/stdin", "/dev/fd/", "/proc/self/"]
+                    .iter()
+                    .any(|start| path.starts_with(start))
+                || std::fs::metadata(path).is_ok_and(|found| !found.is_file());
             if is_special && !machine.is_commit() {
                 return Err(format!(
                     "{path} is no regular file, and the chart is rendered twice: write the values to a file"

@@ -42,6 +42,8 @@ pub(super) struct NextRelease {
     versions: BTreeMap<String, String>,
     /// Whether the release counts as new even if nothing differs, as each `helm upgrade` does.
     is_new_revision: bool,
+    /// Whether the hooks run before the rest is deployed. A commit is deployed in one step, because no command waits for it.
+    has_phases: bool,
     /// The `NOTES.txt` of the charts.
     pub(super) notes: String,
     pub(super) problems: Vec<Problem>,
@@ -77,6 +79,7 @@ impl NextRelease {
     pub(super) fn new(known: KnownRelease, inputs: ReleaseInputs<'_>) -> Self {
         let mut next = Self::without(known, |_| false);
         next.is_new_revision = !inputs.charts.is_empty() && !inputs.machine.is_commit();
+        next.has_phases = next.known.is_installed && !inputs.machine.is_commit();
         next.sources = [inputs.files.to_vec(), inputs.files.to_vec()];
         let mut stored = [next.content.objects.clone(), next.content.objects.clone()];
         let mut given = vec![objects_of(inputs.files, inputs.skip, "")];
@@ -185,13 +188,17 @@ impl NextRelease {
             parts: parts.into_iter().cloned().collect(),
             deploy_hooks: names(&hooks.of_deploys),
             rollback_hooks: names(&hooks.of_rollbacks),
+            before_upgrade: match self.has_phases {
+                true => [names(&hooks.before_upgrade), hooks.files_before_upgrade.clone()].concat(),
+                false => Vec::new(),
+            },
             content: content.encode(),
         };
         if release.bytes() > room {
             content.objects.clear();
             (release.objects, release.content) = (Vec::new(), content.encode());
         }
-        if self.is_new_revision || release != known.release {
+        if self.is_new_revision || !release.before_upgrade.is_empty() || release != known.release {
             release.revision = known.revision() + 1;
         }
         Some(Arc::new(release))

@@ -335,7 +335,10 @@ pub async fn prepare<F: Frontend>(
 }
 
 /// Fails if the manager would refuse a deploy. It changes nothing.
-pub(super) async fn judge<E: CallError>(client: &Client<E>, deploy: DeployStackRequest) -> Result<(), E> {
+///
+/// # Errors
+/// The refusal, or the failure of the call.
+pub async fn judge<E: CallError>(client: &Client<E>, deploy: DeployStackRequest) -> Result<(), E> {
     let request = PlanStackRequest {
         subject: Some(Subject::Deploy(deploy)),
         ..PlanStackRequest::default()

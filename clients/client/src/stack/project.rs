@@ -715,6 +715,7 @@ impl LoadedProject<'_> {
         let link = found.machine.vars.get("PWD")?;
         let is_ambiguous = matches!(found.machine.origin, StackOrigin::Outside { .. })
             && self.has_default_name
+            && found.remote_chart().is_none()
             && *name != deploy::project_name(link)
             && std::fs::canonicalize(link).is_ok_and(|real| real.as_path() == Path::new(&found.folder));
         is_ambiguous.then(|| format!(

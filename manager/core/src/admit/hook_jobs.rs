@@ -66,11 +66,13 @@ pub fn is_installed(state: &State, stack: &str) -> bool {
     !is_install(state, &own, &same)
 }
 
-/// Whether a hook of the last deploy of a stack has failed. Helm then calls the release failed.
+/// Whether a hook has failed after the last deploy of a stack has stored its values. Helm then calls the release failed.
 pub fn has_failed_hook(state: &State, stack: &str) -> bool {
-    let hooks = state.release(stack).map_or(&[][..], |r| &r.deploy_hooks);
-    let mut jobs = own_services(state, stack).into_iter();
-    jobs.any(|job| hooks.contains(&job.spec.name) && last_run(&job) == Some(RunState::Failed))
+    let release = state.release(stack).cloned().unwrap_or_default();
+    let is_later = |name| release.deploy_hooks.contains(name) && !release.before_upgrade.contains(name);
+    let jobs = own_services(state, stack);
+    jobs.iter()
+        .any(|job| is_later(&job.spec.name) && last_run(job) == Some(RunState::Failed))
 }
 
 fn last_run(job: &Service) -> Option<RunState> {
@@ -84,12 +86,14 @@ fn unfinished_migration(state: &State, record: &Stack, number: u64) -> Option<St
             .into_values()
             .filter_map(Service::of),
     );
-    let is_awaited = |name: &str| {
-        services
-            .iter()
-            .filter(|s| !s.spec.mode.is_job())
-            .flat_map(|s| &s.spec.task.depends_on)
-            .any(|on| on.service == name)
+    let first = record.release_at(number).map_or(&[][..], |r| &r.before_upgrade);
+    let is_awaited = |name: &String| {
+        first.contains(name)
+            || services
+                .iter()
+                .filter(|s| !s.spec.mode.is_job())
+                .flat_map(|s| &s.spec.task.depends_on)
+                .any(|on| on.service == *name)
     };
     let hooks = record.release_at(number).map_or(&[][..], |r| &r.deploy_hooks);
     let is_migration = |job: &Service| {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::Level;
-use model::spec::{RELEASE_BYTES, Release, StackSpec};
+use model::spec::{DeployPhase, RELEASE_BYTES, Release, StackSpec};
 
 use super::{Refusal, RefusalKind};
 use crate::state::State;
@@ -15,6 +15,11 @@ use crate::state::State;
 pub(super) fn admit(state: &State, stack: &mut StackSpec) -> Result<(), Refusal> {
     let (name, known) = (&stack.namespace, state.release(&stack.namespace));
     let next = known.map(|known| known.revision.saturating_add(1));
+    // The phase of the hooks has taken the number.
+    let wanted = known
+        .map(|known| known.revision)
+        .filter(|_| stack.phase == DeployPhase::Rest)
+        .or(next);
     let is_edit = stack.source.as_ref().is_some_and(|source| source.is_edited);
     let is_job = stack.services.iter().any(|spec| spec.one_off_of().is_some());
     match &stack.release {
@@ -35,7 +40,7 @@ pub(super) fn admit(state: &State, stack: &mut StackSpec) -> Result<(), Refusal>
                 RELEASE_BYTES >> 20
             )));
         }
-        Some(new) if Some(new) != known && next.is_some_and(|next| next != new.revision) => {
+        Some(new) if Some(new) != known && wanted.is_some_and(|wanted| wanted != new.revision) => {
             return Err(Refusal::new(
                 RefusalKind::InUse,
                 format!(

@@ -7,8 +7,8 @@ use ipnet::IpNet;
 use model::ids::IdSource;
 use model::object::{Key, Network, Object, ObjectKind, STACK_HISTORY_BYTES, Service};
 use model::spec::{
-    Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading, STACK_SOURCE_BYTES,
-    ServiceMode, ServiceSpec, StackSource, StackSpec, Starts, check_name,
+    DeployPhase, Family, HOST_NETWORK, NetworkSpec, PROJECT_FILE_LABEL, PortSpec, Reading,
+    STACK_SOURCE_BYTES, ServiceMode, ServiceSpec, StackSource, StackSpec, Starts, check_name,
 };
 use model::task_state::TaskState;
 use model::{ConfigId, Level, SecretId, ServiceId, Timestamp};
@@ -103,6 +103,12 @@ pub fn deploy_stack(
                 change.again.insert(spec.name.clone(), is_forced);
             }
         }
+    }
+    super::deploy_phases::narrow(state, &mut stack);
+    change.scratch.occasion.continues_revision = stack.phase == DeployPhase::Rest;
+    if stack.phase == DeployPhase::Hooks {
+        // These are about the whole request, so its rest has them too.
+        change.warnings.clear();
     }
     change.deploy(stack, prune, now, ids)?;
     change.finish()
@@ -399,7 +405,7 @@ impl<'a> StackUpdate<'a> {
         if let Some(facts) = &stack.facts {
             super::first_home::choose(&mut self.scratch, &facts.services);
         }
-        if self.state.level() >= Level::PROJECTS {
+        if self.state.level() >= Level::PROJECTS && stack.phase != DeployPhase::Hooks {
             self.prune_objects(&namespace, &external, &goes);
         }
         if self.state.level() >= Level::SOURCES && !keeps_source {

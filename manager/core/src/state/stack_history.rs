@@ -37,6 +37,8 @@ pub(crate) struct Occasion {
     pub(crate) bypasses_source: bool,
     /// Whether the origin of this source is recorded even if nothing else changes.
     pub(crate) changes_origin: bool,
+    /// Whether the changes belong to the last revision, if that has a release with the same number.
+    pub(crate) continues_revision: bool,
     /// Whether no user asked for the changes.
     pub(crate) is_automatic: bool,
 }
@@ -170,7 +172,17 @@ pub(super) fn next(
     if stack.history.is_empty() {
         stack.history.extend(found(before, name));
     }
-    let number = stack.history.last().map_or(1, |r| r.number + 1);
+    let begun = stack.history.pop_if(|last| {
+        let releases = last.release.as_ref().zip(release);
+        occasion.continues_revision && releases.is_some_and(|(was, is)| was.revision == is.revision)
+    });
+    let next = stack.history.last().map_or(1, |r| r.number + 1);
+    let number = begun.as_ref().map_or(next, |r| r.number);
+    let begun = begun.unwrap_or_default();
+    let keys = changes
+        .iter()
+        .map(|c| c.key)
+        .filter(|key| !begun.changed.contains(key));
     let cause = occasion.cause.clone().or_else(|| first.map(command));
     stack.history.push(Arc::new(StackRevision {
         number,
@@ -181,16 +193,17 @@ pub(super) fn next(
         reading,
         is_automatic: occasion.is_automatic,
         is_removed: !after.has_stack(name),
-        changed: changes.iter().map(|c| c.key).collect(),
+        changed: begun.changed.iter().copied().chain(keys).collect(),
         before: Vec::new(),
         bytes: (changes
             .iter()
             .map(|c| OBJECT_BYTES + c.before.as_ref().map_or(0, size)))
         .chain(new_source.iter().map(|source| source.bytes() as u64))
         .chain(new_release.iter().map(|release| release.bytes() as u64))
+        .chain([begun.bytes])
         .sum(),
-        source: new_source,
-        release: new_release,
+        source: new_source.or_else(|| begun.source.clone()),
+        release: new_release.or_else(|| begun.release.clone()),
         source_role,
     }));
     // A revision is of use only together with all later ones. The oldest one needs no objects.
@@ -269,25 +282,29 @@ fn size(object: &Object) -> u64 {
 pub(super) fn for_log(stack: &Stack, state: &State) -> Stack {
     let known = state.stack(&stack.name).and_then(|s| s.history.last());
     let mut stack = stack.clone();
-    stack
-        .history
-        .retain(|r| known.is_none_or(|last| r.number > last.number));
+    stack.history.retain(|r| {
+        known.is_none_or(|last| r.number > last.number || (r.number == last.number && r != last))
+    });
     stack
 }
 
 /// Completes the record of a transaction: with the earlier revisions, and with the time and the old objects of the new
-/// revision. `state` must still have these objects.
+/// revision. `state` must still have these objects. A revision with the number of the last one continues that.
 pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stack {
     let mut stack = logged.clone();
+    let mut earlier = state.stack(&stack.name).map_or(Vec::new(), |s| s.history.clone());
     if let Some(last) = stack.history.last_mut() {
         let last = Arc::make_mut(last);
         last.origin.at = now;
-        let old = last.changed.iter().filter_map(|key| state.object(*key));
+        let begun = earlier.pop_if(|r| r.number == last.number).unwrap_or_default();
+        let keys = last.changed.iter().filter(|key| !begun.changed.contains(key));
+        let old = keys.filter_map(|key| state.object(*key));
         let hooks = state.release(&logged.name).map_or(&[][..], |r| &r.deploy_hooks);
-        last.before = old.map(|object| without_status(object, hooks)).collect();
+        last.before.clone_from(&begun.before);
+        last.before
+            .extend(old.map(|object| without_status(object, hooks)));
     }
-    let earlier = state.stack(&stack.name).map_or(&[][..], |s| &s.history);
-    stack.history.splice(..0, earlier.iter().cloned());
+    stack.history.splice(..0, earlier);
     stack.forget_before(stack.oldest);
     stack
 }

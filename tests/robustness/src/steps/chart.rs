@@ -84,7 +84,7 @@ fn restore(turn: &Turn) -> Outcome {
         "rswarm compose -p wiki stop".to_owned(),
         format!("rswarm volume update {VOLUME} backup.to={share} backup.secret=pages-key"),
         format!("rswarm volume backup {VOLUME}"),
-        "rswarm down -v -p wiki && ! rswarm stack passwords wiki db.password".to_owned(),
+        "rswarm down -v --purge -p wiki && ! rswarm stack passwords wiki db.password".to_owned(),
         format!("rswarm volume restore {VOLUME} latest --from {share} --secret pages-key"),
     ] {
         turn.insist(&line)?;

@@ -2,6 +2,7 @@
 
 use client::stack::ProjectOptions;
 use proto::control::DeployStackRequest;
+use proto::types::DeployPhase;
 
 use super::args::{ChangeArgs, DeployMode};
 use super::outcome::{self, Before};
@@ -56,6 +57,40 @@ pub(super) async fn preview(
     }
 }
 
+/// Runs the hooks that come before an upgrade, and returns the exit code. Afterwards, `request` deploys the rest.
+async fn run_hooks(
+    client: &Client,
+    request: &mut DeployStackRequest,
+    before: &Before,
+    wait: &Wait,
+) -> Result<u8, Fail> {
+    let has_hooks = request.stack.as_ref().is_some_and(|stack| {
+        let hooks = stack
+            .release
+            .as_ref()
+            .map_or(&[][..], |release| &release.before_upgrade);
+        let starts_nothing = stack.starts.as_ref().is_some_and(|starts| starts.stops_changed);
+        !starts_nothing && stack.services.iter().any(|spec| hooks.contains(&spec.name))
+    });
+    if !has_hooks {
+        return Ok(0);
+    }
+    // A policy or a quota may refuse the rest.
+    client::stack::judge(client, request.clone()).await?;
+    let mut hooks = request.clone();
+    hooks.stack.get_or_insert_default().set_phase(DeployPhase::Hooks);
+    let reply = client.control().deploy_stack(hooks).await?.into_inner();
+    request.stack.get_or_insert_default().set_phase(DeployPhase::Rest);
+    request.check_index = None;
+    let code = outcome::follow_hooks(client, before, &reply, wait).await;
+    if !matches!(code, Ok(0)) {
+        render::progress(
+            "The hooks have not completed, so the other objects and the stored values are unchanged. Run the command again to upgrade them",
+        );
+    }
+    code
+}
+
 /// Runs `stack deploy` or `up`, and returns the exit code.
 pub(crate) async fn deploy(
     client: &Client,
@@ -72,7 +107,7 @@ pub(crate) async fn deploy(
         check_index: args.preview.check_index,
     };
     let (request, notes) = args.change.request_and_notes(client, project, &mode).await?;
-    let request = request.expect("only a dry run goes on without a cluster");
+    let mut request = request.expect("only a dry run goes on without a cluster");
     let name = request.stack.as_ref().map_or("", |stack| &stack.namespace);
     let mut before = Before::read(client, name).await?;
     before.reading = request
@@ -87,6 +122,10 @@ pub(crate) async fn deploy(
     let has_passwords = secrets.any(|spec| spec.generated.is_some());
     let hint = has_passwords
         .then(|| format!("`rswarm stack passwords {name}` lists the generated passwords, and prints one"));
+    let code = run_hooks(client, &mut request, &before, &args.waiting).await?;
+    if code != 0 {
+        return Ok(code);
+    }
     let reply = client.control().deploy_stack(request).await?.into_inner();
     let code = outcome::follow(client, &before, &reply, &args.waiting).await?;
     if code == 0 && !args.waiting.quiet {

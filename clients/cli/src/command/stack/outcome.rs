@@ -57,21 +57,21 @@ pub(crate) fn print_change(change: &StackChange) {
     }
 }
 
-/// Prints the changes, and waits for the services. Returns the exit code of the most serious result.
-pub(crate) async fn follow(
-    client: &Client,
-    before: &Before,
-    reply: &DeployStackReply,
-    wait: &Wait,
-) -> Result<u8, Fail> {
-    let is_project = before.reading == Reading::Compose;
+fn print_reply(reply: &DeployStackReply) {
     for warning in &reply.warnings {
         render::progress(&format!("Warning: {warning}"));
     }
     reply.changes.iter().for_each(print_change);
-    if is_project {
-        tell_the_unchanged(before, &reply.changes);
-    }
+}
+
+/// Returns the exit code of the most serious result.
+async fn wait_for_changes(
+    client: &Client,
+    before: &Before,
+    reply: &DeployStackReply,
+    wait: &Wait,
+    on_crashes: OnCrashes,
+) -> Result<u8, Fail> {
     let services =
         (reply.changes.iter()).filter(|c| c.kind() == Kind::Service && c.change() != Change::Removed);
     // `create` starts nothing, so the state of an unchanged service is not its result.
@@ -85,6 +85,41 @@ pub(crate) async fn follow(
             by_hand: false,
         })
         .collect();
+    let waited = service::wait_for_all(client, &targets, wait, on_crashes).await?;
+    for failed in waited.failed.iter().take(LOGS_MAX) {
+        print_last_lines(client, &failed.name, failed.task).await;
+    }
+    Ok(waited.code)
+}
+
+/// Prints the changes of the hooks before an upgrade, and waits for them. As in Helm, a detached deploy does so too.
+pub(super) async fn follow_hooks(
+    client: &Client,
+    before: &Before,
+    reply: &DeployStackReply,
+    wait: &Wait,
+) -> Result<u8, Fail> {
+    print_reply(reply);
+    let wait = Wait {
+        detach: false,
+        ..wait.clone()
+    };
+    wait_for_changes(client, before, reply, &wait, OnCrashes::GiveUp).await
+}
+
+/// Prints the changes, and waits for the services. Returns the exit code of the most serious result.
+pub(crate) async fn follow(
+    client: &Client,
+    before: &Before,
+    reply: &DeployStackReply,
+    wait: &Wait,
+) -> Result<u8, Fail> {
+    let is_project = before.reading == Reading::Compose;
+    print_reply(reply);
+    if is_project {
+        tell_the_unchanged(before, &reply.changes);
+    }
+    let only_creates = before.starts.as_ref().is_some_and(|s| s.stops_changed);
     let until_started = wait.detach && before.starts.is_some();
     let wait = &Wait {
         detach: wait.detach && !until_started,
@@ -97,12 +132,9 @@ pub(crate) async fn follow(
     } else {
         OnCrashes::KeepWaiting
     };
-    let waited = service::wait_for_all(client, &targets, wait, on_crashes).await?;
-    for failed in waited.failed.iter().take(LOGS_MAX) {
-        print_last_lines(client, &failed.name, failed.task).await;
-    }
-    if waited.code != 0 {
-        return Ok(waited.code);
+    let code = wait_for_changes(client, before, reply, wait, on_crashes).await?;
+    if code != 0 {
+        return Ok(code);
     }
     if is_project && !wait.quiet {
         let addresses = stack::addresses(client, &before.name).await?;

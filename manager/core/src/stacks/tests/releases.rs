@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use model::spec::{
-    RELEASE_BYTES, RUNS_LABEL, RUNS_ON_CHANGE, Release, ReleaseContent, RestartCondition, StackOrigin,
-    StackSource, Starts,
+    DeployPhase, RELEASE_BYTES, RUNS_LABEL, RUNS_ON_CHANGE, Release, ReleaseContent, RestartCondition,
+    StackOrigin, StackSource, Starts,
 };
 
 use super::*;
@@ -168,6 +168,51 @@ fn a_hook_runs_at_each_of_its_events_and_at_no_other() {
         assert_eq!(names.join(" "), wanted, "{revision:?}");
         assert!(!admit::has_failed_hook(&sim.state, "shop"));
     }
+}
+
+/// An upgrade with a hook that uses the password. It renames the web server, and changes that password.
+fn upgrade(phase: DeployPhase) -> StackSpec {
+    let mut stack = released(2, |stack, release| {
+        let user = stack.services.iter().find(|spec| spec.name == "shop_db").cloned();
+        add_job(stack, "shop_migrate");
+        let hook = stack.services.last_mut().unwrap();
+        hook.task.container.secrets = user.unwrap().task.container.secrets;
+        let web = stack.services.iter_mut().find(|spec| spec.name == "shop_web");
+        web.unwrap().name = "shop_front".into();
+        stack.secrets[0].data = b"new".into();
+        release.deploy_hooks = vec!["shop_migrate".into()];
+        release.before_upgrade = release.deploy_hooks.clone();
+    });
+    stack.phase = phase;
+    stack
+}
+
+#[test]
+fn the_hooks_of_an_upgrade_change_nothing_else_and_share_their_revision_with_the_rest() {
+    let mut sim = Sim::new(2);
+    let names = |sim: &Sim| {
+        let all = sim.state.services().map(|own| own.spec.name.replace("shop_", ""));
+        Vec::from_iter(std::collections::BTreeSet::from_iter(all)).join(" ")
+    };
+    let revisions = |sim: &Sim| sim.state.stack("shop").unwrap().history.len();
+    sim.deploys(released(1, |_, _| {}), false);
+    sim.deploys(upgrade(DeployPhase::Hooks), true);
+    assert_eq!((&*names(&sim), revisions(&sim)), ("db migrate web", 2));
+    assert_eq!(stored(&sim), Some((2, "values 1".into())));
+    let old = sim.files_of("shop_db").1;
+    assert!(old.contains("key") && sim.files_of("shop_migrate").1 == old);
+    assert!(refusal(sim.tries(upgrade(DeployPhase::Hooks), false)).contains("another deploy"));
+
+    let runs = |sim: &Sim| Vec::from_iter(sim.tasks("shop_migrate").iter().map(|task| task.id));
+    let first = runs(&sim);
+    sim.deploys(upgrade(DeployPhase::Rest), true);
+    assert_eq!((&*names(&sim), revisions(&sim)), ("db front migrate", 2));
+    assert_eq!(stored(&sim), Some((2, "values 2".into())));
+    assert!(sim.files_of("shop_db").1.contains("new") && runs(&sim) == first && first.len() == 1);
+
+    sim.goes_back(None);
+    assert_eq!((&*names(&sim), sim.files_of("shop_db").1), ("db web", old));
+    assert!(refusal(sim.tries(upgrade(DeployPhase::Rest), false)).contains("another deploy"));
 }
 
 #[test]

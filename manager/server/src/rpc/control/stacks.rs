@@ -7,6 +7,7 @@ use manager_core::admit::{self, Pinning, ResolveImage, StackVerdict};
 use manager_core::{Change, Refusal, State, preview, stacks};
 use model::access::{Rights, Role};
 use model::object::{Key, Object, REMOVED_STACK_AGE, SourceRole, Stack, StackPoint, StackRevision};
+use model::spec::DeployPhase;
 use model::spec::{ProjectFacts, StackSource, StackSpec};
 use proto::control as wire;
 use proto::secrets::Classified;
@@ -78,12 +79,19 @@ impl ControlRpc {
                 warnings.extend(pinning.apply(state, spec).filter(|_| !is_built));
             }
             access::confine_stack(state, &rights, &mut wanted)?;
+            // The plan that the user has seen is that of both phases.
+            let hooks = (wanted.phase == DeployPhase::Hooks).then(|| wanted.clone());
+            if hooks.is_some() {
+                wanted.phase = DeployPhase::Whole;
+            }
             let admitted =
                 image_pins::with_warnings(deploy(state, wanted, request.prune, now, ids), warnings)?;
             if let Some(shown) = request.check_index {
                 preview::check(state, &admitted, &stack.namespace, &request.built, shown)?;
             }
-            Ok(admitted)
+            hooks.map_or(Ok(admitted), |hooks| {
+                deploy(state, hooks, request.prune, now, ids)
+            })
         }))
     }
 
