@@ -87,6 +87,8 @@ pub struct ManifestGaps {
     pub names: Vec<OutsideName>,
     /// As [`model::spec::StackSpec::claim_sizes`].
     pub claim_sizes: BTreeMap<String, u64>,
+    /// The names of the services whose manifests have no `replicas`. They keep those that they have.
+    pub without_replicas: Vec<String>,
 }
 
 /// The jobs that are hooks, by their keys in the stack file.
@@ -215,9 +217,19 @@ struct StackDraft<'a> {
     gaps: RefCell<ManifestGaps>,
     /// Whether a file or a document could not be read, so that `objects` may lack some.
     is_partial: bool,
+    /// The number of the files of the command. Those of the stored objects follow.
+    given_files: usize,
 }
 
 impl<'a> StackDraft<'a> {
+    /// Reports a route or a published port that leads nowhere. That of a stored object waits, as in Kubernetes.
+    fn lacks_target(&self, user: field::Field<'_>, fact: &str, advice: &str) {
+        match user.at().file >= self.given_files {
+            true => user.warn(&format!("left out for now: {fact}")),
+            false => user.problem(&format!("{fact}: {}", self.advice_for_missing(advice))),
+        }
+    }
+
     /// What to do about a missing object: `usual`, unless the object may be in an unreadable document.
     fn advice_for_missing<'t>(&self, usual: &'t str) -> &'t str {
         if self.is_partial {
@@ -285,6 +297,7 @@ fn rewrite_once(
     report: &mut Report,
 ) -> Rewritten {
     let documents = documents::read(sources, report);
+    let given_files = report.files.len();
     let stored = documents::read(&Vec::from_iter(stored.iter().map(StoredObject::source)), report);
     let is_partial = report.lacks_documents || !options.unread.is_empty();
     let log = FieldLog::new(std::mem::take(report));
@@ -303,6 +316,7 @@ fn rewrite_once(
         hook_files: Vec::new(),
         gaps: RefCell::default(),
         is_partial,
+        given_files,
     };
     data::check(&draft);
     claims::add(&mut draft);

@@ -27,6 +27,7 @@ mod left_out;
 mod manifest_gaps;
 mod manifest_removal;
 mod manifests;
+mod merge;
 mod next_release;
 mod node_volumes;
 mod open_ports;
@@ -38,6 +39,7 @@ mod recorder;
 mod release;
 mod selection;
 mod takeover;
+mod unnamed_workloads;
 pub use chart::{ChartChoices, EarlierValues};
 pub use docker_data::{
     VolumePair, docker_restart_warning, docker_stop_command, hidden_by_options, volume_pairs,

@@ -208,7 +208,7 @@ fn object(root: Field<'_>) -> Option<KubeObject<'_>> {
         .is_none_or(|node| node.get("kind").is_none() || node.get("apiVersion").is_none())
     {
         root.problem(
-            "the document is no manifest, because it lacks apiVersion or kind: add them, or leave it out",
+            "the document is no manifest, because it lacks apiVersion or kind: add them, or leave it out. The values of a chart follow --values",
         );
         return None;
     }

@@ -118,9 +118,7 @@ pub fn unresolved(names: &[OutsideName], stack: &str, reached: &[Arc<ServiceSpec
                 owner(first)
             )
         } else {
-            let closed = servers.find(|spec| {
-                spec.allow_from.is_some() && spec.discovery.allow_stacks.iter().all(|own| own != stack)
-            })?;
+            let closed = servers.find(|spec| spec.allow_from.is_some() && !spec.discovery.allows(stack))?;
             format!(
                 "{shown} refuses connections, because of a NetworkPolicy of stack {}: give it a source whose namespaceSelector has kubernetes.io/metadata.name: {stack}",
                 owner(closed)

@@ -210,6 +210,8 @@ fn other_stack<'a>(peer: Field<'a>, draft: &StackDraft<'_>) -> Option<&'a str> {
     let is_whole =
         selector::keys(peer.get("podSelector")).is_empty() && namespaces.get("matchExpressions").is_empty();
     match namespaces.get("matchLabels").pairs()[..] {
+        // A cluster that stores no release cannot admit other stacks, and has none that reach this one.
+        [] if is_whole && namespaces.is_set() && draft.options.is_remembered => Some(model::spec::ANY_STACK),
         [(NAMESPACE_LABEL, name)] if is_whole && name != draft.namespace => Some(name),
         _ => None,
     }

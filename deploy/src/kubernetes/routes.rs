@@ -40,10 +40,8 @@ impl<'a> KubeRoutes<'a> {
     ) -> Option<usize> {
         let (text, wanted) = (name.required().text()?, port.required().text()?);
         let Some(service) = self.services.iter().find(|service| service.object.name == text) else {
-            name.problem(&format!(
-                "the manifests have no Service/{text} with a selector: {}",
-                draft.advice_for_missing("add a file with it")
-            ));
+            let fact = format!("the manifests have no Service/{text} with a selector");
+            draft.lacks_target(name, &fact, "add a file with it");
             return None;
         };
         let mut ports = service.ports.iter().filter(|own| own.protocol == "TCP");

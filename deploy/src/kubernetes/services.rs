@@ -42,12 +42,9 @@ impl KubeServicePort<'_> {
                 "the Service selects one member of a StatefulSet, but a route or published port leads to all: use it only inside the stack, with the type ClusterIP",
             ),
             [one] => return Some(one),
-            [] => user.problem(&format!(
-                "no pod is behind this port: {}",
-                draft.advice_for_missing("correct the selector or the targetPort of the Service")
-            )),
+            [] => draft.lacks_target(user, "no pod is behind this port", "correct the selector or the targetPort of the Service"),
             [(first, _), (second, _), ..] => user.problem(&format!(
-                "the Service selects {} and {}, but a route or published port leads to one workload: add a label to its selector",
+                "the Service selects {} and {}, but a route or published port leads to one workload: add a label to its selector, or --prune if one replaces the other",
                 draft.workloads[first].key, draft.workloads[second].key
             )),
         }

@@ -122,6 +122,17 @@ impl StoredObject {
         workloads::KINDS.contains(&self.kind.as_str())
     }
 
+    /// The namespace that its manifest names.
+    pub fn namespace(&self) -> Option<String> {
+        let tree = Some(self.tree()).filter(|_| self.kind != "PersistentVolume")?;
+        Some(tree.get("metadata")?.text_of("namespace")?.to_owned())
+    }
+
+    /// The name of a claim's volume in this stack. Other objects have none.
+    pub fn volume(&self, stack: &str) -> Option<String> {
+        (self.kind == "PersistentVolumeClaim").then(|| format!("{stack}_{}", self.name))
+    }
+
     /// The keys that the services of a workload can have, whatever other objects its stack has. Other objects have none.
     pub fn possible_keys(&self) -> Vec<String> {
         let keys = [

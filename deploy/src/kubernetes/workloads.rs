@@ -120,6 +120,9 @@ fn workload<'a>(object: KubeObject<'a>, draft: &mut StackDraft<'a>) -> Workload<
                 out.put("deploy.mode", at, "global");
             } else {
                 spec.get("replicas").number_to(out, "deploy.replicas", 1);
+                let name = crate::service_name(draft.options.stack, &workload.key);
+                let open = &mut draft.gaps.get_mut().without_replicas;
+                open.extend(spec.get("replicas").number().is_none().then_some(name));
             }
             rollout(object, writes_claim, out);
         }

@@ -121,24 +121,13 @@ impl Compose {
         &self.manifest_hooks
     }
 
-    /// The keys of the services that come from these `stored` objects, and are the same in the `earlier` manifests. Waiting for more
-    /// services is no change, because it would repeat a hook.
-    pub fn untouched_services(&self, stored: &[StoredObject], earlier: &Self) -> Vec<String> {
+    /// The keys of the services that come from these `stored` objects.
+    pub fn services_of(&self, stored: &[StoredObject]) -> Vec<String> {
         let places = BTreeSet::from_iter(stored.iter().map(StoredObject::place));
-        let is_untouched = |key: &str, service: &YamlNode| {
-            let mut old = earlier.tree.get("services")?.get(key)?.clone();
-            let mut new = service.clone();
-            let (had, has) = (old.take("depends_on"), new.take("depends_on"));
-            let is_awaited = |key: &str| has.as_ref().is_some_and(|all| all.get(key).is_some());
-            let still_waits = had
-                .iter()
-                .flat_map(YamlNode::entries)
-                .all(|on| is_awaited(&on.key));
-            Some(places.contains(self.files.get(service.at.file)?) && still_waits && old.means_the_same(&new))
-        };
+        let is_stored = |file: usize| self.files.get(file).is_some_and(|name| places.contains(name));
         let services = self.tree.entries_of("services").iter();
-        let same = services.filter(|service| is_untouched(&service.key, &service.node) == Some(true));
-        same.map(|service| service.key.clone()).collect()
+        let own = services.filter(|service| is_stored(service.node.at.file));
+        own.map(|service| service.key.clone()).collect()
     }
 
     /// The values of manifests that the stack file names as files. [`Compose::convert`] takes them from here.

@@ -16,10 +16,9 @@ const STACKS_MAX: usize = 32;
 pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
     slots(spec, out);
     out.note(SpecPart::Reach, stacks(spec, "reach", &spec.discovery.reach));
-    out.note(
-        SpecPart::AllowStacks,
-        stacks(spec, "allow_stacks", &spec.discovery.allow_stacks),
-    );
+    let mut allowed = spec.discovery.allow_stacks.clone();
+    allowed.retain(|name| name != crate::spec::ANY_STACK);
+    out.note(SpecPart::AllowStacks, stacks(spec, "allow_stacks", &allowed));
     let (namespace, names) = (&spec.discovery.namespace, &spec.discovery.names);
     if !namespace.is_empty() {
         out.note(SpecPart::Namespace, label("namespace", namespace));

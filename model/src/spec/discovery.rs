@@ -8,6 +8,9 @@ pub const CLUSTER_DOMAIN: &str = "cluster.local";
 /// The end of the name of the network through which a stack is reached.
 const REACHED_SUFFIX: &str = "_default";
 
+/// In [`Discovery::allow_stacks`], each stack that reaches this one.
+pub const ANY_STACK: &str = "*";
+
 /// The network through which other stacks reach a stack.
 pub fn reached_network(stack: &str) -> String {
     format!("{stack}{REACHED_SUFFIX}")
@@ -22,7 +25,7 @@ pub struct Discovery {
     pub names: Vec<DiscoveryName>,
     /// The other stacks whose names the tasks find. In the network of each, they see no other name, and have no host name.
     pub reach: Vec<String>,
-    /// The stacks whose tasks may connect although `allow_from` does not name them.
+    /// The stacks whose tasks may connect although `allow_from` does not name them; [`ANY_STACK`] stands for all.
     pub allow_stacks: Vec<String>,
 }
 
@@ -36,6 +39,13 @@ impl Discovery {
     pub fn reached_through<'n>(&self, network: &'n str) -> Option<&'n str> {
         let stack = network.strip_suffix(REACHED_SUFFIX)?;
         self.reach.iter().any(|own| own == stack).then_some(stack)
+    }
+
+    /// Whether `allow_stacks` includes a stack.
+    pub fn allows(&self, stack: &str) -> bool {
+        self.allow_stacks
+            .iter()
+            .any(|own| own == stack || own == ANY_STACK)
     }
 
     /// Whether one of the names has this mode.

@@ -196,7 +196,14 @@ impl HostContainers {
             ..w::Container::default()
         };
         let image = self.shown_image(&container.image_id);
-        if let Some(task) = self.last_known_task(&info.id)
+        let known = self.last_known_task(&info.id);
+        // Viewers may not see the values of variables, so the words keep their `$(NAME)`.
+        if let Some((task, image)) = known.as_ref().zip(image.as_ref())
+            && task.spec.container.options.expand_variables
+        {
+            container.command = container_config::argv(&task.spec.container, image);
+        }
+        if let Some(task) = known
             && let Some(own) = ProjectContainer::of_view(&task)
             && self.stands_for_slot(&task, own.companion)
         {

@@ -1,7 +1,6 @@
 //! Edits a running stack without its folder. Both the opened and the edited files are converted, and only their difference is deployed.
 
 mod change;
-mod merge;
 mod setting;
 mod stand_ins;
 #[cfg(test)]

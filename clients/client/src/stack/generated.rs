@@ -1,7 +1,7 @@
 //! Tells the managers which secrets a chart has made up, and how they can see a change of their inputs.
 
 use deploy::kubernetes::ManifestFile;
-use model::spec::{Generated, SecretWish, StackSpec, words_of_secret};
+use model::spec::{Generated, SecretSpec, SecretWish, StackSpec, words_of_secret};
 use sha2::{Digest, Sha256};
 
 /// Shorter random words may be equal in two renderings by chance, or be pieces of one password.
@@ -11,16 +11,23 @@ const SHARED_BYTES: usize = 4;
 /// The length of Helm's shortest digest, that of `sha1sum`.
 const DIGEST_BYTES: usize = 40;
 
-/// The names of `--new-secrets`. Each is that of a secret, or of a Secret with all its keys, or `*` for all.
+/// The names of `--new-secrets`. Each is that of a secret, with or without its stack, or of a Secret with all its keys, or `*` for all.
 #[derive(Clone, Copy)]
-pub(super) struct NewSecrets<'a>(pub(super) &'a [String]);
+pub(super) struct NewSecrets<'a> {
+    pub(super) stack: &'a str,
+    pub(super) names: &'a [String],
+}
 
 impl NewSecrets<'_> {
-    /// Whether they name a secret, which is a key of the Secret `object`.
-    pub(super) fn names(self, secret: &str, object: &str) -> bool {
-        self.0
+    /// Whether they include a secret, which is a key of the Secret `object`.
+    pub(super) fn include(self, secret: &str, object: &str) -> bool {
+        self.names
             .iter()
-            .any(|name| ["*", secret, object].contains(&name.as_str()))
+            .any(|name| name == "*" || name == object || self.is_name_of(name, secret))
+    }
+
+    fn is_name_of(self, name: &str, secret: &str) -> bool {
+        name == secret || secret == format!("{}_{name}", self.stack)
     }
 }
 
@@ -52,6 +59,7 @@ pub(super) fn mark(
             .iter()
             .find(|file| file.section == "secrets" && file.name == name)
     };
+    let has = |spec: &SecretSpec, text: &[u8]| spec.data.windows(text.len()).any(|bytes| bytes == text);
     let keys = Vec::from_iter(stack.secrets.iter().map(|spec| {
         let file = file_of(&spec.name);
         SecretKey {
@@ -59,18 +67,20 @@ pub(super) fn mark(
             object: file.map_or_else(|| spec.name.clone(), ManifestFile::object),
             second: file.and_then(|file| file.second_data.as_deref()),
             is_doubtful: file.is_some_and(|file| how.has_helm_output || (file.is_of_helm && !how.has_chart)),
-            is_hash: spec.data.windows(4).any(|bytes| bytes == b"$2a$"),
+            is_pem: has(spec, b"-----BEGIN"),
+            is_derived: has(spec, b"$2a$") || has(spec, b"-----BEGIN CERTIFICATE"),
         }
     }));
     check_names(&keys, how)?;
     for (spec, key) in stack.secrets.iter_mut().zip(&keys) {
-        // With its full name, the user insists on a value that --set gives back.
-        let is_meant = !how.is_commit && how.new_secrets.0.contains(&spec.name);
-        let wish = match how.new_secrets.names(&key.name, &key.object) {
+        // With its own name, the user insists on a value that --set gives back.
+        let mut names = how.new_secrets.names.iter();
+        let is_meant = !how.is_commit && names.any(|name| how.new_secrets.is_name_of(name, &spec.name));
+        let wish = match how.new_secrets.include(&key.name, &key.object) {
             _ if spec.generated.is_none() && !key.is_doubtful && !is_meant => continue,
             // The options of a followed repository apply to each commit.
             true if !how.is_commit || key.second.is_none() => SecretWish::Replace,
-            true if key.is_hash && key.partners(&keys).count() == 1 => SecretWish::Rehash,
+            true if key.is_derived && !key.is_pem && key.partners(&keys).count() == 1 => SecretWish::Rehash,
             true => SecretWish::Renew,
             false if how.keeps_secrets => SecretWish::Retain,
             false if spec.generated.is_some() => SecretWish::Keep,
@@ -91,34 +101,41 @@ struct SecretKey<'a> {
     second: Option<&'a [u8]>,
     /// Whether Helm may have made it up in a rendering of the user.
     is_doubtful: bool,
-    is_hash: bool,
+    /// Whether it is a certificate or a private key.
+    is_pem: bool,
+    /// Whether it is a hash or a certificate, which is made from another value.
+    is_derived: bool,
 }
 
 impl SecretKey<'_> {
-    /// The generated keys of its Secret.
+    /// The generated keys of its Secret that may belong together with it.
     fn partners<'a>(&self, all: &'a [Self]) -> impl Iterator<Item = &'a Self> {
         all.iter()
-            .filter(|own| own.object == self.object && own.second.is_some())
+            .filter(|own| own.object == self.object && own.is_pem == self.is_pem && own.second.is_some())
     }
 }
 
-/// Refuses a name of `--new-secrets` that would change nothing, or would part a hash from its password.
+/// Refuses a name of `--new-secrets` that would change nothing, or would part a hash or a certificate from its password or key.
 fn check_names(keys: &[SecretKey<'_>], how: &Rendering<'_>) -> Result<(), (String, &'static str)> {
-    let is_left = |key: &SecretKey<'_>| !how.new_secrets.names(&key.name, &key.object);
+    let new = how.new_secrets;
+    let is_left = |key: &SecretKey<'_>| !new.include(&key.name, &key.object);
     let is_fixed = |key: &&SecretKey<'_>| key.second.is_none() && !key.is_doubtful;
-    for name in how.new_secrets.0.iter().filter(|name| *name != "*") {
-        let named = Vec::from_iter(keys.iter().filter(|key| [&key.name, &key.object].contains(&name)));
-        let is_parted = |key: &&SecretKey<'_>| {
-            key.second.is_some()
-                && key.partners(keys).any(|own| own.is_hash)
-                && key.partners(keys).any(is_left)
-        };
+    let is_parted = |key: &&SecretKey<'_>| {
+        key.second.is_some()
+            && key.partners(keys).any(|own| own.is_derived)
+            && key.partners(keys).any(is_left)
+    };
+    for name in new.names.iter().filter(|name| *name != "*") {
+        let named = Vec::from_iter(
+            keys.iter()
+                .filter(|key| key.object == *name || new.is_name_of(name, &key.name)),
+        );
         let why = if named.is_empty() {
             "the files have no such secret: write the name of a Secret, or a name that `rswarm secret ls` shows"
         } else if how.has_chart && !how.has_values && !how.is_commit && named.iter().all(is_fixed) {
             "the stored values set it, so the chart makes up no new one: add --reuse-values --set KEY=VALUE, with an empty VALUE for a generated one"
         } else if named.iter().any(is_parted) {
-            "its Secret has a hash, which may belong to a generated password beside it: name the whole Secret, or set that password in the values"
+            "it may belong to another generated key of its Secret, as a hash does to its password, or a certificate to its key: name both, or the whole Secret"
         } else {
             continue;
         };
@@ -201,18 +218,22 @@ mod tests {
     }
 
     #[test]
-    fn a_new_secret_must_get_a_new_value_and_keep_its_hash() {
+    fn a_new_secret_must_get_a_new_value_and_keep_its_partner() {
+        const PARTED: &str = "it may belong to another generated key of its Secret";
         let key = |object: &str, key: &str, is_generated: bool| SecretKey {
             name: format!("shop_{object}.{key}"),
             object: object.to_owned(),
             second: is_generated.then_some(&[]),
             is_doubtful: false,
-            is_hash: key == "hash",
+            is_pem: key.starts_with("tls"),
+            is_derived: ["hash", "tls-crt"].contains(&key),
         };
         let keys = [
             key("db", "root", true),
             key("db", "ann", true),
             key("db", "set", false),
+            key("db", "tls-crt", true),
+            key("db", "tls-key", true),
             key("web", "word", true),
             key("web", "hash", true),
         ];
@@ -220,12 +241,15 @@ mod tests {
             ("*", false, ""),
             ("db", false, ""),
             ("shop_db.root", false, ""),
+            ("db.root", false, ""),
+            ("db.tls-crt", false, PARTED),
+            ("db.tls-crt db.tls-key", false, ""),
             ("shop_db.set", true, ""),
             ("shop_db.set", false, "the stored values set it"),
             ("shop_db", false, "the files have no such secret"),
             ("web", false, ""),
-            ("shop_web.hash", false, "its Secret has a hash"),
-            ("shop_web.word", false, "its Secret has a hash"),
+            ("shop_web.hash", false, PARTED),
+            ("shop_web.word", false, PARTED),
         ] {
             let how = Rendering {
                 has_chart: true,
@@ -233,7 +257,10 @@ mod tests {
                 is_commit: false,
                 has_values,
                 keeps_secrets: false,
-                new_secrets: NewSecrets(&[name.to_owned()]),
+                new_secrets: NewSecrets {
+                    stack: "shop",
+                    names: &Vec::from_iter(name.split(' ').map(str::to_owned)),
+                },
                 inputs: String::new(),
             };
             let why = check_names(&keys, &how).err().map_or("", |(_, why)| why);

@@ -37,8 +37,29 @@ pub(super) fn reached(
     stored.iter().filter(|old| !stays(&old.name)).cloned().collect()
 }
 
+/// The Services, routes and NetworkPolicies that would end, in words.
+pub(super) fn objects(stored: &[Arc<ServiceSpec>], new: &[ServiceSpec]) -> Vec<String> {
+    let opens = |old: &&Arc<ServiceSpec>| {
+        old.allow_from.is_some()
+            && new
+                .iter()
+                .any(|is| is.name == old.name && is.allow_from.is_none())
+    };
+    let policies = stored
+        .iter()
+        .filter(opens)
+        .map(|old| format!("the NetworkPolicy of {}", old.name));
+    let services = names(stored, new)
+        .into_iter()
+        .map(|name| format!("the Service {name}"));
+    let routes = routes(stored, new, false)
+        .into_iter()
+        .map(|name| format!("the route {name}"));
+    services.chain(routes).chain(policies).collect()
+}
+
 /// The names of Kubernetes Services that would end.
-pub(super) fn names<'a>(stored: &'a [Arc<ServiceSpec>], new: &[ServiceSpec]) -> Vec<&'a str> {
+fn names<'a>(stored: &'a [Arc<ServiceSpec>], new: &[ServiceSpec]) -> Vec<&'a str> {
     let changed = stored
         .iter()
         .filter(|old| new.iter().any(|spec| spec.name == old.name));
@@ -76,6 +97,24 @@ pub(super) fn routes(stored: &[Arc<ServiceSpec>], new: &[ServiceSpec], prune: bo
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn files_without_a_policy_lack_it() {
+        let closed = ServiceSpec {
+            name: "shop_db".into(),
+            allow_from: Some(Vec::new()),
+            ..ServiceSpec::default()
+        };
+        let (stored, open) = (
+            [Arc::new(closed.clone())],
+            ServiceSpec {
+                allow_from: None,
+                ..closed.clone()
+            },
+        );
+        assert_eq!(objects(&stored, &[open]), ["the NetworkPolicy of shop_db"]);
+        assert!(objects(&stored, &[closed]).is_empty() && objects(&stored, &[]).is_empty());
+    }
 
     #[test]
     fn a_route_ends_with_its_rule_or_with_a_pruned_service() {

@@ -23,6 +23,10 @@ pub struct ManifestRemoval {
     pub objects: Vec<String>,
     /// The stored objects that stay.
     pub others: Vec<String>,
+    /// The volumes of the claims that the files name.
+    pub claims: BTreeSet<String>,
+    /// Those of the claims that stay.
+    pub other_claims: BTreeSet<String>,
     /// The deploy that leaves only these, which the manager has judged; absent: no stored object goes, or the whole stack does.
     pub request: Option<DeployStackRequest>,
 }
@@ -43,6 +47,9 @@ pub async fn manifest_removal<F: Frontend>(
     };
     let stack = found.outer_name();
     let known = KnownRelease::read(client, &stack).await?;
+    if !deploy.change_origin {
+        known.check_namespace(&stack, &of_files)?;
+    }
     if means_whole_stack(&known, &stack, &charts)? || deploy.prune {
         return Ok(None);
     }
@@ -56,13 +63,23 @@ pub async fn manifest_removal<F: Frontend>(
     let keys = of_files.iter().flat_map(StoredObject::possible_keys);
     let unlisted = &BTreeSet::from_iter(keys.map(|key| deploy::service_name(&stack, &key))) & &known.unlisted;
     let has_unlisted_rest = unlisted != known.unlisted;
-    if has_unlisted_rest
-        && of_files
-            .iter()
-            .any(|own| !own.is_workload() && !objects.contains(&own.title()))
+    let is_unknown = |own: &&StoredObject| !own.is_workload() && !objects.contains(&own.title());
+    if let Some(own) = of_files
+        .iter()
+        .find(is_unknown)
+        .filter(|_| has_unlisted_rest && unlisted.is_empty())
     {
-        frontend.warn("the cluster has not stored all manifests of this stack, and removes only the workloads of the others: `rswarm up --prune` with the remaining files removes the rest");
+        return Err(StackError::Refused(format!(
+            "nothing was removed: the cluster has not stored all manifests of stack {stack}, and does not know {}. Deploy all other files with `rswarm up --prune`",
+            own.title()
+        ))
+        .into());
     }
+    let stored = || known.content.objects.iter();
+    let named = of_files.iter().chain(stored().filter(|object| goes(object)));
+    let claims = named.filter_map(|object| object.volume(&stack)).collect();
+    let rest = stored().filter(|object| !goes(object));
+    let other_claims = rest.filter_map(|object| object.volume(&stack)).collect();
     let (mut services, mut request) = (BTreeSet::new(), None);
     if !objects.is_empty() {
         services.extend(known.parts().iter().cloned());
@@ -70,7 +87,7 @@ pub async fn manifest_removal<F: Frontend>(
     if !objects.is_empty() && (!others.is_empty() || has_unlisted_rest) {
         let needed = |why| {
             StackError::Refused(format!(
-                "nothing was removed, because the other objects need those of the files:\n{why}"
+                "nothing was removed, because other objects need those of the files. Name their files too, or change them first:\n{why}"
             ))
         };
         let mut rest = found.load_rest(known, goes).map_err(needed)?;
@@ -86,6 +103,8 @@ pub async fn manifest_removal<F: Frontend>(
         unlisted,
         objects,
         others,
+        claims,
+        other_claims,
         request,
     }))
 }

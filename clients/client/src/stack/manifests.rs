@@ -252,7 +252,10 @@ impl ProjectTexts {
             charts: &self.charts,
             choices: &chart,
             skip: &choices.skip,
-            new_secrets: NewSecrets(&choices.new_secrets),
+            new_secrets: NewSecrets {
+                stack,
+                names: &choices.new_secrets,
+            },
             renders_once: self.renders_once,
             is_whole: is_whole || self.is_commit,
         };
@@ -337,7 +340,7 @@ impl ProjectTexts {
         certificates: &[String],
     ) -> Result<Compose, Vec<Problem>> {
         let encrypted = |name: &String| {
-            let why = "it has text that SOPS has encrypted: decrypt it first. `rswarm stack follow` decrypts the files of --values and those below the folder, if they are encrypted for the stack";
+            let why = "it has text that SOPS has encrypted: decrypt it first. `rswarm stack follow` decrypts the files of --values, of the chart and of kustomizations, if they are encrypted for the stack";
             [self.problems.clone(), vec![problem_of(name.clone(), why.into())]].concat()
         };
         let (next, [sources, again]) = (&self.next, &self.next.sources);
@@ -369,17 +372,9 @@ impl ProjectTexts {
         Ok(compose)
     }
 
-    /// The keys of the services that the command neither names nor changes. They may have been scaled or stopped since their deploy.
-    pub(super) fn untouched(
-        &self,
-        stack: &str,
-        compose: &Compose,
-        certificates: &[String],
-    ) -> Result<Vec<String>, Vec<Problem>> {
-        let (staying, known) = (&self.next.staying[0], &self.next.known.content);
-        if staying.is_empty() {
-            return Ok(Vec::new());
-        }
+    /// The stored objects as they were before the command.
+    pub(super) fn load_earlier(&self, stack: &str, certificates: &[String]) -> Result<Compose, Vec<Problem>> {
+        let known = &self.next.known.content;
         let options = ManifestOptions {
             stack,
             host: Some(known.host.as_str()).filter(|host| !host.is_empty()),
@@ -389,7 +384,7 @@ impl ProjectTexts {
             certificates,
             ..ManifestOptions::default()
         };
-        Ok(compose.untouched_services(staying, &deploy::load_manifests(&[], &options)?))
+        deploy::load_manifests(&[], &options)
     }
 
     /// Tells the managers what to do with secrets that Helm may have made up, and with completed jobs.
@@ -399,13 +394,17 @@ impl ProjectTexts {
         compose: &Compose,
         choices: &ManifestChoices,
     ) -> Result<(), Vec<Problem>> {
+        let name = stack.namespace.clone();
         let rendering =
             generated::Rendering {
                 has_chart: !self.charts.is_empty(),
                 has_helm_output: self.has_helm_output,
                 is_commit: self.is_commit,
                 keeps_secrets: choices.keeps_secrets,
-                new_secrets: NewSecrets(&choices.new_secrets),
+                new_secrets: NewSecrets {
+                    stack: &name,
+                    names: &choices.new_secrets,
+                },
                 has_values: choices.chart.has_values(),
                 inputs: String::from_iter(self.charts.iter().filter_map(|chart| {
                     Some(self.next.content.values.get(&chart.name)?.given_without_images())

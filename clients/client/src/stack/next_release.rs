@@ -100,6 +100,12 @@ impl NextRelease {
             given.concat(),
             Vec::from_iter(inputs.charts.iter().map(|chart| &*chart.name)),
         );
+        if !next.known.unlisted.is_empty() && !inputs.is_whole && !given.iter().any(StoredObject::is_workload)
+        {
+            let why = "the cluster has not stored the manifests of its workloads, so these objects would not reach them. Deploy all files of the stack together once";
+            next.problems
+                .push(problem_of(format!("stack {}", inputs.stack), why.into()));
+        }
         // A renamed chart would replace its objects without the values that they have.
         let is_taken = |old: &&StoredObject| {
             let is_rival = |new: &StoredObject| !new.chart.is_empty() && new.title() == old.title();

@@ -22,6 +22,7 @@ use super::node_volumes::check_external;
 use super::per_container;
 use super::project::LoadedProject;
 use super::selection::{self, Start};
+use super::unnamed_workloads::{WorkloadFate, keep_replicas};
 use super::{facts, folder_facts, host_paths, left_out, manifest_gaps, takeover};
 use crate::calls::{CallError, Client};
 use crate::images;
@@ -128,6 +129,7 @@ pub async fn prepare<F: Frontend>(
     options: &DeployOptions,
 ) -> Result<Option<DeployStackRequest>, F::Error> {
     project.check_name()?;
+    project.check_stack_of_manifests(options.change_origin)?;
     let reading = project.reading();
     if options.force_recreate && reading == Reading::Swarm {
         let text = "--force-recreate is for Compose projects: `rswarm service update --force SERVICE` replaces the tasks of a service";
@@ -181,6 +183,17 @@ pub async fn prepare<F: Frontend>(
     } else {
         existing?
     };
+    let unnamed = project.unnamed_workloads((&converted.stack, here), &stored, frontend);
+    for spec in &mut converted.stack.services {
+        if project
+            .compose
+            .manifest_gaps()
+            .without_replicas
+            .contains(&spec.name)
+        {
+            keep_replicas(spec, &stored);
+        }
+    }
     let placed = if is_commit {
         host_paths::find_for_commit(client, &info, &mut converted).await?;
         host_paths::tied_to_their_nodes(client, &deployed).await?
@@ -238,7 +251,7 @@ pub async fn prepare<F: Frontend>(
                 spec.name
             ));
         }
-        selection::leave_out(&mut converted, &project.untouched_services(frontend));
+        selection::spare(&mut converted, &unnamed);
         // A followed stack has only the profiles of its record, so `--prune` removes the others.
         if !is_commit {
             selection::keep_inactive(&mut converted.stack, &stored);
@@ -330,6 +343,12 @@ pub async fn prepare<F: Frontend>(
         stack
             .services
             .extend(only_scaled.iter().map(proto::types::ServiceSpec::from));
+        for sent in &mut stack.services {
+            if let Some(WorkloadFate::Changed(spec)) = unnamed.get(&sent.name) {
+                *sent = spec.as_ref().into();
+                request.keep_images.push(spec.name.clone());
+            }
+        }
     }
     Ok(Some(request))
 }
@@ -430,10 +449,10 @@ fn check_left_out(
         out.warn(&text);
     }
     let unlisted = stored.iter().filter(|old| project.may_lack_objects_of(&old.name));
-    let names = left_out::names(&Vec::from_iter(unlisted.cloned()), new).join(", ");
+    let names = left_out::objects(&Vec::from_iter(unlisted.cloned()), new).join(", ");
     if !prune && !names.is_empty() {
         return Err(StackError::Refused(format!(
-            "nothing was deployed: the files lack the Services {names:.1000}, and the cluster has not stored the earlier manifests. Give all files of the stack, or add --prune to remove what they lack"
+            "nothing was deployed: the files lack {names:.1000}, and the cluster has not stored the earlier manifests. Give all files of the stack, or add --prune to remove what they lack"
         )));
     }
     let lost = left_out::routes(stored, new, prune).join(", ");

@@ -20,6 +20,7 @@ use super::next_release::{NextRelease, problem_of};
 use super::recorder::SourceRecorder;
 use super::release::KnownRelease;
 use super::selection::ServiceSelection;
+use super::unnamed_workloads::{self, WorkloadFate};
 use crate::calls::{CallError, Client};
 
 /// Names of the compose file of a project. The first one that a folder has counts.
@@ -498,6 +499,24 @@ impl<'a> FoundProject<'a> {
         compose.map_err(StackError::Problems)
     }
 
+    fn convert(
+        &self,
+        compose: &mut Compose,
+        stack: &str,
+        node: ProjectNode,
+        stored: &[Mount],
+    ) -> Result<Converted, Vec<Problem>> {
+        let environment = StackEnvironment {
+            folder: &self.folder,
+            home: &self.machine.home,
+            vars: &|name| self.variable(name),
+            files: &self.recorder,
+            stored,
+            node,
+        };
+        compose.convert(stack, &environment)
+    }
+
     fn with_name(mut self, compose: Compose) -> LoadedProject<'a> {
         let has_default_name = self.given_name().is_none() && compose.name().is_none();
         let name = (self.given_name().or_else(|| compose.name().map(str::to_owned)))
@@ -660,21 +679,55 @@ impl LoadedProject<'_> {
         next.release(stack, self.compose.manifest_hooks(), keeps_parts, room)
     }
 
-    /// The names of the services from earlier manifests that a deploy leaves alone.
-    pub(super) fn untouched_services(&self, out: &impl Messages) -> Vec<String> {
-        let keys = self
-            .found
-            .texts
-            .untouched(&self.name, &self.compose, &self.certificates);
-        let keys = keys.unwrap_or_else(|problems| {
-            let first = problems.first().map(ToString::to_string).unwrap_or_default();
-            out.warn(&format!("the stored manifests do not load alone, so all workloads get the replicas of their manifests: {first}"));
-            Vec::new()
-        });
-        let unnamed = keys
-            .iter()
-            .filter(|key| !self.options().selection.keys.contains(key));
-        unnamed.map(|key| deploy::service_name(&self.name, key)).collect()
+    /// Decides about the `converted` workloads that only earlier manifests have, by their names. `stored` are the live services.
+    pub(super) fn unnamed_workloads(
+        &self,
+        (converted, node): (&StackSpec, ProjectNode),
+        stored: &[Arc<ServiceSpec>],
+        out: &impl Messages,
+    ) -> BTreeMap<String, WorkloadFate> {
+        let texts = &self.found.texts;
+        let mut keys = self.compose.services_of(&texts.next.staying[0]);
+        keys.retain(|key| !self.options().selection.keys.contains(key));
+        if keys.is_empty() {
+            return BTreeMap::new();
+        }
+        let mounts = Vec::from_iter(stored.iter().flat_map(|spec| spec.task.mounts().cloned()));
+        let earlier = texts.load_earlier(&self.name, &self.certificates);
+        let earlier =
+            earlier.and_then(|mut earlier| self.found.convert(&mut earlier, &self.name, node, &mounts));
+        let earlier = match earlier {
+            Ok(earlier) => earlier.stack.services,
+            Err(problems) => {
+                let first = problems.first().map(ToString::to_string).unwrap_or_default();
+                out.warn(&format!("the stored manifests do not load alone, so all workloads get the settings of their manifests: {first}"));
+                return BTreeMap::new();
+            }
+        };
+        let fate = |key: &String| {
+            let name = deploy::service_name(&self.name, key);
+            let [was, is] =
+                [&earlier, &converted.services].map(|all| all.iter().find(|spec| spec.name == name));
+            Some((name, unnamed_workloads::fate(was?, is?, stored)))
+        };
+        keys.iter().filter_map(fate).collect()
+    }
+
+    /// Refuses manifests that seem to be meant for another stack.
+    pub(super) fn check_stack_of_manifests(&self, changes_origin: bool) -> Result<(), StackError> {
+        let next = &self.found.texts.next;
+        let is_new = next.known.content.objects.is_empty() && next.known.unlisted.is_empty();
+        let is_piped = self.has_default_name && self.found.files == [STANDARD_INPUT];
+        if is_new && is_piped && self.has_manifests() && self.compose.service_names().is_empty() {
+            return Err(StackError::Refused(format!(
+                "nothing was deployed: the input has no workload, and there is no stack {}, as this folder is called. Name the stack with -p",
+                self.name
+            )));
+        }
+        match changes_origin || self.is_commit() {
+            true => Ok(()),
+            false => next.known.check_namespace(&self.name, &next.content.objects),
+        }
     }
 
     /// Whether the files are manifests, and the cluster does not know which others a service has.
@@ -745,15 +798,7 @@ impl LoadedProject<'_> {
     /// The mistakes in the files.
     pub fn convert(&mut self, node: ProjectNode, stored: &[Mount]) -> Result<Converted, Vec<Problem>> {
         let found = &self.found;
-        let environment = StackEnvironment {
-            folder: &found.folder,
-            home: &found.machine.home,
-            vars: &|name| found.variable(name),
-            files: &found.recorder,
-            stored,
-            node,
-        };
-        let mut converted = self.compose.convert(&self.name, &environment)?;
+        let mut converted = found.convert(&mut self.compose, &self.name, node, stored)?;
         found
             .texts
             .mark(&mut converted.stack, &self.compose, &found.options.manifests)?;

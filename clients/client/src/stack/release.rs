@@ -151,6 +151,18 @@ impl KnownRelease {
         }
     }
 
+    /// Refuses objects of another namespace than that of the stored ones. They would be taken for those with the same names.
+    pub(super) fn check_namespace(&self, stack: &str, objects: &[StoredObject]) -> Result<(), StackError> {
+        let [was, is] =
+            [&self.content.objects, objects].map(|all| all.iter().find_map(StoredObject::namespace));
+        match was.zip(is).filter(|(was, is)| was != is) {
+            None => Ok(()),
+            Some((was, is)) => Err(StackError::Refused(format!(
+                "stack {stack} was not changed: it has the namespace {was}, and the files have {is}. Name their own stack with -p, or add --change-origin if they are meant for this one"
+            ))),
+        }
+    }
+
     pub(super) fn has_objects_of(&self, chart: &str) -> bool {
         self.content.objects.iter().any(|object| object.chart == chart)
     }
@@ -195,7 +207,7 @@ impl KnownRelease {
         }
         // Many charts fail at an upgrade if `lookup` finds no password. Only their install makes one up.
         let mut fresh = Vec::new();
-        if past == ChartPast::Unknown || !new_secrets.0.is_empty() {
+        if past == ChartPast::Unknown || !new_secrets.names.is_empty() {
             let sources = chart.render(machine, choices, install)?.sources;
             fresh = objects_of(&sources, &[], &chart.name)
                 .map_err(|problems| Vec::from_iter(problems.iter().map(ToString::to_string)).join("\n"))?;
@@ -204,7 +216,7 @@ impl KnownRelease {
         let mut values = self.passwords.clone();
         for object in &fresh {
             let mut own = object.secrets(stack);
-            own.retain(|name, _| new_secrets.names(name, &object.name) && values.contains_key(name));
+            own.retain(|name, _| new_secrets.include(name, &object.name) && values.contains_key(name));
             values.extend(own);
         }
         if past == ChartPast::Unknown {

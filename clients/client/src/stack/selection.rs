@@ -1,6 +1,6 @@
 //! Reduces a deploy to the selected services, and applies the options of `up` to them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use deploy::Converted;
@@ -8,6 +8,7 @@ use model::spec::{RouteAuth, ServiceMode, ServiceSpec, StackSpec, Starts};
 
 use super::frontend::StackError;
 use super::outline::{CommandWords, ProjectOutline};
+use super::unnamed_workloads::WorkloadFate;
 
 /// What the deploy of a Compose project starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -201,18 +202,28 @@ pub(super) fn keep_inactive(stack: &mut StackSpec, stored: &[Arc<ServiceSpec>]) 
     }
 }
 
-/// Takes services out of a deploy, as if its files lacked them. So the guards judge them as orphans.
-pub(super) fn leave_out(converted: &mut Converted, names: &[String]) {
+/// Starts none of the `unnamed` workloads, and sends only those that change. The guards judge the others as orphans.
+pub(super) fn spare(converted: &mut Converted, unnamed: &BTreeMap<String, WorkloadFate>) {
     let stack = &mut converted.stack;
-    let is_sent = Vec::from_iter(stack.services.iter().map(|spec| !names.contains(&spec.name)));
+    let is_left = |name: &String| {
+        matches!(
+            unnamed.get(name),
+            Some(WorkloadFate::Untouched | WorkloadFate::Kept)
+        )
+    };
+    let is_sent = Vec::from_iter(stack.services.iter().map(|spec| !is_left(&spec.name)));
     keep(&mut stack.services, &is_sent);
     keep(&mut converted.images, &is_sent);
     keep(&mut converted.image_mounts, &is_sent);
-    if let Some(starts) = &mut stack.starts {
-        starts.started.retain(|name| !names.contains(name));
-    }
     if let Some(facts) = &mut stack.facts {
-        facts.services.retain(|service| !names.contains(&service.name));
+        facts.services.retain(|service| !is_left(&service.name));
+    }
+    let kept = unnamed.iter().filter(|(_, fate)| **fate == WorkloadFate::Kept);
+    for (name, _) in kept {
+        stack.starts.get_or_insert_default().kept.push(name.clone());
+    }
+    if let Some(starts) = &mut stack.starts {
+        starts.started.retain(|name| !unnamed.contains_key(name));
     }
 }
 

@@ -20,15 +20,21 @@ const DECRYPTED_MAX: usize = 100;
 static TURN: Mutex<()> = Mutex::new(());
 
 impl Checkout {
-    /// Decrypts the values and the files below the folder of a call. Returns the path in memory and that in the checkout, for each.
+    /// Decrypts the values and the files that the program of a call may read. Returns the path in memory and that in the checkout, for each.
     fn decrypted(&self, call: &RenderCall, memory: &mut MemoryFiles) -> Result<Vec<String>, ReadError> {
         let (mut paths, mut pairs) = (call.values.clone(), Vec::new());
-        let folder = self.on_disk(&self.resolve(&call.path)?);
+        // A kustomization has its bases anywhere, and a chart has all in its folder.
+        let top = if call.program == "kubectl" {
+            ROOT
+        } else {
+            &call.path
+        };
+        let folder = self.on_disk(&self.resolve(top)?);
         if folder.is_dir() {
             client::build_context::walk(&folder, &IgnoreRules::default(), |real, name| {
                 // Many links to one large file would take hours to read.
                 if !real.is_symlink() {
-                    paths.push(Path::new(&call.path).join(name).display().to_string());
+                    paths.push(Path::new(top).join(name).display().to_string());
                 }
                 Ok(())
             })

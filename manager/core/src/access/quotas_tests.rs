@@ -273,7 +273,7 @@ fn a_stopped_service_keeps_its_room() {
 }
 
 #[test]
-fn a_claim_gets_its_size_only_under_a_quota_and_with_a_new_volume() {
+fn a_claim_gets_its_size_only_under_a_quota_and_never_shrinks() {
     let claiming = |gib: u64| {
         let mut all = stack("shop");
         all.claim_sizes.insert("shop_data".into(), gib * GIB);
@@ -287,17 +287,17 @@ fn a_claim_gets_its_size_only_under_a_quota_and_with_a_new_volume() {
     let mut sim = Sim::new(1);
     sim.change_policy(&quota);
     says(sim.deploy_as(TOKEN, &claiming(3)), "E_QUOTA");
-    for gib in [1, 2] {
+    for (gib, wanted) in [(1, 1), (2, 2), (1, 2)] {
         assert_eq!(sim.deploy_as(TOKEN, &claiming(gib)), "");
         sim.settle();
-        assert_eq!(size(&sim), Some(Bytes(gib * GIB)));
+        assert_eq!(size(&sim), Some(Bytes(wanted * GIB)));
     }
 
     let mut sim = Sim::new(1);
-    for _ in ["without a quota", "the volume exists"] {
-        assert_eq!(sim.deploy_as(TOKEN, &claiming(3)), "");
+    for wanted in [None, Some(Bytes(GIB))] {
+        assert_eq!(sim.deploy_as(TOKEN, &claiming(1)), "");
         sim.settle();
-        assert_eq!(size(&sim), None);
+        assert_eq!(size(&sim), wanted);
         sim.change_policy(&quota);
     }
 }

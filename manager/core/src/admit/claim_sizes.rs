@@ -1,10 +1,10 @@
 //! Gives the volumes of claims their sizes where a quota needs them.
 //!
 //! A node stops a task whose volume outgrows its size, and reserves the whole size on its disk. Charts ask for gigabytes by default,
-//! so the size of a claim has no effect without a quota. A volume that exists without a size may hold more already, and gets none.
+//! so the size of a claim has no effect without a quota. As in Kubernetes, a claim never shrinks.
 
 use model::quota::QuotaResource;
-use model::spec::{MountKind, StackSpec, VOLUME_SIZE_LABEL};
+use model::spec::{MountKind, ServiceSpec, StackSpec, VOLUME_SIZE_LABEL};
 use model::{ServiceId, template};
 
 use crate::schedule::quota::policy_for;
@@ -13,24 +13,36 @@ use crate::state::State;
 /// Writes [`StackSpec::claim_sizes`] into the mounts that have no size.
 pub(super) fn apply(state: &State, stack: &mut StackSpec) {
     let policy = policy_for(state, Some(&stack.namespace));
-    if !policy.is_some_and(|policy| policy.quota.contains_key(&QuotaResource::VolumeSpace)) {
-        return;
+    if policy.is_some_and(|policy| policy.quota.contains_key(&QuotaResource::VolumeSpace)) {
+        let wanted =
+            |name: &str, size: Option<u64>| stack.claim_sizes.get(name).copied().filter(|_| size.is_none());
+        stack
+            .services
+            .iter_mut()
+            .for_each(|spec| write(state, spec, wanted));
     }
-    for spec in &mut stack.services {
-        let mut sizes = stack.claim_sizes.clone();
-        // The first slot stands for all slots of a claim template.
-        sizes.retain(|name, _| {
-            let first = template::volume_name_in(name, ServiceId::NIL, spec, 1);
+}
+
+/// Keeps the rollback of a release from shrinking its volumes.
+pub(super) fn keep_in_rollback(state: &State, stack: &mut StackSpec) {
+    for spec in stack.services.iter_mut().filter(|_| stack.release.is_some()) {
+        write(state, spec, |_, size| size);
+    }
+}
+
+/// Gives each volume the size that `wanted` finds for its name and its size, unless it is larger already.
+fn write(state: &State, spec: &mut ServiceSpec, wanted: impl Fn(&str, Option<u64>) -> Option<u64>) {
+    let whole = spec.clone();
+    for mount in spec.task.containers_mut().flat_map(|own| &mut own.mounts) {
+        let size = mount.disk_volume().and_then(|volume| {
+            let size = wanted(volume.name, volume.size.map(|size| size.0))?;
+            // The first slot stands for all slots of a claim template.
+            let first = template::volume_name_in(volume.name, ServiceId::NIL, &whole, 1);
             let known = first.and_then(|name| state.volume(&name));
-            known.is_none_or(|volume| volume.size.0 > 0)
+            Some(known.map_or(size, |known| size.max(known.size.0)))
         });
-        for mount in spec.task.containers_mut().flat_map(|own| &mut own.mounts) {
-            let size = mount.disk_volume().and_then(|volume| sizes.get(volume.name));
-            if let (Some(size), MountKind::Volume { labels, .. }) = (size, &mut mount.kind) {
-                labels
-                    .entry(VOLUME_SIZE_LABEL.into())
-                    .or_insert_with(|| size.to_string());
-            }
+        if let (Some(size), MountKind::Volume { labels, .. }) = (size, &mut mount.kind) {
+            labels.insert(VOLUME_SIZE_LABEL.into(), size.to_string());
         }
     }
 }

@@ -140,13 +140,16 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
     Ok(kept.into_iter().chain(new).collect())
 }
 
+fn text(spec: &SecretSpec) -> String {
+    String::from(std::str::from_utf8(&spec.data).unwrap_or_default())
+}
+
 fn told(names: &[String], what: &str) -> Option<String> {
     (!names.is_empty()).then(|| format!("the generated secrets {:.1000} {what}", names.join(", ")))
 }
 
 /// Keeps a password equal in all secrets that contain it in the request `sent`. A new value gets the kept password, or is refused.
 fn align_passwords(last: &LastValues, sent: &[SecretSpec], now: &mut [SecretSpec]) -> Result<(), String> {
-    let text = |spec: &SecretSpec| String::from(std::str::from_utf8(&spec.data).unwrap_or_default());
     let all = (0..sent.len()).filter(|at| sent[*at].generated.is_some());
     let (fresh, kept): (Vec<usize>, Vec<usize>) = all.partition(|at| sent[*at].data == now[*at].data);
     let is_torn = |now: &[SecretSpec], part: usize, whole: usize| {
@@ -207,12 +210,31 @@ fn check_service(
     Ok(())
 }
 
-/// Keeps the rollback of a stack from changing generated secrets. Returns a warning.
+/// Keeps the rollback of a stack from changing generated secrets. The text around a password goes back. Returns a warning.
 pub(super) fn keep_secrets_in_rollback(state: &State, stack: &mut StackSpec) -> Option<String> {
-    let (present, mut kept) = (last_values(state, &stack.namespace), Vec::new());
-    for spec in &mut stack.secrets {
+    let (present, target, mut kept) = (
+        last_values(state, &stack.namespace),
+        stack.secrets.clone(),
+        Vec::new(),
+    );
+    let kept_value = |spec: &SecretSpec| {
         let last = present.get(&spec.name).map(|last| &*last.spec);
-        if let Some(last) = last.filter(|last| last.generated.is_some() || spec.generated.is_some()) {
+        last.filter(|last| last.generated.is_some() || spec.generated.is_some())
+    };
+    let passwords = target
+        .iter()
+        .filter(|old| PASSWORD_BYTES.contains(&old.data.len()));
+    let passwords = Vec::from_iter(passwords.filter_map(|old| Some((text(old), text(kept_value(old)?)))));
+    for spec in &mut stack.secrets {
+        let whole = text(spec);
+        let is_inside =
+            |(old, _): &&(String, String)| !old.is_empty() && *old != whole && whole.contains(old);
+        if passwords.iter().any(|pair| is_inside(&pair)) {
+            let inner = passwords.iter().filter(is_inside);
+            spec.data = inner
+                .fold(whole.clone(), |all, (old, new)| all.replace(old, new))
+                .into();
+        } else if let Some(last) = kept_value(spec) {
             kept.extend((last.data != spec.data).then(|| spec.name.clone()));
             // The values of the target set another password, which the next deploy must not write in silence.
             *spec = match spec.generated.is_none() && last.data != spec.data {

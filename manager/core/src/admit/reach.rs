@@ -24,6 +24,32 @@ pub(super) fn check_deploy(state: &State, stack: &StackSpec) -> Result<(), Refus
     Ok(())
 }
 
+/// The warning for a change after which the stacks that reach `stack` cannot use some of its Services any more.
+pub(super) fn lost_names(before: &State, after: &State, stack: &str) -> Option<String> {
+    let visitors = after
+        .services()
+        .filter(|own| own.spec.discovery.reach.iter().any(|name| name == stack));
+    let visitors = BTreeSet::from_iter(visitors.filter_map(|own| stack_of_service(own)));
+    let usable = |state: &State, visitor: &str| {
+        let own = state
+            .services()
+            .filter(|own| stack_of_service(own) == Some(stack));
+        let open = own.filter(|own| own.spec.allow_from.is_none() || own.spec.discovery.allows(visitor));
+        BTreeSet::from_iter(
+            open.flat_map(|own| &own.spec.discovery.names)
+                .map(|own| own.name.clone()),
+        )
+    };
+    let lost = visitors.into_iter().filter_map(|visitor| {
+        let names = Vec::from_iter(&usable(before, visitor) - &usable(after, visitor));
+        (!names.is_empty()).then(|| format!("stack {visitor} loses {}", names.join(", ")))
+    });
+    let lost = Vec::from_iter(lost).join("; ");
+    (!lost.is_empty()).then(|| {
+        format!("Services that other stacks reach are gone, or a NetworkPolicy closes them: {lost:.1000}")
+    })
+}
+
 /// Refuses the removal of a network through which services that stay in `after` reach its stack.
 pub(super) fn check_removal(after: &State, object: &Object) -> Result<(), Refusal> {
     let Object::Network(network) = object else {

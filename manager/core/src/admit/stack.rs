@@ -414,6 +414,8 @@ impl<'a> StackUpdate<'a> {
             self.scratch.occasion.source = stack.source.filter(|source| source.bytes() <= STACK_SOURCE_BYTES);
             self.scratch.occasion.changes_origin = stack.changes_origin;
         }
+        self.warnings
+            .extend(super::reach::lost_names(self.state, &self.scratch, &namespace));
         self.scratch.occasion.release = stack.release;
         self.scratch.occasion.reading = Some((namespace, stack.reading));
         Ok(())

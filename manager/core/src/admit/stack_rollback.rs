@@ -212,6 +212,7 @@ pub fn rollback_with(
     for service in services {
         restore_service(&mut change, &objects, &service, &mut stack);
     }
+    super::claim_sizes::keep_in_rollback(state, &mut stack);
     super::planner::admit_rollback(state, stack.clone(), number)?;
     change
         .warnings

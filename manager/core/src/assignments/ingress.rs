@@ -158,10 +158,13 @@ impl Routing {
                         && (beside.id == service.id || names.contains(&beside.spec.name))
                 })
             });
-            let stacks = &service.spec.discovery.allow_stacks;
-            let of_stacks = state
-                .services()
-                .filter(|other| stacks.iter().any(|stack| stack_of_service(other) == Some(stack)));
+            let (discovery, own) = (&service.spec.discovery, stack_of_service(service));
+            let of_stacks = state.services().filter(|other| {
+                let has = |stacks: &[String], stack| stacks.iter().any(|name| Some(name.as_str()) == stack);
+                let is_visitor = has(&other.spec.discovery.reach, own);
+                has(&discovery.allow_stacks, stack_of_service(other))
+                    || (is_visitor && has(&discovery.allow_stacks, Some(model::spec::ANY_STACK)))
+            });
             allowed
                 .chain(one_offs)
                 .chain(of_stacks)

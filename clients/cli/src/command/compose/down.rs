@@ -116,6 +116,11 @@ pub(crate) async fn run(
     let mut volumes = None;
     if args.volumes {
         let own = volumes.insert(outline.volumes(name, &chosen, &specs(&removed), &specs(&staying))?);
+        // The data goes with its claim, and not with the workloads that mount it.
+        if let Some(named) = &manifests {
+            own.named.names.extend(named.claims.iter().cloned());
+            own.kept.names.extend(named.other_claims.iter().cloned());
+        }
         own.takes_all = is_whole && keys.is_empty() && matches!(outline.files, FileState::Absent);
     }
     let mut origin = project.origin(args.volumes).filter(|_| !args.change_origin);

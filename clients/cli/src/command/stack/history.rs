@@ -197,6 +197,11 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8,
             "returns to"
         };
         render::progress(&format!("Stack {stack} {verb} {}", described(target)));
+        if is_same {
+            render::progress(&format!(
+                "To go further back, choose a revision from `rswarm stack history {stack}` with --to"
+            ));
+        }
     }
     outcome::follow(client, &before, &reply, &args.wait).await
 }

@@ -7,9 +7,9 @@ use model::object::Object;
 use model::spec::{FileSpec, NetworkSpec, SOPS_MARK, ServiceSpec, StackSpec};
 use model::{ConfigId, SecretId};
 
-use super::merge;
 use super::stand_ins::STAND_IN;
 use crate::stack::frontend::StackError;
+use crate::stack::merge;
 use crate::stack::per_container;
 
 fn unknown(what: &str, name: &str) -> StackError {

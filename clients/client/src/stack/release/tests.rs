@@ -74,7 +74,10 @@ impl ChartLife {
             charts: &self.charts,
             choices: &choices,
             skip: &[],
-            new_secrets: NewSecrets(new_secrets),
+            new_secrets: NewSecrets {
+                stack: "shop",
+                names: new_secrets,
+            },
             renders_once: false,
             is_whole: false,
         };
@@ -239,6 +242,37 @@ fn a_chart_may_be_old_only_beside_services_whose_manifests_are_not_stored() {
         }
         known.unlisted.extend(has_unlisted.then(|| "shop_web".to_owned()));
         assert_eq!(known.past_of("store"), wanted, "{stored:?} {has_unlisted}");
+    }
+}
+
+#[test]
+fn objects_of_another_namespace_are_not_those_of_the_stack() {
+    let objects = |namespace: &str| {
+        let text =
+            format!("{{apiVersion: v1, kind: Service, metadata: {{name: a, namespace: {namespace}}}}}");
+        objects_of(
+            &[deploy::Source {
+                name: String::new(),
+                text,
+            }],
+            &[],
+            "",
+        )
+        .unwrap()
+    };
+    for (was, is, passes) in [
+        ("a", "a", true),
+        ("a", "~", true),
+        ("~", "b", true),
+        ("a", "b", false),
+    ] {
+        let mut known = KnownRelease::default();
+        known.content.objects = objects(was);
+        assert_eq!(
+            known.check_namespace("shop", &objects(is)).is_ok(),
+            passes,
+            "{was} {is}"
+        );
     }
 }
 

@@ -111,6 +111,28 @@ fn the_values_of_a_rollback_do_not_replace_the_password_that_it_has_kept() {
 }
 
 #[test]
+fn a_rollback_brings_back_the_text_around_the_present_password() {
+    let with_url = |password: &str, host: &str| {
+        let mut stack = rendered(password, Replace);
+        let mut url = stack.secrets[0].clone();
+        (url.name, url.data) = ("shop_url".into(), format!("db://{password}@{host}").into());
+        stack.secrets.push(url);
+        stack
+    };
+    for password in ["sesame", "second"] {
+        let mut sim = Sim::new(2);
+        sim.deploys(with_url("sesame", "good"), false);
+        sim.deploys(with_url(password, "typo"), false);
+        step(&mut sim, "back");
+        let present = generated::present(&sim.state, "shop");
+        assert_eq!(
+            present["shop_url"].spec.data,
+            format!("db://{password}@good").as_bytes()
+        );
+    }
+}
+
+#[test]
 fn keep_secrets_does_not_mark_a_value_that_the_chart_repeats() {
     let mut sim = running();
     sim.deploys(rendered("first", Retain), false);

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use model::object::Service;
 use model::spec::{
     DeployPhase, RELEASE_BYTES, RUNS_LABEL, RUNS_ON_CHANGE, Release, ReleaseContent, RestartCondition,
-    StackOrigin, StackSource, Starts,
+    STACK_LABEL, StackOrigin, StackSource, Starts,
 };
 
 use super::*;
@@ -167,6 +168,54 @@ fn a_hook_runs_at_each_of_its_events_and_at_no_other() {
         });
         assert_eq!(names.join(" "), wanted, "{revision:?}");
         assert!(!admit::has_failed_hook(&sim.state, "shop"));
+    }
+}
+
+#[test]
+fn a_deploy_names_the_stacks_that_lose_a_service() {
+    let serving = |revision, name: &str, allowed: Option<&str>| {
+        released(revision, |stack, _| {
+            let db = stack
+                .services
+                .iter_mut()
+                .find(|spec| spec.name == "shop_db")
+                .unwrap();
+            db.discovery.names = vec![model::spec::DiscoveryName {
+                name: name.into(),
+                ..Default::default()
+            }];
+            db.allow_from = allowed.map(|_| Vec::new());
+            db.discovery.allow_stacks.extend(allowed.map(str::to_owned));
+        })
+    };
+    let mut sim = Sim::new(2);
+    sim.deploys(serving(1, "sql", None), false);
+    let mut spec = service("blog_web");
+    spec.labels.insert(STACK_LABEL.into(), "blog".into());
+    spec.discovery.reach.push("shop".into());
+    let visitor = Service {
+        owner: Some("blog".into()),
+        ..Service::new(model::ServiceId(99), Default::default(), spec)
+    };
+    let mut scratch = crate::state::Scratch::new(&sim.state);
+    scratch.put(Object::Service(visitor.into()));
+    sim.admit(Ok(Admitted::new(scratch, Vec::new())));
+    for (name, allowed, loses) in [
+        ("sql", None, false),
+        ("sql", Some("*"), false),
+        ("sql", Some("wiki"), true),
+        ("db", None, true),
+    ] {
+        let warnings = sim
+            .tries(serving(2, name, allowed), false)
+            .unwrap()
+            .warnings
+            .concat();
+        assert_eq!(
+            warnings.contains("stack blog loses sql"),
+            loses,
+            "{name} {allowed:?}"
+        );
     }
 }
 
