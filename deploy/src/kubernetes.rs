@@ -222,9 +222,9 @@ struct StackDraft<'a> {
 }
 
 impl<'a> StackDraft<'a> {
-    /// Reports a route or a published port that leads nowhere. That of a stored object waits, as in Kubernetes.
-    fn lacks_target(&self, user: field::Field<'_>, fact: &str, advice: &str) {
-        match user.at().file >= self.given_files {
+    /// Reports a route or a published port that leads nowhere. If it `may_wait`, that of a stored object does, as in Kubernetes.
+    fn lacks_target(&self, (user, may_wait): (field::Field<'_>, bool), fact: &str, advice: &str) {
+        match may_wait && user.at().file >= self.given_files {
             true => user.warn(&format!("left out for now: {fact}")),
             false => user.problem(&format!("{fact}: {}", self.advice_for_missing(advice))),
         }

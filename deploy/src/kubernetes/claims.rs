@@ -91,6 +91,10 @@ fn size(claim: Field<'_>) -> Option<u64> {
     u64::try_from(bytes).ok().filter(|bytes| *bytes > 0)
 }
 
+pub(super) fn volume_name(stack: &str, key: &str) -> String {
+    format!("{stack}_{key}")
+}
+
 /// `ending` follows the key in the name of the volume.
 fn declare<'a, 'd>(
     claim: Field<'a>,
@@ -141,7 +145,7 @@ fn declare<'a, 'd>(
     }
     if let Some(size) = size(claim) {
         let sizes = &mut draft.gaps.get_mut().claim_sizes;
-        sizes.insert(format!("{}_{key}{ending}", draft.options.stack), size);
+        sizes.insert(volume_name(draft.options.stack, key) + ending, size);
     }
     let declared = draft.file.child("volumes", at).child(key, at);
     *declared = out;

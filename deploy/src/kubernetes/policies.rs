@@ -65,8 +65,8 @@ fn close(i: usize, policy: Field<'_>, rules: &[&Admission<'_>], draft: &mut Stac
                     .ports
                     .iter()
                     .all(|port| open.iter().any(|open| open.ports.contains(port)));
-            let has_others =
-                !rule.stacks.is_empty() || rule.sources.iter().flatten().any(|source| *source != i);
+            let has_others = rule.stacks.iter().any(|stack| *stack != model::spec::ANY_STACK)
+                || rule.sources.iter().flatten().any(|source| *source != i);
             if !is_open && has_others {
                 rule.field.problem(&format!(
                     "would not protect {key}, because another rule admits every client, and a client reaches all ports: give each rule a from"

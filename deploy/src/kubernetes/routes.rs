@@ -29,8 +29,8 @@ impl<'a> KubeRoutes<'a> {
         }
     }
 
-    /// Writes the port of the container behind a port of a Service, and returns its workload. A route is never left out
-    /// for its backend, because a shorter path without its login would get the requests.
+    /// Writes the port of the container behind a port of a Service, and returns its workload. A route with a login or a source
+    /// range is never left out for its backend, because a shorter path without them would get the requests.
     pub(super) fn backend(
         &self,
         name: Field<'_>,
@@ -39,9 +39,10 @@ impl<'a> KubeRoutes<'a> {
         out: &mut YamlNode,
     ) -> Option<usize> {
         let (text, wanted) = (name.required().text()?, port.required().text()?);
+        let may_wait = out.get("auth").is_none() && out.get("allow").is_none();
         let Some(service) = self.services.iter().find(|service| service.object.name == text) else {
             let fact = format!("the manifests have no Service/{text} with a selector");
-            draft.lacks_target(name, &fact, "add a file with it");
+            draft.lacks_target((name, may_wait), &fact, "add a file with it");
             return None;
         };
         let mut ports = service.ports.iter().filter(|own| own.protocol == "TCP");
@@ -51,7 +52,7 @@ impl<'a> KubeRoutes<'a> {
         };
         // Some proxies take their logins and source ranges from the Service.
         super::annotations::check_all(service.object);
-        let (workload, target) = found.only_target(name, draft)?;
+        let (workload, target) = found.only_target(name, may_wait, draft)?;
         out.put("port", port.at(), &target.to_string());
         if found.field.get("appProtocol").text() == Some("kubernetes.io/h2c") {
             out.set_default("protocol", "http2");

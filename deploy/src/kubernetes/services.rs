@@ -36,13 +36,18 @@ pub(super) struct KubeServicePort<'a> {
 
 impl KubeServicePort<'_> {
     /// The one workload that gets a route or a published port, and the port of its container.
-    pub(super) fn only_target(&self, user: Field<'_>, draft: &StackDraft<'_>) -> Option<(usize, u16)> {
+    pub(super) fn only_target(
+        &self,
+        user: Field<'_>,
+        may_wait: bool,
+        draft: &StackDraft<'_>,
+    ) -> Option<(usize, u16)> {
         match self.targets[..] {
             _ if self.is_of_member => user.problem(
                 "the Service selects one member of a StatefulSet, but a route or published port leads to all: use it only inside the stack, with the type ClusterIP",
             ),
             [one] => return Some(one),
-            [] => draft.lacks_target(user, "no pod is behind this port", "correct the selector or the targetPort of the Service"),
+            [] => draft.lacks_target((user, may_wait), "no pod is behind this port", "correct the selector or the targetPort of the Service"),
             [(first, _), (second, _), ..] => user.problem(&format!(
                 "the Service selects {} and {}, but a route or published port leads to one workload: add a label to its selector, or --prune if one replaces the other",
                 draft.workloads[first].key, draft.workloads[second].key
@@ -299,7 +304,10 @@ fn publish(
                 wanted.extend(number.map(|_| (number, None)));
             }
         }
-        let Some((i, target)) = wanted.first().and_then(|_| port.only_target(port.field, draft)) else {
+        let Some((i, target)) = wanted
+            .first()
+            .and_then(|_| port.only_target(port.field, true, draft))
+        else {
             continue;
         };
         if draft.workloads[i].is_in_host_network() {

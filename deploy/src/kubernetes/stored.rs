@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::field::FieldLog;
-use super::{KubeObject, data, documents, hooks, kinds, workloads};
+use super::{KubeObject, claims, data, documents, hooks, kinds, workloads};
 use crate::files::Source;
 use crate::node::{Position, YamlNode, YamlValue};
 use crate::problem::{Problem, Report};
@@ -122,15 +122,22 @@ impl StoredObject {
         workloads::KINDS.contains(&self.kind.as_str())
     }
 
-    /// The namespace that its manifest names.
+    /// The namespace that its manifest names. Kinds that often lie in another one, such as a RoleBinding, have none.
     pub fn namespace(&self) -> Option<String> {
-        let tree = Some(self.tree()).filter(|_| self.kind != "PersistentVolume")?;
+        let kinds = [
+            "Service",
+            "Secret",
+            "ConfigMap",
+            "PersistentVolumeClaim",
+            "Ingress",
+        ];
+        let tree = (self.is_workload() || kinds.contains(&self.kind.as_str())).then(|| self.tree())?;
         Some(tree.get("metadata")?.text_of("namespace")?.to_owned())
     }
 
     /// The name of a claim's volume in this stack. Other objects have none.
     pub fn volume(&self, stack: &str) -> Option<String> {
-        (self.kind == "PersistentVolumeClaim").then(|| format!("{stack}_{}", self.name))
+        (self.kind == "PersistentVolumeClaim").then(|| claims::volume_name(stack, &self.name))
     }
 
     /// The keys that the services of a workload can have, whatever other objects its stack has. Other objects have none.

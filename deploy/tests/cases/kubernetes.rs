@@ -343,6 +343,41 @@ fn loaded(text: &str, options: ManifestOptions<'_>) -> Compose {
 }
 
 #[test]
+fn a_stored_route_waits_for_its_pods_unless_it_is_protected() {
+    let range = "nginx.ingress.kubernetes.io/whitelist-source-range: 10.0.0.0/8";
+    for (annotations, is_stored, passes) in [("", true, true), (range, true, false), ("", false, false)] {
+        let given = sources(&format!(
+            "{{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {{name: a, annotations: {{{annotations}}}}}, spec: {{rules: [{{host: a.test, \
+            http: {{paths: [{{path: /, pathType: Prefix, backend: {{service: {{name: a, port: {{number: 80}}}}}}}}]}}}}]}}}}"
+        ));
+        let stored = deploy::kubernetes::objects_of(&given, &[], "").unwrap();
+        let options = ManifestOptions {
+            stack: "st",
+            stored: [if is_stored { &stored } else { &[] }, &[]],
+            is_remembered: true,
+            ..ManifestOptions::default()
+        };
+        let found = deploy::load_manifests(if is_stored { &[] } else { &given }, &options);
+        assert_eq!(found.is_ok(), passes, "{annotations} {is_stored}");
+    }
+}
+
+#[test]
+fn all_namespaces_are_all_stacks_that_reach_this_one() {
+    let text = format!(
+        "{POD}---\n{{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {{name: p}}, spec: {{ingress: [{{from: [{{namespaceSelector: {{}}}}]}}]}}}}"
+    );
+    for is_remembered in [false, true] {
+        let options = ManifestOptions {
+            is_remembered,
+            ..ManifestOptions::default()
+        };
+        let stack = convert(&mut loaded(&text, options), &ValueFiles(&[])).unwrap();
+        assert_eq!(stack.services[0].discovery.allows("blog"), is_remembered);
+    }
+}
+
+#[test]
 fn a_name_that_cannot_resolve_is_told() {
     let data = |policy: &str| {
         let text = POD.replace("{name: a}", "{name: a, namespace: data, labels: {app: a}}")

@@ -36,7 +36,14 @@ fn values<'a>(lines: &[&'a str]) -> Vec<Printed<'a>> {
 /// Prints a stack without the fields that have their default value. In types without a default, it omits empty fields.
 pub(crate) fn without_defaults(stack: &StackSpec) -> String {
     const EMPTY: [&str; 6] = ["[],", "{},", "\"\",", "None,", "false,", "0,"];
-    let defaults = format!("{:#?}", (ServiceSpec::default(), NetworkSpec::default()));
+    let defaults = format!(
+        "{:#?}",
+        (
+            StackSpec::default(),
+            ServiceSpec::default(),
+            NetworkSpec::default()
+        )
+    );
     let defaults = values(&defaults.lines().collect::<Vec<_>>());
     let defaults: BTreeMap<_, _> = defaults
         .iter()

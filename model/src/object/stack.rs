@@ -32,7 +32,7 @@ pub struct Stack {
     pub name: String,
     /// Number of the oldest revision that is kept.
     pub oldest: u64,
-    /// The revisions, oldest first; the last one is the present stack. A transaction contains only the new revisions.
+    /// The revisions, oldest first; the last one is the present stack. A transaction contains only the revisions that it adds or continues.
     pub history: Vec<Arc<StackRevision>>,
     /// Networks, secrets and configs that the files no longer have. Each goes when nothing uses it.
     pub pruned: Vec<Key>,

@@ -25,7 +25,7 @@ pub struct Discovery {
     pub names: Vec<DiscoveryName>,
     /// The other stacks whose names the tasks find. In the network of each, they see no other name, and have no host name.
     pub reach: Vec<String>,
-    /// The stacks whose tasks may connect although `allow_from` does not name them; [`ANY_STACK`] stands for all.
+    /// The stacks whose tasks may connect although `allow_from` does not name them; [`ANY_STACK`] stands for all that reach this one.
     pub allow_stacks: Vec<String>,
 }
 
@@ -41,7 +41,7 @@ impl Discovery {
         self.reach.iter().any(|own| own == stack).then_some(stack)
     }
 
-    /// Whether `allow_stacks` includes a stack.
+    /// Whether `allow_stacks` includes a stack that reaches this one.
     pub fn allows(&self, stack: &str) -> bool {
         self.allow_stacks
             .iter()

@@ -94,6 +94,9 @@ impl ChartValues {
                         .map(|(key, value)| leaves(&format!("{path}.{key}"), value))
                         .collect()
                 }
+                Value::Array(all) => (all.iter().zip(0..))
+                    .map(|(value, at)| leaves(&format!("{path}[{at}]"), value))
+                    .collect(),
                 Value::Null => String::new(),
                 leaf => format!("{path}={leaf}\n"),
             }
@@ -512,8 +515,7 @@ mod tests {
             }
             .given_without_images()
         };
-        let with_images =
-            json!({"user": "ann", "db": {"image": {"repository": "a", "tag": 2}}, "imageTag": 3});
+        let with_images = json!({"user": "ann", "db": {"image": {"repository": "a", "tag": 2}}, "imageTag": 3, "more": [{"image": "b"}]});
         assert_eq!(text(with_images), text(json!({"user": "ann"})));
         assert_ne!(
             text(json!({"a": {"user": "ann"}})),

@@ -37,25 +37,22 @@ pub(super) fn reached(
     stored.iter().filter(|old| !stays(&old.name)).cloned().collect()
 }
 
-/// The Services, routes and NetworkPolicies that would end, in words.
+/// What the files of these services seem to lack, in words: each Service that would end, and routes or policies if none would remain.
 pub(super) fn objects(stored: &[Arc<ServiceSpec>], new: &[ServiceSpec]) -> Vec<String> {
-    let opens = |old: &&Arc<ServiceSpec>| {
-        old.allow_from.is_some()
-            && new
-                .iter()
-                .any(|is| is.name == old.name && is.allow_from.is_none())
+    let replaced = || {
+        stored
+            .iter()
+            .filter(|old| new.iter().any(|is| is.name == old.name))
     };
-    let policies = stored
-        .iter()
-        .filter(opens)
-        .map(|old| format!("the NetworkPolicy of {}", old.name));
-    let services = names(stored, new)
-        .into_iter()
-        .map(|name| format!("the Service {name}"));
-    let routes = routes(stored, new, false)
-        .into_iter()
-        .map(|name| format!("the route {name}"));
-    services.chain(routes).chain(policies).collect()
+    let ends = |has: fn(&ServiceSpec) -> bool| replaced().any(|old| has(old)) && !new.iter().any(has);
+    let mut all = Vec::from_iter(
+        names(stored, new)
+            .iter()
+            .map(|name| format!("the Service {name}")),
+    );
+    all.extend(ends(|spec| !spec.routes.is_empty()).then(|| "the Ingress or HTTPRoute".to_owned()));
+    all.extend(ends(|spec| spec.allow_from.is_some()).then(|| "the NetworkPolicy".to_owned()));
+    all
 }
 
 /// The names of Kubernetes Services that would end.
@@ -112,7 +109,7 @@ mod tests {
                 ..closed.clone()
             },
         );
-        assert_eq!(objects(&stored, &[open]), ["the NetworkPolicy of shop_db"]);
+        assert_eq!(objects(&stored, &[open]), ["the NetworkPolicy"]);
         assert!(objects(&stored, &[closed]).is_empty() && objects(&stored, &[]).is_empty());
     }
 

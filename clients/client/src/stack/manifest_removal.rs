@@ -25,8 +25,8 @@ pub struct ManifestRemoval {
     pub others: Vec<String>,
     /// The volumes of the claims that the files name.
     pub claims: BTreeSet<String>,
-    /// Those of the claims that stay.
-    pub other_claims: BTreeSet<String>,
+    /// Whether the files name the whole stack.
+    pub is_all: bool,
     /// The deploy that leaves only these, which the manager has judged; absent: no stored object goes, or the whole stack does.
     pub request: Option<DeployStackRequest>,
 }
@@ -63,28 +63,30 @@ pub async fn manifest_removal<F: Frontend>(
     let keys = of_files.iter().flat_map(StoredObject::possible_keys);
     let unlisted = &BTreeSet::from_iter(keys.map(|key| deploy::service_name(&stack, &key))) & &known.unlisted;
     let has_unlisted_rest = unlisted != known.unlisted;
-    let is_unknown = |own: &&StoredObject| !own.is_workload() && !objects.contains(&own.title());
-    if let Some(own) = of_files
+    let unknown = of_files
         .iter()
-        .find(is_unknown)
-        .filter(|_| has_unlisted_rest && unlisted.is_empty())
-    {
-        return Err(StackError::Refused(format!(
-            "nothing was removed: the cluster has not stored all manifests of stack {stack}, and does not know {}. Deploy all other files with `rswarm up --prune`",
-            own.title()
-        ))
-        .into());
+        .filter(|own| !own.is_workload())
+        .map(StoredObject::title);
+    let unknown = Vec::from_iter(unknown.filter(|title| !objects.contains(title))).join(", ");
+    if has_unlisted_rest && !unknown.is_empty() {
+        let fact = format!(
+            "the cluster has not stored all manifests of stack {stack}, so other workloads keep what they have from {unknown:.1000}. Deploy all remaining files with `rswarm up --prune`"
+        );
+        match of_files.iter().any(StoredObject::is_workload) {
+            true => frontend.warn(&fact),
+            false => return Err(StackError::Refused(format!("nothing was removed: {fact}")).into()),
+        }
     }
-    let stored = || known.content.objects.iter();
-    let named = of_files.iter().chain(stored().filter(|object| goes(object)));
+    let named = of_files
+        .iter()
+        .chain(known.content.objects.iter().filter(|object| goes(object)));
     let claims = named.filter_map(|object| object.volume(&stack)).collect();
-    let rest = stored().filter(|object| !goes(object));
-    let other_claims = rest.filter_map(|object| object.volume(&stack)).collect();
+    let is_all = !objects.is_empty() && others.is_empty() && !has_unlisted_rest;
     let (mut services, mut request) = (BTreeSet::new(), None);
     if !objects.is_empty() {
         services.extend(known.parts().iter().cloned());
     }
-    if !objects.is_empty() && (!others.is_empty() || has_unlisted_rest) {
+    if !objects.is_empty() && !is_all {
         let needed = |why| {
             StackError::Refused(format!(
                 "nothing was removed, because other objects need those of the files. Name their files too, or change them first:\n{why}"
@@ -104,7 +106,7 @@ pub async fn manifest_removal<F: Frontend>(
         objects,
         others,
         claims,
-        other_claims,
+        is_all,
         request,
     }))
 }

@@ -100,9 +100,9 @@ impl NextRelease {
             given.concat(),
             Vec::from_iter(inputs.charts.iter().map(|chart| &*chart.name)),
         );
-        if !next.known.unlisted.is_empty() && !inputs.is_whole && !given.iter().any(StoredObject::is_workload)
-        {
-            let why = "the cluster has not stored the manifests of its workloads, so these objects would not reach them. Deploy all files of the stack together once";
+        let has_workload = given.iter().chain(&stored[0]).any(StoredObject::is_workload);
+        if !next.known.unlisted.is_empty() && !inputs.is_whole && !has_workload && inputs.charts.is_empty() {
+            let why = "the cluster has not stored the manifests of its workloads, so these objects would not reach them. Deploy them together with the files of those workloads";
             next.problems
                 .push(problem_of(format!("stack {}", inputs.stack), why.into()));
         }

@@ -183,7 +183,7 @@ pub async fn prepare<F: Frontend>(
     } else {
         existing?
     };
-    let unnamed = project.unnamed_workloads((&converted.stack, here), &stored, frontend);
+    let unnamed = project.unnamed_workloads((&converted.stack, here), &stored)?;
     for spec in &mut converted.stack.services {
         if project
             .compose
@@ -448,6 +448,12 @@ fn check_left_out(
     {
         out.warn(&text);
     }
+    let lost = left_out::routes(stored, new, prune).join(", ");
+    if !lost.is_empty() && project.compose.manifest_gaps().lacks_host {
+        return Err(StackError::Refused(format!(
+            "nothing was deployed: a rule has no host, and these routes would end or lose their protection: {lost:.1000}. Add --host NAME, or leave the object of that rule out with --skip KIND/NAME"
+        )));
+    }
     let unlisted = stored.iter().filter(|old| project.may_lack_objects_of(&old.name));
     let names = left_out::objects(&Vec::from_iter(unlisted.cloned()), new).join(", ");
     if !prune && !names.is_empty() {
@@ -455,18 +461,11 @@ fn check_left_out(
             "nothing was deployed: the files lack {names:.1000}, and the cluster has not stored the earlier manifests. Give all files of the stack, or add --prune to remove what they lack"
         )));
     }
-    let lost = left_out::routes(stored, new, prune).join(", ");
-    if lost.is_empty() || !project.has_manifests() {
-        return Ok(());
+    if !lost.is_empty() && project.has_manifests() {
+        out.warn(&format!(
+            "these routes end or lose their protection: {lost:.1000}"
+        ));
     }
-    if project.compose.manifest_gaps().lacks_host {
-        return Err(StackError::Refused(format!(
-            "nothing was deployed: a rule has no host, and these routes would end or lose their protection: {lost:.1000}. Add --host NAME, or leave the object of that rule out with --skip KIND/NAME"
-        )));
-    }
-    out.warn(&format!(
-        "these routes end or lose their protection: {lost:.1000}"
-    ));
     Ok(())
 }
 

@@ -684,33 +684,29 @@ impl LoadedProject<'_> {
         &self,
         (converted, node): (&StackSpec, ProjectNode),
         stored: &[Arc<ServiceSpec>],
-        out: &impl Messages,
-    ) -> BTreeMap<String, WorkloadFate> {
+    ) -> Result<BTreeMap<String, WorkloadFate>, StackError> {
         let texts = &self.found.texts;
         let mut keys = self.compose.services_of(&texts.next.staying[0]);
         keys.retain(|key| !self.options().selection.keys.contains(key));
         if keys.is_empty() {
-            return BTreeMap::new();
+            return Ok(BTreeMap::new());
         }
         let mounts = Vec::from_iter(stored.iter().flat_map(|spec| spec.task.mounts().cloned()));
         let earlier = texts.load_earlier(&self.name, &self.certificates);
         let earlier =
             earlier.and_then(|mut earlier| self.found.convert(&mut earlier, &self.name, node, &mounts));
-        let earlier = match earlier {
-            Ok(earlier) => earlier.stack.services,
-            Err(problems) => {
-                let first = problems.first().map(ToString::to_string).unwrap_or_default();
-                out.warn(&format!("the stored manifests do not load alone, so all workloads get the settings of their manifests: {first}"));
-                return BTreeMap::new();
-            }
-        };
+        let earlier = earlier.map_err(|problems| {
+            let first = problems.first().map(ToString::to_string).unwrap_or_default();
+            StackError::Refused(format!("nothing was changed: the stored manifests do not load any more, so deploy all files of the stack together. {first}"))
+        })?;
+        let earlier = earlier.stack.services;
         let fate = |key: &String| {
             let name = deploy::service_name(&self.name, key);
             let [was, is] =
                 [&earlier, &converted.services].map(|all| all.iter().find(|spec| spec.name == name));
             Some((name, unnamed_workloads::fate(was?, is?, stored)))
         };
-        keys.iter().filter_map(fate).collect()
+        Ok(keys.iter().filter_map(fate).collect())
     }
 
     /// Refuses manifests that seem to be meant for another stack.

@@ -218,11 +218,9 @@ pub(super) fn spare(converted: &mut Converted, unnamed: &BTreeMap<String, Worklo
     if let Some(facts) = &mut stack.facts {
         facts.services.retain(|service| !is_left(&service.name));
     }
-    let kept = unnamed.iter().filter(|(_, fate)| **fate == WorkloadFate::Kept);
-    for (name, _) in kept {
-        stack.starts.get_or_insert_default().kept.push(name.clone());
-    }
     if let Some(starts) = &mut stack.starts {
+        let kept = unnamed.iter().filter(|(_, fate)| **fate == WorkloadFate::Kept);
+        starts.kept.extend(kept.map(|(name, _)| name.clone()));
         starts.started.retain(|name| !unnamed.contains_key(name));
     }
 }

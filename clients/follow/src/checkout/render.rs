@@ -15,7 +15,7 @@ use crate::memory_files::MemoryFiles;
 /// Longest rendering. Other stacks wait for it.
 const RENDER_LIMIT: Duration = Duration::from_secs(30);
 /// Most decrypted files of one rendering. Each takes memory and a descriptor.
-const DECRYPTED_MAX: usize = 100;
+const DECRYPTED_MAX: usize = 1_000;
 /// One program runs at a time, so that its limit of memory holds for the whole host.
 static TURN: Mutex<()> = Mutex::new(());
 

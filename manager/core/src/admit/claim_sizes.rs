@@ -26,7 +26,7 @@ pub(super) fn apply(state: &State, stack: &mut StackSpec) {
 /// Keeps the rollback of a release from shrinking its volumes.
 pub(super) fn keep_in_rollback(state: &State, stack: &mut StackSpec) {
     for spec in stack.services.iter_mut().filter(|_| stack.release.is_some()) {
-        write(state, spec, |_, size| size);
+        write(state, spec, |_, size| Some(size.unwrap_or(0)));
     }
 }
 
@@ -39,7 +39,7 @@ fn write(state: &State, spec: &mut ServiceSpec, wanted: impl Fn(&str, Option<u64
             // The first slot stands for all slots of a claim template.
             let first = template::volume_name_in(volume.name, ServiceId::NIL, &whole, 1);
             let known = first.and_then(|name| state.volume(&name));
-            Some(known.map_or(size, |known| size.max(known.size.0)))
+            Some(known.map_or(size, |known| size.max(known.size.0))).filter(|size| *size > 0)
         });
         if let (Some(size), MountKind::Volume { labels, .. }) = (size, &mut mount.kind) {
             labels.insert(VOLUME_SIZE_LABEL.into(), size.to_string());

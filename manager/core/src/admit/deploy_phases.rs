@@ -1,6 +1,7 @@
 //! Divides an upgrade in two, as Helm does: its hooks run beside the old objects, and only their success changes the others.
 //!
-//! The client sends the whole request in each phase, so the guards judge all of it before a hook runs.
+//! The client sends the whole request in each phase, so the guards judge all of it before a hook runs. It asks for a plan first, which
+//! has the verdict of policies and quotas.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -34,9 +35,11 @@ fn keep_hooks(state: &State, stack: &mut StackSpec, new: &Release) {
     let tasks = || stack.services.iter().map(|spec| &spec.task);
     let secrets = BTreeSet::from_iter(tasks().flat_map(|task| task.secrets()).map(|used| &used.name));
     let configs = BTreeSet::from_iter(tasks().flat_map(|task| task.configs()).map(|used| &used.name));
-    // A hook sees the old content of each ordinary file. Unlike in Helm, it also gets one that the stack lacks.
+    let known = state.release(&stack.namespace).cloned().unwrap_or_default();
+    // A hook sees the old content of each ordinary file. Unlike in Helm, it also gets one that no finished deploy has made.
     let is_sent = |kind, used: &BTreeSet<&String>, name: &String| {
-        used.contains(name) && (is_hook(name) || state.named(kind, name).is_none())
+        used.contains(name)
+            && (is_hook(name) || known.before_upgrade.contains(name) || state.named(kind, name).is_none())
     };
     (stack.secrets).retain(|spec| is_sent(Kind::Secret, &secrets, &spec.name));
     (stack.configs).retain(|spec| is_sent(Kind::Config, &configs, &spec.name));
@@ -52,19 +55,19 @@ fn keep_hooks(state: &State, stack: &mut StackSpec, new: &Release) {
     starts.kept = others.iter().map(|old| old.spec.name.clone()).collect();
 
     // The values and objects stay those of the last deploy, and the next one may remove the hooks.
-    let known = state.release(&stack.namespace).cloned().unwrap_or_default();
     let with = |old: &[String], added: &mut dyn Iterator<Item = &String>| {
         Vec::from_iter(BTreeSet::from_iter(old.iter().cloned().chain(added.cloned())))
     };
     let hooks = |old, own: &[String]| with(old, &mut own.iter().filter(|name| sent.contains(name)));
     let secrets = stack.secrets.iter().map(|spec| &spec.name);
     let files = secrets.chain(stack.configs.iter().map(|spec| &spec.name));
+    let early = Vec::from_iter(sent.iter().copied().chain(files));
     stack.release = Some(Arc::new(Release {
         revision: new.revision,
-        parts: with(&known.parts, &mut sent.iter().copied().chain(files)),
+        parts: with(&known.parts, &mut early.iter().copied()),
         deploy_hooks: hooks(&known.deploy_hooks, &new.deploy_hooks),
         rollback_hooks: hooks(&known.rollback_hooks, &new.rollback_hooks),
-        before_upgrade: new.before_upgrade.clone(),
+        before_upgrade: with(&known.before_upgrade, &mut early.iter().copied()),
         ..(*known).clone()
     }));
     (stack.source, stack.takes_routes) = (None, false);

@@ -144,6 +144,11 @@ fn text(spec: &SecretSpec) -> String {
     String::from(std::str::from_utf8(&spec.data).unwrap_or_default())
 }
 
+/// Whether a password can stand in any text, such as a URL.
+fn needs_no_escape(password: &str) -> bool {
+    !password.is_empty() && password.chars().all(|sign| sign.is_ascii_alphanumeric())
+}
+
 fn told(names: &[String], what: &str) -> Option<String> {
     (!names.is_empty()).then(|| format!("the generated secrets {:.1000} {what}", names.join(", ")))
 }
@@ -161,9 +166,7 @@ fn align_passwords(last: &LastValues, sent: &[SecretSpec], now: &mut [SecretSpec
     for new in fresh {
         for &old in &kept {
             let is_second_password = sent[old].data == sent[new].data && last.contains_key(&sent[new].name);
-            // Other characters may need escapes in the surrounding text.
-            let fits =
-                sent[old].data == sent[new].data || now[old].data.iter().all(u8::is_ascii_alphanumeric);
+            let fits = sent[old].data == sent[new].data || needs_no_escape(&text(&now[old]));
             if fits && !is_second_password && is_torn(now, old, new) {
                 now[new].data = text(&now[new])
                     .replace(&text(&sent[old]), &text(&now[old]))
@@ -210,7 +213,7 @@ fn check_service(
     Ok(())
 }
 
-/// Keeps the rollback of a stack from changing generated secrets. The text around a password goes back. Returns a warning.
+/// Keeps the rollback of a stack from changing generated secrets. A text that only quotes passwords goes back, and gets the present ones. Returns a warning.
 pub(super) fn keep_secrets_in_rollback(state: &State, stack: &mut StackSpec) -> Option<String> {
     let (present, target, mut kept) = (
         last_values(state, &stack.namespace),
@@ -229,9 +232,14 @@ pub(super) fn keep_secrets_in_rollback(state: &State, stack: &mut StackSpec) -> 
         let whole = text(spec);
         let is_inside =
             |(old, _): &&(String, String)| !old.is_empty() && *old != whole && whole.contains(old);
-        if passwords.iter().any(|pair| is_inside(&pair)) {
-            let inner = passwords.iter().filter(is_inside);
+        let inner = Vec::from_iter(passwords.iter().filter(is_inside));
+        // Two renderings have given the present value, so nothing else in it is random.
+        let is_text = present
+            .get(&spec.name)
+            .is_none_or(|last| last.spec.generated.is_none());
+        if is_text && !inner.is_empty() && inner.iter().all(|(old, new)| old == new || needs_no_escape(new)) {
             spec.data = inner
+                .iter()
                 .fold(whole.clone(), |all, (old, new)| all.replace(old, new))
                 .into();
         } else if let Some(last) = kept_value(spec) {

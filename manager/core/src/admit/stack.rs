@@ -106,10 +106,6 @@ pub fn deploy_stack(
     }
     super::deploy_phases::narrow(state, &mut stack);
     change.scratch.occasion.continues_revision = stack.phase == DeployPhase::Rest;
-    if stack.phase == DeployPhase::Hooks {
-        // These are about the whole request, so its rest has them too.
-        change.warnings.clear();
-    }
     change.deploy(stack, prune, now, ids)?;
     change.finish()
 }

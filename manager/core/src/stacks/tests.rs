@@ -368,9 +368,11 @@ fn revisions_and_versions_have_bounds_of_number_and_age() {
     );
     let second = sim.state.stack("shop").unwrap().history[1].origin.at;
     assert_eq!(next.stacks_expire_at, Some(second + STACK_HISTORY_AGE));
+    let last_change = |sim: &Sim| sim.state.stack("shop").unwrap().history.last().unwrap().origin.at;
+    let changed_at = last_change(&sim);
     sim.now = sim.now + STACK_HISTORY_AGE;
     sim.settle();
-    assert_eq!(sim.causes().len(), 1);
+    assert_eq!((sim.causes().len(), last_change(&sim)), (1, changed_at));
     assert!(sim.state.stack("shop").unwrap().history[0].before.is_empty());
     assert_eq!(
         sim.state.configs().count(),

@@ -282,9 +282,11 @@ fn size(object: &Object) -> u64 {
 pub(super) fn for_log(stack: &Stack, state: &State) -> Stack {
     let known = state.stack(&stack.name).and_then(|s| s.history.last());
     let mut stack = stack.clone();
-    stack.history.retain(|r| {
-        known.is_none_or(|last| r.number > last.number || (r.number == last.number && r != last))
-    });
+    // A revision that this transaction continues has no time yet.
+    let is_continued = |r: &Arc<StackRevision>, last: &Arc<StackRevision>| {
+        r.number == last.number && r.origin.at == Timestamp::default() && r != last
+    };
+    (stack.history).retain(|r| known.is_none_or(|last| r.number > last.number || is_continued(r, last)));
     stack
 }
 

@@ -4,7 +4,7 @@ use crate::action::{Action, Harm, Turn};
 use crate::clients::{self, Answer, Door};
 use crate::violation::{Check, Outcome};
 use crate::workloads::{WIKI, WIKI_PORT, WIKI_TITLE, Workload};
-use crate::world::deployed;
+use crate::world::{VERSION, deployed};
 
 const VOLUME: &str = "wiki_pages";
 
@@ -44,9 +44,19 @@ fn up(turn: &Turn) -> Outcome {
         }
         "no-values" => turn.attempt("rswarm up -d --wait -p wiki -f wiki").map(drop),
         "rollback" => {
-            // The revision before this one must not be a removal.
             turn.deploy_again(Workload::Chart)?;
-            turn.attempt("rswarm stack rollback wiki")?;
+            let answer = || clients::get(turn.host.address(), Door::Port(WIKI_PORT), VERSION);
+            let earlier = answer();
+            turn.deploy_again(Workload::Chart)?;
+            let is_back = turn.attempt("rswarm stack rollback wiki")?.ok();
+            // A deploy that a fault has repeated is a further revision.
+            if let (Answer::Body(was), Answer::Body(is)) = (earlier, answer())
+                && (is_back && was != is && turn.round.troubles() == 0)
+            {
+                let violation =
+                    Check::SuccessHasItsEffect.broken(VERSION, WIKI, format!("{is}, and not {was}"));
+                turn.round.noticed.lock().push(violation);
+            }
             turn.deploy_again(Workload::Chart)
         }
         _ => {
@@ -60,13 +70,21 @@ fn up(turn: &Turn) -> Outcome {
 fn passwords(turn: &Turn) -> Outcome {
     let output = turn.attempt("rswarm stack passwords wiki db.password")?;
     turn.expect_code(&output, 0, WIKI);
-    match clients::get(turn.host.address(), Door::Port(WIKI_PORT), "/variable/PASSWORD") {
-        Answer::Body(real) if output.ok() && output.out.trim() != real => {
-            let detail = format!("the command prints {}, and the database has {real}", output.out);
-            Err(Check::ItTellsTheTruth.broken("wrong-password", WIKI, detail))
-        }
-        _ => Ok(()),
+    if !output.ok() {
+        return Ok(());
     }
+    turn.wait_until(
+        || match clients::get(turn.host.address(), Door::Port(WIKI_PORT), "/variable/PASSWORD") {
+            Answer::Body(real) if output.out.trim() == real => Ok(()),
+            answer => {
+                let detail = format!(
+                    "the command prints {}, and the database has {answer:?}",
+                    output.out
+                );
+                Err(Check::ItTellsTheTruth.broken("wrong-password", WIKI, detail))
+            }
+        },
+    )
 }
 
 /// Backs the stopped database up, and deletes the release with its volume and its password. The backup brings both back.
@@ -84,7 +102,8 @@ fn restore(turn: &Turn) -> Outcome {
         "rswarm compose -p wiki stop".to_owned(),
         format!("rswarm volume update {VOLUME} backup.to={share} backup.secret=pages-key"),
         format!("rswarm volume backup {VOLUME}"),
-        "rswarm down -v --purge -p wiki && ! rswarm stack passwords wiki db.password".to_owned(),
+        "rswarm down -v --purge -p wiki && rswarm stack passwords wiki 2>&1 | grep 'no generated password'"
+            .to_owned(),
         format!("rswarm volume restore {VOLUME} latest --from {share} --secret pages-key"),
     ] {
         turn.insist(&line)?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use client::stack::{
     self, CommandWords, DeployOptions, FileState, ManifestRemoval, NoMessages, ProjectOptions, StackVolumes,
 };
-use model::spec::{ServiceSpec, anonymous_parts};
+use model::spec::{ServiceSpec, anonymous_parts, template_prefix};
 use proto::control::{RemoveRequest, RemoveStacksRequest};
 use proto::types::Kind;
 
@@ -106,7 +106,7 @@ pub(crate) async fn run(
         match &manifests {
             Some(named) => {
                 let name = spec.one_off_of().unwrap_or(&spec.name);
-                named.services.contains(name) || named.unlisted.contains(name)
+                named.is_all || named.services.contains(name) || named.unlisted.contains(name)
             }
             None => outline.removes(&member.service, chosen.contains(member.key.as_str()), words),
         }
@@ -116,10 +116,10 @@ pub(crate) async fn run(
     let mut volumes = None;
     if args.volumes {
         let own = volumes.insert(outline.volumes(name, &chosen, &specs(&removed), &specs(&staying))?);
-        // The data goes with its claim, and not with the workloads that mount it.
+        // The data goes with its claim. A workload has only the volumes of its slots.
         if let Some(named) = &manifests {
+            own.named.names.retain(|name| template_prefix(name).is_some());
             own.named.names.extend(named.claims.iter().cloned());
-            own.kept.names.extend(named.other_claims.iter().cloned());
         }
         own.takes_all = is_whole && keys.is_empty() && matches!(outline.files, FileState::Absent);
     }

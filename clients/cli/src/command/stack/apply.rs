@@ -1,7 +1,9 @@
 //! Deploys a project, or shows what its deploy would do.
 
+use std::ops::ControlFlow;
+
 use client::stack::ProjectOptions;
-use proto::control::DeployStackRequest;
+use proto::control::{DeployStackReply, DeployStackRequest};
 use proto::types::DeployPhase;
 
 use super::args::{ChangeArgs, DeployMode};
@@ -57,38 +59,52 @@ pub(super) async fn preview(
     }
 }
 
-/// Runs the hooks that come before an upgrade, and returns the exit code. Afterwards, `request` deploys the rest.
-async fn run_hooks(
+/// The hooks that run before the rest of a request; none: it is deployed in one step.
+fn hooks_before(request: &DeployStackRequest) -> Vec<String> {
+    let stack = request.stack.iter();
+    let stack = stack.filter(|stack| stack.starts.as_ref().is_none_or(|starts| !starts.stops_changed));
+    let own = stack.flat_map(|stack| {
+        let hooks = stack.release.iter().flat_map(|release| &release.before_upgrade);
+        hooks.filter(|name| stack.services.iter().any(|spec| spec.name == **name))
+    });
+    own.cloned().collect()
+}
+
+/// Sends a request. An upgrade runs its hooks first, and ends with their exit code if they fail.
+async fn send(
     client: &Client,
-    request: &mut DeployStackRequest,
+    mut request: DeployStackRequest,
     before: &Before,
     wait: &Wait,
-) -> Result<u8, Fail> {
-    let has_hooks = request.stack.as_ref().is_some_and(|stack| {
-        let hooks = stack
-            .release
-            .as_ref()
-            .map_or(&[][..], |release| &release.before_upgrade);
-        let starts_nothing = stack.starts.as_ref().is_some_and(|starts| starts.stops_changed);
-        !starts_nothing && stack.services.iter().any(|spec| hooks.contains(&spec.name))
-    });
-    if !has_hooks {
-        return Ok(0);
+) -> Result<ControlFlow<u8, DeployStackReply>, Fail> {
+    let (hooks, mut control) = (hooks_before(&request), client.control());
+    if hooks.is_empty() {
+        return Ok(ControlFlow::Continue(
+            control.deploy_stack(request).await?.into_inner(),
+        ));
     }
     // A policy or a quota may refuse the rest.
     client::stack::judge(client, request.clone()).await?;
-    let mut hooks = request.clone();
-    hooks.stack.get_or_insert_default().set_phase(DeployPhase::Hooks);
-    let reply = client.control().deploy_stack(hooks).await?.into_inner();
-    request.stack.get_or_insert_default().set_phase(DeployPhase::Rest);
-    request.check_index = None;
-    let code = outcome::follow_hooks(client, before, &reply, wait).await;
+    request
+        .stack
+        .get_or_insert_default()
+        .set_phase(DeployPhase::Hooks);
+    let first = control.deploy_stack(request.clone()).await?.into_inner();
+    let code = outcome::follow_hooks(client, before, (&first, &hooks), wait).await;
     if !matches!(code, Ok(0)) {
         render::progress(
-            "The hooks have not completed, so the other objects and the stored values are unchanged. Run the command again to upgrade them",
+            "The hooks have not completed, so the workloads and the stored values are the old ones. Other changes of the workloads wait until you repeat the command, or run `rswarm stack rollback`",
         );
+        return code.map(ControlFlow::Break);
     }
-    code
+    request.stack.get_or_insert_default().set_phase(DeployPhase::Rest);
+    request.check_index = None;
+    let rest = control.deploy_stack(request).await;
+    let rest =
+        rest.inspect_err(|_| render::progress("The hooks have run, but the workloads are not upgraded yet"));
+    let mut rest = rest?.into_inner();
+    rest.warnings.retain(|text| !first.warnings.contains(text));
+    Ok(ControlFlow::Continue(rest))
 }
 
 /// Runs `stack deploy` or `up`, and returns the exit code.
@@ -107,7 +123,7 @@ pub(crate) async fn deploy(
         check_index: args.preview.check_index,
     };
     let (request, notes) = args.change.request_and_notes(client, project, &mode).await?;
-    let mut request = request.expect("only a dry run goes on without a cluster");
+    let request = request.expect("only a dry run goes on without a cluster");
     let name = request.stack.as_ref().map_or("", |stack| &stack.namespace);
     let mut before = Before::read(client, name).await?;
     before.reading = request
@@ -122,11 +138,10 @@ pub(crate) async fn deploy(
     let has_passwords = secrets.any(|spec| spec.generated.is_some());
     let hint = has_passwords
         .then(|| format!("`rswarm stack passwords {name}` lists the generated passwords, and prints one"));
-    let code = run_hooks(client, &mut request, &before, &args.waiting).await?;
-    if code != 0 {
-        return Ok(code);
-    }
-    let reply = client.control().deploy_stack(request).await?.into_inner();
+    let reply = match send(client, request, &before, &args.waiting).await? {
+        ControlFlow::Continue(reply) => reply,
+        ControlFlow::Break(code) => return Ok(code),
+    };
     let code = outcome::follow(client, &before, &reply, &args.waiting).await?;
     if code == 0 && !args.waiting.quiet {
         if !notes.trim().is_empty() {

@@ -96,7 +96,7 @@ async fn wait_for_changes(
 pub(super) async fn follow_hooks(
     client: &Client,
     before: &Before,
-    reply: &DeployStackReply,
+    (reply, hooks): (&DeployStackReply, &[String]),
     wait: &Wait,
 ) -> Result<u8, Fail> {
     print_reply(reply);
@@ -104,7 +104,10 @@ pub(super) async fn follow_hooks(
         detach: false,
         ..wait.clone()
     };
-    wait_for_changes(client, before, reply, &wait, OnCrashes::GiveUp).await
+    // The old workloads that start for the hooks may be those that the upgrade repairs.
+    let mut reply = reply.clone();
+    reply.changes.retain(|change| hooks.contains(&change.name));
+    wait_for_changes(client, before, &reply, &wait, OnCrashes::GiveUp).await
 }
 
 /// Prints the changes, and waits for the services. Returns the exit code of the most serious result.

@@ -116,6 +116,8 @@ fn a_rollback_brings_back_the_text_around_the_present_password() {
         let mut stack = rendered(password, Replace);
         let mut url = stack.secrets[0].clone();
         (url.name, url.data) = ("shop_url".into(), format!("db://{password}@{host}").into());
+        // With `lookup`, only the install renders another text each time.
+        url.generated.take_if(|_| host != "good");
         stack.secrets.push(url);
         stack
     };
