@@ -39,6 +39,8 @@ pub struct Checkout {
     /// The words that only decryption has shown.
     secret_words: Arc<Mutex<BTreeSet<String>>>,
     disk_error: Arc<OnceLock<String>>,
+    /// Why the files that a rendering got encrypted could not be decrypted.
+    pub(crate) still_encrypted: Arc<Mutex<BTreeSet<String>>>,
     /// Why none of the expected ancestors was found in the history of the commit.
     pub(crate) history_gap: Option<&'static str>,
 }
@@ -66,6 +68,7 @@ impl Checkout {
             identity: None,
             secret_words: Arc::default(),
             disk_error: Arc::default(),
+            still_encrypted: Arc::default(),
             history_gap: None,
         }
     }

@@ -138,9 +138,14 @@ pub(crate) async fn deploy(
     check_env_files(&machine, &repository.env_files)?;
     let found = FoundProject::find(&machine, &project, frontend).map_err(Setback::lasting)?;
     let gathered = Box::pin(found.for_deploy(client, frontend)).await?;
-    let mut project = gathered
-        .load(repository.prune, frontend)
-        .map_err(Setback::lasting)?;
+    let mut project = gathered.load(repository.prune, frontend).map_err(|error| {
+        let mut setback = Setback::lasting(error);
+        let files = Vec::from_iter(frontend.checkout.still_encrypted.lock().clone()).join("\n");
+        if !files.is_empty() {
+            setback.cause += &format!("\nThese files were not decrypted:\n{files:.1000}");
+        }
+        setback
+    })?;
     check_variables(blanks(&mut project), Box::pin(deployed_blanks(seen, check_out))).await?;
     let options = DeployOptions {
         images: ImageOptions {

@@ -5,9 +5,6 @@ use super::{PodContext, PodPort, StackDraft, Workload, container, variables, vol
 use crate::convert::short_hash;
 use crate::node::YamlNode;
 
-/// Label of a container with a hash of the annotations of its pod. Charts change an annotation to replace their pods.
-const ANNOTATIONS_LABEL: &str = "rswarm.pod.annotations";
-
 /// Longest beginning of a host name that leaves room for the ID of a task.
 const PREFIX_MAX: usize = 37;
 
@@ -93,7 +90,7 @@ pub(super) fn write<'a>(
         out.put_pair(
             "labels",
             metadata.at(),
-            ANNOTATIONS_LABEL,
+            model::spec::POD_ANNOTATIONS_LABEL,
             &short_hash(&pairs.join("\n")),
         );
     }

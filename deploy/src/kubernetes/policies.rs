@@ -239,6 +239,16 @@ fn sources(peers: Field<'_>, draft: &StackDraft<'_>) -> Option<Vec<usize>> {
                 ));
             }
         } else if namespaces.is_set() || own.is_set() {
+            let is_only_here = namespaces.get("matchLabels").pairs() == [(NAMESPACE_LABEL, draft.namespace)];
+            if namespaces.is_set()
+                && !is_only_here
+                && draft.options.is_remembered
+                && other_stack(peer, draft).is_none()
+            {
+                namespaces.warn(&format!(
+                    "admits only pods of this stack. For another one, add a source with matchLabels: {{{NAMESPACE_LABEL}: STACK}} and no podSelector"
+                ));
+            }
             all.extend(selected);
         } else {
             peer.problem("names no source: add a podSelector");

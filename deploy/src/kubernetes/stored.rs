@@ -122,6 +122,30 @@ impl StoredObject {
         workloads::KINDS.contains(&self.kind.as_str())
     }
 
+    /// The object without what it gives to workloads; absent: nothing is left. A comparison with it shows what it gives.
+    pub fn without_effect(&self) -> Option<Self> {
+        let mut neutral = self.clone();
+        match self.kind.as_str() {
+            "Ingress" | "HTTPRoute" | "NetworkPolicy" => return None,
+            "ConfigMap" => {
+                let (old, mut new) = (self.tree(), self.tree());
+                for entry in old.entries_of("data") {
+                    let other = format!("{}-other", entry.node.scalar().unwrap_or_default());
+                    new.put_pair("data", Position::default(), &entry.key, &other);
+                }
+                neutral.text = one_line(&new);
+            }
+            _ => {}
+        }
+        Some(neutral)
+    }
+
+    /// Whether the secret or config with this name is a key of the object.
+    pub fn has_file(&self, stack: &str, name: &str) -> bool {
+        let start = format!("{stack}_{}", data::key_in_file(&self.name, ""));
+        ["Secret", "ConfigMap"].contains(&self.kind.as_str()) && name.starts_with(&start)
+    }
+
     /// The namespace that its manifest names. Kinds that often lie in another one, such as a RoleBinding, have none.
     pub fn namespace(&self) -> Option<String> {
         let kinds = [

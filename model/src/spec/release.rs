@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 /// Maximum size of a release, in bytes. Helm has the same limit.
 pub const RELEASE_BYTES: usize = 1 << 20;
 
+/// Label of a container with a hash of the annotations of its pod. Charts change an annotation to replace their pods.
+pub const POD_ANNOTATIONS_LABEL: &str = "rswarm.pod.annotations";
+
 /// The manifests and charts of a stack. A release without objects stands for manifests that are not known.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Release {
@@ -22,11 +25,13 @@ pub struct Release {
     pub rollback_hooks: Vec<String>,
     /// The names of the services, secrets and configs that this upgrade deploys in [`DeployPhase::Hooks`].
     pub before_upgrade: Vec<String>,
+    /// Whether only [`DeployPhase::Hooks`] of this revision is done. The other fields then describe the last finished deploy, and those hooks.
+    pub is_unfinished: bool,
     /// The values of the charts, and the texts of the objects.
     pub content: ReleaseContent,
 }
 
-/// The part of its request that a deploy carries out. The two phases of an upgrade are one revision of the stack.
+/// The part of its request that a deploy carries out. The two phases of an upgrade, and all their attempts, are one revision of the stack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DeployPhase {
     /// All at once. New tasks wait for the hooks.

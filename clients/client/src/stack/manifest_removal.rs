@@ -86,6 +86,12 @@ pub async fn manifest_removal<F: Frontend>(
     if !objects.is_empty() {
         services.extend(known.parts().iter().cloned());
     }
+    // The cause speaks of a deploy.
+    let explain = |_: &F::Error| {
+        frontend.warn(
+            "nothing was removed, because the other objects cannot be deployed without those of the files",
+        )
+    };
     if !objects.is_empty() && !is_all {
         let needed = |why| {
             StackError::Refused(format!(
@@ -93,10 +99,12 @@ pub async fn manifest_removal<F: Frontend>(
             ))
         };
         let mut rest = found.load_rest(known, goes).map_err(needed)?;
-        request = prepare(client, frontend, &mut rest, deploy).await?;
+        request = prepare(client, frontend, &mut rest, deploy)
+            .await
+            .inspect_err(explain)?;
     }
     if let Some(request) = &request {
-        judge(client, request.clone()).await?;
+        judge(client, request.clone()).await.inspect_err(explain)?;
         let release = request.stack.as_ref().and_then(|stack| stack.release.as_ref());
         services.retain(|name| release.is_some_and(|release| !release.parts.contains(name)));
     }

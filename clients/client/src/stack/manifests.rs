@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use deploy::kubernetes::{ManifestOptions, is_manifests};
+use deploy::kubernetes::{ManifestOptions, StoredObject, is_manifests};
 use deploy::{Compose, EntryKind, FolderEntry, Problem, ReadError, Source};
 use model::spec::{RUNS_LABEL, RUNS_ON_CHANGE, SOPS_MARK, ServiceSpec, StackSpec};
 
@@ -266,7 +266,7 @@ impl ProjectTexts {
         if choices.host.is_some() || self.is_commit {
             content.host = choices.host.clone().unwrap_or_default();
         }
-        if !choices.reach.is_empty() || self.is_commit {
+        if !choices.reach.is_empty() {
             content.reach = Vec::from_iter(choices.reach.iter().filter(|name| !name.is_empty()).cloned());
         }
     }
@@ -292,7 +292,7 @@ impl ProjectTexts {
         let others = self.next.staying[0]
             .iter()
             .filter(|old| self.charts.iter().all(|chart| chart.name != old.chart));
-        let titles = Vec::from_iter(others.map(deploy::kubernetes::StoredObject::title)).join(", ");
+        let titles = Vec::from_iter(others.map(StoredObject::title)).join(", ");
         if !titles.is_empty() {
             out.note(&format!(
                 "Keeping these objects of earlier deploys, which --prune would remove: {titles:.1000}"
@@ -340,7 +340,7 @@ impl ProjectTexts {
         certificates: &[String],
     ) -> Result<Compose, Vec<Problem>> {
         let encrypted = |name: &String| {
-            let why = "it has text that SOPS has encrypted: decrypt it first. `rswarm stack follow` decrypts the files of --values, of the chart and of kustomizations, if they are encrypted for the stack";
+            let why = "it has text that SOPS has encrypted: decrypt it first. `rswarm stack follow` decrypts the files of --values, of the chart and of kustomizations, if they are encrypted for the stack and only `sops` has edited them";
             [self.problems.clone(), vec![problem_of(name.clone(), why.into())]].concat()
         };
         let (next, [sources, again]) = (&self.next, &self.next.sources);
@@ -372,14 +372,19 @@ impl ProjectTexts {
         Ok(compose)
     }
 
-    /// The stored objects as they were before the command.
-    pub(super) fn load_earlier(&self, stack: &str, certificates: &[String]) -> Result<Compose, Vec<Problem>> {
+    /// Loads some objects with the options of the last deploy.
+    pub(super) fn load_earlier(
+        &self,
+        stack: &str,
+        objects: &[StoredObject],
+        certificates: &[String],
+    ) -> Result<Compose, Vec<Problem>> {
         let known = &self.next.known.content;
         let options = ManifestOptions {
             stack,
             host: Some(known.host.as_str()).filter(|host| !host.is_empty()),
             reach: &known.reach,
-            stored: [&known.objects, &[]],
+            stored: [objects, &[]],
             is_remembered: true,
             certificates,
             ..ManifestOptions::default()

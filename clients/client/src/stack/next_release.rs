@@ -198,6 +198,7 @@ impl NextRelease {
                 true => [names(&hooks.before_upgrade), hooks.files_before_upgrade.clone()].concat(),
                 false => Vec::new(),
             },
+            is_unfinished: false,
             content: content.encode(),
         };
         if release.bytes() > room {

@@ -22,7 +22,7 @@ use super::node_volumes::check_external;
 use super::per_container;
 use super::project::LoadedProject;
 use super::selection::{self, Start};
-use super::unnamed_workloads::{WorkloadFate, keep_replicas};
+use super::unnamed_workloads::{self, WorkloadFate, keep_replicas};
 use super::{facts, folder_facts, host_paths, left_out, manifest_gaps, takeover};
 use crate::calls::{CallError, Client};
 use crate::images;
@@ -183,8 +183,13 @@ pub async fn prepare<F: Frontend>(
     } else {
         existing?
     };
-    let unnamed = project.unnamed_workloads((&converted.stack, here), &stored)?;
-    for spec in &mut converted.stack.services {
+    let whole = (&converted.stack, here);
+    let mut unnamed = unnamed_workloads::decide(project, whole, &deployed, options.force_recreate)?;
+    let changed = unnamed.values_mut().filter_map(|fate| match fate {
+        WorkloadFate::Changed { spec, .. } => Some(&mut **spec),
+        WorkloadFate::Untouched | WorkloadFate::Kept => None,
+    });
+    for spec in converted.stack.services.iter_mut().chain(changed) {
         if project
             .compose
             .manifest_gaps()
@@ -344,7 +349,7 @@ pub async fn prepare<F: Frontend>(
             .services
             .extend(only_scaled.iter().map(proto::types::ServiceSpec::from));
         for sent in &mut stack.services {
-            if let Some(WorkloadFate::Changed(spec)) = unnamed.get(&sent.name) {
+            if let Some(WorkloadFate::Changed { spec, .. }) = unnamed.get(&sent.name) {
                 *sent = spec.as_ref().into();
                 request.keep_images.push(spec.name.clone());
             }

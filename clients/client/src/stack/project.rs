@@ -20,7 +20,6 @@ use super::next_release::{NextRelease, problem_of};
 use super::recorder::SourceRecorder;
 use super::release::KnownRelease;
 use super::selection::ServiceSelection;
-use super::unnamed_workloads::{self, WorkloadFate};
 use crate::calls::{CallError, Client};
 
 /// Names of the compose file of a project. The first one that a folder has counts.
@@ -419,7 +418,7 @@ impl<'a> FoundProject<'a> {
             if manifests::is_folder(self.machine, name) {
                 manifests::is_project(self.machine, name)
             } else {
-                self.machine.has_file(name)
+                name == STANDARD_INPUT || self.machine.has_file(name)
             }
         };
         self.texts.are_manifests && self.files.iter().all(exists)
@@ -679,34 +678,24 @@ impl LoadedProject<'_> {
         next.release(stack, self.compose.manifest_hooks(), keeps_parts, room)
     }
 
-    /// Decides about the `converted` workloads that only earlier manifests have, by their names. `stored` are the live services.
-    pub(super) fn unnamed_workloads(
+    /// The manifests of the stack before and after the command.
+    pub(super) fn next_release(&self) -> &NextRelease {
+        &self.found.texts.next
+    }
+
+    /// The specs that some stored objects give. `mounts` are those of the live services.
+    pub(super) fn specs_of(
         &self,
-        (converted, node): (&StackSpec, ProjectNode),
-        stored: &[Arc<ServiceSpec>],
-    ) -> Result<BTreeMap<String, WorkloadFate>, StackError> {
-        let texts = &self.found.texts;
-        let mut keys = self.compose.services_of(&texts.next.staying[0]);
-        keys.retain(|key| !self.options().selection.keys.contains(key));
-        if keys.is_empty() {
-            return Ok(BTreeMap::new());
-        }
-        let mounts = Vec::from_iter(stored.iter().flat_map(|spec| spec.task.mounts().cloned()));
-        let earlier = texts.load_earlier(&self.name, &self.certificates);
-        let earlier =
-            earlier.and_then(|mut earlier| self.found.convert(&mut earlier, &self.name, node, &mounts));
-        let earlier = earlier.map_err(|problems| {
-            let first = problems.first().map(ToString::to_string).unwrap_or_default();
-            StackError::Refused(format!("nothing was changed: the stored manifests do not load any more, so deploy all files of the stack together. {first}"))
-        })?;
-        let earlier = earlier.stack.services;
-        let fate = |key: &String| {
-            let name = deploy::service_name(&self.name, key);
-            let [was, is] =
-                [&earlier, &converted.services].map(|all| all.iter().find(|spec| spec.name == name));
-            Some((name, unnamed_workloads::fate(was?, is?, stored)))
-        };
-        Ok(keys.iter().filter_map(fate).collect())
+        objects: &[StoredObject],
+        node: ProjectNode,
+        mounts: &[Mount],
+    ) -> Result<Vec<ServiceSpec>, Vec<Problem>> {
+        let mut compose = self
+            .found
+            .texts
+            .load_earlier(&self.name, objects, &self.certificates)?;
+        let converted = self.found.convert(&mut compose, &self.name, node, mounts)?;
+        Ok(converted.stack.services)
     }
 
     /// Refuses manifests that seem to be meant for another stack.

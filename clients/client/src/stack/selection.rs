@@ -202,7 +202,7 @@ pub(super) fn keep_inactive(stack: &mut StackSpec, stored: &[Arc<ServiceSpec>]) 
     }
 }
 
-/// Starts none of the `unnamed` workloads, and sends only those that change. The guards judge the others as orphans.
+/// Sends only those `unnamed` workloads that change, and starts none that is stopped. The guards judge the others as orphans.
 pub(super) fn spare(converted: &mut Converted, unnamed: &BTreeMap<String, WorkloadFate>) {
     let stack = &mut converted.stack;
     let is_left = |name: &String| {
@@ -221,7 +221,15 @@ pub(super) fn spare(converted: &mut Converted, unnamed: &BTreeMap<String, Worklo
     if let Some(starts) = &mut stack.starts {
         let kept = unnamed.iter().filter(|(_, fate)| **fate == WorkloadFate::Kept);
         starts.kept.extend(kept.map(|(name, _)| name.clone()));
-        starts.started.retain(|name| !unnamed.contains_key(name));
+        starts.started.retain(|name| {
+            matches!(
+                unnamed.get(name),
+                None | Some(WorkloadFate::Changed {
+                    is_stopped: false,
+                    ..
+                })
+            )
+        });
     }
 }
 

@@ -1,44 +1,136 @@
 //! Decides what a deploy of some manifests does to the workloads that it does not name.
 //!
-//! As with kubectl, they keep all that commands have changed: replicas, images and stops. They get only the names, routes and data
-//! that the named objects give them, and no Job runs again.
+//! As with kubectl, they keep what commands have changed: replicas, images and stops. They get the names, routes and data that the
+//! named objects give them. A completed Job runs again only if its own manifest changes.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::spec::{ServiceMode, ServiceSpec};
+use deploy::ProjectNode;
+use deploy::kubernetes::StoredObject;
+use model::job::RunState;
+use model::object::Service;
+use model::spec::{ServiceMode, ServiceSpec, StackSpec};
 use model::{ConfigId, SecretId};
 
+use super::frontend::StackError;
 use super::merge;
+use super::project::LoadedProject;
 
 /// What happens to a workload of an earlier deploy.
 #[derive(Debug, PartialEq)]
 pub(super) enum WorkloadFate {
-    /// It is not sent, and gets the new content of its secrets and configs.
+    /// It is not sent.
     Untouched,
-    /// It is not sent, and keeps their old content.
+    /// It is not sent, and keeps the old content of its secrets and configs.
     Kept,
-    /// It gets this spec, and is not started.
-    Changed(Box<ServiceSpec>),
+    /// It gets this spec. Unless it is stopped, a failed rollout is tried again.
+    Changed {
+        spec: Box<ServiceSpec>,
+        is_stopped: bool,
+    },
 }
 
-/// `was` and `is` are the specs that its manifests give before and after the command.
-pub(super) fn fate(was: &ServiceSpec, is: &ServiceSpec, stored: &[Arc<ServiceSpec>]) -> WorkloadFate {
-    let Some(live) = stored.iter().find(|live| live.name == is.name) else {
-        return WorkloadFate::Untouched;
+/// Decides about the workloads of the converted `stack` that the command does not name or change, by their names.
+pub(super) fn decide(
+    project: &LoadedProject<'_>,
+    (stack, node): (&StackSpec, ProjectNode),
+    deployed: &[Arc<Service>],
+    is_forced: bool,
+) -> Result<BTreeMap<String, WorkloadFate>, StackError> {
+    let next = project.next_release();
+    let (stored, staying) = (&next.known.content.objects, &next.staying[0]);
+    let named = Vec::from_iter(next.content.objects.iter().filter(|own| !staying.contains(own)));
+    let find = |key: &String| {
+        let name = deploy::service_name(&project.name, key);
+        let is = stack.services.iter().find(|spec| spec.name == name)?;
+        Some((is, deployed.iter().find(|live| live.spec.name == name)))
     };
+    let is_free = |key: &String| !project.options().selection.keys.contains(key);
+    let mut fates = BTreeMap::new();
+
+    let same_jobs = named
+        .iter()
+        .filter(|own| own.kind == "Job" && !is_forced && stored.contains(own));
+    let hooks = project.compose.manifest_hooks();
+    let is_hook = |key: &String| hooks.of_deploys.contains(key) || hooks.of_rollbacks.contains(key);
+    for key in same_jobs
+        .flat_map(|job| job.possible_keys())
+        .filter(|key| is_free(key) && !is_hook(key))
+    {
+        if let Some((is, Some(live))) = find(&key)
+            && has_completed(live)
+            && may_rest(is, live)
+        {
+            fates.insert(is.name.clone(), WorkloadFate::Kept);
+        }
+    }
+
+    let keys = Vec::from_iter(project.compose.services_of(staying).into_iter().filter(is_free));
+    if keys.is_empty() {
+        return Ok(fates);
+    }
+    let neutral = stored
+        .iter()
+        .filter_map(|old| match named.iter().any(|own| own.title() == old.title()) {
+            true => old.without_effect(),
+            false => Some(old.clone()),
+        });
+    let mounts = Vec::from_iter(deployed.iter().flat_map(|live| live.spec.task.mounts().cloned()));
+    let specs = |objects: &[StoredObject]| {
+        project.specs_of(objects, node, &mounts).map_err(|problems| {
+            let first = problems.first().map(ToString::to_string).unwrap_or_default();
+            StackError::Refused(format!(
+                "nothing was changed: the stored manifests do not load any more, so deploy all files of the stack together. {first}"
+            ))
+        })
+    };
+    let bases = [specs(stored)?, specs(&Vec::from_iter(neutral))?];
+    for (is, live) in keys.iter().filter_map(find) {
+        let (secrets, configs) = (is.task.secrets(), is.task.configs());
+        let mut files = secrets
+            .map(|used| &used.name)
+            .chain(configs.map(|used| &used.name));
+        let uses_named = files.any(|name| named.iter().any(|own| own.has_file(&project.name, name)));
+        let own = Vec::from_iter(bases.iter().flatten().filter(|was| was.name == is.name));
+        let fate = live.map_or(WorkloadFate::Untouched, |live| fate(&own, is, live, uses_named));
+        fates.insert(is.name.clone(), fate);
+    }
+    Ok(fates)
+}
+
+fn has_completed(job: &Service) -> bool {
+    let last = job.job.as_ref().and_then(|job| job.runs.last());
+    last.is_some_and(|run| run.state == RunState::Completed)
+}
+
+/// Whether a job can stay as it is. It cannot while it waits for a service that goes.
+fn may_rest(is: &ServiceSpec, live: &Service) -> bool {
     let stays = |name: &String| is.task.depends_on.iter().any(|on| on.service == *name);
-    if is.mode.is_job() && is.schedule.is_none() && was.task.depends_on.iter().all(|on| stays(&on.service)) {
+    is.mode.is_job() && is.schedule.is_none() && live.spec.task.depends_on.iter().all(|on| stays(&on.service))
+}
+
+/// The workload gets all in which `is` differs from one of the `bases`: its earlier spec, and that without the named objects.
+fn fate(bases: &[&ServiceSpec], is: &ServiceSpec, live: &Service, uses_named_file: bool) -> WorkloadFate {
+    if may_rest(is, live) {
         return WorkloadFate::Kept;
     }
-    if was == is {
+    if bases.iter().all(|was| *was == is) && !uses_named_file {
         return WorkloadFate::Untouched;
     }
     // In a request, a name stands for the newest content, and a count above 0 forces an update.
-    let mut live = ServiceSpec::clone(live);
-    live.task.secrets_mut().for_each(|used| used.id = SecretId::NIL);
-    live.task.configs_mut().for_each(|used| used.id = ConfigId::NIL);
-    live.task.force_update = 0;
-    WorkloadFate::Changed(Box::new(merge::service(was, is, &live)))
+    let mut spec = ServiceSpec::clone(&live.spec);
+    spec.task.secrets_mut().for_each(|used| used.id = SecretId::NIL);
+    spec.task.configs_mut().for_each(|used| used.id = ConfigId::NIL);
+    spec.task.force_update = 0;
+    WorkloadFate::Changed {
+        spec: Box::new(
+            bases
+                .iter()
+                .fold(spec, |spec, was| merge::service(was, is, &spec)),
+        ),
+        is_stopped: live.is_stopped,
+    }
 }
 
 /// Gives a workload whose manifest has no `replicas` those that it has now.
@@ -65,14 +157,27 @@ mod tests {
         spec
     }
 
+    fn live(spec: ServiceSpec) -> Service {
+        Service::new(model::ServiceId(1), Default::default(), spec)
+    }
+
     #[test]
-    fn a_workload_gets_only_the_change_of_its_config_map() {
-        let (was, is) = (spec("a", "red", 1), spec("a", "blue", 1));
-        let live = [Arc::new(spec("b", "red", 3))];
-        let merged = WorkloadFate::Changed(spec("b", "blue", 3).into());
-        assert_eq!(fate(&was, &is, &live), merged);
-        assert_eq!(fate(&was, &was, &live), WorkloadFate::Untouched);
-        assert_eq!(fate(&was, &is, &[]), WorkloadFate::Untouched);
+    fn a_workload_gets_what_its_config_map_gives_and_keeps_the_rest() {
+        // The color before the command, without the named objects, and after the command.
+        for (was, neutral, is, uses_file, wanted) in [
+            ("red", "red-other", "blue", false, Some("blue")),
+            ("red", "red-other", "red", false, Some("red")),
+            ("red", "red", "red", true, Some("green")),
+            ("red", "red", "red", false, None),
+        ] {
+            let [was, neutral, is] = [was, neutral, is].map(|color| spec("a", color, 1));
+            let wanted = wanted.map_or(WorkloadFate::Untouched, |color| WorkloadFate::Changed {
+                spec: spec("b", color, 3).into(),
+                is_stopped: false,
+            });
+            let found = fate(&[&was, &neutral], &is, &live(spec("b", "green", 3)), uses_file);
+            assert_eq!(found, wanted);
+        }
     }
 
     #[test]
@@ -84,6 +189,13 @@ mod tests {
             },
             ..spec("a", color, 1)
         });
-        assert_eq!(fate(&was, &is, &[Arc::new(was.clone())]), WorkloadFate::Kept);
+        assert_eq!(fate(&[&was], &is, &live(was.clone()), true), WorkloadFate::Kept);
+    }
+
+    #[test]
+    fn a_workload_without_replicas_keeps_its_own() {
+        let mut sent = spec("a", "red", 1);
+        keep_replicas(&mut sent, &[Arc::new(spec("b", "red", 3))]);
+        assert_eq!(sent, spec("a", "red", 3));
     }
 }

@@ -43,7 +43,10 @@ impl Checkout {
         for path in paths.iter().filter(|path| self.encrypted(path).is_some()) {
             let plain = match self.read(path, FILE_MAX) {
                 // It may be meant for another stack. If its text reaches the manifests, they are refused.
-                Err(_) if !call.values.contains(path) => continue,
+                Err(why) if !call.values.contains(path) => {
+                    self.still_encrypted.lock().insert(format!("{path}: {why}"));
+                    continue;
+                }
                 plain => plain?,
             };
             let target = Path::new(ROOT).join(self.resolve(path)?);

@@ -138,7 +138,7 @@ impl<'a> Inspection<'a> {
                 STACK_LABEL | VOLUME_OWNER_LABEL | "com.docker.compose.project" => {
                     Some(value.as_str()) != self.around.stack
                 }
-                model::object::FOLLOW_IMAGE_LABEL => false,
+                model::object::FOLLOW_IMAGE_LABEL | model::spec::POD_ANNOTATIONS_LABEL => false,
                 _ if open.iter().any(|prefix| key.starts_with(prefix)) => false,
                 _ => key.starts_with("rswarm.") || key.starts_with("com.docker.swarm."),
             };

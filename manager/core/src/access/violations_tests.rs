@@ -137,6 +137,7 @@ const OF_SERVICES: &[Row<ServiceSpec>] = &[
     (|s| s.task.container.labels = pairs(&[(STACK_LABEL, "blog")]), "--label com.docker.stack.namespace"),
     (|s| s.task.container.labels = pairs(&[("rswarm.log", "{}")]), "--label rswarm.log"),
     (|s| s.task.container.labels = pairs(&[("rswarm.attached", "true")]), ""),
+    (|s| s.task.container.labels = pairs(&[("rswarm.pod.annotations", "1f")]), ""),
     (|s| s.labels = pairs(&[("rswarm.one-off", "shop_web")]), ""),
     (|s| s.task.container.labels = pairs(&[("rswarm.one-off", "shop_web")]), "--label rswarm.one-off"),
     (|s| s.name = "web".into(), "--name web"),

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use model::object::{ObjectKind, Service};
 use model::spec::{DeployPhase, Release, StackSpec};
 
+use crate::stacks::generated;
 use crate::state::{Kind, State};
 
 /// Leaves the part of a request that its phase deploys.
@@ -30,45 +31,86 @@ pub(super) fn narrow(state: &State, stack: &mut StackSpec) {
 }
 
 fn keep_hooks(state: &State, stack: &mut StackSpec, new: &Release) {
-    let is_hook = |name: &String| new.before_upgrade.contains(name);
-    stack.services.retain(|spec| is_hook(&spec.name));
-    let tasks = || stack.services.iter().map(|spec| &spec.task);
-    let secrets = BTreeSet::from_iter(tasks().flat_map(|task| task.secrets()).map(|used| &used.name));
-    let configs = BTreeSet::from_iter(tasks().flat_map(|task| task.configs()).map(|used| &used.name));
     let known = state.release(&stack.namespace).cloned().unwrap_or_default();
-    // A hook sees the old content of each ordinary file. Unlike in Helm, it also gets one that no finished deploy has made.
-    let is_sent = |kind, used: &BTreeSet<&String>, name: &String| {
-        used.contains(name)
-            && (is_hook(name) || known.before_upgrade.contains(name) || state.named(kind, name).is_none())
-    };
-    (stack.secrets).retain(|spec| is_sent(Kind::Secret, &secrets, &spec.name));
-    (stack.configs).retain(|spec| is_sent(Kind::Config, &configs, &spec.name));
-
-    let sent = BTreeSet::from_iter(stack.services.iter().map(|spec| &spec.name));
+    stack
+        .services
+        .retain(|spec| new.before_upgrade.contains(&spec.name));
+    let sent = BTreeSet::from_iter(stack.services.iter().map(|spec| spec.name.clone()));
     let mut others = Vec::from_iter(state.stack_objects(&stack.namespace).filter_map(Service::of));
     others.retain(|old| !sent.contains(&old.spec.name));
+    let files = keep_files(state, stack, (&known, new), &others);
+
+    // The hooks of failed attempts go, if they have other names. They would fill a quota.
+    let is_awaited = |name: &String| {
+        let workloads = others
+            .iter()
+            .filter(|old| !known.before_upgrade.contains(&old.spec.name));
+        workloads
+            .flat_map(|old| &old.spec.task.depends_on)
+            .any(|on| on.service == *name)
+    };
+    let is_left_over =
+        |name: &String| known.before_upgrade.contains(name) && !new.parts.contains(name) && !is_awaited(name);
     let starts = stack.starts.get_or_insert_default();
+    starts.kept = Vec::from_iter(others.iter().map(|old| old.spec.name.clone()));
+    let gone = Vec::from_iter(starts.kept.extract_if(.., |name| is_left_over(name)));
     // A hook may need a workload that is stopped.
     let must_start = |old: &&Arc<Service>| old.is_stopped && !old.spec.mode.is_job();
     let stopped = BTreeSet::from_iter(others.iter().filter(must_start).map(|old| &old.spec.name));
     (starts.started).retain(|name| sent.contains(name) || stopped.contains(name));
-    starts.kept = others.iter().map(|old| old.spec.name.clone()).collect();
 
     // The values and objects stay those of the last deploy, and the next one may remove the hooks.
-    let with = |old: &[String], added: &mut dyn Iterator<Item = &String>| {
-        Vec::from_iter(BTreeSet::from_iter(old.iter().cloned().chain(added.cloned())))
+    let early = Vec::from_iter(sent.iter().cloned().chain(files));
+    let with = |old: &[String], own: &[String]| {
+        let old = old.iter().filter(|name| !gone.contains(name));
+        let added = own.iter().filter(|name| early.contains(name));
+        Vec::from_iter(BTreeSet::from_iter(old.chain(added).cloned()))
     };
-    let hooks = |old, own: &[String]| with(old, &mut own.iter().filter(|name| sent.contains(name)));
-    let secrets = stack.secrets.iter().map(|spec| &spec.name);
-    let files = secrets.chain(stack.configs.iter().map(|spec| &spec.name));
-    let early = Vec::from_iter(sent.iter().copied().chain(files));
     stack.release = Some(Arc::new(Release {
         revision: new.revision,
-        parts: with(&known.parts, &mut early.iter().copied()),
-        deploy_hooks: hooks(&known.deploy_hooks, &new.deploy_hooks),
-        rollback_hooks: hooks(&known.rollback_hooks, &new.rollback_hooks),
-        before_upgrade: with(&known.before_upgrade, &mut early.iter().copied()),
+        parts: with(&known.parts, &early),
+        deploy_hooks: with(&known.deploy_hooks, &new.deploy_hooks),
+        rollback_hooks: with(&known.rollback_hooks, &new.rollback_hooks),
+        before_upgrade: with(&known.before_upgrade, &early),
+        is_unfinished: true,
         ..(*known).clone()
     }));
     (stack.source, stack.takes_routes) = (None, false);
+}
+
+/// Leaves the secrets and configs that change with the hooks, and returns their names. The hooks see the old content of all others.
+///
+/// Unlike in Helm, a hook also gets an ordinary file that no finished deploy has made. A generated password of the `others` waits
+/// for the rest, because no rollback would take it back.
+fn keep_files(
+    state: &State,
+    stack: &mut StackSpec,
+    (known, new): (&Release, &Release),
+    others: &[Arc<Service>],
+) -> Vec<String> {
+    let is_early = |kind, name: &String| {
+        new.before_upgrade.contains(name)
+            || known.before_upgrade.contains(name)
+            || state.named(kind, name).is_none()
+    };
+    let workloads = others.iter().filter(|old| !old.spec.mode.is_job());
+    let in_use = BTreeSet::from_iter(
+        workloads
+            .flat_map(|old| old.spec.task.secrets())
+            .map(|used| &used.name),
+    );
+    let generated = generated::of_stack(state, &stack.namespace);
+    let is_password =
+        |name: &String| in_use.contains(name) && generated.iter().any(|own| own.spec.name == *name);
+    let tasks = || stack.services.iter().map(|spec| &spec.task);
+    let secrets = BTreeSet::from_iter(tasks().flat_map(|task| task.secrets()).map(|used| &used.name));
+    let configs = BTreeSet::from_iter(tasks().flat_map(|task| task.configs()).map(|used| &used.name));
+    (stack.secrets).retain(|spec| {
+        secrets.contains(&spec.name) && is_early(Kind::Secret, &spec.name) && !is_password(&spec.name)
+    });
+    (stack.configs).retain(|spec| configs.contains(&spec.name) && is_early(Kind::Config, &spec.name));
+    let secrets = stack.secrets.iter().map(|spec| spec.name.clone());
+    secrets
+        .chain(stack.configs.iter().map(|spec| spec.name.clone()))
+        .collect()
 }

@@ -71,6 +71,7 @@ pub(super) fn for_rollback(state: &State, name: &str, target: Option<&Arc<Releas
     let last = state.stack(name)?.release_at(u64::MAX).or(target)?;
     Some(Arc::new(Release {
         revision: last.revision.saturating_add(1),
+        is_unfinished: false,
         ..target.map(|target| (**target).clone()).unwrap_or_default()
     }))
 }

@@ -105,7 +105,7 @@ pub fn deploy_stack(
         }
     }
     super::deploy_phases::narrow(state, &mut stack);
-    change.scratch.occasion.continues_revision = stack.phase == DeployPhase::Rest;
+    change.scratch.occasion.continues_revision = stack.phase != DeployPhase::Whole;
     change.deploy(stack, prune, now, ids)?;
     change.finish()
 }

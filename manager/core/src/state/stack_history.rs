@@ -37,7 +37,7 @@ pub(crate) struct Occasion {
     pub(crate) bypasses_source: bool,
     /// Whether the origin of this source is recorded even if nothing else changes.
     pub(crate) changes_origin: bool,
-    /// Whether the changes belong to the last revision, if that has a release with the same number.
+    /// Whether the changes belong to the last revision, if that is an unfinished upgrade.
     pub(crate) continues_revision: bool,
     /// Whether no user asked for the changes.
     pub(crate) is_automatic: bool,
@@ -172,10 +172,8 @@ pub(super) fn next(
     if stack.history.is_empty() {
         stack.history.extend(found(before, name));
     }
-    let begun = stack.history.pop_if(|last| {
-        let releases = last.release.as_ref().zip(release);
-        occasion.continues_revision && releases.is_some_and(|(was, is)| was.revision == is.revision)
-    });
+    let is_unfinished = |last: &StackRevision| last.release.as_ref().is_some_and(|own| own.is_unfinished);
+    let begun = (stack.history).pop_if(|last| occasion.continues_revision && is_unfinished(last));
     let next = stack.history.last().map_or(1, |r| r.number + 1);
     let number = begun.as_ref().map_or(next, |r| r.number);
     let begun = begun.unwrap_or_default();

@@ -193,8 +193,11 @@ impl History<'_> {
             })
     }
 
-    /// Finds the row for a command that succeeds only in rswarm. The release of Helm stays, so the life ends.
+    /// Finds the row for a command that succeeds in rswarm, and leaves another release than in Helm. So the life ends.
     pub(super) fn excuse_success(&self, found: &Observation) -> Option<&'static str> {
+        if self.rolls_back_to_failed_hook() {
+            return listed(NO_ROLLBACK_PAST_HOOK);
+        }
         let failure = self.answers[self.now()].failure.as_deref()?;
         let is_job_failed = |job: &String| self.skips_delete_hook(job) && failure.contains(job);
         let is_down = found.0.keys().all(|subject| subject == DISK);

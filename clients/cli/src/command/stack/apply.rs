@@ -93,7 +93,7 @@ async fn send(
     let code = outcome::follow_hooks(client, before, (&first, &hooks), wait).await;
     if !matches!(code, Ok(0)) {
         render::progress(
-            "The hooks have not completed, so the workloads and the stored values are the old ones. Other changes of the workloads wait until you repeat the command, or run `rswarm stack rollback`",
+            "The hooks have not completed, so the workloads and the stored values are the old ones. Other changes of the workloads wait until you repeat the command, or run `rswarm stack rollback`. --skip Job/NAME leaves a hook out",
         );
         return code.map(ControlFlow::Break);
     }

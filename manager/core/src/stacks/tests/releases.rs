@@ -249,7 +249,8 @@ fn the_hooks_of_an_upgrade_change_nothing_else_and_share_their_revision_with_the
     assert_eq!((&*names(&sim), revisions(&sim)), ("db migrate web", 2));
     assert_eq!(stored(&sim), Some((2, "values 1".into())));
     let old = sim.files_of("shop_db").1;
-    assert!(old.contains("key") && sim.files_of("shop_migrate").1 == old);
+    let secret_of = |name| sim.spec_of(name).task.container.secrets[0].id;
+    assert!(old.contains("key") && secret_of("shop_migrate") == secret_of("shop_db"));
     assert!(refusal(sim.tries(upgrade(DeployPhase::Hooks), false)).contains("another deploy"));
 
     let runs = |sim: &Sim| Vec::from_iter(sim.tasks("shop_migrate").iter().map(|task| task.id));
@@ -262,6 +263,51 @@ fn the_hooks_of_an_upgrade_change_nothing_else_and_share_their_revision_with_the
     sim.goes_back(None);
     assert_eq!((&*names(&sim), sim.files_of("shop_db").1), ("db web", old));
     assert!(refusal(sim.tries(upgrade(DeployPhase::Rest), false)).contains("another deploy"));
+}
+
+#[test]
+fn a_further_attempt_replaces_the_hooks_and_the_revision_of_the_last() {
+    let mut sim = Sim::new(2);
+    sim.deploys(released(1, |_, _| {}), false);
+    for revision in [2, 3] {
+        let name = format!("shop_migrate-{revision}");
+        let mut stack = released(revision, |stack, release| {
+            add_job(stack, &name);
+            release.before_upgrade = vec![name.clone()];
+        });
+        stack.phase = DeployPhase::Hooks;
+        sim.deploys(stack, false);
+        let jobs = sim.state.services().filter(|own| own.spec.mode.is_job());
+        assert_eq!(Vec::from_iter(jobs.map(|job| &job.spec.name)), [&name]);
+        assert_eq!(sim.state.stack("shop").unwrap().history.len(), 2);
+    }
+    sim.goes_back(None);
+    assert_eq!(
+        (stored(&sim), sim.state.services().count()),
+        (Some((4, "values 1".into())), 2)
+    );
+}
+
+#[test]
+fn a_password_of_the_workloads_waits_for_the_rest_also_if_it_is_a_hook() {
+    let mut sim = Sim::new(2);
+    sim.deploys(
+        released(1, |stack, _| {
+            stack.secrets[0].generated = Some(Default::default())
+        }),
+        false,
+    );
+    let mut stack = upgrade(DeployPhase::Hooks);
+    Arc::make_mut(stack.release.as_mut().unwrap())
+        .before_upgrade
+        .push("shop_key".into());
+    sim.deploys(stack, false);
+    assert_eq!(
+        crate::stacks::generated::of_stack(&sim.state, "shop")[0]
+            .spec
+            .data,
+        b"key"
+    );
 }
 
 #[test]
