@@ -63,8 +63,9 @@ pub struct ManifestOptions<'a> {
     pub stored: [&'a [StoredObject]; 2],
     /// Whether the stack remembers its objects. Then they need no workload, and hooks for rollbacks are read.
     pub is_remembered: bool,
-    /// Whether the labels and annotations of pods are left out if they differ in the second rendering.
-    pub drops_random_labels: bool,
+    /// Whether the files are a commit of a followed repository. The labels and annotations of pods are then left out if they differ
+    /// in the second rendering.
+    pub is_commit: bool,
     /// Whether all Secrets with Helm's label count as generated.
     pub keeps_secrets: bool,
     /// The secrets of the cluster that fill the gaps: those of [`ManifestGaps::certificates`], and the keys of [`ManifestGaps::secrets`].
@@ -284,7 +285,7 @@ pub(crate) fn rewrite(sources: &[Source], options: &ManifestOptions<'_>, report:
         let second = rewrite_once((again, options.stored[1]), options, &mut of_second);
         report.problems = of_second.problems;
         renderings::compare(&mut first, &second, report);
-        if options.drops_random_labels {
+        if options.is_commit {
             renderings::drop_random_labels(&mut first.tree, &second.tree);
         }
     }

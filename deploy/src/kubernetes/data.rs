@@ -213,9 +213,12 @@ impl<'a> StackDraft<'a> {
         let keys = Vec::from_iter(keys);
         let mut gaps = self.gaps.borrow_mut();
         if keys.is_empty() && gaps.secrets.iter().all(|(known, _)| *known != prefix) {
+            let way_out = match options.is_commit {
+                true => "commit it, encrypted with SOPS".to_owned(),
+                false => format!("deploy it first with `rswarm up -p {} -f FILE`", options.stack),
+            };
             let problem = user.entry(format!(
-                "the manifests have no Secret/{name}: deploy it first with `rswarm up -p {} -f FILE`, or create each of its keys with `rswarm secret create {prefix}KEY FILE`",
-                options.stack
+                "the manifests have no Secret/{name}: {way_out}, or create each of its keys with `rswarm secret create {prefix}KEY FILE`"
             ));
             gaps.secrets.push((prefix, problem));
         }

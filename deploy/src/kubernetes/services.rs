@@ -49,7 +49,7 @@ impl KubeServicePort<'_> {
             [one] => return Some(one),
             [] => draft.lacks_target((user, may_wait), "no pod is behind this port", "correct the selector or the targetPort of the Service"),
             [(first, _), (second, _), ..] => user.problem(&format!(
-                "the Service selects {} and {}, but a route or published port leads to one workload: add a label to its selector, or remove the old one first if the other replaces it",
+                "the Service selects {} and {}, but a route or published port leads to one workload: add a label to its selector, or give all files of the stack and add --prune if one replaces the other",
                 draft.workloads[first].key, draft.workloads[second].key
             )),
         }

@@ -146,6 +146,12 @@ impl StoredObject {
         ["Secret", "ConfigMap"].contains(&self.kind.as_str()) && name.starts_with(&start)
     }
 
+    /// Whether this is a workload with the title of `earlier`, and another selector. Kubernetes refuses that change.
+    pub fn changes_selector_of(&self, earlier: &Self) -> bool {
+        let selector = |own: &Self| own.to_json()["spec"]["selector"].clone();
+        self.is_workload() && self.title() == earlier.title() && selector(self) != selector(earlier)
+    }
+
     /// The namespace that its manifest names. Kinds that often lie in another one, such as a RoleBinding, have none.
     pub fn namespace(&self) -> Option<String> {
         let kinds = [

@@ -37,21 +37,27 @@ pub(super) fn reached(
     stored.iter().filter(|old| !stays(&old.name)).cloned().collect()
 }
 
-/// What the files of these services seem to lack, in words: each Service that would end, and routes or policies if none would remain.
+/// What the files of these services seem to lack, in words: a Service, a policy, a protected route, or all routes.
 pub(super) fn objects(stored: &[Arc<ServiceSpec>], new: &[ServiceSpec]) -> Vec<String> {
-    let replaced = || {
-        stored
-            .iter()
-            .filter(|old| new.iter().any(|is| is.name == old.name))
-    };
-    let ends = |has: fn(&ServiceSpec) -> bool| replaced().any(|old| has(old)) && !new.iter().any(has);
     let mut all = Vec::from_iter(
         names(stored, new)
             .iter()
             .map(|name| format!("the Service {name}")),
     );
-    all.extend(ends(|spec| !spec.routes.is_empty()).then(|| "the Ingress or HTTPRoute".to_owned()));
-    all.extend(ends(|spec| spec.allow_from.is_some()).then(|| "the NetworkPolicy".to_owned()));
+    let has_routes = new.iter().any(|is| !is.routes.is_empty());
+    for old in stored {
+        let Some(is) = new.iter().find(|is| is.name == old.name) else {
+            continue;
+        };
+        let opens = old.allow_from.is_some() && is.allow_from.is_none();
+        all.extend(opens.then(|| format!("the NetworkPolicy of {}", old.name)));
+        let mut guarded = ServiceSpec::clone(old);
+        guarded
+            .routes
+            .retain(|route| !has_routes || route.auth.is_some() || !route.allow.is_empty());
+        let lost = routes(&[Arc::new(guarded)], new, false);
+        all.extend(lost.iter().map(|name| format!("the route {name}")));
+    }
     all
 }
 
@@ -109,7 +115,7 @@ mod tests {
                 ..closed.clone()
             },
         );
-        assert_eq!(objects(&stored, &[open]), ["the NetworkPolicy"]);
+        assert_eq!(objects(&stored, &[open]), ["the NetworkPolicy of shop_db"]);
         assert!(objects(&stored, &[closed]).is_empty() && objects(&stored, &[]).is_empty());
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use deploy::kubernetes::StoredObject;
 use proto::control::DeployStackRequest;
+use proto::types::Kind;
 
 use super::chart::Chart;
 use super::frontend::{Frontend, NoMessages, StackError};
@@ -21,7 +22,7 @@ pub struct ManifestRemoval {
     pub unlisted: BTreeSet<String>,
     /// The stored objects that go, each as `KIND/NAME`.
     pub objects: Vec<String>,
-    /// The stored objects that stay.
+    /// The stored objects that stay, and the secrets of the stack that are from none.
     pub others: Vec<String>,
     /// The volumes of the claims that the files name.
     pub claims: BTreeSet<String>,
@@ -58,8 +59,18 @@ pub async fn manifest_removal<F: Frontend>(
         titles.contains(&object.title()) || charts.iter().any(|chart| chart.name == object.chart)
     };
     let (objects, others): (Vec<_>, Vec<_>) = known.content.objects.iter().partition(|object| goes(object));
-    let [objects, others] =
+    let [objects, mut others] =
         [objects, others].map(|all| Vec::from_iter(all.into_iter().map(StoredObject::title)));
+    // Somebody has created these by hand, such as the password of the backups.
+    let secrets = client.list(Kind::Secret, &[super::label(&stack)]).await?;
+    let by_hand = secrets
+        .iter()
+        .filter(|own| !known.parts().iter().any(|name| name == own.name()));
+    others.extend(
+        by_hand
+            .filter(|_| !objects.is_empty())
+            .map(|own| format!("secret {}", own.name())),
+    );
     let keys = of_files.iter().flat_map(StoredObject::possible_keys);
     let unlisted = &BTreeSet::from_iter(keys.map(|key| deploy::service_name(&stack, &key))) & &known.unlisted;
     let has_unlisted_rest = unlisted != known.unlisted;
@@ -70,7 +81,7 @@ pub async fn manifest_removal<F: Frontend>(
     let unknown = Vec::from_iter(unknown.filter(|title| !objects.contains(title))).join(", ");
     if has_unlisted_rest && !unknown.is_empty() {
         let fact = format!(
-            "the cluster has not stored all manifests of stack {stack}, so other workloads keep what they have from {unknown:.1000}. Deploy all remaining files with `rswarm up --prune`"
+            "the cluster has not stored all manifests of stack {stack}, so it cannot remove {unknown:.1000}. Deploy all remaining files with `rswarm up --prune`"
         );
         match of_files.iter().any(StoredObject::is_workload) {
             true => frontend.warn(&fact),
@@ -89,7 +100,7 @@ pub async fn manifest_removal<F: Frontend>(
     // The cause speaks of a deploy.
     let explain = |_: &F::Error| {
         frontend.warn(
-            "nothing was removed, because the other objects cannot be deployed without those of the files",
+            "nothing was removed, because the deploy of the remaining objects has failed. They may need those of the files",
         )
     };
     if !objects.is_empty() && !is_all {

@@ -266,7 +266,7 @@ impl ProjectTexts {
         if choices.host.is_some() || self.is_commit {
             content.host = choices.host.clone().unwrap_or_default();
         }
-        if !choices.reach.is_empty() {
+        if !choices.reach.is_empty() || self.is_commit {
             content.reach = Vec::from_iter(choices.reach.iter().filter(|name| !name.is_empty()).cloned());
         }
     }
@@ -288,6 +288,17 @@ impl ProjectTexts {
                 )),
                 Some(_) | None => {}
             }
+        }
+        let given = || {
+            self.next
+                .content
+                .objects
+                .iter()
+                .filter(|own| !self.next.staying[0].contains(own))
+        };
+        if !known.unlisted.is_empty() && !given().any(StoredObject::is_workload) {
+            let names = Vec::from_iter(known.unlisted.iter().map(String::as_str)).join(", ");
+            out.warn(&format!("these services get nothing from the files, because the cluster has not stored their manifests: {names:.1000}. Add their files"));
         }
         let others = self.next.staying[0]
             .iter()
@@ -355,7 +366,7 @@ impl ProjectTexts {
             second_rendering: (!self.charts.is_empty()).then_some(again.as_slice()),
             stored: [&next.staying[0], &next.staying[1]],
             is_remembered: next.known.is_stored,
-            drops_random_labels: self.is_commit,
+            is_commit: self.is_commit,
             // Two renderings show which values a chart makes up. The others are changes of the user.
             keeps_secrets: choices.keeps_secrets && self.charts.is_empty(),
             certificates,

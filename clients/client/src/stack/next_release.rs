@@ -119,6 +119,16 @@ impl NextRelease {
             problem_of(old.title(), why)
         }));
         next.staying = stored.map(|objects| staying(objects, &given, &charts, inputs.is_whole));
+        // The Services and policies that stay would lose the pods.
+        let selects = |own: &StoredObject| ["Service", "NetworkPolicy"].contains(&own.kind.as_str());
+        let earlier = &next.known.content.objects;
+        let moved = given
+            .iter()
+            .find(|new| earlier.iter().any(|old| new.changes_selector_of(old)));
+        if let Some(new) = moved.filter(|_| next.staying[0].iter().any(selects)) {
+            let why = "its selector differs from the deployed one, so Services and policies could lose its pods. Give all files of the stack, or their kustomization";
+            next.problems.push(problem_of(new.title(), why.into()));
+        }
         next.content.objects = [given, next.staying[0].clone()].concat();
         next.content.objects.sort_by_key(StoredObject::title);
         next

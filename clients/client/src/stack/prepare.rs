@@ -219,8 +219,7 @@ pub async fn prepare<F: Frontend>(
     if project.has_manifests() {
         let room =
             REQUEST_BYTES.saturating_sub(proto::types::StackSpec::from(&converted.stack).encoded_len());
-        converted.stack.release =
-            project.release(&converted.stack, options.prune, RELEASE_BYTES.min(room / 2));
+        converted.stack.release = project.release(&converted.stack, RELEASE_BYTES.min(room / 2));
     }
     if converted
         .stack

@@ -671,9 +671,9 @@ impl LoadedProject<'_> {
     }
 
     /// The release for the deploy of the whole converted `stack`, within `room` bytes; absent: the stack gets none.
-    pub(super) fn release(&self, stack: &StackSpec, prune: bool, room: usize) -> Option<Arc<Release>> {
-        // A followed stack loses its workloads only with `--prune`.
-        let keeps_parts = (self.is_commit() && !prune) || !self.options().selection.keys.is_empty();
+    pub(super) fn release(&self, stack: &StackSpec, room: usize) -> Option<Arc<Release>> {
+        // A command that names services removes no others.
+        let keeps_parts = !self.options().selection.keys.is_empty();
         let next = Some(&self.found.texts.next).filter(|_| self.has_manifests())?;
         next.release(stack, self.compose.manifest_hooks(), keeps_parts, room)
     }

@@ -202,7 +202,7 @@ pub(super) fn keep_inactive(stack: &mut StackSpec, stored: &[Arc<ServiceSpec>]) 
     }
 }
 
-/// Sends only those `unnamed` workloads that change, and starts none that is stopped. The guards judge the others as orphans.
+/// Sends only those `unnamed` workloads that change, and starts none that rests. The guards judge the others as orphans.
 pub(super) fn spare(converted: &mut Converted, unnamed: &BTreeMap<String, WorkloadFate>) {
     let stack = &mut converted.stack;
     let is_left = |name: &String| {
@@ -224,10 +224,7 @@ pub(super) fn spare(converted: &mut Converted, unnamed: &BTreeMap<String, Worklo
         starts.started.retain(|name| {
             matches!(
                 unnamed.get(name),
-                None | Some(WorkloadFate::Changed {
-                    is_stopped: false,
-                    ..
-                })
+                None | Some(WorkloadFate::Changed { rests: false, .. })
             )
         });
     }

@@ -10,7 +10,7 @@ use deploy::ProjectNode;
 use deploy::kubernetes::StoredObject;
 use model::job::RunState;
 use model::object::Service;
-use model::spec::{ServiceMode, ServiceSpec, StackSpec};
+use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec, StackSpec, VOLUME_SIZE_LABEL};
 use model::{ConfigId, SecretId};
 
 use super::frontend::StackError;
@@ -24,11 +24,8 @@ pub(super) enum WorkloadFate {
     Untouched,
     /// It is not sent, and keeps the old content of its secrets and configs.
     Kept,
-    /// It gets this spec. Unless it is stopped, a failed rollout is tried again.
-    Changed {
-        spec: Box<ServiceSpec>,
-        is_stopped: bool,
-    },
+    /// It gets this spec. Unless it `rests`, a failed rollout is tried again.
+    Changed { spec: Box<ServiceSpec>, rests: bool },
 }
 
 /// Decides about the workloads of the converted `stack` that the command does not name or change, by their names.
@@ -60,9 +57,8 @@ pub(super) fn decide(
     {
         if let Some((is, Some(live))) = find(&key)
             && has_completed(live)
-            && may_rest(is, live)
         {
-            fates.insert(is.name.clone(), WorkloadFate::Kept);
+            fates.insert(is.name.clone(), as_it_is(is, live));
         }
     }
 
@@ -86,36 +82,63 @@ pub(super) fn decide(
         })
     };
     let bases = [specs(stored)?, specs(&Vec::from_iter(neutral))?];
-    for (is, live) in keys.iter().filter_map(find) {
+    for (key, (is, live)) in keys.iter().filter_map(|key| Some((key, find(key)?))) {
         let (secrets, configs) = (is.task.secrets(), is.task.configs());
         let mut files = secrets
             .map(|used| &used.name)
             .chain(configs.map(|used| &used.name));
         let uses_named = files.any(|name| named.iter().any(|own| own.has_file(&project.name, name)));
+        let is_named_claim = |volume: &str| {
+            named
+                .iter()
+                .any(|own| own.volume(&project.name).as_deref() == Some(volume))
+        };
+        let uses_named = uses_named
+            || is
+                .task
+                .mounts()
+                .filter_map(Mount::disk_volume)
+                .any(|own| is_named_claim(own.name));
         let own = Vec::from_iter(bases.iter().flatten().filter(|was| was.name == is.name));
-        let fate = live.map_or(WorkloadFate::Untouched, |live| fate(&own, is, live, uses_named));
+        let fate = match live {
+            None => WorkloadFate::Untouched,
+            Some(live) if has_completed(live) && !is_hook(key) => as_it_is(is, live),
+            Some(live) => fate(&own, is, live, uses_named),
+        };
         fates.insert(is.name.clone(), fate);
     }
     Ok(fates)
 }
 
-fn has_completed(job: &Service) -> bool {
-    let last = job.job.as_ref().and_then(|job| job.runs.last());
-    last.is_some_and(|run| run.state == RunState::Completed)
+/// Sends a completed job with its present spec, and so with the old content of its secrets and configs.
+fn as_it_is(is: &ServiceSpec, job: &Service) -> WorkloadFate {
+    let mut spec = Box::new(ServiceSpec::clone(&job.spec));
+    spec.task.force_update = 0;
+    spec.task.depends_on.retain(|on| waits_for(is, &on.service));
+    WorkloadFate::Changed { spec, rests: true }
 }
 
-/// Whether a job can stay as it is. It cannot while it waits for a service that goes.
+fn has_completed(job: &Service) -> bool {
+    let last = job.job.as_ref().and_then(|job| job.runs.last());
+    job.spec.schedule.is_none() && last.is_some_and(|run| run.state == RunState::Completed)
+}
+
+fn waits_for(spec: &ServiceSpec, service: &str) -> bool {
+    spec.task.depends_on.iter().any(|on| on.service == service)
+}
+
+/// Whether a job can be left out. It cannot while it waits for a service that goes.
 fn may_rest(is: &ServiceSpec, live: &Service) -> bool {
-    let stays = |name: &String| is.task.depends_on.iter().any(|on| on.service == *name);
-    is.mode.is_job() && is.schedule.is_none() && live.spec.task.depends_on.iter().all(|on| stays(&on.service))
+    let mut awaited = live.spec.task.depends_on.iter();
+    is.mode.is_job() && is.schedule.is_none() && awaited.all(|on| waits_for(is, &on.service))
 }
 
 /// The workload gets all in which `is` differs from one of the `bases`: its earlier spec, and that without the named objects.
-fn fate(bases: &[&ServiceSpec], is: &ServiceSpec, live: &Service, uses_named_file: bool) -> WorkloadFate {
+fn fate(bases: &[&ServiceSpec], is: &ServiceSpec, live: &Service, uses_named: bool) -> WorkloadFate {
     if may_rest(is, live) {
         return WorkloadFate::Kept;
     }
-    if bases.iter().all(|was| *was == is) && !uses_named_file {
+    if bases.iter().all(|was| *was == is) && !uses_named {
         return WorkloadFate::Untouched;
     }
     // In a request, a name stands for the newest content, and a count above 0 forces an update.
@@ -123,13 +146,27 @@ fn fate(bases: &[&ServiceSpec], is: &ServiceSpec, live: &Service, uses_named_fil
     spec.task.secrets_mut().for_each(|used| used.id = SecretId::NIL);
     spec.task.configs_mut().for_each(|used| used.id = ConfigId::NIL);
     spec.task.force_update = 0;
+    // The manager adds the size of a claim.
+    let is_sized = |name: &str| {
+        is.task
+            .mounts()
+            .filter_map(Mount::disk_volume)
+            .any(|own| own.name == name && own.size.is_some())
+    };
+    for mount in spec.task.containers_mut().flat_map(|own| &mut own.mounts) {
+        if let MountKind::Volume { name, labels, .. } = &mut mount.kind
+            && !is_sized(name)
+        {
+            labels.remove(VOLUME_SIZE_LABEL);
+        }
+    }
     WorkloadFate::Changed {
         spec: Box::new(
             bases
                 .iter()
                 .fold(spec, |spec, was| merge::service(was, is, &spec)),
         ),
-        is_stopped: live.is_stopped,
+        rests: live.is_stopped,
     }
 }
 
@@ -173,7 +210,7 @@ mod tests {
             let [was, neutral, is] = [was, neutral, is].map(|color| spec("a", color, 1));
             let wanted = wanted.map_or(WorkloadFate::Untouched, |color| WorkloadFate::Changed {
                 spec: spec("b", color, 3).into(),
-                is_stopped: false,
+                rests: false,
             });
             let found = fate(&[&was, &neutral], &is, &live(spec("b", "green", 3)), uses_file);
             assert_eq!(found, wanted);

@@ -120,7 +120,7 @@ fn advice_for_unbounded(resource: QuotaResource) -> String {
         QuotaResource::Cpu => "cpus",
         QuotaResource::Memory | QuotaResource::Tasks => resource.flag(),
         QuotaResource::VolumeSpace => {
-            return "a volume without a size can fill a disk, so it fits no quota: set volumes.NAME.size, or volume-size in each --mount that writes to it. A claim needs resources.requests.storage. If it is older than the quota, first deploy it without other changes".to_owned();
+            return "a volume without a size can fill a disk, so it fits no quota: set volumes.NAME.size, or volume-size in each --mount that writes to it. A claim needs resources.requests.storage. If its workload is older than the quota, first deploy that workload without other changes".to_owned();
         }
     };
     format!(

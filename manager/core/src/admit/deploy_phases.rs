@@ -6,9 +6,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use model::job::RunState;
 use model::object::{ObjectKind, Service};
 use model::spec::{DeployPhase, Release, StackSpec};
 
+use super::hook_jobs::last_run;
 use crate::stacks::generated;
 use crate::state::{Kind, State};
 
@@ -40,7 +42,7 @@ fn keep_hooks(state: &State, stack: &mut StackSpec, new: &Release) {
     others.retain(|old| !sent.contains(&old.spec.name));
     let files = keep_files(state, stack, (&known, new), &others);
 
-    // The hooks of failed attempts go, if they have other names. They would fill a quota.
+    // The hooks of failed attempts go, if they have other names. They would fill a quota. One that still runs may end its work.
     let is_awaited = |name: &String| {
         let workloads = others
             .iter()
@@ -49,8 +51,17 @@ fn keep_hooks(state: &State, stack: &mut StackSpec, new: &Release) {
             .flat_map(|old| &old.spec.task.depends_on)
             .any(|on| on.service == *name)
     };
-    let is_left_over =
-        |name: &String| known.before_upgrade.contains(name) && !new.parts.contains(name) && !is_awaited(name);
+    let is_running = |name: &String| {
+        others
+            .iter()
+            .any(|job| job.spec.name == *name && last_run(job) == Some(RunState::Active))
+    };
+    let is_left_over = |name: &String| {
+        known.before_upgrade.contains(name)
+            && !new.parts.contains(name)
+            && !is_awaited(name)
+            && !is_running(name)
+    };
     let starts = stack.starts.get_or_insert_default();
     starts.kept = Vec::from_iter(others.iter().map(|old| old.spec.name.clone()));
     let gone = Vec::from_iter(starts.kept.extract_if(.., |name| is_left_over(name)));

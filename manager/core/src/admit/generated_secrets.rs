@@ -237,15 +237,20 @@ pub(super) fn keep_secrets_in_rollback(state: &State, stack: &mut StackSpec) -> 
         let is_text = present
             .get(&spec.name)
             .is_none_or(|last| last.spec.generated.is_none());
-        if is_text && !inner.is_empty() && inner.iter().all(|(old, new)| old == new || needs_no_escape(new)) {
+        let is_text = is_text && !inner.is_empty();
+        if is_text && inner.iter().all(|(old, new)| old == new || needs_no_escape(new)) {
             spec.data = inner
                 .iter()
                 .fold(whole.clone(), |all, (old, new)| all.replace(old, new))
                 .into();
-        } else if let Some(last) = kept_value(spec) {
+        } else if let Some(last) = kept_value(spec).or(present
+            .get(&spec.name)
+            .filter(|_| is_text)
+            .map(|last| &*last.spec))
+        {
             kept.extend((last.data != spec.data).then(|| spec.name.clone()));
             // The values of the target set another password, which the next deploy must not write in silence.
-            *spec = match spec.generated.is_none() && last.data != spec.data {
+            *spec = match spec.generated.is_none() && !is_text && last.data != spec.data {
                 true => Arc::unwrap_or_clone(generated::marked(last, RestoreStage::Restored, 0, &[])),
                 false => last.clone(),
             };

@@ -75,7 +75,7 @@ pub fn has_failed_hook(state: &State, stack: &str) -> bool {
         .any(|job| is_later(&job.spec.name) && last_run(job) == Some(RunState::Failed))
 }
 
-fn last_run(job: &Service) -> Option<RunState> {
+pub(super) fn last_run(job: &Service) -> Option<RunState> {
     Some(job.job.as_ref()?.runs.last()?.state)
 }
 
@@ -272,7 +272,9 @@ fn keep_completed_jobs(
         let Some(old) = old.filter(|old| is_settled(old)) else {
             continue;
         };
-        if runs == RUNS_AT_INSTALL {
+        let mut same = (*old.spec).clone();
+        (same.task.depends_on, same.task.force_update) = (spec.task.depends_on.clone(), 0);
+        if runs == RUNS_AT_INSTALL || same == *spec {
             let wanted = std::mem::replace(spec, (*old.spec).clone()).task.depends_on;
             // The job lets go of services that the files have dropped. As an update, this would repeat it.
             spec.task

@@ -53,9 +53,16 @@ pub(super) fn admit(state: &State, stack: &mut StackSpec) -> Result<(), Refusal>
     Ok(())
 }
 
-/// The names of the services, secrets and configs that a deploy takes out of its release.
+/// The names of the services, secrets and configs that a deploy takes out of its release. A commit removes only with `--prune`.
 pub(super) fn dropped<'a>(state: &'a State, stack: &StackSpec) -> BTreeSet<&'a String> {
-    let new = stack.release.as_ref().filter(|new| !new.content.0.is_empty());
+    let is_commit = stack
+        .source
+        .as_ref()
+        .is_some_and(|source| source.commit().is_some());
+    let new = stack
+        .release
+        .as_ref()
+        .filter(|new| !new.content.0.is_empty() && !is_commit);
     let known = state
         .release(&stack.namespace)
         .filter(|known| known.knows_objects());

@@ -105,7 +105,7 @@ pub fn deploy_stack(
         }
     }
     super::deploy_phases::narrow(state, &mut stack);
-    change.scratch.occasion.continues_revision = stack.phase != DeployPhase::Whole;
+    change.scratch.occasion.continues_revision = stack.release.is_some();
     change.deploy(stack, prune, now, ids)?;
     change.finish()
 }
@@ -487,7 +487,7 @@ impl<'a> StackUpdate<'a> {
             )
         } else {
             format!(
-                "{refusal}. Service {name} is not in the files any more: --remove-orphans (or --prune) removes it, and frees its ports"
+                "{refusal}. Service {name} is not in the files any more: with all files of the stack, --remove-orphans (or --prune) removes it, and frees its ports"
             )
         };
         Refusal::new(refusal.kind(), text)

@@ -745,7 +745,7 @@ fn a_refused_deploy_names_the_setting_of_a_network_and_the_orphan_with_a_port() 
     sim.deploys(publishing("shop_old"), false);
     let said = refusal(sim.tries(publishing("shop_new"), false));
     assert!(
-        said.contains("shop_old is not in the files any more: --remove-orphans"),
+        said.contains("shop_old is not in the files any more: with all files of the stack, --remove-orphans"),
         "{said}"
     );
     let mut stack = shop("one", "first");

@@ -74,7 +74,7 @@ fn hooks_before(request: &DeployStackRequest) -> Vec<String> {
 async fn send(
     client: &Client,
     mut request: DeployStackRequest,
-    before: &Before,
+    before: &mut Before,
     wait: &Wait,
 ) -> Result<ControlFlow<u8, DeployStackReply>, Fail> {
     let (hooks, mut control) = (hooks_before(&request), client.control());
@@ -93,15 +93,19 @@ async fn send(
     let code = outcome::follow_hooks(client, before, (&first, &hooks), wait).await;
     if !matches!(code, Ok(0)) {
         render::progress(
-            "The hooks have not completed, so the workloads and the stored values are the old ones. Other changes of the workloads wait until you repeat the command, or run `rswarm stack rollback`. --skip Job/NAME leaves a hook out",
+            "The hooks have not completed, so the workloads and the stored values are the old ones. Repeat the command, with --skip Job/NAME to leave a hook out. Before any other change, also of a Secret that a hook reads, run `rswarm stack rollback`",
         );
         return code.map(ControlFlow::Break);
     }
     request.stack.get_or_insert_default().set_phase(DeployPhase::Rest);
     request.check_index = None;
+    before
+        .of_release
+        .extend(first.changes.iter().map(|change| change.name.clone()));
     let rest = control.deploy_stack(request).await;
-    let rest =
-        rest.inspect_err(|_| render::progress("The hooks have run, but the workloads are not upgraded yet"));
+    let rest = rest.inspect_err(|_| {
+        render::progress("The hooks have run, but the workloads may not be upgraded: repeat the command")
+    });
     let mut rest = rest?.into_inner();
     rest.warnings.retain(|text| !first.warnings.contains(text));
     Ok(ControlFlow::Continue(rest))
@@ -138,7 +142,7 @@ pub(crate) async fn deploy(
     let has_passwords = secrets.any(|spec| spec.generated.is_some());
     let hint = has_passwords
         .then(|| format!("`rswarm stack passwords {name}` lists the generated passwords, and prints one"));
-    let reply = match send(client, request, &before, &args.waiting).await? {
+    let reply = match send(client, request, &mut before, &args.waiting).await? {
         ControlFlow::Continue(reply) => reply,
         ControlFlow::Break(code) => return Ok(code),
     };

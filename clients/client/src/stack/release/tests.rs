@@ -277,6 +277,43 @@ fn objects_of_another_namespace_are_not_those_of_the_stack() {
 }
 
 #[test]
+fn a_workload_gets_another_selector_only_together_with_its_service() {
+    let file = |text: String| deploy::Source {
+        name: String::new(),
+        text,
+    };
+    let workload = |app: &str| {
+        file(format!(
+            "{{apiVersion: apps/v1, kind: Deployment, metadata: {{name: a}}, spec: {{selector: {{matchLabels: {{app: {app}}}}}}}}}"
+        ))
+    };
+    let service = || file("{apiVersion: v1, kind: Service, metadata: {name: a}}".into());
+    for (files, passes) in [
+        (vec![workload("a")], true),
+        (vec![workload("b")], false),
+        (vec![workload("b"), service()], true),
+    ] {
+        let mut known = KnownRelease::default();
+        known.content.objects = objects_of(&[workload("a"), service()], &[], "").unwrap();
+        let inputs = ReleaseInputs {
+            machine: &Machine::of_process().unwrap(),
+            stack: "shop",
+            files: &files,
+            charts: &[],
+            choices: &ChartChoices::default(),
+            skip: &[],
+            new_secrets: NewSecrets {
+                stack: "shop",
+                names: &[],
+            },
+            renders_once: false,
+            is_whole: false,
+        };
+        assert_eq!(NextRelease::new(known, inputs).problems.is_empty(), passes);
+    }
+}
+
+#[test]
 fn a_release_that_is_too_large_keeps_only_its_values() {
     let mut next = NextRelease::default();
     let (name, text) = (

@@ -1,8 +1,10 @@
 //! Decides which stored options a `stack follow` may keep.
 
+use std::collections::BTreeSet;
+
 use model::Timestamp;
 use model::access::Role;
-use model::object::{Follow, FollowChange, FollowOption};
+use model::object::{Follow, FollowChange, FollowOption, ObjectKind, Service};
 
 use super::{Sight, is_of_admin};
 use crate::admit::{Refusal, RefusalKind};
@@ -21,6 +23,18 @@ pub fn keep_options(
     let name = wanted.name.clone();
     sight.require(Role::Deploy, Some(&name))?;
     let Some(old) = sight.state.follow(false, &name) else {
+        // The manifests that were deployed by hand may reach other stacks.
+        if let Some(new) = &mut wanted.repository
+            && !change.replaced.contains(&FollowOption::Reach)
+            && sight
+                .state
+                .release(&name)
+                .is_some_and(|release| release.knows_objects())
+        {
+            let services = sight.state.stack_objects(&name).filter_map(Service::of);
+            let reach = BTreeSet::from_iter(services.flat_map(|own| own.spec.discovery.reach.clone()));
+            new.reach = Vec::from_iter(reach);
+        }
         let text = format!("stack {name:.80} follows no repository: run `rswarm stack follow URL STACK`");
         return change
             .replaced

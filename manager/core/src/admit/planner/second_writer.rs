@@ -22,11 +22,6 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
     let is_started = |name| stack.starts.iter().any(|starts| starts.started.contains(name));
     let kept = case.last.iter().filter(|spec| is_kept(stack, &spec.name));
     writers.extend(kept.filter(|spec| is_started(&spec.name)).map(|spec| &**spec));
-    // Manifests may be only a part of their stack, and the option would remove all the rest.
-    let way_out = match stack.release {
-        Some(_) => "remove the old one first, or deploy all files with --prune",
-        None => "add --remove-orphans",
-    };
     let mut reasons = Vec::new();
     let objects = state.stack_objects(request.name).filter(|o| !o.is_one_off());
     for orphan in objects.filter_map(Service::of) {
@@ -44,7 +39,7 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
                 begun.retain(|is| !is.is_among(&had));
             }
             reasons.extend(begun.first().map(|place| format!(
-                "service {} would write to {} beside service {}, which is not in these files, and runs or can be started. Two writers can destroy the data. If the service was renamed, {way_out}; if both are meant to run, deploy their files together",
+                "service {} would write to {} beside service {}, which is not in these files, and runs or can be started. Two writers can destroy the data. If the service was renamed, give all files of the stack and add --remove-orphans; if both are meant to run, deploy their files together",
                 new.name,
                 place.describe(state),
                 orphan.spec.name
