@@ -33,6 +33,17 @@ pub(super) fn outcome(service: &Service, by_hand: bool) -> Option<Outcome> {
         });
     };
     let ended = run.ended_at?;
+    if matches!(
+        service.spec.mode,
+        ServiceMode::ReplicatedJob { completions: 0, .. }
+    ) && run.state == RunState::Failed
+        && !by_hand
+    {
+        return Some(Outcome {
+            text: "job skipped: it has 0 replicas".into(),
+            code: 0,
+        });
+    }
     if let (ServiceMode::ReplicatedJob { completions, .. }, None) =
         (&service.spec.mode, &service.spec.schedule)
         && run.completed + run.failed < *completions

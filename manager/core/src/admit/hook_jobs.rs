@@ -72,7 +72,7 @@ pub fn has_failed_hook(state: &State, stack: &str) -> bool {
     let is_later = |name| release.deploy_hooks.contains(name) && !release.before_upgrade.contains(name);
     let jobs = own_services(state, stack);
     jobs.iter()
-        .any(|job| is_later(&job.spec.name) && last_run(job) == Some(RunState::Failed))
+        .any(|job| is_later(&job.spec.name) && !is_skipped(job) && last_run(job) == Some(RunState::Failed))
 }
 
 pub(super) fn last_run(job: &Service) -> Option<RunState> {
@@ -235,13 +235,13 @@ pub(super) fn is_settled(service: &Service) -> bool {
         && last_run(service) == Some(RunState::Completed)
 }
 
+fn is_skipped(job: &Service) -> bool {
+    matches!(job.spec.mode, ServiceMode::ReplicatedJob { completions: 0, .. })
+}
+
 /// Whether a job for installs was neither skipped nor completed.
 fn is_unfinished(service: &Service) -> bool {
-    let is_skipped = matches!(
-        service.spec.mode,
-        ServiceMode::ReplicatedJob { completions: 0, .. }
-    );
-    runs_at(&service.spec, RUNS_AT_INSTALL) && !is_skipped && !is_settled(service)
+    runs_at(&service.spec, RUNS_AT_INSTALL) && !is_skipped(service) && !is_settled(service)
 }
 
 /// Keeps a request from repeating the completed jobs with [`RUNS_LABEL`], unless it forces them or `repeats` names them.
