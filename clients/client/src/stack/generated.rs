@@ -133,7 +133,7 @@ fn check_names(keys: &[SecretKey<'_>], how: &Rendering<'_>) -> Result<(), (Strin
         let why = if named.is_empty() {
             "the files have no such secret: write the name of a Secret, or a name that `rswarm secret ls` shows"
         } else if how.has_chart && !how.has_values && !how.is_commit && named.iter().all(is_fixed) {
-            "the files or the stored values set it, so the chart makes up no new one: change it there, or add --reuse-values --set KEY= to get a generated one"
+            "the files or the stored values set it, so the chart makes up no new one: change it there, or empty that value of the chart with --reuse-values --set VALUE= to get a generated one"
         } else if named.iter().any(is_parted) {
             "it may belong to another generated key of its Secret, as a hash does to its password, or a certificate to its key: name both, or the whole Secret"
         } else {

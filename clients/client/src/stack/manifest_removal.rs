@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use deploy::kubernetes::StoredObject;
 use proto::control::DeployStackRequest;
-use proto::types::Kind;
 
 use super::chart::Chart;
 use super::frontend::{Frontend, NoMessages, StackError};
@@ -22,7 +21,7 @@ pub struct ManifestRemoval {
     pub unlisted: BTreeSet<String>,
     /// The stored objects that go, each as `KIND/NAME`.
     pub objects: Vec<String>,
-    /// The stored objects that stay, and the secrets of the stack that are from none.
+    /// The stored objects that stay.
     pub others: Vec<String>,
     /// The volumes of the claims that the files name.
     pub claims: BTreeSet<String>,
@@ -59,18 +58,8 @@ pub async fn manifest_removal<F: Frontend>(
         titles.contains(&object.title()) || charts.iter().any(|chart| chart.name == object.chart)
     };
     let (objects, others): (Vec<_>, Vec<_>) = known.content.objects.iter().partition(|object| goes(object));
-    let [objects, mut others] =
+    let [objects, others] =
         [objects, others].map(|all| Vec::from_iter(all.into_iter().map(StoredObject::title)));
-    // Somebody has created these by hand, such as the password of the backups.
-    let secrets = client.list(Kind::Secret, &[super::label(&stack)]).await?;
-    let by_hand = secrets
-        .iter()
-        .filter(|own| !known.parts().iter().any(|name| name == own.name()));
-    others.extend(
-        by_hand
-            .filter(|_| !objects.is_empty())
-            .map(|own| format!("secret {}", own.name())),
-    );
     let keys = of_files.iter().flat_map(StoredObject::possible_keys);
     let unlisted = &BTreeSet::from_iter(keys.map(|key| deploy::service_name(&stack, &key))) & &known.unlisted;
     let has_unlisted_rest = unlisted != known.unlisted;

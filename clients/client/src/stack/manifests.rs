@@ -296,7 +296,7 @@ impl ProjectTexts {
                 .iter()
                 .filter(|own| !self.next.staying[0].contains(own))
         };
-        if !known.unlisted.is_empty() && !given().any(StoredObject::is_workload) {
+        if !known.unlisted.is_empty() && !self.next.is_whole && !given().any(StoredObject::is_workload) {
             let names = Vec::from_iter(known.unlisted.iter().map(String::as_str)).join(", ");
             out.warn(&format!("these services get nothing from the files, because the cluster has not stored their manifests: {names:.1000}. Add their files"));
         }

@@ -44,6 +44,8 @@ pub(super) struct NextRelease {
     is_new_revision: bool,
     /// Whether the hooks run before the rest is deployed. A commit is deployed in one step, because no command waits for it.
     has_phases: bool,
+    /// Whether the deploy removes all that its files lack.
+    pub(super) is_whole: bool,
     /// The `NOTES.txt` of the charts.
     pub(super) notes: String,
     pub(super) problems: Vec<Problem>,
@@ -80,6 +82,7 @@ impl NextRelease {
         let mut next = Self::without(known, |_| false);
         next.is_new_revision = !inputs.charts.is_empty() && !inputs.machine.is_commit();
         next.has_phases = next.known.is_installed && !inputs.machine.is_commit();
+        next.is_whole = inputs.is_whole;
         next.sources = [inputs.files.to_vec(), inputs.files.to_vec()];
         let mut stored = [next.content.objects.clone(), next.content.objects.clone()];
         let mut given = vec![objects_of(inputs.files, inputs.skip, "")];
@@ -120,14 +123,19 @@ impl NextRelease {
         }));
         next.staying = stored.map(|objects| staying(objects, &given, &charts, inputs.is_whole));
         // The Services and policies that stay would lose the pods.
-        let selects = |own: &StoredObject| ["Service", "NetworkPolicy"].contains(&own.kind.as_str());
+        let selects = |own: &StoredObject| {
+            !own.outlives_chart && ["Service", "NetworkPolicy"].contains(&own.kind.as_str())
+        };
         let earlier = &next.known.content.objects;
         let moved = given
             .iter()
             .find(|new| earlier.iter().any(|old| new.changes_selector_of(old)));
-        if let Some(new) = moved.filter(|_| next.staying[0].iter().any(selects)) {
-            let why = "its selector differs from the deployed one, so Services and policies could lose its pods. Give all files of the stack, or their kustomization";
-            next.problems.push(problem_of(new.title(), why.into()));
+        if let Some((new, old)) = moved.zip(next.staying[0].iter().find(|own| selects(own))) {
+            let why = format!(
+                "its selector differs from the deployed one, so {} could lose its pods. Give all files of the stack or their kustomization, with --prune if that object is gone",
+                old.title()
+            );
+            next.problems.push(problem_of(new.title(), why));
         }
         next.content.objects = [given, next.staying[0].clone()].concat();
         next.content.objects.sort_by_key(StoredObject::title);

@@ -325,6 +325,7 @@ pub async fn prepare<F: Frontend>(
             .await?;
         }
     }
+    let merged = selection::take_changed(&mut converted, unnamed);
     let deploy = Deploy {
         image_mounts: &converted.image_mounts,
         removed: &removed,
@@ -347,11 +348,9 @@ pub async fn prepare<F: Frontend>(
         stack
             .services
             .extend(only_scaled.iter().map(proto::types::ServiceSpec::from));
-        for sent in &mut stack.services {
-            if let Some(WorkloadFate::Changed { spec, .. }) = unnamed.get(&sent.name) {
-                *sent = spec.as_ref().into();
-                request.keep_images.push(spec.name.clone());
-            }
+        for spec in &merged {
+            stack.services.push(spec.into());
+            request.keep_images.push(spec.name.clone());
         }
     }
     Ok(Some(request))

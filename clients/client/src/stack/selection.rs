@@ -230,6 +230,25 @@ pub(super) fn spare(converted: &mut Converted, unnamed: &BTreeMap<String, Worklo
     }
 }
 
+/// Takes the `unnamed` workloads that change out of a deploy, and returns their new specs. These have their images already.
+pub(super) fn take_changed(
+    converted: &mut Converted,
+    mut unnamed: BTreeMap<String, WorkloadFate>,
+) -> Vec<ServiceSpec> {
+    let (mut specs, mut stays) = (Vec::new(), Vec::new());
+    for sent in &converted.stack.services {
+        let fate = unnamed.remove(&sent.name);
+        stays.push(fate.is_none());
+        if let Some(WorkloadFate::Changed { spec, .. }) = fate {
+            specs.push(*spec);
+        }
+    }
+    keep(&mut converted.stack.services, &stays);
+    keep(&mut converted.images, &stays);
+    keep(&mut converted.image_mounts, &stays);
+    specs
+}
+
 /// Whether `other` defines or answers a login of `spec`.
 fn asks_for_login(spec: &ServiceSpec, other: &ServiceSpec) -> bool {
     let of_routes = spec.routes.iter().filter_map(|route| route.auth.as_ref());

@@ -7,6 +7,8 @@ use model::quota::QuotaResource;
 use model::spec::{MountKind, ServiceSpec, StackSpec, VOLUME_SIZE_LABEL};
 use model::{ServiceId, template};
 
+use super::hook_jobs::is_settled;
+use crate::network::routes::service_named;
 use crate::schedule::quota::policy_for;
 use crate::state::State;
 
@@ -16,10 +18,14 @@ pub(super) fn apply(state: &State, stack: &mut StackSpec) {
     if policy.is_some_and(|policy| policy.quota.contains_key(&QuotaResource::VolumeSpace)) {
         let wanted =
             |name: &str, size: Option<u64>| stack.claim_sizes.get(name).copied().filter(|_| size.is_none());
-        stack
-            .services
-            .iter_mut()
-            .for_each(|spec| write(state, spec, wanted));
+        // A size would be a change of a completed job, and repeat it.
+        let has_completed = |spec: &ServiceSpec| {
+            service_named(state, &spec.name)
+                .is_some_and(|old| is_settled(old) && old.spec.task.runs_like(&spec.task))
+        };
+        for spec in stack.services.iter_mut().filter(|spec| !has_completed(spec)) {
+            write(state, spec, wanted);
+        }
     }
 }
 

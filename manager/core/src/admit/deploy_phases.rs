@@ -42,7 +42,7 @@ fn keep_hooks(state: &State, stack: &mut StackSpec, new: &Release) {
     others.retain(|old| !sent.contains(&old.spec.name));
     let files = keep_files(state, stack, (&known, new), &others);
 
-    // The hooks of failed attempts go, if they have other names. They would fill a quota. One that still runs may end its work.
+    // The hooks of failed attempts go, if they have other names. They would fill a quota. One that still runs goes only with the rest.
     let is_awaited = |name: &String| {
         let workloads = others
             .iter()

@@ -32,6 +32,8 @@ pub fn keep_options(
                 .is_some_and(|release| release.knows_objects())
         {
             let services = sight.state.stack_objects(&name).filter_map(Service::of);
+            // A completed job keeps its old spec.
+            let services = services.filter(|own| !own.spec.mode.is_job());
             let reach = BTreeSet::from_iter(services.flat_map(|own| own.spec.discovery.reach.clone()));
             new.reach = Vec::from_iter(reach);
         }
