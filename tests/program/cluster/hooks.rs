@@ -140,7 +140,7 @@ pub(crate) fn hooks_run_around_a_task(bed: &Bed) -> Outcome {
     let stepping = app(bed)?;
     equal("steps that run", stepping.len(), 1)?;
     bed.host(2).kill();
-    bed.host(2).boot()?;
+    bed.host(2).start()?;
     bed.settled(1, 1)?;
     until("the step runs anew", PATIENCE, || {
         let now = app(bed)?;

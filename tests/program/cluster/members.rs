@@ -196,7 +196,7 @@ pub(crate) fn hosts_have_other_addresses(bed: &Bed) -> Outcome {
     }
     // One notices it when it starts, the others while they run.
     follower.stop();
-    follower.boot()?;
+    follower.start()?;
     bed.settled(3, 1)?;
     let leader = bed.leader()?;
     moves(leader, 100 + leader.number)?;
