@@ -12,6 +12,7 @@ mod data;
 mod documents;
 mod field;
 mod gateways;
+mod hook_events;
 mod hooks;
 mod ingresses;
 mod kinds;

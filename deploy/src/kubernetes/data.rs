@@ -123,7 +123,7 @@ impl StackDraft<'_> {
         }
         let name = name_in_cluster(self.options.stack, &key);
         self.hook_files
-            .extend(super::kinds::precedes_upgrade(object).then(|| name.clone()));
+            .extend(super::hook_events::precedes_upgrade(object).then(|| name.clone()));
         if name != format!("{}_{key}", self.options.stack) {
             declared.put("name", at, &name);
         }

@@ -1,6 +1,6 @@
 //! Orders the jobs that are hooks of Helm or Argo CD, with `depends_on`.
 
-use super::kinds::{hook_events, is_deploy_hook, is_rollback_hook, precedes_upgrade};
+use super::hook_events::{hook_events, is_deploy_hook, is_rollback_hook, precedes_upgrade};
 use super::{ManifestHooks, StackDraft, Workload};
 use crate::node::YamlValue;
 

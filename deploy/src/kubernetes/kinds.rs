@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use super::KubeObject;
 use super::field::{Field, FieldLog};
+use super::hook_events::{hook_events, is_deploy_hook, is_rollback_hook};
 use super::workloads::may_get_token;
 use crate::node::{Position, YamlNode};
 use crate::normalise::nearest;
@@ -79,45 +80,6 @@ pub fn served_kinds() -> impl Iterator<Item = (&'static str, &'static str)> {
         .iter()
         .filter(|row| !["cert-manager.io/v1", "kustomize.config.k8s.io/v1beta1"].contains(&row.0));
     rows.flat_map(|(version, kinds, _)| kinds.split(' ').map(|kind| (*version, kind)))
-}
-
-/// The events of Helm and Argo CD that are part of a deploy.
-const DEPLOY_EVENTS: [&str; 7] = [
-    "pre-install",
-    "pre-upgrade",
-    "post-install",
-    "post-upgrade",
-    "PreSync",
-    "Sync",
-    "PostSync",
-];
-
-/// The events at which an object is a hook; none for other objects.
-pub(super) fn hook_events(object: KubeObject<'_>) -> Vec<&str> {
-    let of = |key| object.annotations().get(key).text();
-    let events = of("helm.sh/hook").or_else(|| of("argocd.argoproj.io/hook"));
-    events.map_or(Vec::new(), |events| events.split(',').map(str::trim).collect())
-}
-
-/// Whether an object is a hook that a deploy runs.
-pub(super) fn is_deploy_hook(object: KubeObject<'_>) -> bool {
-    hook_events(object)
-        .iter()
-        .any(|event| DEPLOY_EVENTS.contains(event))
-}
-
-/// Whether an object is a hook that comes before the other objects of an upgrade.
-pub(super) fn precedes_upgrade(object: KubeObject<'_>) -> bool {
-    hook_events(object)
-        .iter()
-        .any(|event| ["pre-upgrade", "PreSync"].contains(event))
-}
-
-/// Whether an object is a hook that a rollback runs.
-pub(super) fn is_rollback_hook(object: KubeObject<'_>) -> bool {
-    hook_events(object)
-        .iter()
-        .any(|event| ["pre-rollback", "post-rollback"].contains(event))
 }
 
 /// The objects of the documents, without the skipped ones.

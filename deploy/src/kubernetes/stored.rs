@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::field::FieldLog;
+use super::hook_events::hook_events;
 use super::{KubeObject, claims, data, documents, hooks, kinds, workloads};
 use crate::files::Source;
 use crate::node::{Position, YamlNode, YamlValue};
@@ -47,7 +48,7 @@ pub fn objects_of(
             set_data(&mut tree, entries.map(|entry| (entry.key, entry.bytes())));
         }
         let is_kept = object.annotations().get("helm.sh/resource-policy").text() == Some("keep");
-        let is_hook = !kinds::hook_events(object).is_empty() && !["Job", "Pod"].contains(&object.kind);
+        let is_hook = !hook_events(object).is_empty() && !["Job", "Pod"].contains(&object.kind);
         Some(StoredObject {
             kind: object.kind.to_owned(),
             name: object.name.to_owned(),

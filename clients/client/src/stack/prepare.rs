@@ -255,7 +255,7 @@ pub async fn prepare<F: Frontend>(
                 spec.name
             ));
         }
-        selection::spare(&mut converted, &unnamed);
+        unnamed_workloads::spare(&mut converted, &unnamed);
         // A followed stack has only the profiles of its record, so `--prune` removes the others.
         if !is_commit {
             selection::keep_inactive(&mut converted.stack, &stored);
@@ -325,7 +325,7 @@ pub async fn prepare<F: Frontend>(
             .await?;
         }
     }
-    let merged = selection::take_changed(&mut converted, unnamed);
+    let merged = unnamed_workloads::take_changed(&mut converted, unnamed);
     let deploy = Deploy {
         image_mounts: &converted.image_mounts,
         removed: &removed,

@@ -1,6 +1,6 @@
 //! Reduces a deploy to the selected services, and applies the options of `up` to them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use deploy::Converted;
@@ -8,7 +8,6 @@ use model::spec::{RouteAuth, ServiceMode, ServiceSpec, StackSpec, Starts};
 
 use super::frontend::StackError;
 use super::outline::{CommandWords, ProjectOutline};
-use super::unnamed_workloads::WorkloadFate;
 
 /// What the deploy of a Compose project starts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -202,53 +201,6 @@ pub(super) fn keep_inactive(stack: &mut StackSpec, stored: &[Arc<ServiceSpec>]) 
     }
 }
 
-/// Sends only those `unnamed` workloads that change, and starts none that rests. The guards judge the others as orphans.
-pub(super) fn spare(converted: &mut Converted, unnamed: &BTreeMap<String, WorkloadFate>) {
-    let stack = &mut converted.stack;
-    let is_left = |name: &String| {
-        matches!(
-            unnamed.get(name),
-            Some(WorkloadFate::Untouched | WorkloadFate::Kept)
-        )
-    };
-    let is_sent = Vec::from_iter(stack.services.iter().map(|spec| !is_left(&spec.name)));
-    keep(&mut stack.services, &is_sent);
-    keep(&mut converted.images, &is_sent);
-    keep(&mut converted.image_mounts, &is_sent);
-    if let Some(facts) = &mut stack.facts {
-        facts.services.retain(|service| !is_left(&service.name));
-    }
-    if let Some(starts) = &mut stack.starts {
-        let kept = unnamed.iter().filter(|(_, fate)| **fate == WorkloadFate::Kept);
-        starts.kept.extend(kept.map(|(name, _)| name.clone()));
-        starts.started.retain(|name| {
-            matches!(
-                unnamed.get(name),
-                None | Some(WorkloadFate::Changed { rests: false, .. })
-            )
-        });
-    }
-}
-
-/// Takes the `unnamed` workloads that change out of a deploy, and returns their new specs. These have their images already.
-pub(super) fn take_changed(
-    converted: &mut Converted,
-    mut unnamed: BTreeMap<String, WorkloadFate>,
-) -> Vec<ServiceSpec> {
-    let (mut specs, mut stays) = (Vec::new(), Vec::new());
-    for sent in &converted.stack.services {
-        let fate = unnamed.remove(&sent.name);
-        stays.push(fate.is_none());
-        if let Some(WorkloadFate::Changed { spec, .. }) = fate {
-            specs.push(*spec);
-        }
-    }
-    keep(&mut converted.stack.services, &stays);
-    keep(&mut converted.images, &stays);
-    keep(&mut converted.image_mounts, &stays);
-    specs
-}
-
 /// Whether `other` defines or answers a login of `spec`.
 fn asks_for_login(spec: &ServiceSpec, other: &ServiceSpec) -> bool {
     let of_routes = spec.routes.iter().filter_map(|route| route.auth.as_ref());
@@ -292,7 +244,8 @@ fn check_moves(
     Ok(())
 }
 
-fn keep<T>(list: &mut Vec<T>, is_kept: &[bool]) {
+/// Keeps the items whose places are true in `is_kept`.
+pub(super) fn keep<T>(list: &mut Vec<T>, is_kept: &[bool]) {
     let mut is_kept = is_kept.iter();
     list.retain(|_| is_kept.next() == Some(&true));
 }

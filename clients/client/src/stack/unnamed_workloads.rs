@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use deploy::ProjectNode;
 use deploy::kubernetes::StoredObject;
+use deploy::{Converted, ProjectNode};
 use model::job::RunState;
 use model::object::Service;
 use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec, StackSpec, VOLUME_SIZE_LABEL};
@@ -16,6 +16,7 @@ use model::{ConfigId, SecretId};
 use super::frontend::StackError;
 use super::merge;
 use super::project::LoadedProject;
+use super::selection::keep;
 
 /// What happens to a workload of an earlier deploy.
 #[derive(Debug, PartialEq)]
@@ -168,6 +169,53 @@ fn fate(bases: &[&ServiceSpec], is: &ServiceSpec, live: &Service, uses_named: bo
         ),
         rests: live.is_stopped,
     }
+}
+
+/// Sends only those `unnamed` workloads that change, and starts none that rests. The guards judge the others as orphans.
+pub(super) fn spare(converted: &mut Converted, unnamed: &BTreeMap<String, WorkloadFate>) {
+    let stack = &mut converted.stack;
+    let is_left = |name: &String| {
+        matches!(
+            unnamed.get(name),
+            Some(WorkloadFate::Untouched | WorkloadFate::Kept)
+        )
+    };
+    let is_sent = Vec::from_iter(stack.services.iter().map(|spec| !is_left(&spec.name)));
+    keep(&mut stack.services, &is_sent);
+    keep(&mut converted.images, &is_sent);
+    keep(&mut converted.image_mounts, &is_sent);
+    if let Some(facts) = &mut stack.facts {
+        facts.services.retain(|service| !is_left(&service.name));
+    }
+    if let Some(starts) = &mut stack.starts {
+        let kept = unnamed.iter().filter(|(_, fate)| **fate == WorkloadFate::Kept);
+        starts.kept.extend(kept.map(|(name, _)| name.clone()));
+        starts.started.retain(|name| {
+            matches!(
+                unnamed.get(name),
+                None | Some(WorkloadFate::Changed { rests: false, .. })
+            )
+        });
+    }
+}
+
+/// Takes the `unnamed` workloads that change out of a deploy, and returns their new specs. These have their images already.
+pub(super) fn take_changed(
+    converted: &mut Converted,
+    mut unnamed: BTreeMap<String, WorkloadFate>,
+) -> Vec<ServiceSpec> {
+    let (mut specs, mut stays) = (Vec::new(), Vec::new());
+    for sent in &converted.stack.services {
+        let fate = unnamed.remove(&sent.name);
+        stays.push(fate.is_none());
+        if let Some(WorkloadFate::Changed { spec, .. }) = fate {
+            specs.push(*spec);
+        }
+    }
+    keep(&mut converted.stack.services, &stays);
+    keep(&mut converted.images, &stays);
+    keep(&mut converted.image_mounts, &stays);
+    specs
 }
 
 /// Gives a workload whose manifest has no `replicas` those that it has now.

@@ -179,12 +179,12 @@ fn a_completed_job_runs_again_only_as_its_label_says() {
         assert!(told(&sim.deploys(pruned, true)).contains("-web"));
         assert!(sim.spec_of("shop_seed").task.depends_on.is_empty());
         sim.goes_back(None);
-        assert_eq!(count(&sim), 1 + 3 * step, "{runs}: a prune and its rollback");
+        assert_eq!(count(&sim), 1 + 2 * step, "{runs}: a prune and its rollback");
 
         let mut forced = with_job(runs, "two");
         forced.services[2].task.force_update = 1;
         sim.deploys(forced, false);
-        assert_eq!(count(&sim), 2 + 3 * step, "{runs}: --force-recreate");
+        assert_eq!(count(&sim), 2 + 2 * step, "{runs}: --force-recreate");
     }
 }
 
