@@ -15,7 +15,7 @@ use crate::calls::Client;
 
 /// The part of a stack that some manifests name.
 pub struct ManifestRemoval {
-    /// The names of the services that go with their stored objects.
+    /// The names of the services that go with their stored objects, unless the whole stack goes.
     pub services: BTreeSet<String>,
     /// The names of the other services that go. The cluster has not stored their manifests, so only their workloads are known.
     pub unlisted: BTreeSet<String>,
@@ -83,16 +83,14 @@ pub async fn manifest_removal<F: Frontend>(
     let claims = named.filter_map(|object| object.volume(&stack)).collect();
     let is_all = !objects.is_empty() && others.is_empty() && !has_unlisted_rest;
     let (mut services, mut request) = (BTreeSet::new(), None);
-    if !objects.is_empty() {
-        services.extend(known.parts().iter().cloned());
-    }
-    // The cause speaks of a deploy.
+    // The error names only a deploy, which the user has not asked for.
     let explain = |_: &F::Error| {
         frontend.warn(
             "nothing was removed, because the deploy of the remaining objects has failed. They may need those of the files",
         )
     };
     if !objects.is_empty() && !is_all {
+        services.extend(known.parts().iter().cloned());
         let needed = |why| {
             StackError::Refused(format!(
                 "nothing was removed, because other objects need those of the files. Name their files too, or change them first:\n{why}"

@@ -289,14 +289,8 @@ impl ProjectTexts {
                 Some(_) | None => {}
             }
         }
-        let given = || {
-            self.next
-                .content
-                .objects
-                .iter()
-                .filter(|own| !self.next.staying[0].contains(own))
-        };
-        if !known.unlisted.is_empty() && !self.next.is_whole && !given().any(StoredObject::is_workload) {
+        let names_workload = self.next.named_objects().any(StoredObject::is_workload);
+        if !known.unlisted.is_empty() && !self.next.is_whole && !names_workload {
             let names = Vec::from_iter(known.unlisted.iter().map(String::as_str)).join(", ");
             out.warn(&format!("these services get nothing from the files, because the cluster has not stored their manifests: {names:.1000}. Add their files"));
         }

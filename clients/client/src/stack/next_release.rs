@@ -142,6 +142,14 @@ impl NextRelease {
         next
     }
 
+    /// The objects of the files and charts of the command.
+    pub(super) fn named_objects(&self) -> impl Iterator<Item = &StoredObject> {
+        self.content
+            .objects
+            .iter()
+            .filter(|own| !self.staying[0].contains(own))
+    }
+
     /// Returns the documents of the first rendering.
     fn add_chart(
         &mut self,

@@ -137,9 +137,7 @@ impl ServiceSelection {
         }
         starts.stops_changed = start == Start::Nothing;
         starts.skips_dependencies = self.no_deps;
-        keep(services, &is_sent);
-        keep(&mut converted.images, &is_sent);
-        keep(&mut converted.image_mounts, &is_sent);
+        keep_services(converted, &is_sent);
         converted.stack.starts = (start != Start::Failed).then_some(starts);
         Ok(only_scaled)
     }
@@ -244,8 +242,14 @@ fn check_moves(
     Ok(())
 }
 
-/// Keeps the items whose places are true in `is_kept`.
-pub(super) fn keep<T>(list: &mut Vec<T>, is_kept: &[bool]) {
+/// Keeps the services whose places are true in `is_kept`, each with its images and their mounts.
+pub(super) fn keep_services(converted: &mut Converted, is_kept: &[bool]) {
+    keep(&mut converted.stack.services, is_kept);
+    keep(&mut converted.images, is_kept);
+    keep(&mut converted.image_mounts, is_kept);
+}
+
+fn keep<T>(list: &mut Vec<T>, is_kept: &[bool]) {
     let mut is_kept = is_kept.iter();
     list.retain(|_| is_kept.next() == Some(&true));
 }

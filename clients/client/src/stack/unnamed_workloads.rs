@@ -16,7 +16,7 @@ use model::{ConfigId, SecretId};
 use super::frontend::StackError;
 use super::merge;
 use super::project::LoadedProject;
-use super::selection::keep;
+use super::selection::keep_services;
 
 /// What happens to a workload of an earlier deploy.
 #[derive(Debug, PartialEq)]
@@ -38,7 +38,7 @@ pub(super) fn decide(
 ) -> Result<BTreeMap<String, WorkloadFate>, StackError> {
     let next = project.next_release();
     let (stored, staying) = (&next.known.content.objects, &next.staying[0]);
-    let named = Vec::from_iter(next.content.objects.iter().filter(|own| !staying.contains(own)));
+    let named = Vec::from_iter(next.named_objects());
     let find = |key: &String| {
         let name = deploy::service_name(&project.name, key);
         let is = stack.services.iter().find(|spec| spec.name == name)?;
@@ -173,17 +173,15 @@ fn fate(bases: &[&ServiceSpec], is: &ServiceSpec, live: &Service, uses_named: bo
 
 /// Sends only those `unnamed` workloads that change, and starts none that rests. The guards judge the others as orphans.
 pub(super) fn spare(converted: &mut Converted, unnamed: &BTreeMap<String, WorkloadFate>) {
-    let stack = &mut converted.stack;
     let is_left = |name: &String| {
         matches!(
             unnamed.get(name),
             Some(WorkloadFate::Untouched | WorkloadFate::Kept)
         )
     };
-    let is_sent = Vec::from_iter(stack.services.iter().map(|spec| !is_left(&spec.name)));
-    keep(&mut stack.services, &is_sent);
-    keep(&mut converted.images, &is_sent);
-    keep(&mut converted.image_mounts, &is_sent);
+    let is_sent = Vec::from_iter(converted.stack.services.iter().map(|spec| !is_left(&spec.name)));
+    keep_services(converted, &is_sent);
+    let stack = &mut converted.stack;
     if let Some(facts) = &mut stack.facts {
         facts.services.retain(|service| !is_left(&service.name));
     }
@@ -212,9 +210,7 @@ pub(super) fn take_changed(
             specs.push(*spec);
         }
     }
-    keep(&mut converted.stack.services, &stays);
-    keep(&mut converted.images, &stays);
-    keep(&mut converted.image_mounts, &stays);
+    keep_services(converted, &stays);
     specs
 }
 
