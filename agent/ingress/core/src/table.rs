@@ -126,7 +126,11 @@ impl ProxyRoute {
             .as_ref()
             .map_or("", |rules| rules.add_prefix.trim_end_matches('/'));
         let stripped = if self.strip_path { self.path.as_str() } else { "" };
-        [prefix, strip_route_path(stripped, path).unwrap_or(path)]
+        match strip_route_path(stripped, path).unwrap_or(path) {
+            // The client has sent no final slash, and the prefix may name a file.
+            "/" if !prefix.is_empty() && !path.ends_with('/') => [prefix, ""],
+            rest => [prefix, rest],
+        }
     }
 
     /// Whether a path whose normal form has chosen this route may reach the backend as it was sent.
@@ -400,6 +404,24 @@ mod tests {
         ] {
             let found = table.find_route(host, path).map(|route| route.id.as_str());
             assert_eq!(found, wanted, "{host}{path}");
+        }
+    }
+
+    #[test]
+    fn a_replaced_path_ends_with_a_slash_only_if_the_client_has_sent_one() {
+        for (prefix, sent, wanted) in [
+            ("/new", "/old", "/new"),
+            ("/new", "/old/", "/new/"),
+            ("/new", "/old/x", "/new/x"),
+            ("", "/old", "/"),
+        ] {
+            let mut route = ProxyRoute {
+                path: "/old".into(),
+                strip_path: true,
+                ..ProxyRoute::default()
+            };
+            route.rules.get_or_insert_default().add_prefix = prefix.into();
+            assert_eq!(route.backend_path(sent).concat(), wanted);
         }
     }
 
