@@ -51,7 +51,7 @@ services:
   strip:
     image: x
     labels:
-      - traefik.http.routers.strip.rule=Host(`strip.test`)
+      - traefik.http.routers.strip.rule=Host(`strip.test`) && PathPrefix(`/xy`)
       - traefik.http.routers.strip.middlewares=strip
       - traefik.http.middlewares.strip.stripprefix.prefixes=/x
   method:

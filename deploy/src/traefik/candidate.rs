@@ -21,6 +21,8 @@ pub(super) struct RouterRoute<'a> {
     /// The alternative of the rule from which the route comes.
     pub matched: RuleMatch,
     pub schemes: Schemes,
+    /// Whether Traefik is known to serve the router only in plain HTTP.
+    pub lacks_tls: bool,
     /// Among the routers that match a request, Traefik takes the one with the highest priority.
     pub priority: i64,
     /// Whether clients of plain HTTP are sent to HTTPS.

@@ -81,6 +81,10 @@ pub(super) struct MiddlewareWalk<'a> {
     redirects: Vec<(String, String)>,
     /// Single paths that are redirected to themselves with a final slash, each with the warning for a route that does not do so.
     slashes: Vec<(String, Remark)>,
+    /// Prefixes below the path of the route that a middleware removes or replaces. Each needs a route of its own.
+    deeper: Vec<String>,
+    /// The `X-Forwarded-Prefix` of Traefik, where the route would send another. An empty one stands for none.
+    forwarded_prefix: Option<String>,
     /// The middlewares without a definition, each with its name if a login of that name could take its place.
     unknown: Vec<(Remark, Option<String>)>,
     steps: usize,
@@ -95,6 +99,8 @@ impl<'a> MiddlewareWalk<'a> {
             found,
             redirects: Vec::new(),
             slashes: Vec::new(),
+            deeper: Vec::new(),
+            forwarded_prefix: None,
             unknown: Vec::new(),
             steps: 0,
             bytes: 0,
@@ -121,6 +127,11 @@ impl<'a> MiddlewareWalk<'a> {
             self.unknown.push((list.remark(why), fits.then_some(name)));
         }
         Ok(())
+    }
+
+    /// The prefixes below the route for which the middlewares have another effect.
+    pub(super) fn deeper_prefixes(&self) -> &[String] {
+        &self.deeper
     }
 
     /// The route, and one more for each redirected path.
@@ -152,12 +163,9 @@ impl<'a> MiddlewareWalk<'a> {
                 "its route redirects GET {path} to {path}/, so that relative links work"
             )));
         }
-        if tasks.strip_path && !tasks.add_prefix.is_empty() {
-            let why = format!(
-                "the tasks get {}/ for {path} itself, and X-Forwarded-Prefix is {path}",
-                tasks.add_prefix
-            );
-            found.notes.push(found.rule.remark(why));
+        if let Some(prefix) = self.forwarded_prefix {
+            let name = "x-forwarded-prefix".to_owned();
+            tasks.request_headers.entry(name).or_insert(prefix);
         }
         found.notes.extend(slashes.into_iter().map(|(_, remark)| remark));
         if found.schemes != Schemes::Http {
@@ -295,18 +303,40 @@ impl<'a> MiddlewareWalk<'a> {
         if self.found.route.tasks.changes_path() {
             return prefixes.fail(SECOND_CHANGE);
         }
-        let (path, all) = (self.found.route.path.clone(), prefixes.list());
-        let mut all = all.iter().map(|prefix| prefix.trim_end_matches('/'));
-        match all.find(|prefix| prefix.starts_with(path.as_str()) || path.starts_with(*prefix)) {
-            Some("") | None => Ok(()),
-            Some(prefix) => self.replace_prefix(prefix, "", prefixes),
+        for prefix in prefixes.list() {
+            let prefix = prefix.trim_end_matches('/');
+            if prefix.is_empty() {
+                break;
+            } else if self.is_within(prefix) {
+                self.forwarded_prefix = (prefix != self.found.route.path).then(|| prefix.to_owned());
+                return self.replace_prefix(prefix, "", prefixes);
+            }
         }
+        Ok(())
+    }
+
+    /// Whether all paths of the route begin with this prefix. If only some do, the prefix gets a route of its own.
+    fn is_within(&mut self, prefix: &str) -> bool {
+        let route = &self.found.route;
+        let is_excluded =
+            (self.found.matched.excluded.iter()).any(|other| prefix.starts_with(other.trim_end_matches('/')));
+        if !route.exact && !is_excluded && below(prefix, &route.path).is_some_and(|rest| !rest.is_empty()) {
+            self.deeper.push(prefix.to_owned());
+        }
+        route.path.starts_with(prefix)
     }
 
     fn replace(&mut self, regex: &TraefikSetting, to: &str) -> Result<(), Remark> {
         match pattern::replaced_prefix(&regex.value, to) {
             _ if self.found.route.tasks.changes_path() => regex.fail(SECOND_CHANGE),
-            Some((from, to)) => self.replace_prefix(&from, &to, regex),
+            Some((from, _)) if regex.value.starts_with('^') && !self.is_within(&from) => Ok(()),
+            Some((from, to)) => {
+                if from == self.found.route.path && !from.is_empty() && !to.is_empty() {
+                    self.note(regex, format!("the tasks get {to} for {from} itself"));
+                }
+                self.forwarded_prefix = (!self.found.route.path.is_empty()).then(String::new);
+                self.replace_prefix(&from, &to, regex)
+            }
             // The clients of these paths follow redirects.
             None if regex.value.contains(".well-known") => self.redirect(regex, to),
             None => regex.fail("a route can only replace the beginning of a path, as ^/old/(.*) by /new/$1"),
@@ -337,8 +367,10 @@ impl<'a> MiddlewareWalk<'a> {
         };
         let host = self.found.route.host.clone();
         let is_wildcard = host.contains('*');
+        let never_matches =
+            self.found.lacks_tls && regex.value.trim_start_matches('^').starts_with("https://");
         if let Some(target) = pattern::redirected_host(&host, &regex.value, to).filter(|_| !is_wildcard) {
-            if target != host {
+            if target != host && !never_matches {
                 self.found.route.redirect_to = target;
             } else if self.found.schemes == Schemes::Http {
                 // The pattern may match and change only the scheme.
@@ -347,7 +379,7 @@ impl<'a> MiddlewareWalk<'a> {
             return Ok(());
         }
         let (paths, target) = pattern::redirected_paths(&host, &regex.value, to).ok_or_else(wrong)?;
-        for path in &paths {
+        for path in paths.iter().filter(|_| !never_matches) {
             let (path, route) = (path.trim_end_matches('/'), &self.found.route);
             // An exact route also matches with a final slash, so it would redirect to itself.
             if target.ends_with(&format!("{host}{path}/")) {

@@ -95,7 +95,22 @@ pub(super) fn join<'a>(
                 .warn(report);
         }
     }
-    by_host.into_values().flatten().collect()
+    by_host.into_values().flat_map(keep_plain).collect()
+}
+
+/// A host stays at plain HTTP if Traefik has no TLS for it. Else all its routes get TLS, because a host has one setting.
+fn keep_plain(mut routes: Vec<RouterRoute<'_>>) -> Vec<RouterRoute<'_>> {
+    let is_plain = routes.iter().all(|one| one.lacks_tls && !one.wants_https);
+    for one in &mut routes {
+        if is_plain {
+            one.schemes = Schemes::Http;
+        } else if one.lacks_tls && !one.wants_https && one.schemes == Schemes::Both {
+            let why =
+                "has no TLS, and another router of its host has: its route redirects plain HTTP to HTTPS";
+            one.notes.push(one.rule.remark(why));
+        }
+    }
+    routes
 }
 
 /// A host with routes of its own gets none of a wildcard. So it gets a copy of each one with a path that Traefik prefers there, such

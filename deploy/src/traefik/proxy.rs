@@ -190,6 +190,11 @@ impl<'a> TraefikProxy<'a> {
 }
 
 impl<'a> TraefikEntryPoint<'a> {
+    /// Whether its settings were read, and not guessed from its name.
+    pub(super) fn is_configured(&self) -> bool {
+        self.name.is_some()
+    }
+
     fn add(
         &mut self,
         option: &[&str],

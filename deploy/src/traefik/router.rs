@@ -1,5 +1,7 @@
 //! Makes the routes of one router.
 
+use std::collections::BTreeSet;
+
 use super::candidate::{OmittedRouter, RouterRoute, Schemes};
 use super::configuration::is_traefik;
 use super::draft::{DraftRoute, text};
@@ -118,7 +120,7 @@ impl<'a> RouterContext<'a> {
             (found.route.host, found.route.path) = (matched.host.clone(), matched.path().to_owned());
             (found.route.exact, found.route.allow) = (matched.exact, matched.clients.clone());
             found.matched = matched;
-            all.extend(self.with_middlewares(name, router, &entries, found)?);
+            all.extend(self.with_middlewares(name, router, &entries, &found)?);
             if all.len() > ROUTES_MAX {
                 break;
             }
@@ -200,11 +202,16 @@ impl<'a> RouterContext<'a> {
             }
         }
         let (entries, schemes) = self.entry_points(router);
+        let has_plain_port = entries.iter().any(|entry| entry.reach == EntryReach::Http)
+            && entries
+                .iter()
+                .all(|entry| entry.is_configured() && !entry.redirects);
         let mut found = RouterRoute {
             route: DraftRoute::default(),
             rule,
             matched: RuleMatch::default(),
             schemes,
+            lacks_tls: schemes == Schemes::Http || (schemes == Schemes::Both && has_plain_port),
             priority: priority(router, rule)?,
             wants_https: schemes == Schemes::Http && entries.iter().any(|entry| entry.redirects),
             users: None,
@@ -274,13 +281,13 @@ impl<'a> RouterContext<'a> {
         Ok(())
     }
 
-    fn with_middlewares(
+    fn walk_middlewares(
         &self,
         name: &str,
         router: &LabelGroup<'a>,
         entries: &[TraefikEntryPoint<'a>],
         found: RouterRoute<'a>,
-    ) -> Result<Vec<RouterRoute<'a>>, Remark> {
+    ) -> Result<MiddlewareWalk<'a>, Remark> {
         let groups = self.groups;
         let mut walk = MiddlewareWalk::new(self.tree, groups, found);
         let mut shared: Vec<&TraefikSetting> = entries
@@ -300,7 +307,33 @@ impl<'a> RouterContext<'a> {
         if let Some(list) = router.options.get("middlewares") {
             walk.follow(list, router.owner)?;
         }
+        Ok(walk)
+    }
+
+    fn with_middlewares(
+        &self,
+        name: &str,
+        router: &LabelGroup<'a>,
+        entries: &[TraefikEntryPoint<'a>],
+        found: &RouterRoute<'a>,
+    ) -> Result<Vec<RouterRoute<'a>>, Remark> {
+        let walk = self.walk_middlewares(name, router, entries, found.clone())?;
+        let deeper = BTreeSet::from_iter(walk.deeper_prefixes().iter().cloned());
         let mut all = walk.finish();
+        for prefix in deeper {
+            // The caller refuses so many routes.
+            if all.len() > ROUTES_MAX {
+                break;
+            }
+            let mut inner = found.clone();
+            inner.matched.prefix.clone_from(&prefix);
+            inner
+                .matched
+                .excluded
+                .retain(|excluded| excluded.starts_with(&prefix));
+            inner.route.path = prefix;
+            all.extend(self.walk_middlewares(name, router, entries, inner)?.finish());
+        }
         for found in &mut all {
             if service_name(router) == NO_BACKEND && found.route.redirect_to.is_empty() {
                 if found.schemes == Schemes::Https || (found.schemes == Schemes::Both && !found.wants_https) {

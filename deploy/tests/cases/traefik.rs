@@ -176,7 +176,21 @@ fn labels_become_keys_of_routes() {
         m.addprefix.prefix=/x
             {add_prefix: /x}
         m.replacepathregex.regex=^/x/(.*); m.replacepathregex.replacement=/y/$1; r.rule=PathPrefix(`/x`)
-            {host: '*', path: /x, strip_path: true, add_prefix: /y} # get /y/ for /x itself
+            {host: '*', path: /x, strip_path: true, add_prefix: /y, headers: {request: {x-forwarded-prefix: ''}}} # get /y for /x itself
+        m.replacepathregex.regex=^/x/(.*); m.replacepathregex.replacement=/y/$1; r.rule=Host(`a.test`) && PathPrefix(`/z`)
+            {path: /z}
+        m.replacepathregex.regex=/x/(.*); m.replacepathregex.replacement=/y/$1; r.rule=Host(`a.test`) && PathPrefix(`/z`)
+            refused: only its own path
+        m.stripprefix.prefixes=/x; r.rule=Host(`a.test`) && PathPrefix(`/x/api`)
+            {path: /x/api, strip_path: true, add_prefix: /api, headers: {request: {x-forwarded-prefix: /x}}}
+        m.stripprefix.prefixes=/x,/y; n.ipallowlist.sourcerange=10.0.0.0/8; r.middlewares=m,n
+            {allow: [10.0.0.0/8]}, {path: /x, strip_path: true, allow: [10.0.0.0/8]}, {path: /y, strip_path: true, allow: [10.0.0.0/8]}
+        m.stripprefix.prefixes=/x/y; r.rule=Host(`a.test`) && !PathPrefix(`/x`); q.rule=Host(`a.test`) && PathPrefix(`/x`)
+            {path: /x}, {}
+        m.stripprefix.prefixes=/x/y; q.rule=Host(`a.test`) && PathPrefix(`/x/`); q.middlewares=n; n.basicauth.users=a:b
+            refused: Traefik prefers
+        m.redirectregex.regex=https://(.*)/.well-known/a; m.redirectregex.replacement=https://${1}/d; r.entrypoints=web
+            {tls: 'off'}
         m.redirectregex.regex=https://(.*)/.well-known/(a|b); m.redirectregex.replacement=https://${1}/d
             {path: /.well-known/a, exact: true, redirect_to: 'https://a.test/d'}, {path: /.well-known/b, exact: true, redirect_to: 'https://a.test/d'}, {}
         m.redirectregex.regex=^(.*)/x$; m.redirectregex.replacement=$1/x/
@@ -353,6 +367,20 @@ fn each_static_setting_is_followed_or_refused() {
         ("8443:443", "{maintenance: true}"),
     ] {
         check("", &traefik_with("").replace("443:443", port), &[], wanted);
+    }
+}
+
+#[test]
+fn a_router_without_tls_stays_at_plain_http() {
+    let secure = "q.rule=Host(`a.test`) && PathPrefix(`/x`); q.tls=true";
+    for (labels, flags, wanted) in [
+        ("", "", "{tls: 'off'}"),
+        ("", "--entrypoints.e.http.tls", "{}"),
+        ("", "--entrypoints.w.http.redirections.entrypoint.to=e", "{}"),
+        (secure, "", "{path: /x}, {} # redirects plain HTTP"),
+    ] {
+        let traefik = traefik_with(&format!("--entrypoints.w.address=:80 {flags}"));
+        check(labels, &traefik.replace("['443", "['80:80', '443"), &[], wanted);
     }
 }
 
