@@ -218,7 +218,17 @@ impl<'a> MiddlewareWalk<'a> {
             "ipallowlist" | "ipwhitelist" => self.allow(needs("sourcerange")?)?,
             "headers" => self.found.wants_https |= headers::apply(group, &mut self.found.route)?,
             "redirectscheme" if needs("scheme")?.value == "https" => self.found.wants_https = true,
-            "redirectregex" => self.redirect(needs("regex")?, &needs("replacement")?.value)?,
+            "redirectregex" => {
+                let (regex, before) = (needs("regex")?, self.redirects.len());
+                self.redirect(regex, &needs("replacement")?.value)?;
+                let has_redirect = self.redirects.len() > before || !self.found.route.redirect_to.is_empty();
+                if has_redirect && !group.is_true("redirectregex.permanent")? {
+                    self.note(
+                        regex,
+                        "is temporary, and a route redirects with 308, which browsers remember",
+                    );
+                }
+            }
             "replacepathregex" => self.replace(needs("regex")?, &needs("replacement")?.value)?,
             "stripprefix" => self.strip(needs("prefixes")?)?,
             "addprefix" => self

@@ -173,9 +173,13 @@ fn is_needed<'a>(
     let twin = kept
         .iter()
         .find(|old| old.route.path == new.route.path && old.route.exact == new.route.exact);
+    let loses_plain_http =
+        |twin: &RouterRoute<'a>| new.lacks_tls && !new.wants_https && twin.schemes == Schemes::Https;
     match twin {
         None => Ok(true),
-        Some(twin) if twin.route == new.route && !new.is_stricter_than(twin) => Ok(false),
+        Some(twin) if twin.route == new.route && !new.is_stricter_than(twin) && !loses_plain_http(twin) => {
+            Ok(false)
+        }
         Some(twin)
             if (is_plain && twin.schemes == Schemes::Https)
                 || (new.schemes == Schemes::Both && is_target(twin)) =>

@@ -79,6 +79,12 @@ pub(super) fn matches_further_hosts(regex: &str) -> bool {
     !(is_exact || rest.is_empty() || regex.starts_with('{'))
 }
 
+/// Whether the wildcard of a pattern that [`hosts`] accepts also matches a dot.
+pub(super) fn spans_labels(regex: &str) -> bool {
+    let class = regex.split_once(['+', '*']).unwrap_or_default().0;
+    class.contains('.') && !class.contains("[^")
+}
+
 /// Whether a redirect leads only the requests of plain HTTP to HTTPS.
 pub(super) fn redirects_to_https(regex: &str, replacement: &str) -> bool {
     bare(regex).starts_with("http://") && !regex.contains('|') && replacement.starts_with("https://")

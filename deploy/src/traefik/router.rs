@@ -119,6 +119,13 @@ impl<'a> RouterContext<'a> {
             let mut found = base.clone();
             (found.route.host, found.route.path) = (matched.host.clone(), matched.path().to_owned());
             (found.route.exact, found.route.allow) = (matched.exact, matched.clients.clone());
+            if matched.spans_labels {
+                let why = format!(
+                    "also matches names with further labels, and {} stands for one label: add routes for such names",
+                    matched.host
+                );
+                found.notes.push(found.rule.remark(why));
+            }
             found.matched = matched;
             all.extend(self.with_middlewares(name, router, &entries, &found)?);
             if all.len() > ROUTES_MAX {

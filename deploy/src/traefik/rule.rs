@@ -12,6 +12,8 @@ pub(super) struct RuleMatch {
     pub host: String,
     /// Whether the host comes from a pattern with which Traefik 3 also matches other names.
     pub has_further_hosts: bool,
+    /// Whether the wildcard of the host stands for several labels in Traefik.
+    pub spans_labels: bool,
     /// The prefix as it is written. Traefik compares letters, not segments.
     pub prefix: String,
     /// Whether the prefix is the whole path.
@@ -142,6 +144,7 @@ fn alternatives(expression: &RuleExpression) -> Matches {
 fn matcher(name: &str, value: &str) -> Matches {
     let kind = name.to_ascii_lowercase();
     let host = |host: String| RuleMatch {
+        spans_labels: host.starts_with("*.") && kind.ends_with("regexp") && pattern::spans_labels(value),
         host,
         has_further_hosts: kind.ends_with("regexp") && pattern::matches_further_hosts(value),
         ..RuleMatch::default()
@@ -205,6 +208,7 @@ fn both(left: &[RuleMatch], right: &[RuleMatch]) -> Matches {
             host: one(&a.host, &b.host)?,
             prefix: one(&a.prefix, &b.prefix)?,
             has_further_hosts: a.has_further_hosts || b.has_further_hosts,
+            spans_labels: a.spans_labels || b.spans_labels,
             exact: a.exact || b.exact,
             strips: a.strips || b.strips,
             clients: [a.clients.as_slice(), b.clients.as_slice()].concat(),

@@ -183,6 +183,12 @@ fn labels_become_keys_of_routes() {
             refused: only its own path
         m.stripprefix.prefixes=/x; r.rule=Host(`a.test`) && PathPrefix(`/x/api`)
             {path: /x/api, strip_path: true, add_prefix: /api, headers: {request: {x-forwarded-prefix: /x}}}
+        r.rule=HostRegexp(`^.+\.a\.test$`)
+            {host: '*.a.test'} # further labels
+        r.entrypoints=websecure; q.rule=Host(`a.test`); q.entrypoints=web
+            {} # redirects plain HTTP
+        m.redirectregex.regex=^https://a.test/(.*); m.redirectregex.replacement=https://b.test/$1
+            {redirect_to: b.test} # is temporary
         m.stripprefix.prefixes=/x,/y; n.ipallowlist.sourcerange=10.0.0.0/8; r.middlewares=m,n
             {allow: [10.0.0.0/8]}, {path: /x, strip_path: true, allow: [10.0.0.0/8]}, {path: /y, strip_path: true, allow: [10.0.0.0/8]}
         m.stripprefix.prefixes=/x/y; r.rule=Host(`a.test`) && !PathPrefix(`/x`); q.rule=Host(`a.test`) && PathPrefix(`/x`)
