@@ -90,7 +90,11 @@ impl<'a> GroupMember<'a> {
 
     /// Why the node could not do its part of a handover after the stop of the tasks.
     pub(super) fn hindrance(self) -> Option<String> {
-        self.disk_in_the_way().or_else(|| self.local.hindrance.clone())
+        // A full disk is a reason to look for another standby, but not to do without a failover.
+        let lacks_room = self.local.is_disk_full && !self.duty.is_home_away;
+        self.disk_in_the_way()
+            .or_else(|| self.local.hindrance.clone())
+            .or_else(|| lacks_room.then(|| "its disk is full: free some space".to_owned()))
     }
 
     /// Why the node must leave the volume as it is.

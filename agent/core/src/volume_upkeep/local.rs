@@ -31,6 +31,8 @@ pub struct LocalVolume {
     pub is_read: bool,
     /// Why the home could not seal its folder after the tasks have stopped, or why another node could not start them.
     pub hindrance: Option<String>,
+    /// Whether the disk for the copy is full. The home does not look.
+    pub is_disk_full: bool,
 }
 
 /// What a node has at the place where tasks use a volume.

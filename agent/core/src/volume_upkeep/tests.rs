@@ -728,6 +728,17 @@ fn a_node_without_a_duty_reports_only_folders_of_the_cluster() {
 }
 
 #[test]
+fn a_full_disk_hinders_a_standby_only_while_the_home_answers() {
+    for (is_home_away, wanted) in [(false, "its disk is full: free some space"), (true, "")] {
+        let mut full = standby().disk(|local| local.is_disk_full = true);
+        full.duties
+            .iter_mut()
+            .for_each(|duty| duty.is_home_away = is_home_away);
+        assert_eq!(full.report("a").hindrance, wanted);
+    }
+}
+
+#[test]
 #[rustfmt::skip]
 fn both_nodes_end_a_move_before_the_stop_if_they_could_not_go_on() {
     let hindered = |node: Node| node.disk(|l| l.hindrance = Some("no way".into()));

@@ -104,14 +104,9 @@ fn look(keeper: &VolumeKeeper, duty: &VolumeDuty) -> LocalVolume {
     let mut local = keeper.store().look(&volume.name);
     let is_copying = (volume.upkeep.handover.as_ref()).is_some_and(|h| h.phase == HandoverPhase::Copying);
     if volume.home != tasks.host.keychain.node() {
-        let lacks_room = || {
-            let room = DiskRoom::of(&keeper.store().folder_of(&volume.name))?;
-            room.is_full()
-                .then(|| "its disk is full: free some space".to_owned())
-        };
-        let refusal = duty.tasks.iter().find_map(|task| tasks.check_start(task).err());
-        // A full disk is a reason to look for another standby, but not to do without a failover.
-        local.hindrance = refusal.or_else(|| lacks_room().filter(|_| !duty.is_home_away));
+        let room = DiskRoom::of(&keeper.store().folder_of(&volume.name));
+        local.is_disk_full = room.is_some_and(|room| room.is_full());
+        local.hindrance = duty.tasks.iter().find_map(|task| tasks.check_start(task).err());
     } else if is_copying && local.home().is_some() {
         let refused = tasks.check_only_tasks_use(&volume.name).err();
         local.hindrance = refused.map(|why| format!("cannot block writes to volume {}: {why}", volume.name));

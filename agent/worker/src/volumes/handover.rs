@@ -133,6 +133,7 @@ impl Volumes {
                 diverged: saved.shelf(Shelf::Diverged)?.into_keys().collect(),
                 is_read: false,
                 hindrance: None,
+                is_disk_full: false,
             })
         };
         read().unwrap_or_else(|why| LocalVolume {
