@@ -57,7 +57,7 @@ pub enum ManagerNotReady {
 impl Manager {
     /// Adds the present metrics of this manager. Adds nothing on a host that is no manager.
     pub fn add_metrics(&self, registry: &mut Registry) {
-        let Some(cluster) = self.cluster().filter(|_| !self.has_stopped()) else {
+        let Some(cluster) = self.working_cluster() else {
             return;
         };
         let log = &cluster.log;

@@ -544,10 +544,14 @@ impl Manager {
         self.shared.cluster.load_full()
     }
 
-    /// Returns the cluster state if this node is a manager and its Raft log already contains the cluster. The state of a stopped
-    /// manager may be days old, so it has none.
+    /// As [`Manager::cluster`], for callers that read the state. That of a stopped manager may be days old, so it has none.
+    pub(crate) fn working_cluster(&self) -> Option<Arc<ManagedCluster>> {
+        self.cluster().filter(|_| !self.has_stopped())
+    }
+
+    /// Returns the cluster state if this node is a working manager and its Raft log already contains the cluster.
     pub(crate) fn known_state(&self) -> Option<Arc<State>> {
-        let state = self.cluster().filter(|_| !self.has_stopped())?.log.read();
+        let state = self.working_cluster()?.log.read();
         state.cluster().is_some().then_some(state)
     }
 

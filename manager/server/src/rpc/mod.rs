@@ -92,11 +92,8 @@ impl Manager {
 
     /// Returns the manager's parts. If no manager runs on this node, the error tells the user why.
     fn require_cluster(&self) -> Result<Arc<ManagedCluster>, Status> {
-        if self.has_stopped() {
-            return Err(self.refusal());
-        }
-        self.cluster().ok_or_else(|| {
-            if *self.membership().borrow() != Membership::Manager {
+        self.working_cluster().ok_or_else(|| {
+            if self.has_stopped() || *self.membership().borrow() != Membership::Manager {
                 return self.refusal();
             }
             // A manager that has forwarded the call sends it to the next leader.
