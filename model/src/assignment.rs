@@ -177,10 +177,8 @@ pub struct ServiceAccess {
     pub login_ports: BTreeSet<TaskPort>,
     /// Whether a new task waits for one of the [`ServiceAccess::login_ports`].
     pub awaits_login_port: bool,
-    /// The certificates of the authorities for present and earlier ports, as PEM, by the name of their secret. Keys are left out.
+    /// The certificates of the authorities for present and earlier ports, as PEM, by [`crate::spec::TaskTls::authority`]. Keys are left out.
     pub authorities: BTreeMap<String, String>,
-    /// The present content alone, where [`ServiceAccess::authorities`] has earlier content too. The new tasks of a rollout must fit it.
-    pub new_authorities: BTreeMap<String, String>,
     /// For each task, the ports of routes whose clients it must not get, because its revision has no such port.
     pub unfit_ports: BTreeMap<TaskId, BTreeSet<TaskPort>>,
     /// How nodes check the ports of the routes; absent: they do not.

@@ -139,6 +139,8 @@ impl Level {
     pub const REMEDIES: Self = Self(7);
     /// Lowest level of a build whose heartbeats have [`crate::node_facts::NodeFacts`].
     pub const NODE_FACTS: Self = Self(7);
+    /// Lowest level at which a route records the version of its `ca`. An older manager would lose it.
+    pub const AUTHORITY_VERSIONS: Self = Self(7);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(7);
 

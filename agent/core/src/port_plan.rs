@@ -58,13 +58,6 @@ impl PortPlan {
         let is_awaited = |port: &Option<TaskPort>| {
             check.needed != NeededPorts::Nothing && (port.is_some() || !is_one_enough)
         };
-        let check_of = |port: &TaskPort| {
-            let mut tls = backend_tls(port, set, access)?;
-            if !is_old && let Some(new) = port.ca_secret().and_then(|name| access.new_authorities.get(name)) {
-                tls.authorities = Some(new.clone());
-            }
-            Some(tls)
-        };
         Some(Self {
             logins: access
                 .login_ports
@@ -77,7 +70,7 @@ impl PortPlan {
                 .iter()
                 .flatten()
                 .chain(&access.login_ports)
-                .map(|port| (port.clone(), check_of(port)))
+                .map(|port| (port.clone(), backend_tls(port, set, access)))
                 .collect(),
             awaited: own.into_iter().filter(is_awaited).collect(),
             is_one_enough,
@@ -156,6 +149,7 @@ mod tests {
         let route = Route {
             task_tls: Some(TaskTls {
                 ca_secret: "ca".into(),
+                ca_version: Some(model::SecretId(2)),
                 ..TaskTls::default()
             }),
             ..Route::default()
@@ -166,10 +160,10 @@ mod tests {
             ..Route::default()
         };
         let [port, passed_port] = [&route, &passed].map(|route| route.task_port().at(80));
+        let authority = port.tls.as_ref().unwrap().authority().unwrap();
         let access = ServiceAccess {
+            authorities: [("ca".into(), "other".into()), (authority, "pem".into())].into(),
             routes: vec![route, passed],
-            authorities: [("ca".into(), "pem and earlier".into())].into(),
-            new_authorities: [("ca".into(), "pem".into())].into(),
             port_check: Some(PortCheck {
                 needed: NeededPorts::All,
                 first_revision: 0,

@@ -241,7 +241,9 @@ impl TableBuilder<'_> {
         if let Some(tls) = &port.tls {
             key = format!(
                 "{key}:tls:{}:{}:{}",
-                tls.server_name, tls.ca_secret, tls.insecure_skip_verify
+                tls.server_name,
+                tls.authority().unwrap_or_default(),
+                tls.insecure_skip_verify
             );
         }
         if self.wanted.table.pools.contains_key(&key) {

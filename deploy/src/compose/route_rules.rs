@@ -38,6 +38,7 @@ pub(super) fn read_task_tls(route: &YamlNode) -> Option<TaskTls> {
     switched_on(route, ROUTE.task_tls).map(|node| TaskTls {
         server_name: text(node, TASK_TLS.server_name),
         ca_secret: text(node, TASK_TLS.ca),
+        ca_version: None,
         insecure_skip_verify: flag(node, TASK_TLS.insecure_skip_verify),
     })
 }

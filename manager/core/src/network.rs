@@ -8,6 +8,8 @@ pub mod host_ports;
 pub mod routes;
 
 #[cfg(test)]
+mod route_authority_tests;
+#[cfg(test)]
 mod route_change_tests;
 #[cfg(test)]
 mod route_tests;

@@ -164,6 +164,10 @@ fn without_new_ids(state: &State, spec: &ServiceSpec) -> ServiceSpec {
     for new in spec.task.secrets_mut().filter(|s| state.secret(s.id).is_none()) {
         new.id = SecretId::NIL;
     }
+    let versions = spec.authorities_mut().filter_map(|tls| tls.ca_version.as_mut());
+    for new in versions.filter(|id| state.secret(**id).is_none()) {
+        *new = SecretId::NIL;
+    }
     for new in spec.task.configs_mut().filter(|c| state.config(c.id).is_none()) {
         new.id = ConfigId::NIL;
     }

@@ -14,7 +14,9 @@ use model::policy::{NO_STACK, Policy};
 use model::spec::ServiceSpec;
 
 use crate::state::stack_history::{differs, with_counters_of};
-use crate::state::{Scratch, State, policy_id, references, stack_of_service, user_of_object};
+use crate::state::{
+    Scratch, State, policy_id, references, references_of_service, stack_of_service, user_of_object,
+};
 use crate::txn::Change;
 
 /// The objects of a stack at one revision, including the earlier versions of secrets and configs that its services used.
@@ -233,8 +235,17 @@ fn unneeded_versions(state: &State) -> BTreeSet<Key> {
         .filter(|c| c.is_earlier)
         .map(|c| Key::Config(c.id));
     let mut unneeded: BTreeSet<Key> = secrets.chain(configs).collect();
-    for authority in state.services().flat_map(|s| &s.earlier_authorities) {
-        unneeded.remove(&Key::Secret(authority.version));
+    for service in state.services() {
+        let handovers = service.route_handovers.iter();
+        let handed_over = handovers.filter_map(|handover| handover.route.task_tls.as_ref()?.ca_version);
+        for id in service
+            .earlier_authorities
+            .iter()
+            .map(|a| a.version)
+            .chain(handed_over)
+        {
+            unneeded.remove(&Key::Secret(id));
+        }
     }
     let of_services = state.services().flat_map(|s| {
         let revisions = s.history.iter().map(|r| &r.spec);
@@ -249,14 +260,14 @@ fn unneeded_versions(state: &State) -> BTreeSet<Key> {
         }
     });
     // Tasks come last: there are many, and the specs before them have mostly named every version.
-    let mut specs =
-        (of_services.chain(of_stacks).map(|spec| &spec.task)).chain(state.tasks().map(|t| &*t.spec));
+    let of_specs = of_services
+        .chain(of_stacks)
+        .flat_map(|spec| references_of_service(spec));
+    let mut used = of_specs.chain(state.tasks().flat_map(|task| references(&task.spec)));
     while !unneeded.is_empty()
-        && let Some(spec) = specs.next()
+        && let Some(key) = used.next()
     {
-        for key in references(spec) {
-            unneeded.remove(&key);
-        }
+        unneeded.remove(&key);
     }
     let candidates = state.secrets().filter(|s| unneeded.contains(&Key::Secret(s.id)));
     for stack in BTreeSet::from_iter(candidates.filter_map(|s| s.owner.as_deref())) {

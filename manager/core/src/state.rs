@@ -5,7 +5,6 @@ mod apply;
 mod budget;
 mod certificates;
 mod dependencies;
-pub(crate) mod earlier_authorities;
 mod find;
 pub(crate) mod login_moves;
 pub(crate) mod members;
@@ -48,7 +47,9 @@ pub(crate) use node_loads::{Fullness, NodeClass, NodeLoad};
 pub(crate) use scratch::Scratch;
 pub use stack_names::stack_by_name;
 pub(crate) use stack_names::stack_of_service;
-pub(crate) use users::{is_used_by_handover, references, refers_to, user_of, user_of_object};
+pub(crate) use users::{
+    is_used_by_handover, references, references_of_service, refers_to, user_of, user_of_object,
+};
 pub use volumes::index::has_replication;
 pub(crate) use volumes::index::{has_work, is_closed, is_stranded, says_stranded};
 

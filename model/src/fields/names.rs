@@ -107,7 +107,7 @@ structs! {
     }
     TaskSpec {
         container: "", resources, restart: "restart_policy", placement, networks, host_network, no_network, available_at_start,
-        log: "logging", force_update: "restarts_by_command", on_disconnect, depends_on, priority, container_name: "main_container", companions, share_processes
+        log: "logging", force_update: "forced_rollouts", on_disconnect, depends_on, priority, container_name: "main_container", companions, share_processes
     }
     ContainerSpec {
         image, command: "entrypoint", no_entrypoint, args: "command", env: "environment" with variables, hostname, dir: "working_dir",
@@ -160,7 +160,7 @@ structs! {
     Hsts { max_age, include_subdomains, preload }
     Maintenance { page: "" with page_summary, except }
     RateLimit { average, period, burst }
-    TaskTls { server_name, ca_secret: "ca", insecure_skip_verify }
+    TaskTls { server_name, ca_secret: "ca", ca_version, insecure_skip_verify }
     Schedule { cron, timezone, concurrency, history, starting_deadline }
     SecretDriver { name: "", options }
     SecretRef { id: "version", name with in_path, target: "", variable }

@@ -3,7 +3,7 @@
 use crate::spec::{Route, RouteAuth};
 use crate::{SecretId, ServiceId, Timestamp};
 
-/// The replaced content of a route's `ca`, which the proxies trust for the tasks from before the change.
+/// The replaced content of a `ca` whose route records no version, as at level 6. The proxies trust it until a rollout is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EarlierAuthority {
     /// The earlier version of the secret.
@@ -97,8 +97,8 @@ impl RouteHandover {
 impl Route {
     /// This route with the port, the protocol and the paths that the tasks behind `earlier` expect.
     fn reaching_tasks_as(mut self, earlier: &Self) -> Self {
-        (self.port, self.protocol, self.strip_path) = (earlier.port, earlier.protocol, earlier.strip_path);
-        self.task_tls.clone_from(&earlier.task_tls);
+        self.take_port_of(earlier);
+        self.strip_path = earlier.strip_path;
         self.rules.add_prefix.clone_from(&earlier.rules.add_prefix);
         self.rules.raw_path = earlier.rules.raw_path;
         self

@@ -60,7 +60,7 @@ pub struct Service {
     pub is_health_rule_known: bool,
     /// The routes that the service is taking from other services, each at most once.
     pub route_handovers: Vec<RouteHandover>,
-    /// The replaced authorities that its routes still trust, the oldest first.
+    /// The replaced authorities that its routes without a version of their `ca` still trust, the oldest first.
     pub earlier_authorities: Vec<EarlierAuthority>,
     /// The logins of the spec that wait for their new addresses.
     pub login_moves: Vec<LoginMove>,
@@ -202,11 +202,6 @@ impl Service {
         specs
             .find(|spec| spec.task.runs_like(&task.spec))
             .unwrap_or(&self.spec)
-    }
-
-    /// Whether a rollout or a handover is incomplete, so that routes may lead to tasks from before it.
-    pub fn may_serve_from_old_tasks(&self) -> bool {
-        self.is_between_specs() || self.open_handovers().next().is_some()
     }
 
     /// The number of [`Service::previous_spec`].

@@ -176,6 +176,19 @@ pub struct TaskTls {
     pub server_name: String,
     /// Name of the secret with the trusted authorities, as PEM; empty: the public authorities.
     pub ca_secret: String,
+    /// The version of that secret, which the managers record from [`crate::Level::AUTHORITY_VERSIONS`] on; absent: the present one.
+    pub ca_version: Option<crate::SecretId>,
     /// Whether any certificate is accepted.
     pub insecure_skip_verify: bool,
+}
+
+impl TaskTls {
+    /// The name of its authorities in assignments, which differs for each version; `None` for the public authorities.
+    pub fn authority(&self) -> Option<String> {
+        let name = Some(&self.ca_secret).filter(|name| !name.is_empty())?;
+        Some(
+            self.ca_version
+                .map_or_else(|| name.clone(), |id| format!("{name}@{id}")),
+        )
+    }
 }

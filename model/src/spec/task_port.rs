@@ -2,6 +2,7 @@
 
 use super::route::{Route, RouteProtocol, RouteTls};
 use super::route_rules::TaskTls;
+use super::service::ServiceSpec;
 
 /// A port of a task, and how the proxy speaks there. A result for one protocol says nothing about another.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Default)]
@@ -31,14 +32,15 @@ impl TaskPort {
             ..self.clone()
         }
     }
-
-    /// Name of the secret with the authorities that sign the certificate of the task.
-    pub fn ca_secret(&self) -> Option<&str> {
-        Some(self.tls.as_ref()?.ca_secret.as_str()).filter(|name| !name.is_empty())
-    }
 }
 
 impl Route {
+    /// Makes this route speak to tasks as `other` does.
+    pub fn take_port_of(&mut self, other: &Self) {
+        (self.port, self.protocol) = (other.port, other.protocol);
+        self.task_tls.clone_from(&other.task_tls);
+    }
+
     /// Where and how this route speaks to tasks.
     pub fn task_port(&self) -> TaskPort {
         let mut tls = self.task_tls.clone();
@@ -60,5 +62,25 @@ impl Route {
             protocol: self.protocol,
             tls,
         }
+    }
+}
+
+impl ServiceSpec {
+    /// The checks of the routes that trust the authorities in a secret.
+    pub fn authorities(&self) -> impl Iterator<Item = &TaskTls> {
+        let checks = self.routes.iter().filter_map(|route| route.task_tls.as_ref());
+        checks.filter(|tls| !tls.ca_secret.is_empty())
+    }
+
+    /// The same as [`ServiceSpec::authorities`], for changes.
+    pub fn authorities_mut(&mut self) -> impl Iterator<Item = &mut TaskTls> {
+        let checks = self.routes.iter_mut().filter_map(|route| route.task_tls.as_mut());
+        checks.filter(|tls| !tls.ca_secret.is_empty())
+    }
+
+    /// Whether the tasks or the routes use this version of a secret.
+    pub fn uses_version(&self, id: crate::SecretId) -> bool {
+        self.task.secrets().any(|used| used.id == id)
+            || self.authorities().any(|tls| tls.ca_version == Some(id))
     }
 }

@@ -14,7 +14,7 @@ classify! {
         request_headers: header_values, response_headers, hsts, cors, compress, error_pages, maintenance, rate_limit, max_body_bytes,
         raw_path, add_prefix
     }
-    w::RouteTaskTls { server_name, ca_secret, insecure_skip_verify }
+    w::RouteTaskTls { server_name, ca_secret, ca_version, insecure_skip_verify }
     w::RouteHsts { max_age_ns, include_subdomains, preload }
     w::RouteCors { origins, methods, headers, expose, credentials, max_age_ns }
     w::RouteErrorPage { statuses, html, url }
@@ -24,7 +24,9 @@ classify! {
 }
 
 messages! {
-    t: m::TaskTls, w::RouteTaskTls { server_name, ca_secret, insecure_skip_verify };
+    t: m::TaskTls, w::RouteTaskTls { server_name, ca_secret, insecure_skip_verify }
+        write { ca_version: t.ca_version.map(|id| id.to_string()).unwrap_or_default() }
+        read { ca_version: t.ca_version.parse().ok() };
     h: m::Hsts, w::RouteHsts { include_subdomains, preload; max_age: max_age_ns };
     c: m::Cors, w::RouteCors { origins, methods, headers, expose, credentials; max_age: max_age_ns };
     l: m::RateLimit, w::RouteRateLimit { average, burst; period: period_ns };

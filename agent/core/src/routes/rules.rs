@@ -23,15 +23,15 @@ pub(crate) fn backend_tls(
     access: &ServiceAccess,
 ) -> Option<BackendTls> {
     let tls = port.tls.as_ref()?;
-    let authorities = port.ca_secret().map(|name| {
-        // The earlier service of a handover has no routes, and so no authorities.
+    let authorities = tls.authority().map(|name| {
+        // A leader of level 6 gives the earlier service of a handover no authorities.
         let of_proxy = || {
-            let secret = set.ingress.as_ref()?.secrets.get(name)?;
+            let secret = set.ingress.as_ref()?.secrets.get(&name)?;
             Some(split_pem(&String::from_utf8_lossy(&secret.spec.data)).chain)
         };
         access
             .authorities
-            .get(name)
+            .get(&name)
             .cloned()
             .or_else(of_proxy)
             .unwrap_or_default()

@@ -2,7 +2,7 @@
 
 use client::time;
 use model::object::{Key, Object};
-use model::spec::TaskSpec;
+use model::spec::ServiceSpec;
 use proto::types::Kind;
 use serde_json::json;
 
@@ -29,9 +29,7 @@ pub(crate) async fn history(
     versions.sort_by_key(|version| (!version.is_earlier(), version.meta().version));
     let services = client.services(&[]).await?;
     let row = |version: &Object| {
-        let users = services
-            .iter()
-            .filter(|(s, ..)| uses(&s.spec.task, version.key()));
+        let users = services.iter().filter(|(s, ..)| uses(&s.spec, version.key()));
         let users: Vec<&str> = users.map(|(s, ..)| s.spec.name.as_str()).collect();
         let meta = version.meta();
         json!({
@@ -54,6 +52,7 @@ pub(crate) async fn history(
     render::list(&versions.iter().map(row).collect::<Vec<_>>(), &columns, &how)
 }
 
-fn uses(task: &TaskSpec, key: Key) -> bool {
-    task.secrets().any(|s| Key::Secret(s.id) == key) || task.configs().any(|c| Key::Config(c.id) == key)
+fn uses(spec: &ServiceSpec, key: Key) -> bool {
+    matches!(key, Key::Secret(id) if spec.uses_version(id))
+        || spec.task.configs().any(|c| Key::Config(c.id) == key)
 }

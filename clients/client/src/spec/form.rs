@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::{Bytes, NanoCpus};
+use model::{Bytes, NanoCpus, SecretId};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
@@ -110,6 +110,8 @@ plain! {
     u64, NanoCpus: |c: &NanoCpus| c.0, |n: &u64| NanoCpus(*n);
     // Docker takes every limit below 1 for no limit.
     i64, u64: |n: &u64| i64::try_from(*n).unwrap_or(i64::MAX), |n: &i64| u64::try_from(*n).unwrap_or(0);
+    // The name beside an id of another cluster still means the present version.
+    String, Option<SecretId>: |id: &Option<SecretId>| id.map(|id| id.to_string()).unwrap_or_default(), |id: &String| id.parse().ok();
     Words, Vec<String>: |all: &Vec<String>| Words(all.clone()), |all: &Words| all.0.clone();
     // Go writes a set as a map with empty values.
     BTreeMap<String, Anything>, Vec<String>:

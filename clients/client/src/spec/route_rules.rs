@@ -15,6 +15,8 @@ forms! {
     struct TaskTlsJson for TaskTls {
         server_name: String => server_name,
         ca_secret as "CASecret": String => ca_secret,
+        #[serde(skip_serializing_if = "String::is_empty")]
+        ca_version as "CASecretID": String => ca_version,
         insecure_skip_verify: bool => insecure_skip_verify,
     }
 

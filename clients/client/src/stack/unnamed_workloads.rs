@@ -154,6 +154,7 @@ fn fate(bases: &[&ServiceSpec], is: &ServiceSpec, live: &Service, uses_named: bo
     let mut spec = ServiceSpec::clone(&live.spec);
     spec.task.secrets_mut().for_each(|used| used.id = SecretId::NIL);
     spec.task.configs_mut().for_each(|used| used.id = ConfigId::NIL);
+    spec.authorities_mut().for_each(|tls| tls.ca_version = None);
     spec.task.force_update = 0;
     // The manager adds the size of a claim.
     let is_sized = |name: &str| {

@@ -27,7 +27,7 @@ fn users(object: &Object, services: &[CountedService]) -> Markup {
         .iter()
         .map(|counted| &counted.service.spec)
         .filter(|spec| match object {
-            Object::Secret(secret) => spec.task.secrets().any(|used| used.id == secret.id),
+            Object::Secret(secret) => spec.uses_version(secret.id),
             Object::Config(config) => spec.task.configs().any(|used| used.id == config.id),
             Object::Network(network) => spec.task.networks.iter().any(|used| used.network == network.id),
             _ => false,

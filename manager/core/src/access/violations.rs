@@ -353,6 +353,7 @@ impl<'a> Inspection<'a> {
         if let Some(TaskTls {
             server_name: _,
             ca_secret,
+            ca_version: _,
             insecure_skip_verify: _,
         }) = task_tls
         {

@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use model::object::{EarlierAuthority, Key, Object, Service, UpdateState, UpdateStatus};
-use model::{Level, Timestamp};
+use model::Timestamp;
+use model::object::{Key, Service, UpdateState, UpdateStatus};
 
 use super::service::{named, resolve};
 use super::{Admitted, Refusal, dependencies};
-use crate::network::routes::{openings, secret_named};
+use crate::allocate;
 use crate::orchestrate::{drop_prepared, revision};
-use crate::state::{Scratch, State, earlier_authorities};
+use crate::state::{Scratch, State};
 use crate::traffic::judge::{Ruling, Verdict, judged_rollout};
-use crate::{allocate, stacks};
 
 /// An operator's command for a rollout in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,60 +99,15 @@ fn go_back(
     // Objects of the old spec may be missing by now, and its ports may be in use.
     resolve(&scratch, &mut (**earlier).clone())?;
     allocate::endpoint(&scratch, earlier, service.id, &service.endpoint)?;
-    revision::roll_back(&mut scratch, service.id, to, now, message, cause);
+    let mut warnings = revision::roll_back(&mut scratch, service.id, to, now, message, cause);
     scratch.edit_service(service.id, then);
     dependencies::check_circular(&scratch, service.id)?;
     super::placement::check(state, &scratch, &[service.id])?;
-    let mut warnings = restore_authorities(state, &mut scratch, service);
-    let restored = Vec::from_iter(scratch.service(service.id).map(|new| &*new.spec));
-    warnings.extend(openings::between(&[&service.spec], &restored));
-    warnings.extend(revision::drop_moved_sidecars(
-        state,
-        &service.spec,
-        &mut (**earlier).clone(),
-    ));
     dependencies::restart_dependents(state, &mut scratch, [service.id], &[], now, &mut warnings)?;
     Ok(Admitted {
         warnings,
         ..Admitted::new(scratch, vec![Key::Service(service.id)])
     })
-}
-
-/// Lets the routes trust the tasks that a rollback of `old` restores. The secrets stay, because other services may use them. Returns
-/// warnings.
-fn restore_authorities(state: &State, scratch: &mut Scratch, old: &Service) -> Vec<String> {
-    let Some(new) = scratch
-        .service(old.id)
-        .filter(|_| state.level() >= Level::READY_ROUTES)
-        .cloned()
-    else {
-        return Vec::new();
-    };
-    let (mut trusted, mut warnings) = (new.earlier_authorities.clone(), Vec::new());
-    for present in new
-        .spec
-        .routes
-        .iter()
-        .filter_map(|route| secret_named(state, route.ca_secret()?))
-    {
-        for version in earlier_authorities::of_restored_tasks(state, old, &new, present) {
-            let authority = EarlierAuthority {
-                version: version.id,
-                successor: present.id,
-            };
-            if !trusted.contains(&authority) {
-                trusted.push(authority);
-                stacks::restore_version(scratch, &Object::Secret(version));
-                warnings.push(format!(
-                    "service {}: its routes trust the earlier content of secret {} again, until the next update of its tasks is complete: `rswarm stack rollback` restores the secret itself",
-                    new.spec.name, present.spec.name
-                ));
-            }
-        }
-    }
-    scratch.edit_service(old.id, |s| s.earlier_authorities = trusted);
-    warnings.dedup();
-    warnings
 }
 
 /// Pauses, resumes, promotes or aborts the rollout of a service.

@@ -10,7 +10,7 @@ use model::{Level, ServiceId, check};
 
 use super::{Refusal, RefusalKind, level, route_sharing};
 use crate::network::routes::{self, Lack, RouteError, secret_named, serves_routes, service_named};
-use crate::state::State;
+use crate::state::{Scratch, State};
 use crate::txn::{Action, Txn};
 
 /// Maximum number of trusted subnets. The proxy compares each client with all of them.
@@ -42,7 +42,7 @@ impl From<RouteError> for Refusal {
 /// service.
 pub(super) fn check(
     before: &State,
-    after: &State,
+    after: &Scratch,
     changed: &[ServiceId],
     warnings: &mut Vec<String>,
 ) -> Result<(), Refusal> {
@@ -53,15 +53,13 @@ pub(super) fn check(
         let old = before.service(service.id);
         check_names(after, &service.spec, old.map(|old| &*old.spec), warnings)?;
     }
-    warnings.extend(sudden_authority(before, after));
     // A route may come from a service that the request removes, or of another stack.
-    let [old, new] = [(before, after), (after, before)].map(|(state, other)| {
-        let differs = |s: &&Arc<Service>| {
-            other
-                .service(s.id)
-                .is_none_or(|own| !Arc::ptr_eq(&own.spec, &s.spec))
-        };
-        Vec::from_iter(state.services().filter(differs).map(|s| &*s.spec))
+    let [old, new] = [before, &**after].map(|state| {
+        Vec::from_iter(
+            after
+                .touched_services()
+                .filter_map(|id| Some(&*state.service(id)?.spec)),
+        )
     });
     warnings.extend(sudden_kind(&old, after, changed));
     warnings.extend(routes::openings::between(&old, &new));
@@ -97,44 +95,6 @@ fn sudden_kind(before: &[&ServiceSpec], after: &State, changed: &[ServiceId]) ->
     Some(format!(
         "host {host}: this change between HTTP, tcp and passthrough applies at once, so requests fail until the tasks serve it: to avoid that, change its logins, allow, maintenance, paths and service in another deploy"
     ))
-}
-
-/// The warning about the first authority that is replaced, although the request leaves a service alone that trusts it.
-fn sudden_authority(before: &State, after: &State) -> Option<String> {
-    let is_left_alone = |service: &&Arc<Service>| {
-        before
-            .service(service.id)
-            .is_some_and(|old| old.spec == service.spec && old.earlier_authorities.is_empty())
-    };
-    let names = after.services().flat_map(|s| {
-        s.spec
-            .routes
-            .iter()
-            .filter_map(Route::ca_secret)
-            .map(move |name| (s, name))
-    });
-    let mut replaced = names.filter(|(_, name)| is_replaced(before, after, name));
-    let (_, secret) = replaced.find(|(service, _)| is_left_alone(service))?;
-    Some(format!(
-        "the new content of secret {secret} applies at once to the routes of other services, so requests to their tasks of a removed authority fail: to avoid that, deploy them together with the secret"
-    ))
-}
-
-/// Whether a deploy replaces the content of an authority that the routes of a service trust before and after it.
-pub(super) fn replaces_authority(
-    (before, old): (&State, &ServiceSpec),
-    (after, new): (&State, &ServiceSpec),
-) -> bool {
-    let trusted = BTreeSet::from_iter(old.routes.iter().filter_map(Route::ca_secret));
-    let names = new.routes.iter().filter_map(Route::ca_secret);
-    names
-        .filter(|name| trusted.contains(name))
-        .any(|name| is_replaced(before, after, name))
-}
-
-fn is_replaced(before: &State, after: &State, secret: &str) -> bool {
-    let versions = secret_named(before, secret).zip(secret_named(after, secret));
-    versions.is_some_and(|(was, now)| was.id != now.id)
 }
 
 /// The services that a spec names, each with the name of its setting.

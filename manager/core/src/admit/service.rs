@@ -19,6 +19,7 @@ use super::{
     validate,
 };
 use crate::allocate;
+use crate::network::routes::authorities;
 use crate::nodes::node_health::heartbeat_for;
 use crate::orchestrate::{holds_slot, revision, route_ports};
 use crate::state::volumes::{host_name, node_argument};
@@ -586,6 +587,7 @@ pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Refus
             secret.name.clone_from(&found.spec.name);
         }
     }
+    authorities::record_versions(state, spec);
     for config in spec.task.configs_mut() {
         let reference = reference(config.id == ConfigId::NIL, &config.name, config.id);
         let Key::Config(id) = state.refer(Kind::Config, &reference)? else {

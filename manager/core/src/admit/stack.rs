@@ -16,9 +16,12 @@ use model::{ConfigId, Level, SecretId, ServiceId, Timestamp};
 use super::{
     Admitted, Refusal, RefusalKind, dependencies, level, network, owner, secrets_and_configs, service, switch,
 };
+use crate::network::routes::authorities;
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{is_paused_by_failure, lost_restart, names_other_restart, revision, stop_timeout};
-use crate::state::{Kind, Scratch, State, is_used_by_handover, references, refers_to, user_of_object};
+use crate::state::{
+    Kind, Scratch, State, is_used_by_handover, references_of_service, refers_to, user_of_object,
+};
 use crate::txn::{Action, StackChange, StackVerdict};
 use crate::volumes::admission::{mounts, protection};
 use crate::{allocate, stacks};
@@ -551,10 +554,14 @@ impl<'a> StackUpdate<'a> {
             let before = self.scratch.service(id).cloned();
             // A stack file does not know how often `service update --force` replaced the tasks.
             let forced = before.as_ref().map_or(0, |s| s.spec.task.force_update);
-            let has_new_authority = (before.as_ref()).is_some_and(|old| {
-                super::route::replaces_authority((self.state, &old.spec), (&self.scratch, &spec))
-            });
-            let is_replaced = has_new_authority || self.again.get(&name) == Some(&true);
+            let mut is_replaced = self.again.get(&name) == Some(&true);
+            if let Some(old) = &before {
+                let earlier = authorities::earlier_after(self.state, &self.scratch, old);
+                if earlier != old.earlier_authorities {
+                    self.scratch.edit_service(id, |s| s.earlier_authorities = earlier);
+                    is_replaced = true;
+                }
+            }
             spec.task.force_update = forced.wrapping_add(u64::from(is_replaced));
             service::change(&mut self.scratch, id, spec, now, &mut self.warnings)?;
             let same = (self.scratch.service(id)).filter(|is| {
@@ -627,11 +634,17 @@ impl<'a> StackUpdate<'a> {
         let mut specs = Vec::new();
         for service in state.services().filter(|s| !given.contains(s.spec.name.as_str())) {
             let prune = goes(&service.spec.name);
-            let mut used = references(&service.spec.task).filter(|key| replaced.contains(key));
+            let mut used = references_of_service(&service.spec).filter(|key| replaced.contains(key));
+            self.warnings.extend(authorities::replaced(state, &self.scratch, &service.spec).map(|(secret, _)| {
+                format!(
+                    "the new content of secret {secret} applies at once to the routes of service {}, so requests to its tasks of a removed authority fail: deploy that service too",
+                    service.spec.name
+                )
+            }));
             if !owner::belongs(state, Key::Service(service.id), namespace) {
                 self.warnings.extend(used.filter_map(|key| state.object(key)).map(|file| {
                     format!(
-                        "service {} is outside stack {namespace}, and keeps the earlier content of {}: deploy its stack, or remove and add the file with `rswarm service update`",
+                        "service {} is outside stack {namespace}, and keeps the earlier content of {}: deploy its stack, or remove and add the file or its route with `rswarm service update`",
                         service.spec.name,
                         described(file.key(), file.name())
                     )
@@ -705,6 +718,9 @@ pub(super) fn with_files_by_name(spec: &ServiceSpec, is_chosen: impl Fn(Key) -> 
     let mut spec = spec.clone();
     for secret in spec.task.secrets_mut().filter(|s| is_chosen(Key::Secret(s.id))) {
         secret.id = SecretId::NIL;
+    }
+    for tls in spec.authorities_mut() {
+        tls.ca_version.take_if(|id| is_chosen(Key::Secret(*id)));
     }
     for config in spec.task.configs_mut().filter(|c| is_chosen(Key::Config(c.id))) {
         config.id = ConfigId::NIL;

@@ -13,7 +13,7 @@ use super::secrets_and_configs::has_same_content;
 use super::stack::{StackUpdate, with_files_by_name};
 use super::{Admitted, Refusal, RefusalKind, generated_secrets, hook_jobs, level};
 use crate::stacks::{self, StackObjects};
-use crate::state::{Kind, State, references};
+use crate::state::{Kind, State, references_of_service};
 
 /// Checks that the cluster keeps the history of stacks.
 ///
@@ -245,7 +245,7 @@ fn restore_service(
     service: &Service,
     stack: &mut StackSpec,
 ) {
-    let used = references(&service.spec.task).filter_map(|key| objects.get(&key));
+    let used = references_of_service(&service.spec).filter_map(|key| objects.get(&key));
     for version in used.filter(|o| o.is_earlier()) {
         stacks::restore_version(&mut change.scratch, version);
     }

@@ -1,86 +1,65 @@
 //! Gives the nodes the authorities that sign the certificates of tasks.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use model::ServiceId;
 use model::assignment::ServiceAccess;
 use model::object::{Secret, Service};
-use model::spec::{Route, TaskPort};
+use model::spec::TaskTls;
 
-use super::task_ports::rolls_forward;
-use crate::network::routes::secret_named;
+use crate::network::routes::authorities::trusted;
 use crate::state::State;
 
 /// Maximum size of the authorities of one service, in bytes. The largest secret fits.
 const AUTHORITIES_MAX: usize = 512 * 1024;
 
-/// Adds the authorities to an access that has its routes and the ports of its tasks.
+/// Adds the authorities for the routes of an access, and for the earlier ports of its tasks.
 pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service) {
-    if access.routes.is_empty() {
-        return;
-    }
-    access.authorities = authorities(state, access);
-    let present = add_earlier_authorities(access, state, service);
-    if rolls_forward(service) || !access.handovers.is_empty() && !service.is_between_specs() {
-        access.new_authorities = present;
+    let earlier = access.moved_ports.values().flat_map(|ports| ports.values());
+    let routes = access.routes.iter().chain(service.kept_routes());
+    let checks = routes
+        .map(|route| &route.task_tls)
+        .chain(earlier.map(|port| &port.tls));
+    for tls in BTreeSet::from_iter(checks.flatten().cloned()) {
+        add_one(access, state, service, &tls);
     }
 }
 
-/// The authorities for all ports of an access. Only proxies get secrets, and only those of present routes.
-fn authorities(state: &State, access: &ServiceAccess) -> BTreeMap<String, String> {
-    let earlier = access.moved_ports.values().flat_map(BTreeMap::values);
-    let present = access.routes.iter().filter_map(Route::ca_secret);
-    let (mut all, mut size) = (BTreeMap::<String, String>::new(), 0);
-    for name in present.chain(earlier.filter_map(TaskPort::ca_secret)) {
-        if let Some(secret) = secret_named(state, name).filter(|_| !all.contains_key(name)) {
-            let text = certificates_of(secret);
-            size += text.len();
-            if size > AUTHORITIES_MAX {
-                break;
-            }
-            all.insert(name.to_owned(), text);
-        }
-    }
-    all
-}
-
-/// Adds the replaced authorities that the routes of `service` still trust. Returns the present content of their secrets.
-fn add_earlier_authorities(
-    access: &mut ServiceAccess,
-    state: &State,
-    service: &Service,
-) -> BTreeMap<String, String> {
-    let mut all = BTreeMap::new();
-    let mut size: usize = access.authorities.values().map(String::len).sum();
-    for authority in &service.earlier_authorities {
-        let successor = state
-            .secret(authority.successor)
-            .filter(|secret| !secret.is_earlier);
-        let Some((was, now)) = state.secret(authority.version).zip(successor) else {
-            continue;
-        };
-        let (name, earlier, present) = (&now.spec.name, certificates_of(was), certificates_of(now));
-        size += earlier.len() + present.len();
-        if size > AUTHORITIES_MAX {
-            break;
-        }
-        access
-            .authorities
-            .entry(name.clone())
-            .or_insert_with(|| present.clone())
-            .push_str(&earlier);
-        all.insert(name.clone(), present);
-    }
-    all
-}
-
-/// Lets the proxies trust the tasks of `from`, whose routes have moved to other services and got new authorities.
+/// Lets the proxies trust the tasks of `from`, whose routes are moving to other services.
 pub(super) fn add_of_takers(access: &mut ServiceAccess, state: &State, from: ServiceId) {
-    for taker in state
-        .services()
-        .filter(|s| s.id != from && s.open_handovers().any(|h| h.from == from))
+    for taker in state.services() {
+        let handovers = taker.open_handovers().filter(|handover| handover.from == from);
+        for tls in handovers.filter_map(|handover| handover.route.task_tls.as_ref()) {
+            add_one(access, state, taker, tls);
+        }
+    }
+}
+
+/// Adds the authorities for one check of a route of `owner`.
+fn add_one(access: &mut ServiceAccess, state: &State, owner: &Service, tls: &TaskTls) {
+    let name = tls
+        .authority()
+        .filter(|name| !access.authorities.contains_key(name));
+    let Some((name, secret)) = name.zip(trusted(state, tls)) else {
+        return;
+    };
+    let earlier = (owner.earlier_authorities.iter())
+        .filter(|earlier| tls.ca_version.is_none() && earlier.successor == secret.id)
+        .filter_map(|earlier| state.secret(earlier.version));
+    let mut size: usize = access.authorities.values().map(String::len).sum();
+    for text in [secret]
+        .into_iter()
+        .chain(earlier)
+        .map(|secret| certificates_of(secret))
     {
-        add_earlier_authorities(access, state, taker);
+        size += text.len();
+        if size <= AUTHORITIES_MAX {
+            access
+                .authorities
+                .entry(name.clone())
+                .or_default()
+                .push_str(&text);
+        }
     }
 }
 

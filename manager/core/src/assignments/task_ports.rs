@@ -21,17 +21,20 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
     if access.routes.is_empty() {
         return;
     }
-    let mut first_revision = 0;
-    if service.is_between_specs() {
-        first_revision = service.spec_version;
-        add_ports_of_revisions(access, service, placed);
-    }
     // The log has no results of probes at an older level, but a rollout needs none.
     if state.level() >= Level::READY_ROUTES || rolls_forward(service) {
         access.port_check = Some(PortCheck {
             needed: needed_ports(state, service, &checked_ports(&access.routes)),
-            first_revision,
+            first_revision: if service.is_between_specs() {
+                service.spec_version
+            } else {
+                0
+            },
         });
+    }
+    if service.is_between_specs() {
+        keep_apart(&mut access.routes, service);
+        add_ports_of_revisions(access, service, placed);
     }
 }
 
@@ -61,7 +64,7 @@ pub(super) fn exposed(placed: &[&Arc<Task>]) -> BTreeMap<TaskId, u16> {
     ports.collect()
 }
 
-pub(super) fn rolls_forward(service: &Service) -> bool {
+fn rolls_forward(service: &Service) -> bool {
     let state = service.update.as_ref().map(|update| update.state);
     matches!(
         state,
@@ -82,6 +85,40 @@ fn needed_ports(state: &State, service: &Service, ports: &BTreeSet<TaskPort>) ->
         // The tasks that could tell are gone, as after a sleep.
         None if service.scaled.is_some() || service.is_between_specs() => NeededPorts::One,
         None => NeededPorts::All,
+    }
+}
+
+/// Names the routes whose ports a rollout merges by their earlier ports. Routes with one port share their tasks' ports, and the old
+/// tasks still need several.
+fn keep_apart(routes: &mut [Route], service: &Service) {
+    let earlier = service.previous_spec.as_ref().map(|spec| spec.effective_routes());
+    let earlier = BTreeMap::from_iter(
+        earlier
+            .iter()
+            .flat_map(|all| all.iter())
+            .map(|was| (was.name(), was)),
+    );
+    let was_of = |route: &Route| {
+        earlier
+            .get(&route.name())
+            .copied()
+            .filter(|was| route.may_lead_to(was))
+    };
+    let mut sources: BTreeMap<TaskPort, BTreeSet<TaskPort>> = BTreeMap::new();
+    for route in routes.iter() {
+        sources
+            .entry(route.task_port())
+            .or_default()
+            .extend(was_of(route).map(Route::task_port));
+    }
+    for route in routes
+        .iter_mut()
+        .filter(|route| sources[&route.task_port()].len() > 1)
+    {
+        // The port of another route may lead to another program.
+        if let Some(was) = was_of(route).filter(|was| !sources.contains_key(&was.task_port())) {
+            route.take_port_of(was);
+        }
     }
 }
 

@@ -234,6 +234,46 @@ fn old_tasks_keep_all_their_ports_during_a_rollout() {
 }
 
 #[test]
+fn old_tasks_keep_the_ports_that_a_rollout_merges() {
+    // For each route, the port of an old task and that of the canary; 0: the task gets no requests.
+    type Row = (&'static [u16], &'static [u16], &'static [(u16, u16)]);
+    let rows: [Row; 4] = [
+        (&[80, 81], &[90, 90], &[(80, 90), (81, 90)]),
+        (&[80, 81], &[80, 80], &[(80, 80), (81, 80)]),
+        (&[80, 80], &[80, 81], &[(80, 80), (80, 81)]),
+        (&[80, 81, 82], &[90, 90, 81], &[(80, 90), (81, 90), (82, 81)]),
+    ];
+    for (before, after, wanted) in rows {
+        let mut sim = Sim::new(2);
+        sim.create(routed("web", "a", before));
+        sim.update(|s| (s.update.canary, s.routes) = (1, routed("web", "a", after).routes));
+        sim.run(15);
+        let (access, tasks) = (access(&sim), sim.live("web"));
+        let port_of = |route: &Route, is_canary: bool| {
+            let task = tasks
+                .iter()
+                .find(|t| access.canaries.contains(&t.id) == is_canary)
+                .unwrap()
+                .id;
+            let port = route.task_port();
+            let own = access.moved_ports.get(&task).and_then(|moved| moved.get(&port));
+            let is_unfit = access
+                .unfit_ports
+                .get(&task)
+                .is_some_and(|unfit| unfit.contains(&port));
+            if is_unfit { 0 } else { own.unwrap_or(&port).number }
+        };
+        let found = Vec::from_iter(
+            access
+                .routes
+                .iter()
+                .map(|route| (port_of(route, false), port_of(route, true))),
+        );
+        assert_eq!(found, wanted, "{before:?} to {after:?}");
+    }
+}
+
+#[test]
 fn only_a_new_way_to_the_tasks_is_a_rollout() {
     type Row = (&'static str, fn(&mut Vec<Route>), bool);
     let rows: [Row; 6] = [
@@ -735,98 +775,5 @@ fn a_route_of_an_earlier_kind_is_never_more_open_than_the_new_one() {
             let kept = sim.state.services().find_map(|s| s.kept_routes().next());
             assert_eq!(kept.map(|r| r.port), wanted, "{name}, {next}");
         }
-    }
-}
-
-#[test]
-fn a_replaced_authority_is_trusted_until_its_rollout_is_complete() {
-    let pem = |bodies: &str| {
-        String::from_iter(
-            bodies
-                .chars()
-                .map(|body| format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n")),
-        )
-    };
-    let mut sim = Sim::new(2);
-    for (name, image, authority, trusted, warns) in [
-        ("a new route", "a", "1", "1", false),
-        ("the authority alone", "a", "2", "2", false),
-        ("a rollout that hangs", "unready", "3", "32", false),
-        ("a correction of the secret alone", "unready", "4", "423", false),
-        ("a complete rollout", "b", "4", "4", false),
-        ("the authority 4 is withdrawn", "b", "5", "5", false),
-        ("new tasks with a new authority", "c", "6", "6", false),
-    ] {
-        let mut web = routed("s_web", image, &[80]);
-        web.routes[0].task_tls = Some(TaskTls {
-            ca_secret: "s_ca".into(),
-            ..TaskTls::default()
-        });
-        let secret = SecretSpec {
-            name: "s_ca".into(),
-            data: pem(authority).into_bytes(),
-            ..SecretSpec::default()
-        };
-        let stack = StackSpec {
-            namespace: "s".into(),
-            services: vec![web],
-            secrets: vec![secret],
-            ..StackSpec::default()
-        };
-        let decision = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
-        let warnings = sim.admit(decision).warnings.concat();
-        assert_eq!(warnings.contains("applies at once"), warns, "{name}");
-        sim.run(60);
-        let access = assignments::endpoints(&sim.state, sim.state.services().next().unwrap()).access;
-        assert_eq!(access.authorities["s_ca"], pem(trusted), "{name}");
-        let for_new_tasks = (trusted != authority).then(|| pem(authority));
-        assert_eq!(
-            access.new_authorities.get("s_ca"),
-            for_new_tasks.as_ref(),
-            "{name}"
-        );
-    }
-    let alone = StackSpec {
-        namespace: "s".into(),
-        secrets: vec![SecretSpec {
-            name: "s_ca".into(),
-            data: pem("7").into_bytes(),
-            ..SecretSpec::default()
-        }],
-        ..StackSpec::default()
-    };
-    let decision = admit::deploy_stack(&sim.state, alone, false, sim.now, &mut sim.ids);
-    assert!(decision.unwrap().warnings.concat().contains("applies at once"));
-    let web = |sim: &Sim| sim.state.services().next().unwrap().clone();
-    for (name, change, trusted, warns) in [
-        ("a rollback", None, "65", true),
-        ("a change of routes keeps the tasks", Some("b"), "65", false),
-        ("an update", Some("d"), "6", false),
-        ("the second rollback", None, "65", true),
-    ] {
-        let decision = if let Some(tag) = change {
-            let mut spec = routed("s_web", tag, &[]);
-            spec.routes.clone_from(&web(&sim).spec.routes);
-            spec.routes[0].host = "other.test".into();
-            let stack = StackSpec {
-                namespace: "s".into(),
-                services: vec![spec],
-                secrets: vec![SecretSpec {
-                    name: "s_ca".into(),
-                    data: pem("6").into_bytes(),
-                    ..SecretSpec::default()
-                }],
-                ..StackSpec::default()
-            };
-            admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids)
-        } else {
-            admit::rollback_service(&sim.state, "s_web", None, None, sim.now)
-        };
-        let warnings = sim.admit(decision).warnings.concat();
-        assert_eq!(warnings.contains("earlier content"), warns, "{name}");
-        sim.run(60);
-        let access = assignments::endpoints(&sim.state, &web(&sim)).access;
-        assert_eq!(access.authorities["s_ca"], pem(trusted), "{name}");
-        assert!(access.new_authorities.is_empty(), "{name}");
     }
 }

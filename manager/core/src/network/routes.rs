@@ -1,6 +1,7 @@
 //! The rules for routes that need the state: which nodes serve them, and when they conflict with other services or with the
 //! programs of a host.
 
+pub(crate) mod authorities;
 pub(crate) mod logins;
 pub(crate) mod openings;
 pub(crate) mod sharing;
@@ -18,7 +19,6 @@ use model::spec::{
 use model::{ServiceId, constraint};
 
 use crate::network::host_ports;
-use crate::state::moved_routes::may_reach_tasks_of;
 use crate::state::{Kind, State, stack_of_service};
 
 /// Whether a node serves the routes of the cluster and gets their keys.
@@ -338,11 +338,8 @@ pub(crate) fn keep(spec: &mut ServiceSpec, present: &ServiceSpec) {
     let earlier = std::mem::replace(&mut spec.routes, present.routes.clone());
     let earlier = BTreeMap::from_iter(earlier.into_iter().map(|route| (route.name(), route)));
     for route in &mut spec.routes {
-        if let Some(was) = earlier
-            .get(&route.name())
-            .filter(|was| may_reach_tasks_of(route, was))
-        {
-            (route.port, route.protocol, route.task_tls) = (was.port, was.protocol, was.task_tls.clone());
+        if let Some(was) = earlier.get(&route.name()).filter(|was| route.may_lead_to(was)) {
+            route.take_port_of(was);
         }
     }
     spec.logins.clone_from(&present.logins);

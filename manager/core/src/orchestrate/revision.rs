@@ -104,7 +104,8 @@ pub(crate) fn drop_moved_sidecars(
 }
 
 /// Makes an earlier spec of the service the current one: the revision `to`, or by default the target of a rollback. The
-/// number of replicas stays (trap D5). The spec gets a new revision number, so that the history stays complete.
+/// number of replicas stays (trap D5). The spec gets a new revision number, so that the history stays complete. Returns
+/// warnings, which the status of the rollback has too.
 pub(crate) fn roll_back(
     scratch: &mut Scratch,
     id: ServiceId,
@@ -112,16 +113,16 @@ pub(crate) fn roll_back(
     now: Timestamp,
     message: &str,
     cause: &str,
-) {
+) -> Vec<String> {
     let Some(service) = scratch.service(id).cloned() else {
-        return;
+        return Vec::new();
     };
     let number = to.unwrap_or_else(|| service.previous_number());
     let earlier = match to {
         Some(number) => service.revision(number),
         None => service.previous_spec.as_ref(),
     };
-    let Some(earlier) = earlier else { return };
+    let Some(earlier) = earlier else { return Vec::new() };
     let mut spec = ServiceSpec {
         mode: service.spec.mode.clone(),
         // The autoscale rule stays together with the number of replicas.
@@ -141,11 +142,9 @@ pub(crate) fn roll_back(
         message = format!("{message}; the routes and ports stay as they are ({why})");
     }
     super::route_ports::bind_to_revision(scratch, &service, &mut spec);
-    let openings = routes::openings::between(&[&service.spec], &[&spec]);
-    for why in openings
-        .into_iter()
-        .chain(drop_moved_sidecars(scratch, &service.spec, &mut spec))
-    {
+    let mut warnings = routes::openings::between(&[&service.spec], &[&spec]);
+    warnings.extend(drop_moved_sidecars(scratch, &service.spec, &mut spec));
+    for why in &warnings {
         message = format!("{message}; {why}");
     }
     scratch.edit_service(id, |s| {
@@ -159,4 +158,5 @@ pub(crate) fn roll_back(
     {
         scratch.edit_service(id, |s| s.endpoint = endpoint);
     }
+    warnings
 }

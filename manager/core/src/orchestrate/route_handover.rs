@@ -58,7 +58,7 @@ pub(super) fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp) -> Opt
         handover.until.is_none_or(|until| until > now)
     });
     let next = handovers.iter().filter_map(|handover| handover.until).min();
-    // A rollback of the service restores its tasks, but not the secret of a route.
+    // A rollback restores the tasks, but not the secret of a route without a version.
     if !service.earlier_authorities.is_empty()
         && service
             .update

@@ -1,10 +1,12 @@
 //! Keeps the rule that the newest revision with the spec of a live task tells how routes reach that task.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use model::object::Service;
 use model::spec::{ServiceSpec, TaskSpec};
 
+use crate::network::routes::authorities;
 use crate::state::State;
 
 fn images(spec: &TaskSpec) -> impl Iterator<Item = &str> {
@@ -21,8 +23,12 @@ pub(crate) fn bind_to_revision(state: &State, service: &Service, spec: &mut Serv
     let exposed = tasks
         .filter_map(|task| task.status.container.as_ref()?.exposed_port)
         .next();
-    // A default port that is written out changes nothing.
+    // A default port or a present version that is written out changes nothing.
     let ports_of = |spec: &ServiceSpec| {
+        let mut spec = Cow::Borrowed(spec);
+        if service.earlier_authorities.is_empty() && spec.authorities().any(|tls| tls.ca_version.is_none()) {
+            authorities::record_versions(state, spec.to_mut());
+        }
         let routes = spec.effective_routes();
         let forwarding = routes.iter().filter(|route| route.redirect_to.is_empty());
         BTreeMap::from_iter(forwarding.map(|route| {

@@ -83,15 +83,7 @@ fn may_take((before, mut was): (&State, Route), (after, route): (&State, &Route)
     if users(before, &was).is_some_and(|old| users(after, route) == Some(old)) {
         was.auth.clone_from(&route.auth);
     }
-    may_reach_tasks_of(route, &was)
-}
-
-/// Whether `route` may reach tasks in the way of the `earlier` one. Nodes have only the secrets of present routes.
-pub(crate) fn may_reach_tasks_of(route: &Route, earlier: &Route) -> bool {
-    route.may_lead_to(earlier)
-        && earlier
-            .ca_secret()
-            .is_none_or(|name| route.ca_secret() == Some(name))
+    route.may_lead_to(&was)
 }
 
 /// The content of the secret of a basic login.

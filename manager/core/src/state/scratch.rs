@@ -12,7 +12,7 @@ use super::State;
 use super::apply::naming_oldest_revision;
 use super::budget::Budget;
 use super::stack_history::{self, Occasion};
-use super::{earlier_authorities, login_moves, moved_routes};
+use super::{login_moves, moved_routes};
 use crate::txn::{Action, Change, Txn};
 
 /// A copy of the state for one decision, which records the changed objects.
@@ -149,20 +149,23 @@ impl Scratch {
         }
     }
 
-    /// Begins a handover for each route that the decision has given to another service, and keeps replaced
-    /// authorities. A later call replaces the result.
-    pub(crate) fn record_moved_routes(&mut self) {
-        if self.origin.level() < Level::READY_ROUTES {
-            return;
-        }
-        let service = |key: &Key| {
+    /// The services that the decision has written or removed.
+    pub(crate) fn touched_services(&self) -> impl Iterator<Item = ServiceId> {
+        self.touched.keys().filter_map(|key| {
             if let Key::Service(id) = key {
                 Some(*id)
             } else {
                 None
             }
-        };
-        let mut changed: Vec<ServiceId> = self.touched.keys().filter_map(service).collect();
+        })
+    }
+
+    /// Begins a handover for each route that the decision has given to another service. A later call replaces the result.
+    pub(crate) fn record_moved_routes(&mut self) {
+        if self.origin.level() < Level::READY_ROUTES {
+            return;
+        }
+        let changed = Vec::from_iter(self.touched_services());
         for (id, handovers) in moved_routes::handovers(&self.origin, &self.now, &changed) {
             self.edit_service(id, |s| s.route_handovers = handovers);
         }
@@ -172,25 +175,6 @@ impl Scratch {
                 if moves != service.login_moves {
                     self.edit_service(*id, |s| s.login_moves = moves);
                 }
-            }
-        }
-        // The correction of an authority may change no service, and the old tasks still need the first one.
-        if self.touched.keys().any(|key| matches!(key, Key::Secret(_))) {
-            for service in self.now.services() {
-                let mut successors = service
-                    .earlier_authorities
-                    .iter()
-                    .map(|a| Key::Secret(a.successor));
-                if successors.any(|key| self.touched.contains_key(&key)) {
-                    changed.push(service.id);
-                }
-            }
-        }
-        for id in changed {
-            let service = self.now.service(id);
-            if let Some(all) = service.and_then(|s| earlier_authorities::renewed(&self.origin, &self.now, s))
-            {
-                self.edit_service(id, |s| s.earlier_authorities = all);
             }
         }
     }

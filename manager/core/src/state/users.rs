@@ -12,7 +12,13 @@ pub(crate) fn references(task: &TaskSpec) -> impl Iterator<Item = Key> + '_ {
         .chain(task.configs().map(|c| Key::Config(c.id)))
 }
 
-/// Whether a spec needs an object. Routes and backups name their secrets, and so always mean the present versions.
+/// The [`references`] of the tasks of a service, and the versions of the authorities of its routes.
+pub(crate) fn references_of_service(spec: &ServiceSpec) -> impl Iterator<Item = Key> + '_ {
+    let authorities = spec.authorities().filter_map(|tls| tls.ca_version);
+    references(&spec.task).chain(authorities.map(Key::Secret))
+}
+
+/// Whether a spec needs an object. Routes and backups also name secrets, and so need the present versions.
 pub(crate) fn refers_to(spec: &ServiceSpec, object: &Object) -> bool {
     let is_named = || {
         let mut backups = spec.task.mounts().filter_map(|m| m.protection()?.backup);
@@ -20,7 +26,7 @@ pub(crate) fn refers_to(spec: &ServiceSpec, object: &Object) -> bool {
             || spec.secrets_of_logins().any(|name| name == object.name())
             || backups.any(|backup| backup.secret == object.name())
     };
-    references(&spec.task).any(|used| used == object.key())
+    references_of_service(spec).any(|used| used == object.key())
         || (matches!(object, Object::Secret(secret) if !secret.is_earlier) && is_named())
 }
 

@@ -198,6 +198,12 @@ pub(super) fn apply(
         {
             secret.id = SecretId::NIL;
         }
+        for tls in spec
+            .authorities_mut()
+            .filter(|tls| stack.secrets.iter().any(|new| new.name == tls.ca_secret))
+        {
+            tls.ca_version = None;
+        }
         for config in spec
             .task
             .configs_mut()
