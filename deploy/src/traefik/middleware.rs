@@ -256,12 +256,12 @@ impl<'a> MiddlewareWalk<'a> {
 
     /// The login of a route sees the request of the client, and that of Traefik sees the changes of earlier middlewares.
     fn is_request_unchanged(&self) -> bool {
-        let tasks = &self.found.route.tasks;
-        !tasks.changes_path()
-            && tasks
-                .request_headers
-                .keys()
-                .all(|name| name == "x-forwarded-proto")
+        let route = &self.found.route;
+        // `passHostHeader` acts after all middlewares.
+        let is_unseen = |(name, value): (&String, &String)| {
+            name == "x-forwarded-proto" || (name == "host" && *value == route.service)
+        };
+        !route.tasks.changes_path() && route.tasks.request_headers.iter().all(is_unseen)
     }
 
     fn set_login(&mut self, auth: DraftLogin, label: &TraefikSetting) -> Result<(), Remark> {

@@ -241,6 +241,8 @@ fn the_usual_forward_logins_are_converted() {
             {auth: {forward: 'http://sso:81/auth'}}
         m.forwardauth.address=https://b.test/auth; sso; q.rule=Host(`b.test`); q.middlewares=n; n.addprefix.prefix=/x; s.server.port=81
             refused: a login must be
+        m.forwardauth.address=http://app:81/; s.passHostHeader=false
+            {auth: {forward: 'http://app:81/'}, headers: {request: {host: app}}}
         m.forwardauth.address=https://c.test/auth; sso; q.rule=Host(`b.test`); s.server.port=81
             refused: a login must be
         m.forwardauth.address=https://b.test/auth; q.rule=Host(`b.test`); s.server.port=81
