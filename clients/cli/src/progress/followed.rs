@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::object::{Activity, CheckStanding, Service, SlotKey, Task, UpdateState};
 use model::route_ports::{PortStanding, checked_ports};
-use model::spec::{FailureAction, Life, RestartCondition, ServiceSpec};
+use model::spec::{FailureAction, Life, LoginAddress, RestartCondition, ServiceSpec};
 use model::task_state::TaskState;
 use model::{NodeId, TaskId, Timestamp};
 
@@ -167,6 +167,13 @@ impl Followed {
     /// Whether a route of another service waits for the tasks of this one.
     pub(super) fn takes_routes(&self) -> bool {
         self.service.open_handovers().next().is_some()
+    }
+
+    /// The service at the new address of a login, if the tasks of this one are complete.
+    pub(super) fn awaited_login(&self) -> Option<&str> {
+        let address = LoginAddress::parse(&self.service.login_moves.first()?.url)?;
+        let (running, wanted) = self.count();
+        (running == wanted && !self.service.is_between_specs()).then_some(address.service)
     }
 
     /// Counts failures from zero again, because their cause may have gone.

@@ -18,7 +18,7 @@ use crate::client::Fail;
 /// Whether a command waits for a service whose tasks fail again and again.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OnCrashes {
-    /// The command waits until its timeout, as Docker does, unless the service takes over a route.
+    /// The command waits until its timeout, as Docker does, unless the service takes over a route or a login.
     KeepWaiting,
     /// The command fails, as soon as it waits for no other service.
     GiveUp,
@@ -393,12 +393,15 @@ impl<'a> Waiting<'a> {
     /// Returns the result if no service can make progress any more: each one has a result, crashes again and again, or
     /// waits for such a service.
     pub(super) fn result(&self) -> Option<Waited> {
-        // A renamed service has no rollout that could fail, and its site may be down.
+        // A new service has no rollout that could fail, and its site may be down.
+        let logins = BTreeSet::from_iter(self.open().filter_map(Followed::awaited_login));
         let gives_up = |f: &Followed| {
-            self.on_crashes != OnCrashes::KeepWaiting || (f.takes_routes() && f.service.update.is_none())
+            let takes_over = f.takes_routes() || logins.contains(f.name());
+            self.on_crashes != OnCrashes::KeepWaiting || (takes_over && f.service.update.is_none())
         };
         let crashes = |f: &Followed| gives_up(f) && f.is_crashing();
-        if self.entries.len() < self.targets.len() || self.open().any(|f| !f.waits() && !crashes(f)) {
+        let works = |f: &Followed| !f.waits() && f.awaited_login().is_none() && !crashes(f);
+        if self.entries.len() < self.targets.len() || self.open().any(works) {
             return None;
         }
         let failed = self
@@ -450,6 +453,15 @@ impl<'a> Waiting<'a> {
                         "service {name} waits in the background, because {other} does not reach {condition}"
                     ));
                 }
+                if let Some(login) = followed.awaited_login()
+                    && stuck.contains(login)
+                    && stuck.insert(followed.name())
+                {
+                    let name = followed.name();
+                    texts.push(format!(
+                        "service {name} keeps its earlier login until {login} answers"
+                    ));
+                }
             }
             if stuck.len() == before {
                 return None;
@@ -483,7 +495,9 @@ impl<'a> Waiting<'a> {
             entry.display.end();
             let (followed, code) = (&entry.followed, entry.code.unwrap_or(code));
             waited.code = waited.code.max(code);
-            if code != 0 && (entry.code.is_some() || !followed.waits()) {
+            if code != 0
+                && (entry.code.is_some() || !(followed.waits() || followed.awaited_login().is_some()))
+            {
                 waited.failed.push(FailedService {
                     name: followed.name().to_owned(),
                     task: followed.task_to_blame(),

@@ -340,6 +340,24 @@ fn the_wait_for_the_crashing_successor_of_a_route_ends_after_its_deadline() {
 }
 
 #[test]
+fn the_wait_for_a_new_login_ends_when_its_service_keeps_crashing() {
+    let mut all = services((Any, 0), None);
+    all[2].login_moves = vec![model::object::LoginMove {
+        is_of_route: true,
+        name: "a.test".into(),
+        url: "http://db:80/auth".into(),
+        earlier_url: "http://app:80/auth".into(),
+        earlier_headers: Vec::new(),
+        has_failed: false,
+    }];
+    for on_crashes in [OnCrashes::KeepWaiting, OnCrashes::GiveUp] {
+        for (pause, want) in [(5, None), (60, Some((FAILED, "db".to_owned())))] {
+            assert_eq!(result(&all, on_crashes, (&[Failed; 2], pause), Running), want);
+        }
+    }
+}
+
+#[test]
 fn a_container_that_restarts_in_its_task_for_a_minute_is_a_crash_loop() {
     let service = services((Any, 0), None).remove(0);
     let target = Target {
