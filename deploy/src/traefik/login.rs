@@ -115,7 +115,7 @@ fn behind_router<'a, 'u>(
 }
 
 /// The headers that the tasks get from the answer of a forward login.
-fn passed_headers(group: &LabelGroup<'_>) -> Vec<String> {
+pub(super) fn passed_headers(group: &LabelGroup<'_>) -> Vec<String> {
     group
         .options
         .get("forwardauth.authresponseheaders")

@@ -33,7 +33,7 @@ const KNOWN: [(&str, &str); 16] = [
         "compress",
         "defaultencoding encodings excludedcontenttypes includedcontenttypes minresponsebodybytes",
     ),
-    ("errors", "query service status"),
+    ("errors", "query service status statusrewrites.401"),
     (
         "forwardauth",
         "addauthcookiestoresponse address authresponseheaders maxresponsebodysize trustforwardheader",
@@ -295,7 +295,19 @@ impl<'a> MiddlewareWalk<'a> {
         }
         let (auth, _) = login::forward(name, group, self.groups, self.tree)?;
         if let DraftLogin::Named(name) = &auth {
-            self.note(url, format!("leads to another stack: the route stays closed until a service there defines the login {name}"));
+            let (address, headers) = (&url.value, login::passed_headers(group).join(", "));
+            self.note(url, format!(
+                "leads to another stack: the route stays closed until a service there defines the login {name}. If the conversion of that stack does not, give the service `logins: {{{name}: {{forward: '{address}', headers: [{headers}]}}}}` with its own name in the URL. For a container_name of these files, add --compose"
+            ));
+        }
+        let claims_https = self
+            .found
+            .route
+            .tasks
+            .request_headers
+            .contains_key("x-forwarded-proto");
+        if claims_https && self.found.schemes != Schemes::Https {
+            self.note(url, "does not get the X-Forwarded-Proto of an earlier middleware, but the real scheme: if another proxy ends TLS, name it with `rswarm swarm update --trusted-proxies`");
         }
         self.set_login(auth, url)
     }
@@ -476,6 +488,13 @@ impl<'a> MiddlewareWalk<'a> {
 
     fn errors(&mut self, group: &LabelGroup<'_>) -> Result<(), Remark> {
         let (status, service) = (group.needs("errors.status")?, group.needs("errors.service")?);
+        if let Some(rewrite) = group.options.get("errors.statusrewrites.401")
+            && !is_among(&rewrite.value, "302 303 307")
+        {
+            return rewrite.fail(
+                "a route keeps the status of an error, unless the page for 401 is a redirect: write 302",
+            );
+        }
         let query = group
             .options
             .get("errors.query")

@@ -18,18 +18,31 @@ pub(super) fn join<'a>(
     let mut by_host: BTreeMap<String, Vec<RouterRoute<'a>>> = BTreeMap::new();
     // These add no route, but their priorities and prefixes count.
     let mut twins: Vec<RouterRoute<'a>> = Vec::new();
-    let copies = copies_for_hosts(&all);
+    let copies = copies_for_hosts(&all, omitted);
     all.extend(copies);
     close_redirected(&mut all);
     // A router for HTTPS comes before its twin for plain HTTP.
     all.sort_by_key(|new| new.schemes);
     for mut new in all {
-        if let Some(other) = omitted.iter().find(|other| takes_requests(other, &new)) {
-            let why = format!(
-                "Traefik may prefer {}, which gets no route here: check whether that router protects this one",
-                other.rule.path
-            );
-            new.doubts.push(new.rule.remark(why));
+        for other in omitted {
+            if !takes_requests(other, &new) {
+                continue;
+            }
+            // The login of the route also guards the paths that the other stack will get.
+            if let Some(path) = shared_path(other).filter(|_| new.route.auth.is_some()) {
+                let why = format!(
+                    "Traefik may prefer {}, so a login may need the route {}{path} in that stack: convert it with --traefik-config and this file",
+                    other.rule.path, new.route.host
+                );
+                new.notes.push(new.rule.remark(why));
+            } else {
+                let why = format!(
+                    "Traefik may prefer {}, which gets no route here: check whether that router protects this one",
+                    other.rule.path
+                );
+                new.doubts.push(new.rule.remark(why));
+                break;
+            }
         }
         let kept = by_host.entry(new.route.host.to_ascii_lowercase()).or_default();
         match is_needed(&new, kept, report) {
@@ -113,15 +126,49 @@ fn keep_plain(mut routes: Vec<RouterRoute<'_>>) -> Vec<RouterRoute<'_>> {
     routes
 }
 
+/// The path that a router of another stack takes from all hosts, if it takes nothing else from them.
+fn shared_path<'a>(other: &'a OmittedRouter<'_>) -> Option<&'a str> {
+    let matches = other.matches.as_ref().filter(|_| other.is_converted_elsewhere)?;
+    let mut wide = matches.iter().filter(|one| one.host.starts_with('*'));
+    let path = wide.next()?.path();
+    (!path.is_empty() && wide.next().is_none()).then_some(path)
+}
+
+/// A route for one host, in this stack or in another one.
+struct HostPath<'a> {
+    path: &'a str,
+    priority: i64,
+    schemes: Schemes,
+}
+
 /// A host with routes of its own gets none of a wildcard. So it gets a copy of each one with a path that Traefik prefers there, such
 /// as the path to which a login returns.
-fn copies_for_hosts<'a>(all: &[RouterRoute<'a>]) -> Vec<RouterRoute<'a>> {
-    let mut by_host: BTreeMap<String, Vec<&RouterRoute<'a>>> = BTreeMap::new();
-    for one in all.iter().filter(|one| !one.route.host.starts_with('*')) {
+fn copies_for_hosts<'a>(all: &[RouterRoute<'a>], omitted: &[OmittedRouter<'_>]) -> Vec<RouterRoute<'a>> {
+    let own = all.iter().map(|one| {
+        (
+            &one.route.host,
+            one.route.path.as_str(),
+            one.priority,
+            one.schemes,
+        )
+    });
+    let of_others = omitted
+        .iter()
+        .filter(|other| other.is_converted_elsewhere)
+        .flat_map(|other| {
+            let matches = other.matches.iter().flatten();
+            matches.map(|one| (&one.host, one.path(), other.priority, other.schemes))
+        });
+    let mut by_host: BTreeMap<String, Vec<HostPath<'_>>> = BTreeMap::new();
+    for (host, path, priority, schemes) in own.chain(of_others).filter(|one| !one.0.starts_with('*')) {
         by_host
-            .entry(one.route.host.to_ascii_lowercase())
+            .entry(host.to_ascii_lowercase())
             .or_default()
-            .push(one);
+            .push(HostPath {
+                path,
+                priority,
+                schemes,
+            });
     }
     let pairs = (all.iter())
         .filter(|wide| {
@@ -134,10 +181,10 @@ fn copies_for_hosts<'a>(all: &[RouterRoute<'a>]) -> Vec<RouterRoute<'a>> {
         let (pattern, path) = (wide.route.host.to_ascii_lowercase(), &wide.route.path);
         let is_served =
             pattern == "*" || host.split_once('.').map(|(_, rest)| rest) == pattern.strip_prefix("*.");
-        let mut around = own.iter().filter(|one| path.starts_with(&one.route.path));
+        let mut around = own.iter().filter(|one| path.starts_with(one.path));
         let has_scheme =
             own.iter().all(|one| one.schemes == Schemes::Http) == (wide.schemes == Schemes::Http);
-        is_served && has_scheme && around.all(|one| one.priority < wide.priority && one.route.path != *path)
+        is_served && has_scheme && around.all(|one| one.priority < wide.priority && one.path != path)
     });
     let copies = preferred.take(ROUTES_MAX).map(|(wide, host, _)| {
         let mut copy = wide.clone();

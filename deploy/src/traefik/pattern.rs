@@ -3,6 +3,9 @@
 /// Most alternatives of a pattern. Each becomes a route.
 const ALTERNATIVES_MAX: usize = 64;
 
+/// Any label of a host name, as the guides for Authentik write it.
+const DNS_LABEL: &str = "[A-Za-z0-9](?:[A-Za-z0-9-]{0,61}[A-Za-z0-9])?";
+
 /// A pattern without its anchors, and without the escapes of characters that are usual in URLs.
 fn bare(regex: &str) -> String {
     let inner = regex.trim_start_matches('^').trim_end_matches('$');
@@ -43,7 +46,7 @@ pub(super) fn literals(regex: &str) -> Option<Vec<String>> {
 
 /// The hosts of routes for `HostRegexp`. A wildcard must not match more names than the pattern.
 pub(super) fn hosts(regex: &str) -> Option<Vec<String>> {
-    let mut regex = bare(regex);
+    let mut regex = bare(regex).replace(DNS_LABEL, "[^.]+");
     // Traefik 1 and 2 write `{NAME:PATTERN}`, or `{NAME}` for one label.
     if let Some((inner, rest)) = regex.strip_prefix('{').and_then(|rest| rest.split_once('}')) {
         regex = format!(

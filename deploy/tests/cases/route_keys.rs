@@ -99,7 +99,7 @@ fn keys_that_cannot_work_are_refused() {
         ("a,cors_method=PUT", "no origin"),
         ("a,error_html=302:b", "400 to 599"),
         ("a,error_url=404:https://b/", "http://SERVICE"),
-        ("a,error_url=404:http://b/{url}", "placeholder"),
+        ("a,error_url=404:http://b/{path}", "placeholder"),
         ("a,maintenance_html=\0", "control character"),
         ("a,rate_limit=0/s", "from 1 to"),
         ("a,rate_limit=1/0s", "shorter than"),

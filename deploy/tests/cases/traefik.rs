@@ -241,6 +241,16 @@ fn the_usual_forward_logins_are_converted() {
             {auth: {forward: 'http://sso:81/auth'}}
         m.forwardauth.address=https://b.test/auth; sso; q.rule=Host(`b.test`); q.middlewares=n; n.addprefix.prefix=/x; s.server.port=81
             refused: a login must be
+        m.errors.status=401-403; m.errors.service=s; m.errors.query=/oauth2/sign_in?rd={url}; m.errors.statusRewrites.401=302; s.server.port=81
+            {port: 81, error_pages: [{status: 401-403, url: 'http://app:81/oauth2/sign_in?rd={url}'}]}
+        m.errors.status=401; m.errors.service=s; m.errors.statusRewrites.401=200
+            refused: write 302
+        r.rule=HostRegexp(`{sub:[A-Za-z0-9](?:[A-Za-z0-9\-]{0,61}[A-Za-z0-9])?}.a.test`); r.ruleSyntax=v2
+            {host: '*.a.test'}
+        r.entrypoints=web; r.middlewares=n,m; n.headers.customRequestHeaders.X-Forwarded-Proto=https; m.forwardauth.address=http://app:81/
+            {tls: 'off', auth: {forward: 'http://app:81/'}, headers: {request: {x-forwarded-proto: https}}} # --trusted-proxies
+        m.forwardauth.address=http://server:9000/a; m.forwardauth.authResponseHeaders=X-A,X-B
+            {auth: {use: m}} # logins: {m: {forward: 'http://server:9000/a', headers: [X-A, X-B]}}
         m.forwardauth.address=http://app:81/; s.passHostHeader=false
             {auth: {forward: 'http://app:81/'}, headers: {request: {host: app}}}
         m.forwardauth.address=https://c.test/auth; sso; q.rule=Host(`b.test`); s.server.port=81
@@ -255,6 +265,29 @@ fn the_usual_forward_logins_are_converted() {
             {host: '*', path: /oauth2}, {auth: {forward: 'http://app:81/'}}
     ",
     );
+}
+
+#[test]
+fn the_path_of_a_login_reaches_the_hosts_of_other_stacks() {
+    let stack = |rule: &str| {
+        let labels = json!({"traefik.http.routers.b.rule": rule});
+        format!("services: {{b: {{image: x, labels: {labels}}}}}")
+    };
+    let (site, login) = (stack("Host(`b.test`)"), stack("PathPrefix(`/oauth2`)"));
+    check(
+        "q.rule=PathPrefix(`/oauth2`)",
+        "",
+        &[("/named/s.yml", site.as_str())],
+        "{host: '*', path: /oauth2}, {}, {path: /oauth2}, {host: b.test, path: /oauth2}",
+    );
+    let files = [("/named/s.yml", login.as_str())];
+    check(
+        "r.middlewares=sso",
+        "",
+        &files,
+        "{auth: {use: sso}} # the route a.test/oauth2",
+    );
+    check("", "", &files, "{maintenance: true} # may prefer");
 }
 
 #[test]

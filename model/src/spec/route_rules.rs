@@ -145,7 +145,7 @@ pub fn format_statuses(statuses: &[RangeInclusive<u16>]) -> String {
 pub enum PageSource {
     /// HTML that clients get unchanged.
     Html(String),
-    /// A service has the page at `http://SERVICE[:PORT]/PATH`. In the path, `{status}` stands for the status.
+    /// A service has the page at `http://SERVICE[:PORT]/PATH`. In the path, `{status}` stands for the status, and `{url}` for the URL of the request.
     Url(String),
 }
 

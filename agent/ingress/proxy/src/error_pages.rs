@@ -5,7 +5,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE};
+use http::header::{ACCEPT, CONTENT_ENCODING, CONTENT_TYPE, LOCATION, SET_COOKIE};
+use http::response::Parts;
 use http::{HeaderValue, Request, Response, StatusCode};
 use http_body::Body;
 use ingress_core::{ProxyPage, RequestFacts, headers};
@@ -54,9 +55,14 @@ pub(crate) async fn replace_body(
             let path = path
                 .replace("{status}", status.as_str())
                 .replace("{url}", &facts.escaped_url());
-            let page = Box::pin(fetch(worker, pool, authority, &path, status));
+            let page = Box::pin(fetch(worker, pool, authority, &path, status, facts));
             match tokio::time::timeout(worker.process.limits.error_page, page).await {
-                Ok(Some(page)) => page,
+                Ok(Some((head, page))) => {
+                    if head.status.is_redirection() {
+                        follow_redirect(answer, &head);
+                    }
+                    (page, head.headers.get(CONTENT_TYPE).cloned())
+                }
                 Ok(None) | Err(_) => return,
             }
         }
@@ -67,16 +73,35 @@ pub(crate) async fn replace_body(
     set_page(answer, page, content_type);
 }
 
-/// Returns a whole page and its type. The server gets no header of the client's request.
+/// Sends the visitor where a sign-in page does, with the cookies that its login needs.
+fn follow_redirect(answer: &mut Response<ReplyContent>, page: &Parts) {
+    *answer.status_mut() = StatusCode::FOUND;
+    let own = answer.headers_mut();
+    own.remove(LOCATION);
+    for name in [LOCATION, SET_COOKIE] {
+        for value in page.headers.get_all(&name) {
+            own.append(&name, value.clone());
+        }
+    }
+}
+
+/// Returns a whole page with its head. The server gets only the host and the scheme of the client's request.
 async fn fetch(
     worker: &Rc<ProxyWorker>,
     pool: &str,
     authority: &str,
     path: &str,
     status: StatusCode,
-) -> Option<(Bytes, Option<HeaderValue>)> {
+    facts: &RequestFacts<'_>,
+) -> Option<(Parts, Bytes)> {
     let path = path.strip_prefix('/').unwrap_or(path);
-    let question = Request::get(format!("/{path}")).header(ACCEPT, "text/html");
+    let question = Request::get(format!("/{path}"))
+        .header(ACCEPT, "text/html")
+        .header(headers::X_FORWARDED_HOST, facts.host)
+        .header(
+            headers::X_FORWARDED_PROTO,
+            if facts.is_https { "https" } else { "http" },
+        );
     let mut question = question.body(RequestBody::default()).ok()?;
     let to = Destination {
         pool,
@@ -87,7 +112,11 @@ async fn fetch(
     let mut delivery = Delivery::default();
     let (head, mut body) = delivery.send(worker, &mut question, to).await.ok()?.into_parts();
     // Some servers send each page with the status that it describes.
-    if ![StatusCode::OK, status].contains(&head.status) || head.headers.contains_key(CONTENT_ENCODING) {
+    let is_page = [StatusCode::OK, status].contains(&head.status);
+    let leads_to_login = status == StatusCode::UNAUTHORIZED
+        && head.status.is_redirection()
+        && head.headers.contains_key(LOCATION);
+    if !(is_page || leads_to_login) || head.headers.contains_key(CONTENT_ENCODING) {
         return None;
     }
     let mut page = Vec::<u8>::new();
@@ -98,5 +127,5 @@ async fn fetch(
         }
         page.extend_from_slice(&data);
     }
-    Some((page.into(), head.headers.get(CONTENT_TYPE).cloned()))
+    Some((head, page.into()))
 }

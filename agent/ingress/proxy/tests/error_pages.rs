@@ -98,6 +98,52 @@ async fn a_server_of_pages_gets_no_credentials_and_may_fail() {
 }
 
 #[tokio::test]
+async fn only_the_page_for_401_redirects_the_visitor() {
+    let (backend, pages) = (RawBackend::start("a").await, RawBackend::start("pages").await);
+    let mut proxy = TestProxy::start(std::slice::from_ref(&backend.1)).await;
+    let page = ProxyPage::Fetched {
+        pool: "pages".into(),
+        authority: "pages:80".into(),
+        path: "/sign_in".into(),
+    };
+    proxy
+        .edit_rules(|rules| rules.error_pages.push((vec![401..=403], page)))
+        .await;
+    proxy
+        .edit(|table| table.pools.entry("pages".into()).or_default().backends = vec![pages.1.clone()])
+        .await;
+    let end = "connection: close\r\ncontent-length: 0\r\n\r\n";
+    for (status, wanted) in [
+        (401, (302, Some("http://id.test/"), Some("csrf=1"))),
+        (403, (403, None, None)),
+    ] {
+        let mut client = proxy.begin("GET /", "").await;
+        backend
+            .next()
+            .await
+            .0
+            .send(&format!("HTTP/1.1 {status} X\r\n{end}"))
+            .await;
+        let (mut server, question) = pages.next().await;
+        assert_eq!(field(&question, "x-forwarded-host"), Some("a.test"));
+        server
+            .send(&format!(
+                "HTTP/1.1 302 X\r\nlocation: http://id.test/\r\nset-cookie: csrf=1\r\n{end}"
+            ))
+            .await;
+        let answer = client.answer().await;
+        assert_eq!(
+            (
+                answer.status,
+                field(&answer.head, "location"),
+                field(&answer.head, "set-cookie")
+            ),
+            wanted
+        );
+    }
+}
+
+#[tokio::test]
 async fn in_maintenance_only_the_excepted_clients_reach_the_pool() {
     let backend = TestBackend::start("a").await;
     let mut proxy = TestProxy::start(&backend.specs()).await;

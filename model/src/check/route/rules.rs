@@ -236,10 +236,11 @@ fn error_page(page: &ErrorPage) -> Result<(), String> {
             at_most(url.len(), URL_MAX, "the url of an error page", "characters")?;
             let has_odd_character = url
                 .replace("{status}", "")
+                .replace("{url}", "")
                 .contains(['{', '}', '"', '<', '>', '`']);
             refuse_if(
                 has_odd_character || LoginAddress::parse(url).is_none(),
-                "the url of an error page must be http://SERVICE[:PORT]/PATH with a service of the cluster; its only placeholder is {status}",
+                "the url of an error page must be http://SERVICE[:PORT]/PATH with a service of the cluster; its placeholders are {status} and {url}",
             )
         }
     }
