@@ -58,7 +58,7 @@ pub async fn probe_backend(
 }
 
 /// Makes the TLS handshake of a TCP route in both ways that clients choose: at once, or after PostgreSQL's request.
-/// With `is_passthrough`, only an answer in another protocol fails. The other arguments are those of [`probe_backend`].
+/// With `is_passthrough`, a closed connection passes. The other arguments are those of [`probe_backend`].
 pub async fn probe_tcp_backend(
     socket: TcpStream,
     second: impl Future<Output = Option<TcpStream>>,
@@ -99,7 +99,7 @@ async fn answers_in_text(socket: &mut TcpStream) -> io::Result<bool> {
 }
 
 /// Returns whether the backend surely speaks TLS. It may need a protocol or a certificate that only its clients offer, so an alert
-/// passes. Silence or a closed connection fails if the proxy itself has to make this handshake.
+/// passes. Silence fails, and so does a closed connection if the proxy itself has to make this handshake.
 async fn offer_tls(tls: &PoolTls, socket: TcpStream, is_passthrough: bool) -> io::Result<bool> {
     let result = timeout(SILENCE_TIME, tls.connect(socket, &[])).await;
     let error = match result.unwrap_or_else(|elapsed| Err(elapsed.into())) {
@@ -112,7 +112,7 @@ async fn offer_tls(tls: &PoolTls, socket: TcpStream, is_passthrough: bool) -> io
     {
         Some(rustls::Error::AlertReceived(_)) => Ok(true),
         Some(rustls::Error::InvalidMessage(_)) => Err(error),
-        _ if is_passthrough => Ok(false),
+        _ if is_passthrough && error.kind() != io::ErrorKind::TimedOut => Ok(false),
         _ => Err(error),
     }
 }

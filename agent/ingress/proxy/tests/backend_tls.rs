@@ -203,7 +203,7 @@ async fn the_probe_of_a_tcp_route_checks_tls_also_behind_the_request_of_postgres
 }
 
 #[tokio::test]
-async fn the_probe_of_a_passthrough_fails_only_at_an_answer_in_another_protocol() {
+async fn the_probe_of_a_passthrough_fails_at_an_answer_in_another_protocol() {
     for (answer, is_passthrough, passes) in [
         ("", true, true),
         ("", false, false),
@@ -228,6 +228,18 @@ async fn the_probe_of_a_passthrough_fails_only_at_an_answer_in_another_protocol(
         let result = ingress_proxy::probe_tcp_backend(socket, second, tls, is_passthrough, Vec::new()).await;
         assert_eq!(result.is_ok(), passes, "{answer}: {result:?}");
     }
+}
+
+#[tokio::test]
+async fn the_probe_of_a_passthrough_fails_if_the_task_never_answers() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let socket = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let tls = BackendTls {
+        skips_check: true,
+        ..BackendTls::default()
+    };
+    let result = ingress_proxy::probe_tcp_backend(socket, async { None }, tls, true, Vec::new()).await;
+    assert_eq!(result.unwrap_err().kind(), std::io::ErrorKind::TimedOut);
 }
 
 #[tokio::test]
