@@ -92,7 +92,7 @@ pub(crate) async fn wait_with_needs(
     // The nodes matter only for a project, or after a task has been told to stop.
     let (mut nodes, mut has_asked) = (None, false);
     let mut warned = BTreeSet::new();
-    let mut silence_ends: Option<Instant> = None;
+    let mut patience_ends: Option<Instant> = None;
     let interrupted = tokio::signal::ctrl_c();
     tokio::pin!(interrupted);
     loop {
@@ -112,7 +112,7 @@ pub(crate) async fn wait_with_needs(
             }
             changed = next_nodes(&mut nodes), if nodes.is_some() => waiting.apply_nodes(&changed),
             () = sleep_until(waiting.next_stable_at()) => waiting.pass_time(Instant::now()),
-            () = sleep_until(deadline.or(silence_ends)) => {
+            () = sleep_until(deadline.or(patience_ends)) => {
                 if let Some(host) = waiting.awaited_host() {
                     output.warn(&format!("node {host} does not answer: start its daemon, and repeat the command"));
                 }
@@ -130,8 +130,8 @@ pub(crate) async fn wait_with_needs(
         if let Some(waited) = waiting.result() {
             return Ok(waited);
         }
-        silence_ends =
-            (waiting.awaited_host()).map(|_| silence_ends.unwrap_or_else(|| Instant::now() + SILENCE_MAX));
+        let patience = (waiting.awaited_host().map(|_| SILENCE_MAX)).or_else(|| waiting.takeover_patience());
+        patience_ends = patience.map(|time| patience_ends.unwrap_or_else(|| Instant::now() + time));
     }
 }
 

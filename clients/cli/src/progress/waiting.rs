@@ -356,6 +356,25 @@ impl<'a> Waiting<'a> {
         host.filter(|_| self.open().all(is_held))
     }
 
+    /// Whether routes or logins wait for a new service. It has no rollout that could fail, and its site may be down.
+    fn takes_over(&self, followed: &Followed) -> bool {
+        let is_login = || {
+            self.open()
+                .any(|other| other.awaited_login() == Some(followed.name()))
+        };
+        followed.service.update.is_none() && (followed.takes_routes() || is_login())
+    }
+
+    /// The time after which the command stops waiting, if only such services are left: the longest of their progress deadlines.
+    pub(super) fn takeover_patience(&self) -> Option<Duration> {
+        let working = self.open().filter(|f| f.awaited_login().is_none());
+        let deadlines = working.map(|f| {
+            let deadline = f.service.spec.update.progress_deadline;
+            (self.takes_over(f) && !f.waits() && !deadline.is_zero()).then_some(deadline)
+        });
+        deadlines.collect::<Option<Vec<_>>>()?.into_iter().max()
+    }
+
     /// The next end of a monitoring period.
     pub(super) fn next_stable_at(&self) -> Option<Instant> {
         self.entries.values().filter_map(|e| e.stable_at).min()
@@ -393,13 +412,8 @@ impl<'a> Waiting<'a> {
     /// Returns the result if no service can make progress any more: each one has a result, crashes again and again, or
     /// waits for such a service.
     pub(super) fn result(&self) -> Option<Waited> {
-        // A new service has no rollout that could fail, and its site may be down.
-        let logins = BTreeSet::from_iter(self.open().filter_map(Followed::awaited_login));
-        let gives_up = |f: &Followed| {
-            let takes_over = f.takes_routes() || logins.contains(f.name());
-            self.on_crashes != OnCrashes::KeepWaiting || (takes_over && f.service.update.is_none())
-        };
-        let crashes = |f: &Followed| gives_up(f) && f.is_crashing();
+        let gives_up = |f: &Followed| self.on_crashes != OnCrashes::KeepWaiting || self.takes_over(f);
+        let crashes = |f: &Followed| f.is_crashing() && gives_up(f);
         let works = |f: &Followed| !f.waits() && f.awaited_login().is_none() && !crashes(f);
         if self.entries.len() < self.targets.len() || self.open().any(works) {
             return None;

@@ -312,6 +312,7 @@ fn a_change_of_routes_succeeds_only_at_an_open_port() {
 fn a_route_that_its_earlier_service_answers_is_no_success() {
     let mut service = services((Any, 0), None).remove(0);
     service.route_handovers = vec![RouteHandover::new(ServiceId(99), &Route::default())];
+    Arc::make_mut(&mut service.spec).update.progress_deadline = Duration::from_secs(12);
     let target = Target {
         service: "db",
         label: "",
@@ -324,6 +325,7 @@ fn a_route_that_its_earlier_service_answers_is_no_success() {
     assert!(waiting.apply(true, objects, &[]).is_ok());
     waiting.pass_time(Instant::now() + std::time::Duration::from_secs(60));
     assert_eq!(waiting.result(), None);
+    assert_eq!(waiting.takeover_patience(), Some(Duration::from_secs(12)));
 }
 
 #[test]
