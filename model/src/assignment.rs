@@ -171,7 +171,7 @@ pub struct ServiceAccess {
     pub canaries: BTreeSet<TaskId>,
     /// For each task, its port for the routes that have none: the only TCP port that its image exposes.
     pub exposed_ports: BTreeMap<TaskId, u16>,
-    /// For each task that still listens as an earlier revision said: its own port, by the port that the routes have now.
+    /// For each task of an incomplete rollout: its own port where that differs, by the port of the routes. That one may then be a mere name.
     pub moved_ports: BTreeMap<TaskId, BTreeMap<TaskPort, TaskPort>>,
     /// The ports at which forward logins ask the service. Nodes probe them too.
     pub login_ports: BTreeSet<TaskPort>,

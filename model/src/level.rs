@@ -141,6 +141,8 @@ impl Level {
     pub const NODE_FACTS: Self = Self(7);
     /// Lowest level at which a route records the version of its `ca`. An older manager would lose it.
     pub const AUTHORITY_VERSIONS: Self = Self(7);
+    /// Lowest level at which a removed service answers a login until its successor does. An older manager would stop it.
+    pub const KEPT_LOGINS: Self = Self(7);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(7);
 

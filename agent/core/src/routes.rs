@@ -25,6 +25,8 @@ pub struct RoutingNode {
     pub host_address: IpAddr,
     /// The addresses with which the proxy sees the containers of this host.
     pub container_sources: Vec<IpAddr>,
+    /// The address of this host in the subnet of the floating address.
+    pub beside_floating: Option<IpAddr>,
     /// The port at which the proxy serves HTTPS.
     pub https_port: u16,
     /// Tasks that this node has taken out of load balancing. The managers may not know that yet.
@@ -67,7 +69,14 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
         return WantedRoutes::default();
     };
     let services = || set.services.values().filter(|service| !service.gone);
-    let logins = services().filter(|service| service.access.serves_other_routes);
+    // A removed service may still answer a login, unless another one has its name.
+    let removed = set
+        .services
+        .values()
+        .filter(|service| service.gone && !service.backends.is_empty());
+    let logins = removed
+        .chain(services())
+        .filter(|service| service.access.serves_other_routes);
     let mut builder = TableBuilder {
         set,
         node,
@@ -110,6 +119,8 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
     let options = &mut builder.wanted.table.options;
     options.trusted_proxies.clone_from(&ingress.trusted_proxies);
     options.container_sources.clone_from(&node.container_sources);
+    let floating = ingress.floating.as_ref().map(|told| told.address.addr());
+    options.floating_caller = floating.zip(node.beside_floating);
     options.https_port = Some(node.https_port);
     builder.wanted
 }

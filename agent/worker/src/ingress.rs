@@ -155,7 +155,9 @@ impl Ingress {
         loop {
             let newest = inputs.borrow_and_update().clone();
             if let Some(set) = newest.set.filter(|_| newest.generation != generation) {
+                let floating = set.ingress.as_ref().and_then(|ingress| ingress.floating.as_ref());
                 let node = RoutingNode {
+                    beside_floating: floating.and_then(|told| own_address_beside(told.address)),
                     id: parts.keychain.node().unwrap_or(NodeId::NIL),
                     host_address: parts.network.tasks.host_address(),
                     container_sources: parts.network.tasks.container_sources().into(),
@@ -347,4 +349,17 @@ impl IngressParts {
             }
         }
     }
+}
+
+/// The address of this host in the subnet of the floating address. After an error, its callers keep the floating one.
+fn own_address_beside(floating: ipnet::IpNet) -> Option<std::net::IpAddr> {
+    net::FloatingLink::open(floating)
+        .and_then(|mut link| link.own_address())
+        .inspect_err(|error| {
+            tracing::warn!(
+                "cannot find this host's address beside {floating}: {}",
+                causes::chain(error)
+            )
+        })
+        .ok()?
 }

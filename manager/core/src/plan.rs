@@ -79,8 +79,7 @@ impl Dirty {
                     for object in change.before.iter().chain(change.after.iter()) {
                         if let Object::Service(service) = object {
                             self.waited_for.insert(service.spec.name.clone());
-                            self.services
-                                .extend(service.open_handovers().map(|handover| handover.from));
+                            self.services.extend(service.stand_ins());
                         }
                     }
                     self.room |= released_address(change.before.as_ref(), change.after.as_ref())

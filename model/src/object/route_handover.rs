@@ -23,6 +23,8 @@ pub struct LoginMove {
     pub url: String,
     /// The last URL whose port was open.
     pub earlier_url: String,
+    /// The service of that URL, which runs on after its removal. Absent below [`crate::Level::KEPT_LOGINS`].
+    pub earlier_service: Option<ServiceId>,
     /// The headers that belong to that URL.
     pub earlier_headers: Vec<String>,
     /// Whether the new port was found closed, or the rollout that should open it is paused.

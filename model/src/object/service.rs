@@ -189,6 +189,15 @@ impl Service {
             .filter(|handover| !handover.is_switched && !handover.is_whole)
     }
 
+    /// The services that still answer routes or logins of this one. They may have been removed.
+    pub fn stand_ins(&self) -> impl Iterator<Item = ServiceId> {
+        let logins = self
+            .login_moves
+            .iter()
+            .filter_map(|moving| moving.earlier_service);
+        self.open_handovers().map(|handover| handover.from).chain(logins)
+    }
+
     /// The present spec and all stored earlier ones, the newest first.
     pub fn specs(&self) -> impl Iterator<Item = &ServiceSpec> {
         let earlier = self.history.iter().rev().map(|revision| &revision.spec);

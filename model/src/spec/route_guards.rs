@@ -44,12 +44,22 @@ impl Route {
             && self.keeps_guards_of(earlier)
     }
 
+    /// Whether this route matches all paths that `other` matches.
+    pub fn has_paths_of(&self, other: &Self) -> bool {
+        match other.path.strip_prefix(self.path.as_str()) {
+            Some("") => other.exact || !self.exact,
+            rest => !self.exact && rest.is_some_and(|rest| rest.starts_with('/')),
+        }
+    }
+
     /// Whether this route would get all requests of `other`, if that one did not exist.
     pub fn covers(&self, other: &Self) -> bool {
-        let rest = other.path.strip_prefix(self.path.as_str());
-        self.host == other.host
-            && !self.exact
-            && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+        self.host == other.host && !self.exact && self.has_paths_of(other)
+    }
+
+    /// Whether tasks get another path than the client has sent.
+    pub fn changes_paths(&self) -> bool {
+        (self.strip_path && !self.path.is_empty()) || !self.rules.add_prefix.is_empty()
     }
 
     /// Whether this route gets the requests of a `removed` one, without its guards.

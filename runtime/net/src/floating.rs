@@ -1,6 +1,7 @@
 //! An address that moves between hosts: finds its interface, adds and removes it, and talks about it with the neighbours.
 
 use std::io;
+use std::net::IpAddr;
 
 use ipnet::IpNet;
 
@@ -45,6 +46,10 @@ pub struct FloatingLink {
     own_macs: Vec<[u8; 6]>,
 }
 
+fn shares_subnet(address: IpNet, entry: &ListedAddress) -> bool {
+    entry.net.contains(&address.addr()) || address.contains(&entry.net.addr())
+}
+
 impl FloatingLink {
     /// Changes nothing. An interface fits if its subnet contains the address, or if the prefix of `address` contains the interface.
     ///
@@ -74,7 +79,7 @@ impl FloatingLink {
             link::ethernet_links(&mut self.socket).map_err(failed_to("list the network interfaces"))?;
         self.own_macs = links.iter().map(|link| link.mac).collect();
         let chosen = (others.iter())
-            .filter(|entry| entry.net.contains(&address.addr()) || address.contains(&entry.net.addr()))
+            .filter(|entry| shares_subnet(address, entry))
             .filter_map(|entry| links.iter().find(|link| link.index == entry.index))
             .min_by_key(|link| (!link.is_running, link.index));
         if chosen.map(|link| (link.index, link.mac)) != self.neighbours.as_ref().map(|at| (at.index, at.mac))
@@ -96,6 +101,13 @@ impl FloatingLink {
             Some(_) => None,
             None => Some(LinkObstacle::OtherSubnet),
         })
+    }
+
+    /// The address of the host in the subnet of the floating address, from which other hosts would see it call.
+    pub fn own_address(&mut self) -> Result<Option<IpAddr>, NetError> {
+        let others = self.entries()?.1;
+        let own = others.iter().find(|entry| shares_subnet(self.address, entry));
+        Ok(own.map(|entry| entry.net.addr()))
     }
 
     /// Whether the host has the address from [`Self::hold`], also of an earlier process.

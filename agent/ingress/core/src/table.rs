@@ -50,6 +50,8 @@ pub struct TableOptions {
     pub direct_senders: BTreeSet<IpAddr>,
     /// The addresses from which the containers of this machine connect.
     pub container_sources: Vec<IpAddr>,
+    /// The floating address, and the address of this machine that stands for its own callers there.
+    pub floating_caller: Option<(IpAddr, IpAddr)>,
     /// The path that the proxy answers itself for every host, with 200.
     pub health_path: Option<String>,
     /// If present, the health path answers 503 with this reason.
@@ -57,10 +59,15 @@ pub struct TableOptions {
 }
 
 impl TableOptions {
-    /// Whether the address stands for a container of this machine. Other machines see such a caller with an address of the machine,
-    /// and so must this one. A proxy that is trusted by this very address keeps it.
-    pub fn is_own_container(&self, address: IpAddr) -> bool {
-        self.container_sources.contains(&address) && !self.trusts(address)
+    /// The address of the caller behind a connection from `peer`. Callers of this machine have one of its own addresses, as on other
+    /// machines: the `called` one, unless that floats. A proxy that is trusted by its very address keeps it.
+    pub fn caller(&self, peer: IpAddr, called: impl FnOnce() -> Option<IpAddr>) -> IpAddr {
+        let is_container = self.container_sources.contains(&peer) && !self.trusts(peer);
+        let address = is_container.then(called).flatten().unwrap_or(peer);
+        match self.floating_caller {
+            Some((floating, own)) if floating == address => own,
+            _ => address,
+        }
     }
 
     /// Whether the address belongs to a trusted proxy. A balancer with the PROXY protocol is none: its clients write the headers.

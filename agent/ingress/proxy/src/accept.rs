@@ -52,10 +52,8 @@ pub(crate) async fn accept(
 
 fn hand_over(socket: TcpStream, peer: IpAddr, is_tls: bool, worker: &Rc<ProxyWorker>, queues: &WorkerQueues) {
     let is_balancer = worker.options.borrow().sends_proxy_header(peer);
-    // A program of the machine itself also has the address that it calls.
-    let is_own = worker.options.borrow().is_own_container(peer);
-    let called = is_own.then(|| socket.local_addr().ok()).flatten();
-    let sender = RequestSender::new(called.map_or(peer, |called| called.ip()), is_tls);
+    let called = || Some(socket.local_addr().ok()?.ip().to_canonical());
+    let sender = RequestSender::new(worker.options.borrow().caller(peer, called), is_tls);
     let limit = if is_balancer {
         usize::MAX
     } else {

@@ -130,6 +130,21 @@ async fn a_container_of_the_machine_has_the_address_that_it_calls() {
         let seen = proxy.connect_from(from).await.ask("GET /", CLAIM).await.body;
         assert_eq!(field(&seen, "x-real-ip"), Some(wanted), "{trusted} {from}");
     }
+    let (floating, own) = ([127, 0, 0, 1].into(), [127, 0, 0, 7].into());
+    proxy
+        .edit(|table| {
+            (table.options.floating_caller, table.options.trusted_proxies) =
+                (Some((floating, own)), Vec::new())
+        })
+        .await;
+    for from in ["127.0.0.1", "127.0.0.2"] {
+        let seen = proxy.connect_from(from).await.ask("GET /", CLAIM).await.body;
+        assert_eq!(
+            field(&seen, "x-real-ip"),
+            Some("127.0.0.7"),
+            "{from} calls the floating address"
+        );
+    }
 }
 
 #[tokio::test]

@@ -349,6 +349,7 @@ fn the_wait_for_a_new_login_ends_when_its_service_keeps_crashing() {
         name: "a.test".into(),
         url: "http://db:80/auth".into(),
         earlier_url: "http://app:80/auth".into(),
+        earlier_service: None,
         earlier_headers: Vec::new(),
         has_failed: false,
     }];

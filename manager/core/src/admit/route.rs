@@ -9,6 +9,7 @@ use model::spec::{IngressSettings, Route, RouteAuth, ServiceSpec};
 use model::{Level, ServiceId, check};
 
 use super::{Refusal, RefusalKind, level, route_sharing};
+use crate::network::routes::reach::RevisionRoutes;
 use crate::network::routes::{self, Lack, RouteError, secret_named, serves_routes, service_named};
 use crate::state::{Scratch, State};
 use crate::txn::{Action, Txn};
@@ -61,7 +62,7 @@ pub(super) fn check(
                 .filter_map(|id| Some(&*state.service(id)?.spec)),
         )
     });
-    warnings.extend(sudden_kind(&old, after, changed));
+    warnings.extend(interruption(&old, after, changed));
     warnings.extend(routes::openings::between(&old, &new));
     if (changed.iter().filter_map(|id| after.service(*id))).any(|s| s.spec.has_routes()) {
         warnings.extend(unserved(after));
@@ -69,31 +70,48 @@ pub(super) fn check(
     Ok(())
 }
 
-/// The warning about the first host that gets another kind, and cannot keep its earlier routes until the tasks are ready.
-fn sudden_kind(before: &[&ServiceSpec], after: &State, changed: &[ServiceId]) -> Option<String> {
-    let mut earlier: BTreeMap<String, Route> = BTreeMap::new();
-    for old in before {
-        earlier.extend(
-            old.effective_routes()
-                .iter()
-                .map(|route| (route.host.clone(), route.clone())),
-        );
-    }
-    let host_of = |service: &Arc<Service>| {
-        let kept =
-            std::cell::LazyCell::new(|| BTreeSet::from_iter(service.kept_routes().map(|route| &route.host)));
-        let routes = service.spec.effective_routes();
-        let mut new = routes
+/// The warning about the first route whose requests may not go to the old tasks while the new ones start.
+fn interruption(before: &[&ServiceSpec], after: &State, changed: &[ServiceId]) -> Option<String> {
+    let earlier = Vec::from_iter(
+        before
             .iter()
-            .filter(|route| earlier.get(&route.host).is_some_and(|was| !route.reads_like(was)));
-        Some(new.find(|route| !kept.contains(&route.host))?.host.clone())
+            .filter(|old| old.has_routes())
+            .map(|old| (&old.name, RevisionRoutes::of(old))),
+    );
+    let of_service = |service: &Arc<Service>| {
+        let kept = BTreeSet::from_iter(service.kept_routes().map(|route| &route.host));
+        let handed_over = BTreeSet::from_iter(service.open_handovers().map(|handover| handover.route.name()));
+        let previous = service
+            .previous_spec
+            .as_deref()
+            .filter(|_| service.is_between_specs());
+        let previous = previous.map(RevisionRoutes::of);
+        let loses_own_tasks = |route: &Route| {
+            previous.as_ref().is_some_and(|own| {
+                own.serving(route).is_some_and(|was| was.redirect_to.is_empty())
+                    && own.port_for(route).is_none()
+            })
+        };
+        let loses_other_tasks = |route: &Route| {
+            let others = earlier.iter().filter(|(name, _)| **name != service.spec.name);
+            let mut was = others.filter_map(|(_, routes)| routes.serving(route));
+            was.any(|was| was.name() == route.name() && was.redirect_to.is_empty() && !route.may_lead_to(was))
+        };
+        let routes = service.spec.effective_routes();
+        let mut open = routes.iter().filter(|route| {
+            route.redirect_to.is_empty()
+                && !kept.contains(&route.host)
+                && !handed_over.contains(&route.name())
+        });
+        open.find(|route| loses_own_tasks(route) || loses_other_tasks(route))
+            .map(Route::name)
     };
-    let host = changed
+    let route = changed
         .iter()
         .filter_map(|id| after.service(*id))
-        .find_map(host_of)?;
+        .find_map(of_service)?;
     Some(format!(
-        "host {host}: this change between HTTP, tcp and passthrough applies at once, so requests fail until the tasks serve it: to avoid that, change its logins, allow, maintenance, paths and service in another deploy"
+        "route {route} gets only the new tasks, so its requests fail until one of them is ready: to avoid that, change its login, allow, maintenance and paths in another deploy than its port, protocol and service"
     ))
 }
 
@@ -159,7 +177,15 @@ fn unserved(state: &State) -> Option<String> {
 /// Checks that a rollback to the revision `to`, or to the previous spec, can restore its routes.
 pub(super) fn check_rollback(state: &State, service: &Service, to: Option<u64>) -> Result<(), Refusal> {
     let earlier = to.map_or(service.previous_spec.as_ref(), |number| service.revision(number));
-    Ok(earlier.map_or(Ok(()), |earlier| routes::check_restored(state, service, earlier))?)
+    let Some(earlier) = earlier else { return Ok(()) };
+    let number = to.unwrap_or_else(|| service.previous_number());
+    if let Some(secret) = routes::authorities::lost_in_revision(state, service, number) {
+        return Err(Refusal::invalid(format!(
+            "cannot roll service {} back to revision {number}: secret {secret} has got new content since then, and that revision does not record which one its routes trusted: use `rswarm stack rollback`, which restores the secret too",
+            service.spec.name
+        )));
+    }
+    Ok(routes::check_restored(state, service, earlier)?)
 }
 
 /// Whether two specs differ in who reaches the tasks, or in how the tasks share the clients.

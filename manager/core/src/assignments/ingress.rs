@@ -278,7 +278,9 @@ fn login_ports(
 }
 
 fn handing_over(state: &State) -> impl Iterator<Item = ServiceId> {
-    state.services().flat_map(|s| &s.route_handovers).map(|h| h.from)
+    state
+        .services()
+        .flat_map(|s| s.route_handovers.iter().map(|h| h.from).chain(s.stand_ins()))
 }
 
 /// Whether the proxies connect to the tasks of one of these services.

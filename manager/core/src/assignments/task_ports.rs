@@ -11,6 +11,7 @@ use model::route_ports::{CHECKED_PORTS_MAX, PortStanding, checked_ports};
 use model::spec::{Route, TaskPort};
 use model::{Level, TaskId};
 
+use crate::network::routes::reach::RevisionRoutes;
 use crate::state::State;
 
 /// Adds the ports of the `placed` tasks to an access that has its routes.
@@ -33,7 +34,6 @@ pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service, 
         });
     }
     if service.is_between_specs() {
-        keep_apart(&mut access.routes, service);
         add_ports_of_revisions(access, service, placed);
     }
 }
@@ -88,60 +88,39 @@ fn needed_ports(state: &State, service: &Service, ports: &BTreeSet<TaskPort>) ->
     }
 }
 
-/// Names the routes whose ports a rollout merges by their earlier ports. Routes with one port share their tasks' ports, and the old
-/// tasks still need several.
-fn keep_apart(routes: &mut [Route], service: &Service) {
-    let earlier = service.previous_spec.as_ref().map(|spec| spec.effective_routes());
-    let earlier = BTreeMap::from_iter(
-        earlier
-            .iter()
-            .flat_map(|all| all.iter())
-            .map(|was| (was.name(), was)),
-    );
-    let was_of = |route: &Route| {
-        earlier
-            .get(&route.name())
-            .copied()
-            .filter(|was| route.may_lead_to(was))
-    };
-    let mut sources: BTreeMap<TaskPort, BTreeSet<TaskPort>> = BTreeMap::new();
-    for route in routes.iter() {
-        sources
-            .entry(route.task_port())
-            .or_default()
-            .extend(was_of(route).map(Route::task_port));
-    }
-    for route in routes
-        .iter_mut()
-        .filter(|route| sources[&route.task_port()].len() > 1)
-    {
-        // The port of another route may lead to another program.
-        if let Some(was) = was_of(route).filter(|was| !sources.contains_key(&was.task_port())) {
-            route.take_port_of(was);
-        }
-    }
-}
-
 /// Gives each task of an incomplete rollout the ports of its own revision.
 fn add_ports_of_revisions(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<Task>]) {
-    let kept = service.routes_for_old_tasks(placed.iter().map(|task| &***task));
-    let mut by_revision = BTreeMap::new();
+    let mut kept = service.routes_for_old_tasks(placed.iter().map(|task| &***task));
+    // The previous spec counts without a task too, so that a pool keeps its name and its waiting requests.
+    let previous = service
+        .previous_spec
+        .iter()
+        .map(|spec| (0, RevisionRoutes::of(spec)));
+    let mut revisions = BTreeMap::from_iter(previous);
     for task in placed {
-        let ports = by_revision.entry(task.spec_version).or_insert_with(|| {
-            let own = service.spec_of(task).effective_routes();
-            ports_in_revision(access.routes.iter().chain(&kept), &own)
-        });
-        for (now, own) in ports.iter() {
-            match own.as_ref().and_then(|own| service.port_of(task, own)) {
-                Some(own) => drop(
-                    access
-                        .moved_ports
-                        .entry(task.id)
-                        .or_default()
-                        .insert(now.clone(), own),
-                ),
-                None => drop(access.unfit_ports.entry(task.id).or_default().insert(now.clone())),
+        let routes = || RevisionRoutes::of(service.spec_of(task));
+        revisions.entry(task.spec_version).or_insert_with(routes);
+    }
+    let pools = name_pools(access.routes.iter_mut().chain(&mut kept), &revisions);
+    for (task, (name, ports)) in placed
+        .iter()
+        .flat_map(|task| pools.iter().map(move |pool| (task, pool)))
+    {
+        if let Some(own) = &ports[&task.spec_version] {
+            if own != name {
+                let own = service.port_of(task, own).unwrap_or_else(|| own.clone());
+                access
+                    .moved_ports
+                    .entry(task.id)
+                    .or_default()
+                    .insert(name.clone(), own);
             }
+        } else {
+            access
+                .unfit_ports
+                .entry(task.id)
+                .or_default()
+                .insert(name.clone());
         }
     }
     access
@@ -153,53 +132,36 @@ fn add_ports_of_revisions(access: &mut ServiceAccess, service: &Service, placed:
         }));
 }
 
-/// The ports of the `served` routes that differ for a task whose revision has the routes `own`. `None`: the task gets no requests there.
-fn ports_in_revision<'a>(
-    served: impl Iterator<Item = &'a Route>,
-    own: &[Route],
-) -> BTreeMap<TaskPort, Option<TaskPort>> {
-    let by_name = BTreeMap::from_iter(own.iter().map(|route| (route.name(), route)));
-    let by_host = BTreeMap::from_iter(own.iter().map(|route| (route.host.as_str(), route)));
-    // Routes with one port share their tasks, so they must agree.
-    let mut found: BTreeMap<TaskPort, BTreeSet<Option<TaskPort>>> = BTreeMap::new();
-    let mut added = Vec::new();
-    for route in served.filter(|route| route.redirect_to.is_empty()) {
-        let port = match by_name
-            .get(&route.name())
-            .filter(|was| was.redirect_to.is_empty())
-        {
-            Some(was) if was.task_port() == route.task_port() || route.may_lead_to(was) => {
-                Some(was.task_port())
+/// The port of some routes in each revision, by its number. `None`: its tasks get none of their requests.
+type PoolPorts = BTreeMap<u64, Option<TaskPort>>;
+
+/// Lets routes share a pool only if they reach each revision in the same way. Nodes know a pool by the port of its routes, so each
+/// further pool at one port gets a number that no route has. Returns the pools by these names.
+fn name_pools<'a>(
+    routes: impl Iterator<Item = &'a mut Route>,
+    revisions: &BTreeMap<u64, RevisionRoutes>,
+) -> BTreeMap<TaskPort, PoolPorts> {
+    let mut routes = Vec::from_iter(routes.filter(|route| route.redirect_to.is_empty()));
+    let used = BTreeSet::from_iter(routes.iter().map(|route| route.port));
+    let mut unused = (1..=u16::MAX).rev().filter(|number| !used.contains(number));
+    let (mut names, mut first) = (BTreeMap::new(), BTreeSet::new());
+    for route in &mut routes {
+        let ports = revisions
+            .iter()
+            .map(|(number, own)| (*number, own.port_for(route)));
+        let (port, ports) = (route.task_port(), PoolPorts::from_iter(ports));
+        route.port = *names.entry((port.clone(), ports)).or_insert_with(|| {
+            if first.insert(port) {
+                route.port
+            } else {
+                unused
+                    .next()
+                    .expect("a service has fewer routes than there are ports")
             }
-            Some(_) => None,
-            None if by_host
-                .get(route.host.as_str())
-                .is_some_and(|was| !route.reads_like(was)) =>
-            {
-                None
-            }
-            None => {
-                added.push(route);
-                continue;
-            }
-        };
-        found.entry(route.task_port()).or_default().insert(port);
+        });
     }
-    found.retain(|now, ports| !ports.contains(&Some(now.clone())));
-    // A route that the revision lacks follows the others at its port, and must not open their program.
-    let is_safe = |now: &TaskPort, earlier: &TaskPort| {
-        let guarded = || own.iter().filter(|was| was.port == earlier.number);
-        let mut following = added.iter().filter(|route| route.task_port() == *now);
-        following.all(|route| guarded().all(|was| route.keeps_guards_of(was)))
-    };
-    let only = |now: &TaskPort, ports: &BTreeSet<Option<TaskPort>>| {
-        let first = ports.first()?.as_ref()?;
-        // Routes that had different server names reached the same program, so one of these names serves them all.
-        let is_same = |other: &TaskPort| (other.number, other.protocol) == (first.number, first.protocol);
-        (ports.iter().flatten().all(is_same) && is_safe(now, first)).then(|| first.clone())
-    };
-    found
-        .iter()
-        .map(|(now, ports)| (now.clone(), only(now, ports)))
-        .collect()
+    let named = names
+        .into_iter()
+        .map(|((port, ports), number)| (port.at(number), ports));
+    named.collect()
 }

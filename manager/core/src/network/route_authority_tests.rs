@@ -136,6 +136,8 @@ fn a_route_without_a_version_trusts_both_contents_until_its_rollout_is_complete(
         deploy(&mut sim, &[&service("s_web", image)], authority);
         assert_eq!(trusted(&sim), wanted, "{image} {authority}");
     }
+    let back = admit::rollback_service(&sim.state, "s_web", None, None, sim.now);
+    assert!(back.unwrap_err().to_string().contains("stack rollback"));
     assert!(deploy(&mut sim, &[], '5').contains("applies at once"));
 }
 

@@ -196,8 +196,17 @@ fn neither_a_handover_nor_a_moved_port_lets_new_clients_reach_the_old_side() {
             deploy(&mut sim, stack(next, "unready", 81));
             let service = sim.state.services().find(|s| s.spec.name == next).unwrap();
             let access = assignments::endpoints(&sim.state, service).access;
-            let leads_back =
-                !access.moved_ports.is_empty() || access.handovers.iter().any(|h| h.route.path.is_empty());
+            let port = access
+                .routes
+                .iter()
+                .rfind(|route| route.path.is_empty())
+                .unwrap()
+                .task_port();
+            let leads_back = access
+                .moved_ports
+                .values()
+                .any(|moved| moved.get(&port) == Some(&TaskPort::plain(80)))
+                || access.handovers.iter().any(|h| h.route.path.is_empty());
             assert_eq!(leads_back, wanted, "{name}, {next}");
             for handover in access.handovers.iter().filter(|h| h.route.path.is_empty()) {
                 assert_eq!(
@@ -233,43 +242,117 @@ fn old_tasks_keep_all_their_ports_during_a_rollout() {
     );
 }
 
+/// A route for each word such as `a/api:80+`: host, path and port, then `+` if it is private, or `-` if it strips its path.
+fn routes(words: &str) -> Vec<Route> {
+    let route = |word: &str| {
+        let (name, port) = word.trim_end_matches(['+', '-']).split_once(':').unwrap();
+        let (host, path) = name.split_at(1);
+        Route {
+            host: format!("{host}.test"),
+            path: path.into(),
+            port: port.parse().unwrap(),
+            allow: Vec::from_iter(word.ends_with('+').then(|| "10.0.0.0/8".parse().unwrap())),
+            strip_path: word.ends_with('-'),
+            ..Route::default()
+        }
+    };
+    words.split(' ').map(route).collect()
+}
+
 #[test]
-fn old_tasks_keep_the_ports_that_a_rollout_merges() {
-    // For each route, the port of an old task and that of the canary; 0: the task gets no requests.
-    type Row = (&'static [u16], &'static [u16], &'static [(u16, u16)]);
-    let rows: [Row; 4] = [
-        (&[80, 81], &[90, 90], &[(80, 90), (81, 90)]),
-        (&[80, 81], &[80, 80], &[(80, 80), (81, 80)]),
-        (&[80, 80], &[80, 81], &[(80, 80), (80, 81)]),
-        (&[80, 81, 82], &[90, 90, 81], &[(80, 90), (81, 90), (82, 81)]),
-    ];
-    for (before, after, wanted) in rows {
-        let mut sim = Sim::new(2);
-        sim.create(routed("web", "a", before));
-        sim.update(|s| (s.update.canary, s.routes) = (1, routed("web", "a", after).routes));
+fn each_route_reaches_old_tasks_only_where_they_have_got_its_requests() {
+    // For each new route, the port of an old task; 0: the task gets none of its requests.
+    for (name, before, after, wanted, warns) in [
+        ("a merge at a new port", "a:80 b:81", "a:90 b:90", "80 81", false),
+        ("a merge at an old port", "a:80 b:81", "a:80 b:80", "80 81", false),
+        ("a split", "a:80 b:80", "a:80 b:81", "80 80", false),
+        (
+            "a merge with a private route",
+            "a:80 b:81+ c:82",
+            "a:81 b:81+ c:80",
+            "80 81 82",
+            false,
+        ),
+        (
+            "a new host at a private port",
+            "a:80+",
+            "a:81+ b:80",
+            "80 0",
+            false,
+        ),
+        ("a new host beside an old one", "a:80", "b:80 a:80", "0 80", false),
+        (
+            "a new path with a new port",
+            "a:80",
+            "a:80 a/api:81",
+            "80 80",
+            false,
+        ),
+        (
+            "a new path with the same port",
+            "a:80",
+            "a:80 a/api:80-",
+            "80 80",
+            false,
+        ),
+        (
+            "a new path that is stripped",
+            "a:80",
+            "a:80 a/api:81-",
+            "80 0",
+            true,
+        ),
+        (
+            "a public path of a private site",
+            "a:80+",
+            "a:80+ a/api:80",
+            "80 0",
+            true,
+        ),
+        ("more clients at the same port", "a:80+", "a:80", "80", false),
+        (
+            "more clients at a new port",
+            "a:80+ b:80",
+            "a:81 b:81",
+            "0 80",
+            true,
+        ),
+    ] {
+        let (mut sim, mut web) = (Sim::new(2), routed("web", "a", &[]));
+        (web.update.canary, web.routes) = (1, routes(before));
+        sim.create(web.clone());
+        image("b")(&mut web);
+        web.routes = routes(after);
+        let decision = admit::update_service(&sim.state, "web", None, web, sim.now);
+        let warnings = sim.admit(decision).warnings.concat();
+        assert_eq!(warnings.contains("gets only the new tasks"), warns, "{name}");
         sim.run(15);
         let (access, tasks) = (access(&sim), sim.live("web"));
-        let port_of = |route: &Route, is_canary: bool| {
+        let ports_of = |is_canary: bool| {
             let task = tasks
                 .iter()
                 .find(|t| access.canaries.contains(&t.id) == is_canary)
                 .unwrap()
                 .id;
-            let port = route.task_port();
-            let own = access.moved_ports.get(&task).and_then(|moved| moved.get(&port));
-            let is_unfit = access
-                .unfit_ports
-                .get(&task)
-                .is_some_and(|unfit| unfit.contains(&port));
-            if is_unfit { 0 } else { own.unwrap_or(&port).number }
+            let (moved, unfit) = (access.moved_ports.get(&task), access.unfit_ports.get(&task));
+            let own = |port: TaskPort| match unfit {
+                Some(unfit) if unfit.contains(&port) => 0,
+                _ => moved.and_then(|moved| moved.get(&port)).unwrap_or(&port).number,
+            };
+            Vec::from_iter(
+                access
+                    .routes
+                    .iter()
+                    .map(|route| own(route.task_port()).to_string()),
+            )
+            .join(" ")
         };
-        let found = Vec::from_iter(
-            access
-                .routes
-                .iter()
-                .map(|route| (port_of(route, false), port_of(route, true))),
+        let written = Vec::from_iter(routes(after).iter().map(|route| route.port.to_string()));
+        assert_eq!(
+            (ports_of(false), ports_of(true)),
+            (wanted.to_owned(), written.join(" ")),
+            "{name}"
         );
-        assert_eq!(found, wanted, "{before:?} to {after:?}");
     }
 }
 
@@ -565,6 +648,41 @@ fn a_login_stays_with_its_service_until_the_next_one_is_ready() {
         let web = sim.state.services().find(|s| s.spec.has_routes()).unwrap();
         let routes = assignments::endpoints(&sim.state, web).access.routes;
         assert_eq!(routes[0].login().unwrap().service, wanted, "{login} {next}");
+    }
+}
+
+#[test]
+fn a_removed_login_service_answers_until_its_successor_is_ready_if_both_may_run() {
+    for (has_host_network, next, wanted) in [
+        (false, "unready", "s_old 2"),
+        (false, "a", "s_new 2"),
+        (true, "unready", "s_new 0"),
+    ] {
+        let mut sim = Sim::new(2);
+        for (name, image) in [("s_old", "a"), ("s_new", next)] {
+            let (mut web, mut login) = (routed("s_web", "a", &[80]), routed(name, image, &[]));
+            login.task.host_network = has_host_network;
+            web.routes[0].auth = Some(RouteAuth::Forward {
+                url: format!("http://{name}:90"),
+                headers: Vec::new(),
+            });
+            deploy(&mut sim, vec![web, login]);
+            report(&mut sim, &[(90, true)]);
+            sim.run(5);
+        }
+        let services = assignments::for_node(&sim.state, NodeId(99)).services;
+        let route = services.values().find_map(|s| s.access.routes.first()).unwrap();
+        let asked = services
+            .values()
+            .find(|s| s.name == route.login().unwrap().service)
+            .unwrap();
+        assert!(asked.access.serves_other_routes, "{wanted}");
+        assert_eq!(format!("{} {}", asked.name, asked.backends.len()), wanted);
+        assert_eq!(
+            sim.state.removed_services().is_empty(),
+            wanted != "s_old 2",
+            "{wanted}"
+        );
     }
 }
 

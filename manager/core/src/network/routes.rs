@@ -4,6 +4,7 @@
 pub(crate) mod authorities;
 pub(crate) mod logins;
 pub(crate) mod openings;
+pub(crate) mod reach;
 pub(crate) mod sharing;
 
 use std::collections::BTreeMap;

@@ -86,7 +86,7 @@ fn is_ready(state: &State, service: &Service) -> bool {
     service.count(tasks().filter(serves)).0 >= service.count(tasks()).1.max(least)
 }
 
-/// The services whose routes still lead to the tasks of another one.
+/// The services whose routes or logins still lead to the tasks of another one.
 pub(crate) struct RouteTakers {
     /// Whether one of their tasks has found no node.
     lacks_room: bool,
@@ -95,13 +95,12 @@ pub(crate) struct RouteTakers {
 impl RouteTakers {
     /// `None` if no route of another service leads to the service `from`.
     pub(crate) fn of(state: &State, from: ServiceId) -> Option<Self> {
-        let takers = state
-            .services()
-            .filter(|s| s.open_handovers().any(|handover| handover.from == from));
+        let takers = state.services().filter(|s| s.stand_ins().any(|id| id == from));
         let has_no_node =
             |task: &Task| task.is_live() && task.node.is_none() && !task.status.error.is_empty();
         let lacks_room = takers
-            .map(|s| state.tasks_of_service(s.id).any(|task| has_no_node(task)))
+            .flat_map(|s| [s.id].into_iter().chain(login_moves::next_servers(state, s)))
+            .map(|id| state.tasks_of_service(id).any(|task| has_no_node(task)))
             .max()?;
         Some(Self { lacks_room })
     }

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use model::ServiceId;
 use model::object::{Key, LoginMove, Service, UpdateState};
 use model::route_ports::PortStanding;
 use model::spec::{LoginAddress, RouteAuth, ServiceMode, TaskPort};
+use model::{Level, ServiceId};
 
 use super::{Kind, State};
 
@@ -39,7 +39,13 @@ pub(super) fn renewed(before: &State, after: &State, service: &Service) -> Vec<L
             .map(LoginMove::earlier)
             .or_else(|| earlier.get(&key).copied().cloned())?;
         let (from, to) = (was.address()?, login.address()?);
-        let works = is_open(after, from) || (known.is_some() && server(after, from).is_some());
+        let earlier_service = match known {
+            Some(known) => known.earlier_service,
+            None => server(before, from).map(|server| server.id),
+        };
+        let earlier_service = earlier_service.filter(|_| after.level() >= Level::KEPT_LOGINS);
+        let stays = earlier_service.is_some() || server(after, from).is_some();
+        let works = stays && (known.is_some() || is_open(before, from));
         if (from.service, from.port) == (to.service, to.port) || !works {
             return None;
         }
@@ -58,6 +64,7 @@ pub(super) fn renewed(before: &State, after: &State, service: &Service) -> Vec<L
             name: key.1,
             url: url.clone(),
             earlier_url,
+            earlier_service,
             earlier_headers: headers,
             has_failed: false,
         };
@@ -70,7 +77,11 @@ pub(super) fn renewed(before: &State, after: &State, service: &Service) -> Vec<L
 pub(crate) fn advanced(state: &State, known: &LoginMove) -> Option<LoginMove> {
     let at = LoginAddress::parse(&known.url).filter(|at| !is_open(state, *at))?;
     let server = server(state, at)?;
-    if server.is_stopped
+    // A removed service may have had to stop, so the new login is the only hope.
+    let has_ended =
+        |id| state.service(id).is_none() && !state.tasks_of_service(id).any(|task| task.is_live());
+    if known.earlier_service.is_some_and(has_ended)
+        || server.is_stopped
         || server.is_asleep
         || matches!(server.spec.mode, ServiceMode::Replicated { replicas: 0 })
     {
@@ -93,6 +104,15 @@ pub(crate) fn advanced(state: &State, known: &LoginMove) -> Option<LoginMove> {
 pub(crate) fn concerns(state: &State, known: &LoginMove, id: ServiceId) -> bool {
     let found = LoginAddress::parse(&known.url).and_then(|at| server(state, at));
     found.is_none_or(|server| server.id == id)
+}
+
+/// The services at the new addresses of the logins of `owner`.
+pub(crate) fn next_servers<'a>(state: &'a State, owner: &'a Service) -> impl Iterator<Item = ServiceId> {
+    let addresses = owner
+        .login_moves
+        .iter()
+        .filter_map(|known| LoginAddress::parse(&known.url));
+    addresses.filter_map(|at| Some(server(state, at)?.id))
 }
 
 fn server<'a>(state: &'a State, at: LoginAddress<'_>) -> Option<&'a Service> {

@@ -64,7 +64,9 @@ pub(crate) fn is_used_by_handover(state: &State, object: &Object) -> bool {
         return !secret.is_earlier && handovers.any(|h| h.route.secrets().any(|name| name == object.name()));
     }
     matches!(object, Object::Network(_))
-        && handovers
-            .flat_map(|h| state.tasks_of_service(h.from))
+        && state
+            .services()
+            .flat_map(|s| s.stand_ins())
+            .flat_map(|id| state.tasks_of_service(id))
             .any(|task| references(&task.spec).any(|used| used == object.key()))
 }

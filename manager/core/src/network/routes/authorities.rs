@@ -57,3 +57,22 @@ pub(crate) fn earlier_after(before: &State, after: &State, service: &Service) ->
     all.truncate(EARLIER_MAX);
     all
 }
+
+/// A secret whose content for the revision `number` is not known any more, because that revision records no version.
+pub(crate) fn lost_in_revision<'a>(state: &State, service: &'a Service, number: u64) -> Option<&'a str> {
+    let revision = service
+        .history
+        .iter()
+        .find(|revision| revision.number == number)?;
+    let is_lost = |tls: &&TaskTls| {
+        let present = secret_named(state, &tls.ca_secret).filter(|_| tls.ca_version.is_none());
+        present.is_some_and(|present| {
+            present.meta.created_at > revision.origin.at
+                && service
+                    .earlier_authorities
+                    .iter()
+                    .all(|earlier| earlier.successor != present.id)
+        })
+    };
+    Some(&revision.spec.authorities().find(is_lost)?.ca_secret)
+}

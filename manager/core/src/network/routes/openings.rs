@@ -1,8 +1,11 @@
 //! Names the routes that a change makes more open.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 
 use model::spec::{Route, ServiceSpec};
+
+use super::reach::RevisionRoutes;
 
 /// Maximum number of routes that one change names.
 const NAMED_MAX: usize = 10;
@@ -20,6 +23,12 @@ pub(crate) fn between(before: &[&ServiceSpec], after: &[&ServiceSpec]) -> Vec<St
     }
     let mut all = Vec::new();
     for spec in before {
+        let own = LazyCell::new(|| {
+            after
+                .iter()
+                .find(|own| own.name == spec.name)
+                .map(|own| RevisionRoutes::of(own))
+        });
         // Only `routes` can have a login or `allow`; those from labels cannot.
         for was in spec
             .routes
@@ -27,19 +36,7 @@ pub(crate) fn between(before: &[&ServiceSpec], after: &[&ServiceSpec]) -> Vec<St
             .filter(|was| was.auth.is_some() || !was.allow.is_empty())
         {
             // A wider route of the same service leads to the same program.
-            let wider = || {
-                let own = after.iter().find(|own| own.name == spec.name)?.effective_routes();
-                let mut hosts = [was.host.clone()]
-                    .into_iter()
-                    .chain(routing::fallback_hosts(&was.host));
-                hosts.find_map(|host| {
-                    let same_paths = Route { host, ..was.clone() };
-                    let wider = own
-                        .iter()
-                        .filter(|route| route.name() == same_paths.name() || route.covers(&same_paths));
-                    wider.max_by_key(|route| route.path.len()).cloned()
-                })
-            };
+            let wider = || own.as_ref()?.serving(was).cloned();
             let now = present.get(&was.name()).cloned().or_else(wider);
             all.extend(now.and_then(|now| opening(was, &now)));
         }
