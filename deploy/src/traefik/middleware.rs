@@ -168,7 +168,7 @@ impl<'a> MiddlewareWalk<'a> {
             tasks.request_headers.entry(name).or_insert(prefix);
         }
         found.notes.extend(slashes.into_iter().map(|(_, remark)| remark));
-        if found.schemes != Schemes::Http {
+        if !found.lacks_tls {
             // The proxy sets this header itself.
             tasks
                 .request_headers

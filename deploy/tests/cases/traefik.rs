@@ -418,6 +418,11 @@ fn a_router_without_tls_stays_at_plain_http() {
         ("", "", "{tls: 'off'}"),
         ("", "--entrypoints.e.http.tls", "{}"),
         ("", "--entrypoints.w.http.redirections.entrypoint.to=e", "{}"),
+        (
+            "m.headers.customRequestHeaders.X-Forwarded-Proto=https",
+            "",
+            "{tls: 'off', headers: {request: {x-forwarded-proto: https}}}",
+        ),
         (secure, "", "{path: /x}, {} # redirects plain HTTP"),
     ] {
         let traefik = traefik_with(&format!("--entrypoints.w.address=:80 {flags}"));
