@@ -134,8 +134,6 @@ mod strain;
 mod testapp;
 #[path = "cluster/traefik.rs"]
 mod traefik;
-#[path = "cluster/traefik_sites.rs"]
-mod traefik_sites;
 #[path = "cluster/traffic.rs"]
 mod traffic;
 #[path = "cluster/upgrading.rs"]
@@ -297,11 +295,6 @@ const ALL: &[(&str, Start, Scenario)] = &[
         traefik::SCENARIO,
         Start::Cluster(1, 1),
         traefik::an_update_loses_no_request,
-    ),
-    (
-        traefik_sites::SCENARIO,
-        Start::Cluster(1, 0),
-        traefik_sites::drawn_sites_answer_alike,
     ),
     (
         "only allowed services reach a service",
@@ -902,7 +895,6 @@ fn main() -> ExitCode {
         });
         let lacks_program = [
             (traefik::SCENARIO, "traefik"),
-            (traefik_sites::SCENARIO, "traefik"),
             (chart::SCENARIO, "helm"),
             (route_tools::GRPC_SCENARIO, "grpcurl"),
             (volume_backups::FOLDER_SCENARIO, "restic"),

@@ -43,6 +43,16 @@ pub trait Judge: Sync {
     ) -> Self::Life;
 }
 
+/// Does the work for each item, in so many threads.
+pub(crate) fn side_by_side<T: Sync>(items: &[T], jobs: usize, work: impl Fn(&T) + Sync) {
+    let waiting = Mutex::new(items.iter());
+    thread::scope(|scope| {
+        for _ in 0..jobs.min(items.len()) {
+            scope.spawn(|| std::iter::from_fn(|| waiting.lock().next()).for_each(&work));
+        }
+    });
+}
+
 /// Lives, and the way to get the answers of the judge. Each method prints its results, and returns whether all lives have passed.
 pub struct Campaign<J: Judge> {
     /// The lives with their names.
@@ -91,18 +101,11 @@ impl<J: Judge> Campaign<J> {
     }
 
     fn each(&self, passes: impl Fn(&str, &Record<J::Life>) -> io::Result<bool> + Sync) -> bool {
-        let (waiting, passed) = (Mutex::new(self.lives.iter()), Mutex::new(0));
-        let work = || {
-            for (name, life) in std::iter::from_fn(|| waiting.lock().next()) {
-                match self.answers(name, life).and_then(|record| passes(name, &record)) {
-                    Ok(has_passed) => *passed.lock() += usize::from(has_passed),
-                    Err(error) => println!("{name}: error: {error}"),
-                }
-            }
-        };
-        thread::scope(|scope| {
-            for _ in 0..self.jobs.min(self.lives.len()) {
-                scope.spawn(work);
+        let passed = Mutex::new(0);
+        side_by_side(&self.lives, self.jobs, |(name, life)| {
+            match self.answers(name, life).and_then(|record| passes(name, &record)) {
+                Ok(has_passed) => *passed.lock() += usize::from(has_passed),
+                Err(error) => println!("{name}: error: {error}"),
             }
         });
         let passed = passed.into_inner();

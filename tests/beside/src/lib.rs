@@ -20,6 +20,7 @@ mod verdict;
 // The judges.
 pub mod compose;
 pub mod helm;
+pub mod traefik;
 
 pub use campaign::{Campaign, Judge};
 pub use record::{Record, Script};

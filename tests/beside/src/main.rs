@@ -1,5 +1,6 @@
-//! The command line of the tests beside Docker Compose and Helm.
+//! The command line of the tests beside Docker Compose, Helm and Traefik.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -7,8 +8,10 @@ use std::{fs, io};
 
 use beside::compose::Compose;
 use beside::helm::Kubernetes;
+use beside::traefik::{TraefikComparison, Website, serve_task};
 use beside::{Campaign, Candidate, Judge};
 use clap::{Args, Parser, Subcommand};
+use serde::de::DeserializeOwned;
 
 /// All lives of a run are in memory, and so many take days.
 const SEEDS_MAX: u64 = 100_000;
@@ -21,6 +24,62 @@ enum CommandLine {
     /// Do the same with charts and manifests, and with Kubernetes as the judge
     #[command(subcommand)]
     Helm(Command<KubernetesFlag>),
+    /// Compare Traefik with the routes that its labels become
+    #[command(subcommand)]
+    Traefik(TraefikCommand),
+}
+
+#[derive(Subcommand)]
+enum TraefikCommand {
+    /// Print websites, with their labels
+    Print(Lives),
+    /// Compare two processes of Traefik with each other
+    SelfCheck(TraefikSettings),
+    /// Compare the routes of a program with Traefik
+    Compare {
+        /// Program to test
+        rswarm: PathBuf,
+        #[command(flatten)]
+        settings: TraefikSettings,
+    },
+    /// Serve as the application in a container
+    #[command(hide = true)]
+    Task { service: String },
+}
+
+#[derive(Args)]
+struct TraefikSettings {
+    #[command(flatten)]
+    lives: Lives,
+    /// Ask this program of Traefik 3, by default the one in the PATH
+    #[arg(long, env = "BESIDE_TRAEFIK", value_name = "FILE")]
+    traefik: Option<PathBuf>,
+    /// Run so many pairs of proxies side by side
+    #[arg(long, default_value_t = 3)]
+    jobs: usize,
+    /// Print each difference, and not only the first of its kind in a website
+    #[arg(short, long)]
+    verbose: bool,
+}
+
+impl TraefikSettings {
+    fn comparison(self) -> io::Result<TraefikComparison> {
+        let traefik = self.traefik.or_else(TraefikComparison::traefik_in_path);
+        let traefik =
+            traefik.ok_or_else(|| io::Error::other("traefik is not in the PATH: name it with --traefik"))?;
+        Ok(TraefikComparison {
+            websites: self
+                .lives
+                .read(Website::draw)?
+                .into_iter()
+                .map(|(_, website)| website)
+                .collect(),
+            traefik: program(&traefik)?,
+            beside: std::env::current_exe()?,
+            jobs: self.jobs,
+            verbose: self.verbose,
+        })
+    }
 }
 
 /// The flag that tells where the programs of a judge are.
@@ -120,7 +179,7 @@ struct Settings<F: Args> {
 }
 
 impl Lives {
-    fn read<J: Judge>(&self) -> io::Result<Vec<(String, J::Life)>> {
+    fn read<L: DeserializeOwned>(&self, draw: fn(u64) -> L) -> io::Result<Vec<(String, L)>> {
         let mut lives = Vec::new();
         for word in &self.lives {
             let wrong = |cause: String| io::Error::other(format!("read {word}: {cause}"));
@@ -129,7 +188,7 @@ impl Lives {
                 if last < first || last - first >= SEEDS_MAX {
                     return Err(wrong(format!("a range needs 1 to {SEEDS_MAX} seeds")));
                 }
-                lives.extend((first..=last).map(|seed| (seed.to_string(), J::draw(seed))));
+                lives.extend((first..=last).map(|seed| (seed.to_string(), draw(seed))));
             } else {
                 let text = fs::read_to_string(word).map_err(|error| wrong(error.to_string()))?;
                 let life = serde_yaml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
@@ -145,12 +204,19 @@ impl Lives {
         }
         Ok(lives)
     }
+
+    fn print<L: DeserializeOwned + Display>(&self, draw: fn(u64) -> L) -> io::Result<bool> {
+        for (name, life) in self.read(draw)? {
+            print!("# {name}\n{life}");
+        }
+        Ok(true)
+    }
 }
 
 impl<F: JudgeFlag> Settings<F> {
     fn campaign(self) -> io::Result<Campaign<F::Judge>> {
         Ok(Campaign {
-            lives: self.lives.read::<F::Judge>()?,
+            lives: self.lives.read(F::Judge::draw)?,
             judge: self.judge.judge()?,
             records: self.records,
             jobs: self.jobs,
@@ -165,14 +231,9 @@ fn program(path: &Path) -> io::Result<PathBuf> {
 
 fn execute<F: JudgeFlag>(command: Command<F>) -> io::Result<bool> {
     match command {
-        Command::Print(lives) => {
-            for (name, life) in lives.read::<F::Judge>()? {
-                print!("# {name}\n{life}");
-            }
-            Ok(true)
-        }
+        Command::Print(lives) => lives.print(F::Judge::draw),
         Command::Count(lives) => {
-            let lives = Vec::from_iter(lives.read::<F::Judge>()?.into_iter().map(|(_, life)| life));
+            let lives = Vec::from_iter(lives.read(F::Judge::draw)?.into_iter().map(|(_, life)| life));
             for (item, lives) in F::Judge::count(&lives) {
                 println!("{lives:6} {item}");
             }
@@ -199,10 +260,22 @@ fn execute<F: JudgeFlag>(command: Command<F>) -> io::Result<bool> {
     }
 }
 
+fn execute_beside_traefik(command: TraefikCommand) -> io::Result<bool> {
+    match command {
+        TraefikCommand::Print(lives) => lives.print(Website::draw),
+        TraefikCommand::SelfCheck(settings) => Ok(settings.comparison()?.self_check()),
+        TraefikCommand::Compare { rswarm, settings } => {
+            Ok(settings.comparison()?.compare(&program(&rswarm)?))
+        }
+        TraefikCommand::Task { service } => serve_task(&service).map(|()| true),
+    }
+}
+
 fn main() -> ExitCode {
     let passed = match CommandLine::parse() {
         CommandLine::Compose(command) => execute(command),
         CommandLine::Helm(command) => execute(command),
+        CommandLine::Traefik(command) => execute_beside_traefik(command),
     };
     match passed {
         Ok(true) => ExitCode::SUCCESS,

@@ -1,4 +1,5 @@
 //! Replays the records in `tests/beside/records` with the rswarm of this build, or with the one that `RSWARM_PROGRAM` names.
+//! Traefik is fast, and needs no records.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -7,11 +8,15 @@ use std::{fs, io, thread};
 
 use beside::compose::Compose;
 use beside::helm::Kubernetes;
+use beside::traefik::{TraefikComparison, Website};
 use beside::{Candidate, Judge, Record, Verdict};
 use libtest_mimic::{Arguments, Failed, Trial};
 
 /// A passing life does not wait for this time, so it can be long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// So many websites take about 10 s.
+const WEBSITES: u64 = 40;
 
 /// The rows of the list that each record of Kubernetes needs. So no excuse grows or falls out of use unnoticed.
 const HELM_EXCUSES: [(&str, &[&str]); 4] = [
@@ -80,6 +85,20 @@ fn all_agree<J: Judge>(candidate: &Candidate, folder: &str, excuses: Excuses) ->
     }
 }
 
+fn websites_agree(rswarm: &Path) -> Result<(), Failed> {
+    let comparison = TraefikComparison {
+        websites: (1..=WEBSITES).map(Website::draw).collect(),
+        traefik: TraefikComparison::traefik_in_path().ok_or("traefik is not in the PATH")?,
+        beside: env!("CARGO_BIN_EXE_beside").into(),
+        jobs: 3,
+        verbose: false,
+    };
+    let has_passed = comparison.compare(rswarm);
+    has_passed
+        .then_some(())
+        .ok_or_else(|| "the lines above name the differences".into())
+}
+
 fn main() -> ExitCode {
     let built = Path::new(env!("CARGO_BIN_EXE_beside")).with_file_name("rswarm");
     let rswarm = std::env::var_os("RSWARM_PROGRAM").map_or(built, PathBuf::from);
@@ -113,6 +132,13 @@ fn main() -> ExitCode {
             1,
             "helm",
             |candidate, folder| all_agree::<Kubernetes>(candidate, folder, |name| Some(helm_excuses(name))),
+        ),
+        // Without traefik, `tests/run` skips this test by its name.
+        trial(
+            "drawn websites answer as they do behind Traefik",
+            1,
+            "",
+            |candidate, _| websites_agree(&candidate.rswarm),
         ),
     ];
     libtest_mimic::run(&Arguments::from_args(), trials.into()).exit_code()

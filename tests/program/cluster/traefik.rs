@@ -42,14 +42,14 @@ fn ask(bed: &Bed) -> Result<Result<(), String>, Failed> {
 }
 
 /// Gives the first host a socket for Traefik. Returns a folder, and the beginning of Traefik's `volumes` up to the path of that socket.
-pub(crate) fn prepare(bed: &Bed, workers: u8) -> Result<(PathBuf, String), Failed> {
+fn prepare(bed: &Bed) -> Result<(PathBuf, String), Failed> {
     let (host, dir) = (bed.host(1), bed.hosts.dir().join("traefik"));
     fs::create_dir_all(&dir)?;
     let socket = dir.join("read.sock").display().to_string();
     host.stop();
     host.boot_with(&[("RSWARM_DOCKER_READ_SOCKET", &socket)])?;
     host.answers()?;
-    bed.settled(1, workers)?;
+    bed.settled(1, 1)?;
     let program = program("traefik")
         .ok_or("traefik is not in the PATH")?
         .canonicalize()?;
@@ -63,7 +63,7 @@ pub(crate) fn prepare(bed: &Bed, workers: u8) -> Result<(PathBuf, String), Faile
 
 /// Every request gets its page while all tasks of the service are replaced.
 pub(crate) fn an_update_loses_no_request(bed: &Bed) -> Outcome {
-    let (dir, mounts) = prepare(bed, 1)?;
+    let (dir, mounts) = prepare(bed)?;
     // Busybox stands in for the images, so that no registry is needed.
     let stack = include_str!("../../../examples/traefik/stack.yml")
         .replace("traefik:v3.7", "web:v1\n    entrypoint: /traefik")
