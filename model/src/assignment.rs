@@ -171,7 +171,7 @@ pub struct ServiceAccess {
     pub canaries: BTreeSet<TaskId>,
     /// For each task, its port for the routes that have none: the only TCP port that its image exposes.
     pub exposed_ports: BTreeMap<TaskId, u16>,
-    /// For each task of an incomplete rollout: its own port where that differs, by the port of the routes. That one may then be a mere name.
+    /// During a rollout, the real port of each task, by the port of a pool. The number of that one is a placeholder.
     pub moved_ports: BTreeMap<TaskId, BTreeMap<TaskPort, TaskPort>>,
     /// The ports at which forward logins ask the service. Nodes probe them too.
     pub login_ports: BTreeSet<TaskPort>,
@@ -179,6 +179,8 @@ pub struct ServiceAccess {
     pub awaits_login_port: bool,
     /// The certificates of the authorities for present and earlier ports, as PEM, by [`crate::spec::TaskTls::authority`]. Keys are left out.
     pub authorities: BTreeMap<String, String>,
+    /// The present content alone, where [`ServiceAccess::authorities`] has earlier content too. The new tasks of a rollout must fit it.
+    pub new_authorities: BTreeMap<String, String>,
     /// For each task, the ports of routes whose clients it must not get, because its revision has no such port.
     pub unfit_ports: BTreeMap<TaskId, BTreeSet<TaskPort>>,
     /// How nodes check the ports of the routes; absent: they do not.

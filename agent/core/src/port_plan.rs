@@ -58,6 +58,14 @@ impl PortPlan {
         let is_awaited = |port: &Option<TaskPort>| {
             check.needed != NeededPorts::Nothing && (port.is_some() || !is_one_enough)
         };
+        let check_of = |port: &TaskPort| {
+            let mut tls = backend_tls(port, set, access)?;
+            let name = port.tls.as_ref()?.authority().filter(|_| !is_old);
+            if let Some(new) = name.and_then(|name| access.new_authorities.get(&name)) {
+                tls.authorities = Some(new.clone());
+            }
+            Some(tls)
+        };
         Some(Self {
             logins: access
                 .login_ports
@@ -70,7 +78,7 @@ impl PortPlan {
                 .iter()
                 .flatten()
                 .chain(&access.login_ports)
-                .map(|port| (port.clone(), backend_tls(port, set, access)))
+                .map(|port| (port.clone(), check_of(port)))
                 .collect(),
             awaited: own.into_iter().filter(is_awaited).collect(),
             is_one_enough,
@@ -162,7 +170,12 @@ mod tests {
         let [port, passed_port] = [&route, &passed].map(|route| route.task_port().at(80));
         let authority = port.tls.as_ref().unwrap().authority().unwrap();
         let access = ServiceAccess {
-            authorities: [("ca".into(), "other".into()), (authority, "pem".into())].into(),
+            authorities: [
+                ("ca".into(), "other".into()),
+                (authority.clone(), "pem and earlier".into()),
+            ]
+            .into(),
+            new_authorities: [(authority, "pem".into())].into(),
             routes: vec![route, passed],
             port_check: Some(PortCheck {
                 needed: NeededPorts::All,

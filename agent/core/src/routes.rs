@@ -26,7 +26,7 @@ pub struct RoutingNode {
     /// The addresses with which the proxy sees the containers of this host.
     pub container_sources: Vec<IpAddr>,
     /// The address of this host in the subnet of the floating address.
-    pub beside_floating: Option<IpAddr>,
+    pub address_in_floating_subnet: Option<IpAddr>,
     /// The port at which the proxy serves HTTPS.
     pub https_port: u16,
     /// Tasks that this node has taken out of load balancing. The managers may not know that yet.
@@ -120,7 +120,7 @@ pub fn wanted_routes(set: &AssignmentSet, node: &RoutingNode) -> WantedRoutes {
     options.trusted_proxies.clone_from(&ingress.trusted_proxies);
     options.container_sources.clone_from(&node.container_sources);
     let floating = ingress.floating.as_ref().map(|told| told.address.addr());
-    options.floating_caller = floating.zip(node.beside_floating);
+    options.floating_caller = floating.zip(node.address_in_floating_subnet);
     options.https_port = Some(node.https_port);
     builder.wanted
 }

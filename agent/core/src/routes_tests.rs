@@ -78,7 +78,7 @@ fn wanted(set: &AssignmentSet) -> WantedRoutes {
         id: NodeId(1),
         host_address: [169, 254, 64, 1].into(),
         container_sources: Vec::new(),
-        beside_floating: None,
+        address_in_floating_subnet: None,
         https_port: 443,
         withdrawn: [TaskId(9)].into(),
     };

@@ -157,7 +157,7 @@ impl Ingress {
             if let Some(set) = newest.set.filter(|_| newest.generation != generation) {
                 let floating = set.ingress.as_ref().and_then(|ingress| ingress.floating.as_ref());
                 let node = RoutingNode {
-                    beside_floating: floating.and_then(|told| own_address_beside(told.address)),
+                    address_in_floating_subnet: floating.and_then(|told| own_address_beside(told.address)),
                     id: parts.keychain.node().unwrap_or(NodeId::NIL),
                     host_address: parts.network.tasks.host_address(),
                     container_sources: parts.network.tasks.container_sources().into(),

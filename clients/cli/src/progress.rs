@@ -92,7 +92,7 @@ pub(crate) async fn wait_with_needs(
     // The nodes matter only for a project, or after a task has been told to stop.
     let (mut nodes, mut has_asked) = (None, false);
     let mut warned = BTreeSet::new();
-    let mut patience_ends: Option<Instant> = None;
+    let (mut silence_ends, mut takeover_ends): (Option<Instant>, Option<Instant>) = (None, None);
     let interrupted = tokio::signal::ctrl_c();
     tokio::pin!(interrupted);
     loop {
@@ -112,7 +112,7 @@ pub(crate) async fn wait_with_needs(
             }
             changed = next_nodes(&mut nodes), if nodes.is_some() => waiting.apply_nodes(&changed),
             () = sleep_until(waiting.next_stable_at()) => waiting.pass_time(Instant::now()),
-            () = sleep_until(deadline.or(patience_ends)) => {
+            () = sleep_until(deadline.or(silence_ends).or(takeover_ends)) => {
                 if let Some(host) = waiting.awaited_host() {
                     output.warn(&format!("node {host} does not answer: start its daemon, and repeat the command"));
                 }
@@ -130,8 +130,9 @@ pub(crate) async fn wait_with_needs(
         if let Some(waited) = waiting.result() {
             return Ok(waited);
         }
-        let patience = (waiting.awaited_host().map(|_| SILENCE_MAX)).or_else(|| waiting.takeover_patience());
-        patience_ends = patience.map(|time| patience_ends.unwrap_or_else(|| Instant::now() + time));
+        let end = |known: Option<Instant>, time: Duration| known.unwrap_or_else(|| Instant::now() + time);
+        silence_ends = waiting.awaited_host().map(|_| end(silence_ends, SILENCE_MAX));
+        takeover_ends = waiting.takeover_patience().map(|time| end(takeover_ends, time));
     }
 }
 

@@ -495,6 +495,12 @@ impl<'a> MiddlewareWalk<'a> {
                 "a route keeps the status of an error, unless the page for 401 is a redirect: write 302",
             );
         }
+        if status.value.contains("401") && !group.options.contains_key("errors.statusrewrites.401") {
+            self.note(
+                status,
+                "if the page for 401 is a redirect, all clients get 302, also programs",
+            );
+        }
         let query = group
             .options
             .get("errors.query")

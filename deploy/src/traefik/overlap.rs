@@ -28,10 +28,10 @@ pub(super) fn join<'a>(
             if !takes_requests(other, &new) {
                 continue;
             }
-            // The login of the route also guards the paths that the other stack will get.
+            // Until the other stack has that path, the login of this route guards it.
             if let Some(path) = shared_path(other).filter(|_| new.route.auth.is_some()) {
                 let why = format!(
-                    "Traefik may prefer {}, so a login may need the route {}{path} in that stack: convert it with --traefik-config and this file",
+                    "Traefik may prefer {} for {}{path}: convert the stack of that router with --traefik-config and this file, so that the login can return there",
                     other.rule.path, new.route.host
                 );
                 new.notes.push(new.rule.remark(why));

@@ -285,7 +285,7 @@ fn the_path_of_a_login_reaches_the_hosts_of_other_stacks() {
         "r.middlewares=sso",
         "",
         &files,
-        "{auth: {use: sso}} # the route a.test/oauth2",
+        "{auth: {use: sso}} # for a.test/oauth2",
     );
     check("", "", &files, "{maintenance: true} # may prefer");
 }

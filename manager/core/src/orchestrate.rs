@@ -124,7 +124,7 @@ fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp, ids: &mut dyn IdS
         wake.at(at);
     }
     // Tasks of removed services may have waited for this one.
-    for earlier in BTreeSet::from_iter(service.stand_ins()) {
+    for earlier in BTreeSet::from_iter(service.earlier_services()) {
         if scratch.service(earlier).is_none()
             && let Some(at) = remove_all(scratch, earlier, now, ids)
         {

@@ -79,7 +79,7 @@ impl Dirty {
                     for object in change.before.iter().chain(change.after.iter()) {
                         if let Object::Service(service) = object {
                             self.waited_for.insert(service.spec.name.clone());
-                            self.services.extend(service.stand_ins());
+                            self.services.extend(service.earlier_services());
                         }
                     }
                     self.room |= released_address(change.before.as_ref(), change.after.as_ref())

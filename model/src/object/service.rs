@@ -190,7 +190,7 @@ impl Service {
     }
 
     /// The services that still answer routes or logins of this one. They may have been removed.
-    pub fn stand_ins(&self) -> impl Iterator<Item = ServiceId> {
+    pub fn earlier_services(&self) -> impl Iterator<Item = ServiceId> {
         let logins = self
             .login_moves
             .iter()

@@ -365,12 +365,12 @@ impl<'a> Waiting<'a> {
         followed.service.update.is_none() && (followed.takes_routes() || is_login())
     }
 
-    /// The time after which the command stops waiting, if only such services are left: the longest of their progress deadlines.
+    /// The time after which the command stops waiting, if only such services and those that await a login are left: the longest of their progress deadlines.
     pub(super) fn takeover_patience(&self) -> Option<Duration> {
-        let working = self.open().filter(|f| f.awaited_login().is_none());
-        let deadlines = working.map(|f| {
+        let deadlines = self.open().map(|f| {
             let deadline = f.service.spec.update.progress_deadline;
-            (self.takes_over(f) && !f.waits() && !deadline.is_zero()).then_some(deadline)
+            let has_no_rollout = self.takes_over(f) || f.awaited_login().is_some();
+            (has_no_rollout && !f.waits() && !deadline.is_zero()).then_some(deadline)
         });
         deadlines.collect::<Option<Vec<_>>>()?.into_iter().max()
     }

@@ -341,10 +341,8 @@ fn the_wait_for_the_crashing_successor_of_a_route_ends_after_its_deadline() {
     }
 }
 
-#[test]
-fn the_wait_for_a_new_login_ends_when_its_service_keeps_crashing() {
-    let mut all = services((Any, 0), None);
-    all[2].login_moves = vec![model::object::LoginMove {
+fn login_at_db() -> model::object::LoginMove {
+    model::object::LoginMove {
         is_of_route: true,
         name: "a.test".into(),
         url: "http://db:80/auth".into(),
@@ -352,12 +350,35 @@ fn the_wait_for_a_new_login_ends_when_its_service_keeps_crashing() {
         earlier_service: None,
         earlier_headers: Vec::new(),
         has_failed: false,
-    }];
+    }
+}
+
+#[test]
+fn the_wait_for_a_new_login_ends_when_its_service_keeps_crashing() {
+    let mut all = services((Any, 0), None);
+    all[2].login_moves = vec![login_at_db()];
     for on_crashes in [OnCrashes::KeepWaiting, OnCrashes::GiveUp] {
         for (pause, want) in [(5, None), (60, Some((FAILED, "db".to_owned())))] {
             assert_eq!(result(&all, on_crashes, (&[Failed; 2], pause), Running), want);
         }
     }
+}
+
+#[test]
+fn the_wait_for_a_login_of_another_stack_has_a_deadline() {
+    let mut service = services((Any, 0), None).remove(2);
+    service.login_moves = vec![login_at_db()];
+    let target = Target {
+        service: "web",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    let output = ProgressOutput::Quiet;
+    let mut waiting = Waiting::new([(service.id, &target)].into(), &output, OnCrashes::KeepWaiting);
+    let objects = vec![task(&service, 1, Running, 0), Object::Service(Arc::new(service))];
+    assert!(waiting.apply(true, objects, &[]).is_ok());
+    assert_eq!(waiting.takeover_patience(), Some(model::spec::PROGRESS_DEADLINE));
 }
 
 #[test]

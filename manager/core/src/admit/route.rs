@@ -85,11 +85,16 @@ fn interruption(before: &[&ServiceSpec], after: &State, changed: &[ServiceId]) -
             .previous_spec
             .as_deref()
             .filter(|_| service.is_between_specs());
-        let previous = previous.map(RevisionRoutes::of);
+        let revisions = previous.map(|previous| [previous, &service.spec].map(RevisionRoutes::of));
+        let is_renaming = revisions.as_ref().is_some_and(|[own, present]| {
+            own.forwarding()
+                .any(|was| present.serving(was).is_none_or(|now| !now.redirect_to.is_empty()))
+        });
         let loses_own_tasks = |route: &Route| {
-            previous.as_ref().is_some_and(|own| {
-                own.serving(route).is_some_and(|was| was.redirect_to.is_empty())
-                    && own.port_for(route).is_none()
+            revisions.as_ref().is_some_and(|[own, present]| {
+                let had_visitors =
+                    is_renaming || own.serving(route).is_some_and(|was| was.redirect_to.is_empty());
+                had_visitors && own.port_for(route, present).is_none()
             })
         };
         let loses_other_tasks = |route: &Route| {
@@ -111,7 +116,7 @@ fn interruption(before: &[&ServiceSpec], after: &State, changed: &[ServiceId]) -
         .filter_map(|id| after.service(*id))
         .find_map(of_service)?;
     Some(format!(
-        "route {route} gets only the new tasks, so its requests fail until one of them is ready: to avoid that, change its login, allow, maintenance and paths in another deploy than its port, protocol and service"
+        "route {route} gets only the new tasks, so its requests fail until one of them is ready: to avoid that, use two deploys: one for hosts, paths, login, allow and maintenance, and one for port, protocol and service"
     ))
 }
 
@@ -179,7 +184,7 @@ pub(super) fn check_rollback(state: &State, service: &Service, to: Option<u64>) 
     let earlier = to.map_or(service.previous_spec.as_ref(), |number| service.revision(number));
     let Some(earlier) = earlier else { return Ok(()) };
     let number = to.unwrap_or_else(|| service.previous_number());
-    if let Some(secret) = routes::authorities::lost_in_revision(state, service, number) {
+    if let Some(secret) = routes::authorities::secret_without_known_version(state, service, number) {
         return Err(Refusal::invalid(format!(
             "cannot roll service {} back to revision {number}: secret {secret} has got new content since then, and that revision does not record which one its routes trusted: use `rswarm stack rollback`, which restores the secret too",
             service.spec.name

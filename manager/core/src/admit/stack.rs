@@ -556,7 +556,7 @@ impl<'a> StackUpdate<'a> {
             let forced = before.as_ref().map_or(0, |s| s.spec.task.force_update);
             let mut is_replaced = self.again.get(&name) == Some(&true);
             if let Some(old) = &before {
-                let earlier = authorities::earlier_after(self.state, &self.scratch, old);
+                let earlier = authorities::updated_earlier(self.state, &self.scratch, old);
                 if earlier != old.earlier_authorities {
                     self.scratch.edit_service(id, |s| s.earlier_authorities = earlier);
                     is_replaced = true;

@@ -7,6 +7,7 @@ use model::assignment::ServiceAccess;
 use model::object::{Secret, Service};
 use model::spec::TaskTls;
 
+use super::task_ports::rolls_forward;
 use crate::network::routes::authorities::trusted;
 use crate::state::State;
 
@@ -16,12 +17,17 @@ const AUTHORITIES_MAX: usize = 512 * 1024;
 /// Adds the authorities for the routes of an access, and for the earlier ports of its tasks.
 pub(super) fn add(access: &mut ServiceAccess, state: &State, service: &Service) {
     let earlier = access.moved_ports.values().flat_map(|ports| ports.values());
-    let routes = access.routes.iter().chain(service.kept_routes());
-    let checks = routes
-        .map(|route| &route.task_tls)
-        .chain(earlier.map(|port| &port.tls));
-    for tls in BTreeSet::from_iter(checks.flatten().cloned()) {
-        add_one(access, state, service, &tls);
+    let earlier = BTreeSet::from_iter(earlier.filter_map(|port| port.tls.clone()));
+    // The present ones come first, because the size has a bound.
+    for tls in service.spec.authorities().chain(&earlier) {
+        add_one(access, state, service, tls);
+    }
+    if rolls_forward(service) && !service.earlier_authorities.is_empty() {
+        let shared = service.spec.authorities().filter(|tls| tls.ca_version.is_none());
+        let alone = shared.filter_map(|tls| Some((tls.authority()?, certificates_of(trusted(state, tls)?))));
+        access.new_authorities = alone
+            .filter(|(name, _)| access.authorities.contains_key(name))
+            .collect();
     }
 }
 

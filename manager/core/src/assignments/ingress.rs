@@ -278,9 +278,12 @@ fn login_ports(
 }
 
 fn handing_over(state: &State) -> impl Iterator<Item = ServiceId> {
-    state
-        .services()
-        .flat_map(|s| s.route_handovers.iter().map(|h| h.from).chain(s.stand_ins()))
+    state.services().flat_map(|s| {
+        s.route_handovers
+            .iter()
+            .map(|h| h.from)
+            .chain(s.earlier_services())
+    })
 }
 
 /// Whether the proxies connect to the tasks of one of these services.

@@ -64,7 +64,7 @@ pub(super) fn exposed(placed: &[&Arc<Task>]) -> BTreeMap<TaskId, u16> {
     ports.collect()
 }
 
-fn rolls_forward(service: &Service) -> bool {
+pub(super) fn rolls_forward(service: &Service) -> bool {
     let state = service.update.as_ref().map(|update| update.state);
     matches!(
         state,
@@ -91,7 +91,7 @@ fn needed_ports(state: &State, service: &Service, ports: &BTreeSet<TaskPort>) ->
 /// Gives each task of an incomplete rollout the ports of its own revision.
 fn add_ports_of_revisions(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<Task>]) {
     let mut kept = service.routes_for_old_tasks(placed.iter().map(|task| &***task));
-    // The previous spec counts without a task too, so that a pool keeps its name and its waiting requests.
+    // The previous spec counts without a task too, so that a pool keeps its name and its waiting requests. No task has the number 0.
     let previous = service
         .previous_spec
         .iter()
@@ -101,20 +101,22 @@ fn add_ports_of_revisions(access: &mut ServiceAccess, service: &Service, placed:
         let routes = || RevisionRoutes::of(service.spec_of(task));
         revisions.entry(task.spec_version).or_insert_with(routes);
     }
-    let pools = name_pools(access.routes.iter_mut().chain(&mut kept), &revisions);
+    let pools = name_pools(
+        access.routes.iter_mut().chain(&mut kept),
+        &revisions,
+        &RevisionRoutes::of(&service.spec),
+    );
     for (task, (name, ports)) in placed
         .iter()
         .flat_map(|task| pools.iter().map(move |pool| (task, pool)))
     {
         if let Some(own) = &ports[&task.spec_version] {
-            if own != name {
-                let own = service.port_of(task, own).unwrap_or_else(|| own.clone());
-                access
-                    .moved_ports
-                    .entry(task.id)
-                    .or_default()
-                    .insert(name.clone(), own);
-            }
+            let own = service.port_of(task, own).unwrap_or_else(|| own.clone());
+            access
+                .moved_ports
+                .entry(task.id)
+                .or_default()
+                .insert(name.clone(), own);
         } else {
             access
                 .unfit_ports
@@ -132,35 +134,35 @@ fn add_ports_of_revisions(access: &mut ServiceAccess, service: &Service, placed:
         }));
 }
 
-/// The port of some routes in each revision, by its number. `None`: its tasks get none of their requests.
+/// For one pool, its port in each revision, by number. `None`: that revision gets no requests.
 type PoolPorts = BTreeMap<u64, Option<TaskPort>>;
 
-/// Lets routes share a pool only if they reach each revision in the same way. Nodes know a pool by the port of its routes, so each
-/// further pool at one port gets a number that no route has. Returns the pools by these names.
+/// Lets routes share a pool only if they reach each revision in the same way. Nodes know a pool by the port of its routes, and logins use
+/// real ports too. So a pool whose port differs in some revision gets a placeholder: a number that no route has. Returns those pools.
 fn name_pools<'a>(
     routes: impl Iterator<Item = &'a mut Route>,
     revisions: &BTreeMap<u64, RevisionRoutes>,
+    present: &RevisionRoutes,
 ) -> BTreeMap<TaskPort, PoolPorts> {
-    let mut routes = Vec::from_iter(routes.filter(|route| route.redirect_to.is_empty()));
+    let routes = Vec::from_iter(routes.filter(|route| route.redirect_to.is_empty()));
     let used = BTreeSet::from_iter(routes.iter().map(|route| route.port));
     let mut unused = (1..=u16::MAX).rev().filter(|number| !used.contains(number));
-    let (mut names, mut first) = (BTreeMap::new(), BTreeSet::new());
-    for route in &mut routes {
+    let mut placeholders = BTreeMap::new();
+    for route in routes {
         let ports = revisions
             .iter()
-            .map(|(number, own)| (*number, own.port_for(route)));
+            .map(|(number, own)| (*number, own.port_for(route, present)));
         let (port, ports) = (route.task_port(), PoolPorts::from_iter(ports));
-        route.port = *names.entry((port.clone(), ports)).or_insert_with(|| {
-            if first.insert(port) {
-                route.port
-            } else {
+        if ports.values().any(|own| own.as_ref() != Some(&port)) {
+            let next = || {
                 unused
                     .next()
                     .expect("a service has fewer routes than there are ports")
-            }
-        });
+            };
+            route.port = *placeholders.entry((port, ports)).or_insert_with(next);
+        }
     }
-    let named = names
+    let named = placeholders
         .into_iter()
         .map(|((port, ports), number)| (port.at(number), ports));
     named.collect()

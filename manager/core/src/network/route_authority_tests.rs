@@ -135,6 +135,15 @@ fn a_route_without_a_version_trusts_both_contents_until_its_rollout_is_complete(
     ] {
         deploy(&mut sim, &[&service("s_web", image)], authority);
         assert_eq!(trusted(&sim), wanted, "{image} {authority}");
+        let access = assignments::endpoints(&sim.state, sim.state.services().next().unwrap()).access;
+        let for_new_tasks = access
+            .new_authorities
+            .values()
+            .flat_map(|pem| pem.matches(char::is_numeric));
+        assert_eq!(
+            String::from_iter(for_new_tasks),
+            wanted[..usize::from(wanted.len() > 1)]
+        );
     }
     let back = admit::rollback_service(&sim.state, "s_web", None, None, sim.now);
     assert!(back.unwrap_err().to_string().contains("stack rollback"));

@@ -10,7 +10,7 @@ use model::spec::{
     StackSpec, TaskPort, TaskTls,
 };
 use model::task_state::{DesiredState, TaskState};
-use model::{Level, NodeId};
+use model::{Level, NodeId, TaskId};
 
 use crate::orchestrate::tests::{Sim, image, spec};
 use crate::txn::{Action, Change, Changes, Txn};
@@ -54,13 +54,26 @@ fn access(sim: &Sim) -> ServiceAccess {
     assignments::endpoints(&sim.state, sim.web()).access
 }
 
+/// The tasks that get the requests of a route at another port than it has now, each with both ports.
+fn moved_tasks(sim: &Sim) -> Vec<(TaskId, TaskPort, TaskPort)> {
+    let (access, mut all) = (access(sim), Vec::new());
+    for (task, moved) in &access.moved_ports {
+        for (written, told) in sim.web().spec.routes.iter().zip(&access.routes) {
+            let own = moved
+                .get(&told.task_port())
+                .filter(|own| **own != written.task_port());
+            all.extend(own.map(|own| (*task, written.task_port(), own.clone())));
+        }
+    }
+    all
+}
+
 fn moved(sim: &Sim) -> Vec<(u16, u16)> {
-    access(sim)
-        .moved_ports
-        .into_values()
-        .flatten()
-        .map(|(now, own)| (now.number, own.number))
-        .collect()
+    Vec::from_iter(
+        moved_tasks(sim)
+            .iter()
+            .map(|(_, now, own)| (now.number, own.number)),
+    )
 }
 
 /// Lets all running tasks report these ports.
@@ -169,7 +182,12 @@ fn neither_a_handover_nor_a_moved_port_lets_new_clients_reach_the_old_side() {
             false,
             false,
         ),
-        ("no route for the closed path", |all| all.truncate(1), false, true),
+        (
+            "no route for the closed path",
+            |all| all.truncate(1),
+            false,
+            false,
+        ),
         (
             "a new public route",
             |all| all.extend(routed("", "a", &[81, 81]).routes.pop()),
@@ -231,15 +249,11 @@ fn old_tasks_keep_all_their_ports_during_a_rollout() {
     assert_eq!(moved(&sim), [(90, 80), (91, 81)]);
     let access = access(&sim);
     assert!(
-        access
-            .moved_ports
-            .keys()
-            .all(|task| !access.canaries.contains(task))
+        moved_tasks(&sim)
+            .iter()
+            .all(|(task, ..)| !access.canaries.contains(task))
     );
-    assert_eq!(
-        (access.routes[0].port, access.port_check.unwrap().needed),
-        (90, NeededPorts::All)
-    );
+    assert_eq!(access.port_check.unwrap().needed, NeededPorts::All);
 }
 
 /// A route for each word such as `a/api:80+`: host, path and port, then `+` if it is private, or `-` if it strips its path.
@@ -280,7 +294,30 @@ fn each_route_reaches_old_tasks_only_where_they_have_got_its_requests() {
             "80 0",
             false,
         ),
-        ("a new host beside an old one", "a:80", "b:80 a:80", "0 80", false),
+        (
+            "a new host beside an old one",
+            "a:80",
+            "b:80 a:80",
+            "80 80",
+            false,
+        ),
+        ("a renamed host", "a:80", "b:80", "80", false),
+        ("a renamed host at a new port", "a:80", "b:81", "0", true),
+        ("a wider path", "a/api:80", "a:80", "80", false),
+        (
+            "a closed path goes with the port",
+            "a:80 a/admin:80+",
+            "a:81",
+            "0",
+            true,
+        ),
+        (
+            "a new path beside a route that closes",
+            "a:80",
+            "a:80+ a/api:81",
+            "80 0",
+            true,
+        ),
         (
             "a new path with a new port",
             "a:80",
@@ -347,6 +384,15 @@ fn each_route_reaches_old_tasks_only_where_they_have_got_its_requests() {
             )
             .join(" ")
         };
+        let mut mapped = access
+            .moved_ports
+            .values()
+            .flat_map(BTreeMap::keys)
+            .chain(access.unfit_ports.values().flatten());
+        assert!(
+            mapped.all(|port| port.number > 90),
+            "{name}: logins use the real ports"
+        );
         let written = Vec::from_iter(routes(after).iter().map(|route| route.port.to_string()));
         assert_eq!(
             (ports_of(false), ports_of(true)),
@@ -408,7 +454,7 @@ fn old_tasks_keep_their_port_through_corrections_and_an_abort() {
         sim.run(15);
         assert_eq!(moved(&sim), [(port, 80)], "{tag} {port}");
     }
-    let old = *access(&sim).moved_ports.keys().next().unwrap();
+    let old = moved_tasks(&sim)[0].0;
     let abort = admit::steer_rollout(&sim.state, "web", None, admit::Steer::Abort, sim.now);
     sim.admit(abort);
     assert_eq!(moved(&sim), [(80, 83)]);
@@ -426,7 +472,7 @@ fn the_earlier_port_or_a_default_that_is_written_out_replaces_no_task() {
     assert_eq!(sim.rollout(), None);
     sim.update(|s| s.routes[0].port = 81);
     sim.run(15);
-    let old = *access(&sim).moved_ports.keys().next().unwrap();
+    let old = moved_tasks(&sim)[0].0;
     sim.update(|s| (s.routes[0].port, s.update.canary) = (0, 0));
     sim.run(60);
     assert!(!sim.web().is_between_specs() && sim.live("web").iter().any(|task| task.id == old));
@@ -560,10 +606,7 @@ fn old_tasks_keep_their_protocol_during_a_rollout() {
         (s.update.canary, s.routes[0].protocol) = (1, RouteProtocol::Http2);
     });
     sim.run(15);
-    let own = access(&sim)
-        .moved_ports
-        .into_values()
-        .flat_map(BTreeMap::into_values);
+    let own = moved_tasks(&sim).into_iter().map(|(.., own)| own);
     assert_eq!(Vec::from_iter(own), [TaskPort::plain(80)]);
 }
 
@@ -842,13 +885,17 @@ fn a_host_keeps_its_kind_until_half_of_the_tasks_serve_the_new_one() {
     });
     sim.run(15);
     let during = access(&sim);
-    assert_eq!(during.handovers[0].route, old.routes[0]);
+    let kept = &during.handovers[0].route;
+    assert_eq!(
+        Route {
+            port: 80,
+            ..kept.clone()
+        },
+        old.routes[0]
+    );
     assert_eq!(during.unfit_ports.len(), 2);
     for (task, ports) in &during.unfit_ports {
-        assert_eq!(
-            ports.contains(&TaskPort::plain(80)),
-            during.canaries.contains(task)
-        );
+        assert_eq!(ports.contains(&kept.task_port()), during.canaries.contains(task));
     }
     let promote = admit::steer_rollout(&sim.state, "web", None, admit::Steer::Promote, sim.now);
     sim.admit(promote);

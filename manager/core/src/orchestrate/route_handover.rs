@@ -95,7 +95,9 @@ pub(crate) struct RouteTakers {
 impl RouteTakers {
     /// `None` if no route of another service leads to the service `from`.
     pub(crate) fn of(state: &State, from: ServiceId) -> Option<Self> {
-        let takers = state.services().filter(|s| s.stand_ins().any(|id| id == from));
+        let takers = state
+            .services()
+            .filter(|s| s.earlier_services().any(|id| id == from));
         let has_no_node =
             |task: &Task| task.is_live() && task.node.is_none() && !task.status.error.is_empty();
         let lacks_room = takers

@@ -77,7 +77,7 @@ pub(super) fn renewed(before: &State, after: &State, service: &Service) -> Vec<L
 pub(crate) fn advanced(state: &State, known: &LoginMove) -> Option<LoginMove> {
     let at = LoginAddress::parse(&known.url).filter(|at| !is_open(state, *at))?;
     let server = server(state, at)?;
-    // A removed service may have had to stop, so the new login is the only hope.
+    // If the earlier service has had to stop, the route uses the new login at once.
     let has_ended =
         |id| state.service(id).is_none() && !state.tasks_of_service(id).any(|task| task.is_live());
     if known.earlier_service.is_some_and(has_ended)

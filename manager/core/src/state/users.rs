@@ -66,7 +66,7 @@ pub(crate) fn is_used_by_handover(state: &State, object: &Object) -> bool {
     matches!(object, Object::Network(_))
         && state
             .services()
-            .flat_map(|s| s.stand_ins())
+            .flat_map(|s| s.earlier_services())
             .flat_map(|id| state.tasks_of_service(id))
             .any(|task| references(&task.spec).any(|used| used == object.key()))
 }

@@ -31,7 +31,7 @@ pub(crate) fn record_versions(state: &State, spec: &mut ServiceSpec) {
     }
 }
 
-/// The secrets that a decision replaces below the routes of `spec` that record no version, each with both versions.
+/// The replaced secrets that the routes of `spec` trust without a recorded version, each with both versions.
 pub(crate) fn replaced<'a>(
     before: &'a State,
     after: &'a State,
@@ -46,7 +46,7 @@ pub(crate) fn replaced<'a>(
 }
 
 /// The [`Service::earlier_authorities`] of a service after a decision, with those that it has [`replaced`].
-pub(crate) fn earlier_after(before: &State, after: &State, service: &Service) -> Vec<EarlierAuthority> {
+pub(crate) fn updated_earlier(before: &State, after: &State, service: &Service) -> Vec<EarlierAuthority> {
     let mut all = service.earlier_authorities.clone();
     for (_, new) in replaced(before, after, &service.spec) {
         for known in all.iter_mut().filter(|known| known.successor == new.version) {
@@ -59,7 +59,11 @@ pub(crate) fn earlier_after(before: &State, after: &State, service: &Service) ->
 }
 
 /// A secret whose content for the revision `number` is not known any more, because that revision records no version.
-pub(crate) fn lost_in_revision<'a>(state: &State, service: &'a Service, number: u64) -> Option<&'a str> {
+pub(crate) fn secret_without_known_version<'a>(
+    state: &State,
+    service: &'a Service,
+    number: u64,
+) -> Option<&'a str> {
     let revision = service
         .history
         .iter()

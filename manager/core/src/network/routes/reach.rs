@@ -23,16 +23,45 @@ impl RevisionRoutes {
         all.max_by_key(|own| (own.path.len(), own.exact))
     }
 
-    /// The port at which the tasks of this revision have got the requests of `route`. `None` if they have got none, or if the route
-    /// could open a private program by that. Rules of access alone apply at once.
-    pub(crate) fn port_for(&self, route: &Route) -> Option<TaskPort> {
-        let own = self.serving(route).filter(|own| own.redirect_to.is_empty())?;
-        let (port, is_namesake) = (own.task_port(), own.name() == route.name());
-        let fits = if port == route.task_port() {
-            is_namesake || route.may_lead_to(own)
-        } else {
-            route.may_lead_to(own) && (is_namesake || !(route.changes_paths() || own.changes_paths()))
+    /// The port at which the tasks of this revision get the requests of `route`, one of the `present` routes: the port that the
+    /// revision has used for them. `None` if the route could open a private program by that. Rules of access alone apply at once.
+    pub(crate) fn port_for(&self, route: &Route, present: &Self) -> Option<TaskPort> {
+        let Some(own) = self.serving(route).filter(|own| own.redirect_to.is_empty()) else {
+            return self.port_for_new(route);
         };
+        let (port, is_namesake) = (own.task_port(), own.name() == route.name());
+        if port == route.task_port() {
+            return (is_namesake || route.may_lead_to(own)).then_some(port);
+        }
+        let passes_for_wider = || {
+            !(route.changes_paths() || own.changes_paths())
+                && present.serving(own).is_none_or(|now| route.keeps_guards_of(now))
+        };
+        let is_uncovered = |closed: &Route| {
+            route.uncovers(closed)
+                && present
+                    .serving(closed)
+                    .is_some_and(|now| now.name() == route.name())
+        };
+        let fits = route.may_lead_to(own)
+            && (is_namesake || passes_for_wider())
+            && !self.0[&own.host].iter().any(is_uncovered);
         fits.then_some(port)
+    }
+
+    /// A route without a predecessor, such as a renamed one, follows the routes at its port if it admits no other clients.
+    fn port_for_new(&self, route: &Route) -> Option<TaskPort> {
+        let beside = Vec::from_iter(self.forwarding().filter(|own| own.port == route.port));
+        let alike = beside
+            .iter()
+            .find(|own| own.protocol == route.protocol && own.task_tls == route.task_tls);
+        alike
+            .filter(|_| beside.iter().all(|own| route.may_lead_to(own)))
+            .map(|own| own.task_port())
+    }
+
+    /// The routes that lead to tasks.
+    pub(crate) fn forwarding(&self) -> impl Iterator<Item = &Route> {
+        self.0.values().flatten().filter(|own| own.redirect_to.is_empty())
     }
 }
