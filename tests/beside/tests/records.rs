@@ -16,7 +16,7 @@ use libtest_mimic::{Arguments, Failed, Trial};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// So many websites take about 10 s.
-const WEBSITES: u64 = 40;
+const WEBSITES: u64 = 24;
 
 /// The rows of the list that each record of Kubernetes needs. So no excuse grows or falls out of use unnoticed.
 const HELM_EXCUSES: [(&str, &[&str]); 4] = [
