@@ -517,7 +517,14 @@ impl<'a> MiddlewareWalk<'a> {
             Some(url) => ("url", text(&url)),
             // The page may hide what the errors of the tasks betray.
             None => {
-                self.note(service, "is no service of this stack, so errors get a plain page: give error_pages the url http://STACK_SERVICE:PORT/PATH");
+                let key = backend
+                    .and_then(|backend| backend.owner.service())
+                    .map_or("SERVICE", |service| &service.key);
+                let port = backend.and_then(|backend| backend.options.get("loadbalancer.server.port"));
+                let port = port.map_or("PORT", |port| &port.value);
+                self.note(service, format!(
+                    "is no service of this stack, so errors get a plain page, and nobody can log in if it has the sign-in page: in error_pages, replace html by `url: 'http://STACK_{key}:{port}/{query}'`, with the name of its stack"
+                ));
                 ("html", text("<h1>The request failed</h1>"))
             }
         };

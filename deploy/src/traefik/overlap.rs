@@ -9,6 +9,9 @@ use super::rule::covers;
 use super::setting::Remark;
 use crate::problem::Report;
 
+/// The paths at which oauth2-proxy and Authentik serve their logins. Their routers hide nothing of a site, as that of another path may.
+const LOGIN_PATHS: [&str; 2] = ["/oauth2", "/outpost.goauthentik.io"];
+
 /// The routes that stay, each with its own host and path.
 pub(super) fn join<'a>(
     mut all: Vec<RouterRoute<'a>>,
@@ -28,8 +31,7 @@ pub(super) fn join<'a>(
             if !takes_requests(other, &new) {
                 continue;
             }
-            // Until the other stack has that path, the login of this route guards it.
-            if let Some(path) = shared_path(other).filter(|_| new.route.auth.is_some()) {
+            if let Some(path) = login_path(other) {
                 let why = format!(
                     "Traefik may prefer {} for {}{path}: convert the stack of that router with --traefik-config and this file, so that the login can return there",
                     other.rule.path, new.route.host
@@ -126,12 +128,12 @@ fn keep_plain(mut routes: Vec<RouterRoute<'_>>) -> Vec<RouterRoute<'_>> {
     routes
 }
 
-/// The path that a router of another stack takes from all hosts, if it takes nothing else from them.
-fn shared_path<'a>(other: &'a OmittedRouter<'_>) -> Option<&'a str> {
+/// The path of a login that a router of another stack takes from all hosts, if it takes nothing else from them.
+fn login_path<'a>(other: &'a OmittedRouter<'_>) -> Option<&'a str> {
     let matches = other.matches.as_ref().filter(|_| other.is_converted_elsewhere)?;
     let mut wide = matches.iter().filter(|one| one.host.starts_with('*'));
     let path = wide.next()?.path();
-    (!path.is_empty() && wide.next().is_none()).then_some(path)
+    (LOGIN_PATHS.contains(&path) && wide.next().is_none()).then_some(path)
 }
 
 /// A route for one host, in this stack or in another one.

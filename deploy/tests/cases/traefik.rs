@@ -287,7 +287,14 @@ fn the_path_of_a_login_reaches_the_hosts_of_other_stacks() {
         &files,
         "{auth: {use: sso}} # for a.test/oauth2",
     );
-    check("", "", &files, "{maintenance: true} # may prefer");
+    check("", "", &files, "{} # for a.test/oauth2");
+    let blocker = stack("PathPrefix(`/private`)");
+    check(
+        "",
+        "",
+        &[("/named/s.yml", blocker.as_str())],
+        "{maintenance: true} # may prefer",
+    );
 }
 
 #[test]
