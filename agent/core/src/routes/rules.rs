@@ -60,6 +60,20 @@ impl TableBuilder<'_> {
             );
             self.wanted.problems.entry(route.name()).or_insert(problem);
         }
+        let (access, port) = (&service.access, route.task_port());
+        let is_unfit = |task| {
+            access
+                .unfit_ports
+                .get(task)
+                .is_some_and(|ports| ports.contains(&port))
+        };
+        if !service.backends.is_empty() && service.backends.iter().all(|backend| is_unfit(&backend.task)) {
+            let name = &service.name;
+            let problem = format!(
+                "the route gets only the new tasks, and none of them is ready: see rswarm service ps {name}"
+            );
+            self.wanted.problems.insert(route.name(), problem);
+        }
         if let Some(name) = route.ca_secret() {
             self.secret(route, name);
         }

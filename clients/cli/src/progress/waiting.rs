@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use client::time;
 use model::object::{CheckStanding, Key, NodeState, Object};
-use model::spec::{Dependency, DependencyCondition};
+use model::spec::{Dependency, DependencyCondition, LoginAddress};
 use model::units::format_duration;
 use model::{NodeId, ServiceId, TaskId};
 
@@ -359,8 +359,10 @@ impl<'a> Waiting<'a> {
     /// Whether routes or logins wait for a new service. It has no rollout that could fail, and its site may be down.
     fn takes_over(&self, followed: &Followed) -> bool {
         let is_login = || {
-            self.open()
-                .any(|other| other.awaited_login() == Some(followed.name()))
+            let mut moves = self.open().flat_map(|other| &other.service.login_moves);
+            moves.any(|moving| {
+                LoginAddress::parse(&moving.url).is_some_and(|at| at.service == followed.name())
+            })
         };
         followed.service.update.is_none() && (followed.takes_routes() || is_login())
     }

@@ -63,6 +63,7 @@ pub(super) fn check(
         )
     });
     warnings.extend(interruption(&old, after, changed));
+    warnings.extend(merged_path(&new, after, changed));
     warnings.extend(routes::openings::between(&old, &new));
     if (changed.iter().filter_map(|id| after.service(*id))).any(|s| s.spec.has_routes()) {
         warnings.extend(unserved(after));
@@ -120,6 +121,26 @@ fn interruption(before: &[&ServiceSpec], after: &State, changed: &[ServiceId]) -
     ))
 }
 
+/// The warning about the first removed route whose requests reach old tasks at another port, by a wider route.
+fn merged_path(specs: &[&ServiceSpec], after: &State, changed: &[ServiceId]) -> Option<String> {
+    let mut rolling = changed
+        .iter()
+        .filter_map(|id| after.service(*id))
+        .filter(|s| s.is_between_specs());
+    rolling.find_map(|service| {
+        let [own, present] = [service.previous_spec.as_ref()?, &service.spec].map(|spec| RevisionRoutes::of(spec));
+        let is_taken = |was: &Route| specs.iter().any(|spec| spec.routes.iter().any(|now| now.name() == was.name()));
+        own.forwarding().find_map(|was| {
+            let now = present.serving(was).filter(|now| now.name() != was.name() && now.redirect_to.is_empty())?;
+            (own.port_for(now, &present)?.number != was.port && !is_taken(was)).then(|| format!(
+                "route {} is removed, so the old tasks get its requests at the port of route {}: to avoid that, use two deploys, and remove the route in the second",
+                was.name(),
+                now.name()
+            ))
+        })
+    })
+}
+
 /// The services that a spec names, each with the name of its setting.
 fn named_services(spec: &ServiceSpec) -> BTreeSet<(&'static str, &str)> {
     let allowed = (spec.allow_from.iter().flatten()).map(|name| ("allow_from", name.as_str()));
@@ -127,7 +148,7 @@ fn named_services(spec: &ServiceSpec) -> BTreeSet<(&'static str, &str)> {
 }
 
 /// Those of them to which the proxies send requests.
-fn asked_services(spec: &ServiceSpec) -> impl Iterator<Item = (&'static str, &str)> {
+pub(super) fn asked_services(spec: &ServiceSpec) -> impl Iterator<Item = (&'static str, &str)> {
     let logins = spec.routes.iter().filter_map(Route::login);
     let logins = logins.chain(spec.logins.values().filter_map(RouteAuth::address));
     let pages = spec.routes.iter().flat_map(Route::page_addresses);

@@ -8,8 +8,8 @@ use model::spec::Route;
 use model::{Level, ServiceId};
 
 use super::{Refusal, level};
-use crate::network::routes::logins;
 use crate::network::routes::sharing::{HostShares, by_host, hosts_of};
+use crate::network::routes::{logins, service_named};
 use crate::state::{State, stack_of_service};
 
 /// Maximum number of warnings of one kind.
@@ -68,12 +68,21 @@ fn lost_paths(before: &State, after: &State, changed: &[ServiceId]) -> Vec<Strin
     warnings.take(WARNINGS_MAX).collect()
 }
 
-/// Warns of each login that loses its definition while routes use it.
+/// Warns of each login that loses its definition, and of each removed service, while routes use it.
 pub(super) fn lost_logins(before: &State, after: &State) -> Vec<String> {
     let (old, new) = (logins::needed(before), logins::needed(after));
     let lost =
         (logins::used(after).into_iter()).filter(|name| old.contains_key(*name) && !new.contains_key(*name));
-    lost.take(WARNINGS_MAX)
-        .map(|name| format!("no service defines the login {name} any more, so its routes admit nobody: define it again, or change these routes"))
-        .collect()
+    let lost = lost.take(WARNINGS_MAX)
+        .map(|name| format!("no service defines the login {name} any more, so its routes admit nobody: define it again, or change these routes"));
+    let asked = after
+        .services()
+        .flat_map(|s| super::route::asked_services(&s.spec));
+    let is_removed =
+        |name: &str| service_named(after, name).is_none() && service_named(before, name).is_some();
+    let removed = BTreeSet::from_iter(asked.filter(|(_, name)| is_removed(name)));
+    let removed = removed.into_iter().take(WARNINGS_MAX).map(|(setting, name)| {
+        format!("routes still ask service {name} for {setting}, so their visitors get errors: create it again, or change these routes")
+    });
+    lost.chain(removed).collect()
 }

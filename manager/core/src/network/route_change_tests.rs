@@ -303,6 +303,13 @@ fn each_route_reaches_old_tasks_only_where_they_have_got_its_requests() {
         ),
         ("a renamed host", "a:80", "b:80", "80", false),
         ("a renamed host at a new port", "a:80", "b:81", "0", true),
+        (
+            "a path that joins its wider route",
+            "a:80 a/api:81",
+            "a:80",
+            "80",
+            true,
+        ),
         ("a wider path", "a/api:80", "a:80", "80", false),
         (
             "a closed path goes with the port",
@@ -362,7 +369,7 @@ fn each_route_reaches_old_tasks_only_where_they_have_got_its_requests() {
         web.routes = routes(after);
         let decision = admit::update_service(&sim.state, "web", None, web, sim.now);
         let warnings = sim.admit(decision).warnings.concat();
-        assert_eq!(warnings.contains("gets only the new tasks"), warns, "{name}");
+        assert_eq!(warnings.contains("use two deploys"), warns, "{name}");
         sim.run(15);
         let (access, tasks) = (access(&sim), sim.live("web"));
         let ports_of = |is_canary: bool| {
@@ -727,6 +734,55 @@ fn a_removed_login_service_answers_until_its_successor_is_ready_if_both_may_run(
             "{wanted}"
         );
     }
+}
+
+#[test]
+fn a_renamed_service_keeps_its_named_login_until_it_is_ready() {
+    let mut sim = Sim::new(2);
+    for (name, image, wanted) in [
+        ("s_a", "a", "s_a"),
+        ("s_b", "unready", "s_a"),
+        ("s_c", "unready", "s_a"),
+        ("s_d", "a", "s_d"),
+    ] {
+        let (mut web, mut login) = (routed("s_web", "a", &[80]), routed(name, image, &[]));
+        let (url, headers) = (format!("http://{name}:90"), Vec::new());
+        login
+            .logins
+            .insert("staff".into(), RouteAuth::Forward { url, headers });
+        web.routes[0].auth = Some(RouteAuth::Named { name: "staff".into() });
+        deploy(&mut sim, vec![web, login]);
+        report(&mut sim, &[(90, true)]);
+        sim.run(5);
+        let services = assignments::for_node(&sim.state, NodeId(99)).services;
+        let route = services.values().find_map(|s| s.access.routes.first()).unwrap();
+        assert_eq!(route.login().unwrap().service, wanted, "{name}");
+        assert!(
+            services
+                .values()
+                .any(|s| s.name == wanted && s.backends.len() == 2),
+            "{name}"
+        );
+    }
+    assert!(sim.state.removed_services().is_empty());
+}
+
+#[test]
+fn the_removal_of_a_service_names_the_routes_that_ask_it() {
+    let (mut sim, mut web) = (Sim::new(1), routed("web", "a", &[80]));
+    sim.create(routed("pages", "a", &[]));
+    web.routes[0].rules.error_pages = vec![model::spec::ErrorPage {
+        statuses: vec![401..=401],
+        source: model::spec::PageSource::Url("http://pages/sign_in".into()),
+    }];
+    sim.create(web);
+    let removal = admit::remove_services(&sim.state, &["pages".into()]);
+    assert!(
+        sim.admit(removal)
+            .warnings
+            .concat()
+            .contains("ask service pages for an error page")
+    );
 }
 
 #[test]

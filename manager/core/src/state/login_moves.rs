@@ -26,18 +26,26 @@ fn written(service: &Service) -> BTreeMap<(bool, String), &RouteAuth> {
 
 /// The moves of a service of `after`.
 pub(super) fn renewed(before: &State, after: &State, service: &Service) -> Vec<LoginMove> {
-    let Some(old) = before.service(service.id).filter(|old| old.spec != service.spec) else {
+    let own = before.service(service.id).map(|old| &**old);
+    if own.is_some_and(|old| old.spec == service.spec) {
         return service.login_moves.clone();
-    };
-    let earlier = written(old);
+    }
+    let of_routes = own.map(written).unwrap_or_default();
     let moves = written(service).into_iter().filter_map(|(key, login)| {
+        // A named login may come from another service.
+        let (old, was) = if key.0 {
+            (own?, *of_routes.get(&key)?)
+        } else {
+            let mut defined = before
+                .services()
+                .filter_map(|s| Some((&**s, s.spec.logins.get(&key.1)?)));
+            defined.next()?
+        };
         let known = old
             .login_moves
             .iter()
             .find(|m| m.is_of_route == key.0 && m.name == key.1);
-        let was = known
-            .map(LoginMove::earlier)
-            .or_else(|| earlier.get(&key).copied().cloned())?;
+        let was = known.map_or_else(|| was.clone(), LoginMove::earlier);
         let (from, to) = (was.address()?, login.address()?);
         let earlier_service = match known {
             Some(known) => known.earlier_service,
