@@ -15,7 +15,7 @@ use libtest_mimic::{Arguments, Failed, Trial};
 /// A passing life does not wait for this time, so it can be long enough for a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// So many websites take about 10 s.
+/// So many websites take less than 20 s.
 const WEBSITES: u64 = 24;
 
 /// The rows of the list that each record of Kubernetes needs. So no excuse grows or falls out of use unnoticed.

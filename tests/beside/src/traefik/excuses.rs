@@ -336,7 +336,8 @@ impl Evidence<'_> {
         let Exchange { website, visit, .. } = self.exchange;
         let (with_slash, (theirs, ours)) = (format!("{}/app/", visit.origin()), self.values(LOCATION));
         if ours == with_slash {
-            return self.has(Strip) && (self.has(AddSlash) || self.warns_of_router("/app/"));
+            let is_usual = visit.method != Method::POST && self.values(STATUS).1 == "308";
+            return is_usual && self.has(Strip) && (self.has(AddSlash) || self.warns_of_router("/app/"));
         }
         let is_told = (visit.method == Method::POST && self.has(Strip))
             || self.warns(&website.middleware_key(AddSlash), "/app/");
@@ -501,8 +502,11 @@ impl Evidence<'_> {
     fn for_vary(&self) -> Option<TraefikRow> {
         let (theirs, ours) = self.values(VARY);
         let [theirs, ours] = [theirs, ours].map(|names| BTreeSet::from_iter(names.split_whitespace()));
+        let is_compressed = self.exchange.found.contains_key("visitor content-encoding");
         let row = |name: &&str| match *name {
-            "Accept-Encoding" if self.has(Compress) => Some(Compression),
+            "Accept-Encoding" if self.has(Compress) && (ours.contains(name) || !is_compressed) => {
+                Some(Compression)
+            }
             "Cookie" if ours.contains(name) && self.has(Compress) && self.has(Cors) => Some(Compression),
             "Origin" if ours.contains(name) => self.for_skipped(Cors),
             _ => None,

@@ -169,8 +169,13 @@ impl<'a> Visitor<'a> {
             .collect();
         let mut replicas = "one";
         for _ in 0..RETURNS {
-            if self.look(visit, &cookies, connections).await.1 != first {
-                replicas = "several";
+            let next = self.look(visit, &cookies, connections).await.1;
+            if next != first {
+                replicas = if next.is_some() {
+                    "several"
+                } else {
+                    "a return fails"
+                };
                 break;
             }
         }
