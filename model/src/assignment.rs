@@ -171,7 +171,7 @@ pub struct ServiceAccess {
     pub canaries: BTreeSet<TaskId>,
     /// For each task, its port for the routes that have none: the only TCP port that its image exposes.
     pub exposed_ports: BTreeMap<TaskId, u16>,
-    /// During a rollout, the real port of each task, by the port of a pool. The number of that one is a placeholder.
+    /// During a rollout: for each task, its real port where that differs from the port of a pool, which may be a placeholder.
     pub moved_ports: BTreeMap<TaskId, BTreeMap<TaskPort, TaskPort>>,
     /// The ports at which forward logins ask the service. Nodes probe them too.
     pub login_ports: BTreeSet<TaskPort>,

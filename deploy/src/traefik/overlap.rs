@@ -9,7 +9,7 @@ use super::rule::covers;
 use super::setting::Remark;
 use crate::problem::Report;
 
-/// The paths at which oauth2-proxy and Authentik serve their logins. Their routers hide nothing of a site, as that of another path may.
+/// A router for one of these paths serves the login of oauth2-proxy or Authentik and protects nothing, so a site stays open without it.
 const LOGIN_PATHS: [&str; 2] = ["/oauth2", "/outpost.goauthentik.io"];
 
 /// The routes that stay, each with its own host and path.
@@ -31,7 +31,8 @@ pub(super) fn join<'a>(
             if !takes_requests(other, &new) {
                 continue;
             }
-            if let Some(path) = login_path(other) {
+            let is_harmless = |path: &&str| new.route.auth.is_some() || LOGIN_PATHS.contains(path);
+            if let Some(path) = shared_path(other).filter(is_harmless) {
                 let why = format!(
                     "Traefik may prefer {} for {}{path}: convert the stack of that router with --traefik-config and this file, so that the login can return there",
                     other.rule.path, new.route.host
@@ -128,12 +129,12 @@ fn keep_plain(mut routes: Vec<RouterRoute<'_>>) -> Vec<RouterRoute<'_>> {
     routes
 }
 
-/// The path of a login that a router of another stack takes from all hosts, if it takes nothing else from them.
-fn login_path<'a>(other: &'a OmittedRouter<'_>) -> Option<&'a str> {
+/// The path that a router of another stack takes from all hosts, if it takes nothing else from them.
+fn shared_path<'a>(other: &'a OmittedRouter<'_>) -> Option<&'a str> {
     let matches = other.matches.as_ref().filter(|_| other.is_converted_elsewhere)?;
     let mut wide = matches.iter().filter(|one| one.host.starts_with('*'));
     let path = wide.next()?.path();
-    (LOGIN_PATHS.contains(&path) && wide.next().is_none()).then_some(path)
+    (!path.is_empty() && wide.next().is_none()).then_some(path)
 }
 
 /// A route for one host, in this stack or in another one.

@@ -367,7 +367,7 @@ impl<'a> Waiting<'a> {
         followed.service.update.is_none() && (followed.takes_routes() || is_login())
     }
 
-    /// The time after which the command stops waiting, if only such services and those that await a login are left: the longest of their progress deadlines.
+    /// The longest progress deadline, if every open service takes over routes or waits for a login.
     pub(super) fn takeover_patience(&self) -> Option<Duration> {
         let deadlines = self.open().map(|f| {
             let deadline = f.service.spec.update.progress_deadline;

@@ -117,11 +117,11 @@ fn interruption(before: &[&ServiceSpec], after: &State, changed: &[ServiceId]) -
         .filter_map(|id| after.service(*id))
         .find_map(of_service)?;
     Some(format!(
-        "route {route} gets only the new tasks, so its requests fail until one of them is ready: to avoid that, use two deploys: one for hosts, paths, login, allow and maintenance, and one for port, protocol and service"
+        "route {route} gets only the new tasks, so its requests fail until one of them is ready: to avoid that, use two deploys: one for hosts, paths, login, allow and maintenance, and one for image, port, protocol and service"
     ))
 }
 
-/// The warning about the first removed route whose requests reach old tasks at another port, by a wider route.
+/// Warns if old tasks get the requests of a removed route at the port of a wider route.
 fn merged_path(specs: &[&ServiceSpec], after: &State, changed: &[ServiceId]) -> Option<String> {
     let mut rolling = changed
         .iter()

@@ -18,7 +18,7 @@ const WARNINGS_MAX: usize = 20;
 /// Refuses a shared host below its level, and returns the warnings.
 pub(super) fn check(before: &State, after: &State, changed: &[ServiceId]) -> Result<Vec<String>, Refusal> {
     let services = || changed.iter().filter_map(|id| after.service(*id));
-    let mut warnings = lost_logins(before, after);
+    let mut warnings = lost_dependencies(before, after);
     let adopted = services().flat_map(|s| logins::adopted(before, stack_of_service(s), &s.spec));
     let adopted = BTreeSet::from_iter(adopted.map(|(name, _)| name));
     warnings.extend(adopted.into_iter().take(WARNINGS_MAX).map(|name| {
@@ -69,7 +69,7 @@ fn lost_paths(before: &State, after: &State, changed: &[ServiceId]) -> Vec<Strin
 }
 
 /// Warns of each login that loses its definition, and of each removed service, while routes use it.
-pub(super) fn lost_logins(before: &State, after: &State) -> Vec<String> {
+pub(super) fn lost_dependencies(before: &State, after: &State) -> Vec<String> {
     let (old, new) = (logins::needed(before), logins::needed(after));
     let lost =
         (logins::used(after).into_iter()).filter(|name| old.contains_key(*name) && !new.contains_key(*name));

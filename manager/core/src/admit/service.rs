@@ -486,7 +486,7 @@ pub fn remove_services(state: &State, references: &[String]) -> Result<Admitted,
         scratch.delete(key);
         keys.push(key);
     }
-    let mut warnings = super::route_sharing::lost_logins(state, &scratch);
+    let mut warnings = super::route_sharing::lost_dependencies(state, &scratch);
     warnings.extend(crate::network::floating::loss_warning(state, &scratch));
     warnings.extend(keys.iter().filter_map(|key| stranded_task(state, *key)));
     Ok(Admitted {

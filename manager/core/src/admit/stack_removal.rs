@@ -107,7 +107,7 @@ fn remove(
             return Err(Refusal::in_use(kind, object.name(), &user));
         }
     }
-    let lost = super::route_sharing::lost_logins(state, &change.scratch);
+    let lost = super::route_sharing::lost_dependencies(state, &change.scratch);
     change.warnings.extend(lost);
     change
         .warnings

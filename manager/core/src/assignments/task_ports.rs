@@ -91,7 +91,7 @@ fn needed_ports(state: &State, service: &Service, ports: &BTreeSet<TaskPort>) ->
 /// Gives each task of an incomplete rollout the ports of its own revision.
 fn add_ports_of_revisions(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<Task>]) {
     let mut kept = service.routes_for_old_tasks(placed.iter().map(|task| &***task));
-    // The previous spec counts without a task too, so that a pool keeps its name and its waiting requests. No task has the number 0.
+    // Key 0 holds the previous spec, even without tasks, so that a pool keeps its port and its waiting requests. No task has revision 0.
     let previous = service
         .previous_spec
         .iter()
@@ -105,24 +105,29 @@ fn add_ports_of_revisions(access: &mut ServiceAccess, service: &Service, placed:
         access.routes.iter_mut().chain(&mut kept),
         &revisions,
         &RevisionRoutes::of(&service.spec),
+        access.serves_other_routes,
     );
     for (task, (name, ports)) in placed
         .iter()
         .flat_map(|task| pools.iter().map(move |pool| (task, pool)))
     {
-        if let Some(own) = &ports[&task.spec_version] {
-            let own = service.port_of(task, own).unwrap_or_else(|| own.clone());
-            access
-                .moved_ports
-                .entry(task.id)
-                .or_default()
-                .insert(name.clone(), own);
-        } else {
-            access
-                .unfit_ports
-                .entry(task.id)
-                .or_default()
-                .insert(name.clone());
+        match &ports[&task.spec_version] {
+            Some(own) if own == name => {}
+            Some(own) => {
+                let own = service.port_of(task, own).unwrap_or_else(|| own.clone());
+                access
+                    .moved_ports
+                    .entry(task.id)
+                    .or_default()
+                    .insert(name.clone(), own);
+            }
+            None => drop(
+                access
+                    .unfit_ports
+                    .entry(task.id)
+                    .or_default()
+                    .insert(name.clone()),
+            ),
         }
     }
     access
@@ -137,33 +142,53 @@ fn add_ports_of_revisions(access: &mut ServiceAccess, service: &Service, placed:
 /// For one pool, its port in each revision, by number. `None`: that revision gets no requests.
 type PoolPorts = BTreeMap<u64, Option<TaskPort>>;
 
-/// Lets routes share a pool only if they reach each revision in the same way. Nodes know a pool by the port of its routes, and logins use
-/// real ports too. So a pool whose port differs in some revision gets a placeholder: a number that no route has. Returns those pools.
+/// Lets routes share a pool only if they reach each revision in the same way, and returns the pools. Nodes know a pool by the port of
+/// its routes, so each further pool at one port gets a [`placeholder`]. With `has_other_users`, such as logins, each port has a pool already.
 fn name_pools<'a>(
     routes: impl Iterator<Item = &'a mut Route>,
     revisions: &BTreeMap<u64, RevisionRoutes>,
     present: &RevisionRoutes,
+    has_other_users: bool,
 ) -> BTreeMap<TaskPort, PoolPorts> {
-    let routes = Vec::from_iter(routes.filter(|route| route.redirect_to.is_empty()));
-    let used = BTreeSet::from_iter(routes.iter().map(|route| route.port));
-    let mut unused = (1..=u16::MAX).rev().filter(|number| !used.contains(number));
-    let mut placeholders = BTreeMap::new();
-    for route in routes {
-        let ports = revisions
-            .iter()
-            .map(|(number, own)| (*number, own.port_for(route, present)));
-        let (port, ports) = (route.task_port(), PoolPorts::from_iter(ports));
-        if ports.values().any(|own| own.as_ref() != Some(&port)) {
-            let next = || {
-                unused
-                    .next()
-                    .expect("a service has fewer routes than there are ports")
-            };
-            route.port = *placeholders.entry((port, ports)).or_insert_with(next);
-        }
+    let ports_of = |route: &Route| {
+        PoolPorts::from_iter(
+            revisions
+                .iter()
+                .map(|(number, own)| (*number, own.port_for(route, present))),
+        )
+    };
+    let routes = routes.filter(|route| route.redirect_to.is_empty());
+    let mut routes = Vec::from_iter(routes.map(|route| (ports_of(route), route)));
+    let is_changed =
+        |ports: &PoolPorts, route: &Route| ports.values().any(|own| *own != Some(route.task_port()));
+    // Sticky cookies are named after the pool, so unchanged routes choose first.
+    routes.sort_by_cached_key(|(ports, route)| is_changed(ports, route));
+    let mut numbers = BTreeSet::from_iter(routes.iter().map(|(_, route)| route.port));
+    let (mut names, mut taken) = (BTreeMap::new(), BTreeSet::new());
+    for (ports, route) in routes {
+        let (port, is_reserved) = (route.task_port(), has_other_users && is_changed(&ports, route));
+        route.port = *names.entry((port.clone(), ports)).or_insert_with(|| {
+            if !is_reserved && taken.insert(port) {
+                route.port
+            } else {
+                placeholder(route, &mut numbers)
+            }
+        });
     }
-    let named = placeholders
+    let named = names
         .into_iter()
         .map(|((port, ports), number)| (port.at(number), ports));
     named.collect()
+}
+
+/// Takes a number that is not among the `used` ones. It follows from the name of the route, so that waiting requests never get the
+/// tasks of another route.
+fn placeholder(route: &Route, used: &mut BTreeSet<u16>) -> u16 {
+    let hash = (route.name().bytes()).fold(0_u16, |hash, byte| {
+        hash.wrapping_mul(31).wrapping_add(byte.into())
+    });
+    let mut candidates = (hash | 0x8000..=u16::MAX).chain(0x8000..=u16::MAX);
+    candidates
+        .find(|number| used.insert(*number))
+        .expect("a service has fewer routes than there are ports")
 }

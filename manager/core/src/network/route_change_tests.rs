@@ -358,7 +358,7 @@ fn each_route_reaches_old_tasks_only_where_they_have_got_its_requests() {
             "more clients at a new port",
             "a:80+ b:80",
             "a:81 b:81",
-            "0 80",
+            "0 0",
             true,
         ),
     ] {
@@ -391,20 +391,43 @@ fn each_route_reaches_old_tasks_only_where_they_have_got_its_requests() {
             )
             .join(" ")
         };
-        let mut mapped = access
-            .moved_ports
-            .values()
-            .flat_map(BTreeMap::keys)
-            .chain(access.unfit_ports.values().flatten());
-        assert!(
-            mapped.all(|port| port.number > 90),
-            "{name}: logins use the real ports"
-        );
         let written = Vec::from_iter(routes(after).iter().map(|route| route.port.to_string()));
         assert_eq!(
             (ports_of(false), ports_of(true)),
             (wanted.to_owned(), written.join(" ")),
             "{name}"
+        );
+    }
+}
+
+#[test]
+fn a_pool_keeps_its_port_unless_another_route_or_a_login_needs_it() {
+    for (has_login, after, wanted) in [
+        (false, "a:81 b:81", [true, true]),
+        (false, "b:80 a:80", [false, true]),
+        (true, "a:81 b:90", [false, true]),
+    ] {
+        let (mut sim, mut web) = (Sim::new(2), routed("web", "a", &[]));
+        let before = if after == "a:81 b:81" {
+            "a:80 b:80"
+        } else {
+            "a:80 b:90"
+        };
+        (web.update.canary, web.routes) = (1, routes(before));
+        sim.create(web);
+        let mut site = routed("site", "a", &[80]);
+        site.routes[0].auth = has_login.then(|| RouteAuth::Forward {
+            url: "http://web:81".into(),
+            headers: Vec::new(),
+        });
+        sim.create(site);
+        sim.update(|s| s.routes = routes(after));
+        sim.run(15);
+        let told = access(&sim).routes.into_iter().zip(routes(after));
+        assert_eq!(
+            Vec::from_iter(told.map(|(told, written)| told.port == written.port)),
+            wanted,
+            "{after}"
         );
     }
 }

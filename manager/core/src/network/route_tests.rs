@@ -322,15 +322,12 @@ fn a_rollout_sends_each_task_to_its_own_port_and_an_abort_takes_no_foreign_route
         (Some(UpdateState::Canary), version)
     );
     let access = access(&told(&sim, 99), "web").unwrap();
-    assert_eq!(access.canary_weight, Some(30));
+    assert_eq!((access.routes[0].port, access.canary_weight), (9000, Some(30)));
     let moved = access.moved_ports.iter().flat_map(|(task, ports)| {
         let is_canary = access.canaries.contains(task);
         ports.values().map(move |own| (own.number, is_canary))
     });
-    assert_eq!(
-        std::collections::BTreeSet::from_iter(moved),
-        [(8080, false), (9000, true)].into()
-    );
+    assert_eq!(Vec::from_iter(moved), [(8080, false)]);
     sim.create(routed("other", &["old.test"]));
     sim.admit(admit::steer_rollout(
         &sim.state,

@@ -33,19 +33,22 @@ impl RevisionRoutes {
         if port == route.task_port() {
             return (is_namesake || route.may_lead_to(own)).then_some(port);
         }
-        let passes_for_wider = || {
+        let may_use_port_of_wider_route = || {
             !(route.changes_paths() || own.changes_paths())
                 && present.serving(own).is_none_or(|now| route.keeps_guards_of(now))
         };
-        let is_uncovered = |closed: &Route| {
-            route.uncovers(closed)
-                && present
-                    .serving(closed)
-                    .is_some_and(|now| now.name() == route.name())
+        // The old program may be private below other names, which must stay as closed as they were.
+        let stays_closed = |other: &Route| {
+            let keeps_guards = |now: &Route| now.name() == other.name() && now.keeps_guards_of(other);
+            route.keeps_guards_of(other)
+                || (route.host == own.host && present.serving(other).is_some_and(keeps_guards))
         };
         let fits = route.may_lead_to(own)
-            && (is_namesake || passes_for_wider())
-            && !self.0[&own.host].iter().any(is_uncovered);
+            && (is_namesake || may_use_port_of_wider_route())
+            && self
+                .forwarding()
+                .filter(|other| other.port == own.port)
+                .all(stays_closed);
         fits.then_some(port)
     }
 
