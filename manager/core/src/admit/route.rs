@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use model::constraint::{self, CONSTRAINTS_MAX};
 use model::object::{Key, Object, Secret, Service};
-use model::spec::{IngressSettings, Route, RouteAuth, ServiceSpec};
+use model::spec::{IngressSettings, Route, ServiceSpec};
 use model::{Level, ServiceId, check};
 
-use super::{Refusal, RefusalKind, level, route_sharing};
+use super::route_sharing::{self, asked_services};
+use super::{Refusal, RefusalKind, level};
 use crate::network::routes::reach::RevisionRoutes;
 use crate::network::routes::{self, Lack, RouteError, secret_named, serves_routes, service_named};
 use crate::state::{Scratch, State};
@@ -145,15 +146,6 @@ fn merged_path(specs: &[&ServiceSpec], after: &State, changed: &[ServiceId]) -> 
 fn named_services(spec: &ServiceSpec) -> BTreeSet<(&'static str, &str)> {
     let allowed = (spec.allow_from.iter().flatten()).map(|name| ("allow_from", name.as_str()));
     allowed.chain(asked_services(spec)).collect()
-}
-
-/// Those of them to which the proxies send requests.
-pub(super) fn asked_services(spec: &ServiceSpec) -> impl Iterator<Item = (&'static str, &str)> {
-    let logins = spec.routes.iter().filter_map(Route::login);
-    let logins = logins.chain(spec.logins.values().filter_map(RouteAuth::address));
-    let pages = spec.routes.iter().flat_map(Route::page_addresses);
-    (logins.map(|login| ("a forward login", login.service)))
-        .chain(pages.map(|page| ("an error page", page.service)))
 }
 
 /// Refuses new names of services that do not exist. A name whose service was removed later lets nobody in, and may stay.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use model::spec::Route;
+use model::spec::{Route, RouteAuth, ServiceSpec};
 use model::{Level, ServiceId};
 
 use super::{Refusal, level};
@@ -75,9 +75,7 @@ pub(super) fn lost_dependencies(before: &State, after: &State) -> Vec<String> {
         (logins::used(after).into_iter()).filter(|name| old.contains_key(*name) && !new.contains_key(*name));
     let lost = lost.take(WARNINGS_MAX)
         .map(|name| format!("no service defines the login {name} any more, so its routes admit nobody: define it again, or change these routes"));
-    let asked = after
-        .services()
-        .flat_map(|s| super::route::asked_services(&s.spec));
+    let asked = after.services().flat_map(|s| asked_services(&s.spec));
     let is_removed =
         |name: &str| service_named(after, name).is_none() && service_named(before, name).is_some();
     let removed = BTreeSet::from_iter(asked.filter(|(_, name)| is_removed(name)));
@@ -85,4 +83,13 @@ pub(super) fn lost_dependencies(before: &State, after: &State) -> Vec<String> {
         format!("routes still ask service {name} for {setting}, so their visitors get errors: create it again, or change these routes")
     });
     lost.chain(removed).collect()
+}
+
+/// The services to which the proxies send requests for a spec, each with the name of its setting.
+pub(super) fn asked_services(spec: &ServiceSpec) -> impl Iterator<Item = (&'static str, &str)> {
+    let logins = spec.routes.iter().filter_map(Route::login);
+    let logins = logins.chain(spec.logins.values().filter_map(RouteAuth::address));
+    let pages = spec.routes.iter().flat_map(Route::page_addresses);
+    (logins.map(|login| ("a forward login", login.service)))
+        .chain(pages.map(|page| ("an error page", page.service)))
 }
