@@ -401,6 +401,24 @@ fn each_route_reaches_old_tasks_only_where_they_have_got_its_requests() {
 }
 
 #[test]
+fn a_host_that_becomes_a_redirect_hands_its_public_tasks_to_the_target() {
+    for (before, wanted) in [("a:80", "s_a 2"), ("a:80 a/admin:80+", "s_b 0")] {
+        let (mut sim, mut old, mut new) = (
+            Sim::new(2),
+            routed("s_a", "a", &[]),
+            routed("s_b", "unready", &[]),
+        );
+        (old.routes, new.routes) = (routes(before), routes("a:0 b:81"));
+        new.routes[0].redirect_to = "b.test".into();
+        deploy(&mut sim, vec![old]);
+        deploy(&mut sim, vec![new]);
+        assert_eq!(answering(&sim), wanted, "{before}");
+        let mut handovers = sim.state.services().flat_map(|s| s.open_handovers());
+        assert!(handovers.all(|h| (h.route.host.as_str(), h.route.port) == ("b.test", 80)));
+    }
+}
+
+#[test]
 fn a_pool_keeps_its_port_unless_another_route_or_a_login_needs_it() {
     for (has_login, after, wanted) in [
         (false, "a:81 b:81", [true, true]),

@@ -62,6 +62,7 @@ pub(crate) fn handovers(
         let neighbours = routes_of_hosts(before, new_hosts.map(|route| route.host.as_str()).collect());
         let taken = |route: &Route| {
             let found = earlier.get(&route.name()).cloned();
+            let found = found.or_else(|| renamed_route(&earlier, now().flat_map(|s| &s.spec.routes), route));
             let (was, way) = found
                 .or_else(|| wider_route((before, after), service, route, neighbours.get(&route.host)?))?;
             let uncovers = removed
@@ -75,6 +76,22 @@ pub(crate) fn handovers(
         }
     }
     all
+}
+
+/// The route that has become a redirect to the host of a `new` one, unless its service was private under some name.
+fn renamed_route<'a>(
+    earlier: &BTreeMap<String, EarlierRoute>,
+    present: impl Iterator<Item = &'a Route>,
+    new: &Route,
+) -> Option<EarlierRoute> {
+    let mut redirects =
+        present.filter(|now| now.redirect_to == new.host && (&now.path, now.exact) == (&new.path, new.exact));
+    let (was, mut way) = redirects.find_map(|now| earlier.get(&now.name()))?.clone();
+    way.route.host.clone_from(&new.host);
+    let mut of_service = earlier.values().filter(|(_, other)| other.from == way.from);
+    of_service
+        .all(|(other, _)| new.keeps_guards_of(other))
+        .then_some((was, way))
 }
 
 /// Whether the tasks behind `was` may answer `route`.
