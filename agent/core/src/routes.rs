@@ -276,12 +276,7 @@ impl TableBuilder<'_> {
             })
         };
         let is_ready = |task: &&Backend| !task.is_early && !node.withdrawn.contains(&task.task);
-        let fits = |task: &&Backend| {
-            access
-                .unfit_ports
-                .get(&task.task)
-                .is_none_or(|ports| !ports.contains(port))
-        };
+        let fits = |task: &&Backend| !is_unfit(service, task, port);
         let ready = || service.backends.iter().filter(is_ready).filter(fits);
         // Between the old and the new task of a single replica or of a handover, requests wait instead of failing.
         let expects_task = (service.is_single && service.tasks().next().is_some())
@@ -305,6 +300,12 @@ impl TableBuilder<'_> {
         self.wanted.table.pools.insert(key.clone(), pool);
         key
     }
+}
+
+/// Whether the revision of a task keeps it from the requests of the routes with `port`.
+fn is_unfit(service: &ServiceEndpoints, task: &Backend, port: &TaskPort) -> bool {
+    let unfit = service.access.unfit_ports.get(&task.task);
+    unfit.is_some_and(|ports| ports.contains(port))
 }
 
 /// The port of a task for the routes with `port`.

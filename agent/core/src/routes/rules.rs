@@ -6,7 +6,7 @@ use ingress_core::{BackendTls, ProxyCors, ProxyPage, ProxyRate, ProxyRules, TcpM
 use model::assignment::{AssignmentSet, ServiceAccess, ServiceEndpoints};
 use model::spec::{Hsts, LoginAddress, PageSource, Route, RouteProtocol, RouteRules, RouteTls, TaskPort};
 
-use super::{TableBuilder, split_pem};
+use super::{TableBuilder, is_unfit, split_pem};
 
 pub(super) fn tcp_mode(route: &Route) -> Option<TcpMode> {
     match route.protocol {
@@ -60,14 +60,8 @@ impl TableBuilder<'_> {
             );
             self.wanted.problems.entry(route.name()).or_insert(problem);
         }
-        let (access, port) = (&service.access, route.task_port());
-        let is_unfit = |task| {
-            access
-                .unfit_ports
-                .get(task)
-                .is_some_and(|ports| ports.contains(&port))
-        };
-        if !service.backends.is_empty() && service.backends.iter().all(|backend| is_unfit(&backend.task)) {
+        let (tasks, port) = (&service.backends, route.task_port());
+        if !tasks.is_empty() && tasks.iter().all(|task| is_unfit(service, task, &port)) {
             let name = &service.name;
             let problem = format!(
                 "the route gets only the new tasks, and none of them is ready: see rswarm service ps {name}"
