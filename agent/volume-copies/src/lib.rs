@@ -1,7 +1,7 @@
 //! Keeps exact copies of a folder: mirrors on the same host, and replicas on other hosts.
 //!
 //! A scan describes a folder in a manifest: the properties of each name, and a hash for each 16 KiB of data. A [`Replica`] is a folder
-//! of plain files with its manifest. [`renew_mirrors`] fills replicas from live folders with one short pause of their writers. The mirror
+//! of plain files with its manifest. [`GroupRenewal`] fills replicas from live folders with one short pause of their writers. The mirror
 //! of a subvolume of btrfs is a snapshot, which shares its blocks.
 //! [`Replica::pull`] and [`Replica::stage`] fetch the differences from a [`CopySource`], which serves a replica or a scanned folder.
 //!
@@ -51,7 +51,7 @@ mod tests;
 pub use copy::{copy_folder, measure_folder, remove_folder, space_for_copy};
 pub use entry::FolderTotals;
 pub use error::CopyError;
-pub use mirror::{Freezer, RenewReport, renew_mirrors};
+pub use mirror::{Freezer, GroupRenewal, RenewReport};
 pub use progress::CopyProgress;
 pub use proof::ProofCursor;
 pub use replica::Replica;

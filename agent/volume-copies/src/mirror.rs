@@ -14,7 +14,7 @@ use crate::blocks::{
     BLOCK, CHUNK, Hash, SEGMENT, UNKNOWN, ZERO, block_hash, is_zero, read_padded, segment_length,
     segments_with_data,
 };
-use crate::copy::suits_snapshot;
+use crate::copy::{measure_folder, suits_snapshot};
 use crate::error::{Attempt, CopyError, Result};
 use crate::manifest::{FolderManifest, ManifestRecord, ManifestWriter};
 use crate::patch::{PatchedFile, Patcher, SpaceGuard};
@@ -80,68 +80,103 @@ struct MirrorPass<'a> {
     progress: &'a CopyProgress,
 }
 
-/// Gives each mirror the contents that its live folder has during one pause of the writers, and syncs it.
-///
-/// # Errors
-/// [`CopyError::PauseTooLong`], [`CopyError::Freeze`], [`CopyError::UnknownWriter`], [`CopyError::DiskFull`], [`CopyError::Cancelled`];
-/// [`CopyError::Io`] if a live file cannot be read. The writers run again, and the mirrors may not be whole. If a live folder is
-/// missing, no mirror has changed.
-pub fn renew_mirrors(
-    group: &mut [(&Path, &mut Replica)],
-    freezer: &mut dyn Freezer,
-    max_pause: Duration,
-    progress: &CopyProgress,
-) -> Result<RenewReport> {
-    let (mut renewals, mut snapshots) = (Vec::new(), Vec::new());
-    for (position, (live, mirror)) in group.iter_mut().enumerate() {
-        let live = FileTree::open(live)?;
-        mirror.drop_snapshot()?;
-        mirror.finish_applying(progress)?;
-        let manifest = mirror.survey(Reread::Nothing, progress)?;
-        let way = if suits_snapshot(&live, &mirror.folder, progress)? {
-            &mut snapshots
-        } else {
-            &mut renewals
-        };
-        way.push(Renewal {
+/// The renewal of the mirrors of a group, which has chosen for each of them between a snapshot and a copy of the changes.
+pub struct GroupRenewal<'a> {
+    renewals: Vec<Renewal<'a>>,
+    snapshots: Vec<Renewal<'a>>,
+}
+
+impl<'a> GroupRenewal<'a> {
+    /// Looks at each live folder and its mirror.
+    ///
+    /// # Errors
+    /// [`CopyError::Io`], as for a missing live folder; [`CopyError::MountPoint`]; [`CopyError::Cancelled`]. Whole mirrors stay whole.
+    pub fn prepare(group: &'a mut [(&Path, &mut Replica)], progress: &CopyProgress) -> Result<Self> {
+        let (mut renewals, mut snapshots) = (Vec::new(), Vec::new());
+        for (position, (live, mirror)) in group.iter_mut().enumerate() {
+            let live = FileTree::open(live)?;
+            mirror.drop_snapshot()?;
+            mirror.finish_applying(progress)?;
+            let manifest = mirror.survey(Reread::Nothing, progress)?;
+            let way = if suits_snapshot(&live, &mirror.folder, progress)? {
+                &mut snapshots
+            } else {
+                &mut renewals
+            };
+            way.push(Renewal {
+                position,
+                has_live_stamps: mirror.state.has_live_stamps(),
+                live,
+                mirror,
+                manifest,
+            });
+        }
+        Ok(Self { renewals, snapshots })
+    }
+
+    /// About the bytes that the mirrors without a first moment still need. `None` if all mirrors are snapshots: the renewal then
+    /// frees the blocks of the last ones, so it should run on a full disk too.
+    ///
+    /// # Errors
+    /// Those of [`measure_folder`].
+    pub fn space_needed(&self, progress: &CopyProgress) -> Result<Option<u64>> {
+        let mut needed = 0;
+        for Renewal { live, mirror, .. } in &self.renewals {
+            if mirror.status().last_whole.is_none() {
+                let has = measure_folder(&mirror.files(), progress)?.used;
+                needed += measure_folder(&live.path, progress)?.used.saturating_sub(has);
+            }
+        }
+        Ok((!self.renewals.is_empty()).then_some(needed))
+    }
+
+    /// Gives each mirror the contents that its live folder has during one pause of the writers, and syncs it.
+    ///
+    /// # Errors
+    /// [`CopyError::PauseTooLong`], [`CopyError::Freeze`], [`CopyError::UnknownWriter`], [`CopyError::DiskFull`], [`CopyError::Cancelled`];
+    /// [`CopyError::Io`] if a live file cannot be read. The writers run again, and the mirrors may not be whole.
+    pub fn run(
+        self,
+        freezer: &mut dyn Freezer,
+        max_pause: Duration,
+        progress: &CopyProgress,
+    ) -> Result<RenewReport> {
+        let Self {
+            mut renewals,
+            snapshots,
+        } = self;
+        for renewal in &mut renewals {
+            renewal.mirror.begin_patching(false)?;
+            renewal.mirror.remove_journal()?;
+        }
+        let changed = run_live_passes(&mut renewals, max_pause, progress)?;
+        flush(&snapshots, max_pause, progress)?;
+        let young_from = young_from();
+        let paused = run_paused_pass(&mut renewals, &snapshots, freezer, max_pause, progress);
+        let label_at = |position: usize| paused.as_ref().ok().map(|(labels, _)| labels[position]);
+        let mut ended = Ok(());
+        for renewal in renewals {
+            let label = label_at(renewal.position);
+            ended = ended.and(renewal.end_passes(label, progress));
+        }
+        for Renewal {
             position,
-            has_live_stamps: mirror.state.has_live_stamps(),
-            live,
             mirror,
             manifest,
-        });
+            ..
+        } in snapshots
+        {
+            let adopted = label_at(position).map_or(Ok(()), |label| {
+                mirror.adopt_snapshot(&manifest, label, young_from, progress)
+            });
+            ended = ended.and(adopted).and(mirror.drop_snapshot());
+        }
+        let (_, report) = paused?;
+        ended.map(|()| RenewReport {
+            changed: changed + report.changed,
+            ..report
+        })
     }
-    for renewal in &mut renewals {
-        renewal.mirror.begin_patching(false)?;
-        renewal.mirror.remove_journal()?;
-    }
-    let changed = run_live_passes(&mut renewals, max_pause, progress)?;
-    flush(&snapshots, max_pause, progress)?;
-    let young_from = young_from();
-    let paused = run_paused_pass(&mut renewals, &snapshots, freezer, max_pause, progress);
-    let label_at = |position: usize| paused.as_ref().ok().map(|(labels, _)| labels[position]);
-    let mut ended = Ok(());
-    for renewal in renewals {
-        let label = label_at(renewal.position);
-        ended = ended.and(renewal.end_passes(label, progress));
-    }
-    for Renewal {
-        position,
-        mirror,
-        manifest,
-        ..
-    } in snapshots
-    {
-        let adopted = label_at(position).map_or(Ok(()), |label| {
-            mirror.adopt_snapshot(&manifest, label, young_from, progress)
-        });
-        ended = ended.and(adopted).and(mirror.drop_snapshot());
-    }
-    let (_, report) = paused?;
-    ended.map(|()| RenewReport {
-        changed: changed + report.changed,
-        ..report
-    })
 }
 
 impl Renewal<'_> {

@@ -24,6 +24,7 @@ use crate::scan::{Reread, scan};
 use crate::source::{CopySource, Served};
 use crate::state::{
     CopyLabel, DAMAGE_MARK, FILES, ReplicaState, ReplicaStatus, WholeCopy, boot, checksums, remove_file,
+    visible_status,
 };
 use crate::tree::FileTree;
 use crate::walk::FolderUse;
@@ -76,13 +77,6 @@ fn read_state(folder: &Path) -> Result<ReplicaState> {
         state.manifest = None;
     }
     Ok(state)
-}
-
-fn visible_status(folder: &Path, mut status: ReplicaStatus) -> ReplicaStatus {
-    if folder.join(DAMAGE_MARK).exists() {
-        (status.whole, status.staged, status.proven_at_ms) = (None, None, None);
-    }
-    status
 }
 
 impl Replica {

@@ -12,7 +12,7 @@ use rustix::fs::{Advice, OFlags, fadvise};
 use crate::blocks::{BLOCK, Hash, SEGMENT, UNKNOWN, block_hash, block_length, read_padded, segment_length};
 use crate::error::Result;
 use crate::manifest::{HashFile, ManifestReader, ManifestRecord};
-use crate::state::{DAMAGE_MARK, FILES, ReplicaState};
+use crate::state::{FILES, ReplicaState, visible_status};
 use crate::tree::{self, FileTree};
 use crate::walk::FoundFile;
 
@@ -39,7 +39,7 @@ impl SharingMirror {
         let tree = FileTree::open(&folder.join(FILES)).ok();
         let tree = tree.filter(|tree| scanned.is_subvolume_beside(tree))?;
         let state = ReplicaState::read(folder).ok()??;
-        let is_whole = state.status.whole.is_some() && !folder.join(DAMAGE_MARK).exists();
+        let is_whole = visible_status(folder, state.status.clone()).whole.is_some();
         let manifest = state.read_manifest(folder).filter(|_| is_whole)?;
         Some(Self {
             tree,

@@ -299,7 +299,7 @@ impl FolderScanner {
         }
     }
 
-    /// Names the folder of the mirror. If the mirror is a snapshot, [`Self::scan_sealed`] reads only the blocks that differ from it.
+    /// Names the folder of the mirror. [`Self::scan_sealed`] then reads only the files that differ from it, and of a snapshot only the blocks.
     pub fn beside(self, mirror: &Path) -> Self {
         Self {
             mirror: Some(mirror.to_owned()),
@@ -307,9 +307,10 @@ impl FolderScanner {
         }
     }
 
-    /// Before the first scan: takes the hashes that the mirror in the folder `mirror` has of the live files. The scan then reads only the
-    /// files that have changed since the last renewal. A mirror that is missing, damaged or from another boot teaches nothing.
-    pub fn learn_from(&mut self, mirror: &Path) {
+    /// Takes the hashes that the mirror has of the live files. The scan then reads only the files that have changed since the last
+    /// renewal. A mirror that is missing, damaged or from another boot teaches nothing.
+    fn learn_from_mirror(&mut self) {
+        let Some(mirror) = &self.mirror else { return };
         let state = ReplicaState::read(mirror).ok().flatten();
         let state = state.filter(ReplicaState::has_live_stamps);
         if let Some(known) = state.and_then(|state| state.read_manifest(mirror)) {
@@ -348,6 +349,10 @@ impl FolderScanner {
     /// # Errors
     /// Those of [`Self::scan_live`], and [`CopyError::UnknownWriter`].
     pub fn scan_sealed(&mut self, progress: &CopyProgress) -> Result<CopySource> {
+        // Without a live pass, the target is a standby, and has what the mirror has.
+        if self.last.is_none() {
+            self.learn_from_mirror();
+        }
         self.scan(
             FolderUse::Sealed,
             Served::Sealed {

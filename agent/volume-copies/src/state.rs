@@ -107,6 +107,14 @@ pub(crate) fn keep_file(file: &File, folder: &Path, name: &str) -> Result<()> {
     rustix::fs::linkat(CWD, from, CWD, to, AtFlags::SYMLINK_FOLLOW).at("create", folder, name.as_bytes())
 }
 
+/// The status of the replica in `folder`, which is not whole while it has a mark of damage.
+pub(crate) fn visible_status(folder: &Path, mut status: ReplicaStatus) -> ReplicaStatus {
+    if folder.join(DAMAGE_MARK).exists() {
+        (status.whole, status.staged, status.proven_at_ms) = (None, None, None);
+    }
+    status
+}
+
 impl ReplicaState {
     /// `None`: the file is missing.
     pub(crate) fn read(folder: &Path) -> Result<Option<Self>> {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::picture::*;
-use crate::{CopyError, CopyLabel, Replica, copy_folder, measure_folder, remove_folder, renew_mirrors};
+use crate::{CopyError, CopyLabel, Replica, copy_folder, measure_folder, remove_folder};
 
 #[test]
 fn a_group_has_one_pause_and_a_failed_pause_leaves_nothing_whole() {

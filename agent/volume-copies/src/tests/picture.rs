@@ -13,11 +13,20 @@ use rustix::fs::{self as sys, CWD, FallocateFlags, FileType, Mode, XattrFlags};
 
 use crate::error::Result;
 use crate::{
-    CopyLabel, CopyProgress, CopySource, FolderScanner, Freezer, RenewReport, Replica, WholeCopy,
-    renew_mirrors,
+    CopyLabel, CopyProgress, CopySource, FolderScanner, Freezer, GroupRenewal, RenewReport, Replica,
+    WholeCopy,
 };
 
 pub(super) const MIB: usize = 1 << 20;
+
+pub(super) fn renew_mirrors(
+    group: &mut [(&Path, &mut Replica)],
+    writers: &mut dyn Freezer,
+    limit: Duration,
+    progress: &CopyProgress,
+) -> Result<RenewReport> {
+    GroupRenewal::prepare(group, progress)?.run(writers, limit, progress)
+}
 
 pub(super) fn idle() -> CopyProgress {
     CopyProgress::default()

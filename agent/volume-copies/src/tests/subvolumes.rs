@@ -10,7 +10,7 @@ use rustix::fs::{IFlags, ioctl_getflags, ioctl_setflags};
 
 use super::file_systems::mount_disk;
 use super::picture::*;
-use crate::{CopyError, Replica, copy_folder, renew_mirrors, space_for_copy};
+use crate::{CopyError, GroupRenewal, Replica, copy_folder, space_for_copy};
 
 /// A site on a new btrfs with these options, whose live folder is a subvolume.
 fn on_btrfs(outer: &Site, options: &str) -> Site {
@@ -271,5 +271,26 @@ fn a_crash_in_a_round_leaves_no_false_state_on_btrfs() {
             }
         }
         renew_and_compare(&site, &mut site.replica("mirror"), 9, "at last");
+    });
+}
+
+#[test]
+fn only_a_renewal_by_snapshots_of_btrfs_needs_no_space() {
+    with_own_mounts(|outer| {
+        let inner = on_btrfs(&outer, "defaults");
+        for (site, first, later) in [(&inner, None, None), (&outer, Some(3), Some(0))] {
+            let mib_needed = |mirror: &mut Replica| {
+                let group = &mut [(site.live.as_path(), mirror)];
+                let needed = GroupRenewal::prepare(group, &idle())
+                    .unwrap()
+                    .space_needed(&idle());
+                needed.unwrap().map(|bytes| bytes >> 20)
+            };
+            fs::write(site.live.join("table"), noise(1, 3 * MIB)).unwrap();
+            let mut mirror = site.replica("mirror");
+            assert_eq!(mib_needed(&mut mirror), first);
+            site.renew(&mut mirror, 1, || ()).unwrap();
+            assert_eq!(mib_needed(&mut mirror), later);
+        }
     });
 }

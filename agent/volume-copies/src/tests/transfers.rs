@@ -338,8 +338,8 @@ fn a_scan_that_has_learned_from_the_mirror_reads_only_what_has_changed_since() {
     site.renew(&mut mirror, 1, || ()).unwrap();
     mirror.verify(&idle()).unwrap();
     fs::write(site.live.join("changed"), "new").unwrap();
-    let (mut scanner, slow, began) = (site.scanner(), idle(), std::time::Instant::now());
-    scanner.learn_from(&site.root.join("mirror"));
+    let mut scanner = site.scanner().beside(&mirror.folder);
+    let (slow, began) = (idle(), std::time::Instant::now());
     // In memory, no stamp counts. Elsewhere, a read of the large file would take 30 s.
     if rustix::fs::statfs(&site.live).unwrap().f_type != libc::TMPFS_MAGIC {
         slow.limit_rate(MIB as u64 / 30);

@@ -196,11 +196,6 @@ impl KeptVolume {
         {
             return Ok(source.clone());
         }
-        // Without a live pass, the target is a standby, and has what the mirror has.
-        if scans.scanner.is_none() {
-            self.scanner(&mut scans)
-                .learn_from(&self.store.copy_folder(&self.name));
-        }
         let source = self.scanner(&mut scans).scan_sealed(progress)?;
         scans.sealed = Some((number, source.clone()));
         Ok(source)

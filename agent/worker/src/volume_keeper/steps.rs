@@ -10,7 +10,7 @@ use causes::{AnyError, chain};
 use model::object::{Moment, RestoreSource};
 use model::volume_duty::Contents;
 use model::{Bytes, Timestamp};
-use volume_copies::{CopyError, CopyLabel, CopySource, Freezer, Replica, space_for_copy};
+use volume_copies::{CopyError, CopyLabel, CopySource, Freezer, GroupRenewal, Replica};
 
 use super::running::{RunningStep, StepResult, copy_failure, lasting, passing, proof_failure};
 use crate::blocking::blocking;
@@ -427,22 +427,8 @@ impl RunningStep {
     }
 
     fn round(&self, volumes: &[String], max_pause: Duration) -> StepResult {
-        let (store, mut more) = (self.store(), 0u64);
-        for name in volumes.iter().filter(|name| !store.copy_folder(name).exists()) {
-            more += space_for_copy(&store.path(name), &store.folder_of(name), &self.progress)
-                .map_err(copy_failure)?;
-        }
-        let is_patched = |name: &String| {
-            self.view
-                .member(name)
-                .is_ok_and(|(_, own)| store.used_by_copy(name) > 0 && !own.copy.is_snapshot)
-        };
-        if more == 0 && !volumes.iter().any(is_patched) {
-            // Such a round frees the blocks of the last one, so it must go on while the tasks fill the disk.
-            self.begin("taking a snapshot");
-        } else {
-            self.begin_to_fill("taking a snapshot", more)?;
-        }
+        let store = self.store();
+        self.begin("taking a snapshot");
         let open = |name: &String| {
             let lent = self.view.member(name).ok().and_then(|(_, local)| local.lent);
             let lent = lent.map(|lent| store.lent_folder(name, lent.number));
@@ -466,7 +452,12 @@ impl RunningStep {
             max_pause,
             paused: None,
         };
-        let report = volume_copies::renew_mirrors(&mut pairs, &mut pause, max_pause, &self.progress)
+        let renewal = GroupRenewal::prepare(&mut pairs, &self.progress).map_err(copy_failure)?;
+        if let Some(more) = renewal.space_needed(&self.progress).map_err(copy_failure)? {
+            self.begin_to_fill("taking a snapshot", more)?;
+        }
+        let report = renewal
+            .run(&mut pause, max_pause, &self.progress)
             .map_err(copy_failure)?;
         crash::point("volume.after_round");
         tracing::debug!(?volumes, pause = ?report.pause, changed = report.changed, "renewed the mirrors");
