@@ -6,7 +6,7 @@ use model::object::{VolumeClaim, VolumeRole};
 /// What a node has under the name of a volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Folder {
-    /// No folder, and no trace of one.
+    /// No folder and no trace of one, or only files that have appeared after a loss.
     Missing,
     /// A user has removed the folder of this epoch with `volume rm`.
     Removed(u64),
@@ -83,6 +83,11 @@ pub fn next(folder: Folder, claim: &VolumeClaim, created_at: Timestamp) -> HomeS
         (_, Create) | (Folder::Unclaimed | Folder::Claimed { .. }, Adopt) => HomeStep::Claim,
         (Folder::Missing | Folder::Removed(_) | Folder::Gone { .. }, Adopt) | (_, Home) => HomeStep::Refuse,
     }
+}
+
+/// Whether the home has lost the folder that the managers expect there.
+pub fn is_lost(folder: Folder, claim: &VolumeClaim) -> bool {
+    folder == Folder::Missing && matches!(claim.role, VolumeRole::Home | VolumeRole::Adopt)
 }
 
 #[cfg(test)]

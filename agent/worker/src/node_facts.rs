@@ -185,23 +185,20 @@ fn has_closed_ports(tasks: &TaskContext, assigned: &AssignmentSet, task: &Task) 
     !targets.is_empty() && listening().is_some_and(|open| open.is_disjoint(&targets))
 }
 
-/// The volumes of a running task whose folders on a local disk are gone.
+/// The volumes of a running task whose folders on a local disk were deleted or replaced.
 fn deleted_folders(tasks: &TaskContext, servers: &FileServers, task: &Task) -> Vec<String> {
-    let is_deleted = |name: &&String| {
-        let folder = tasks.volumes.path(name);
-        !servers.serve(&folder)
-            && folder.try_exists().is_ok_and(|exists| !exists)
-            && matches!(
-                tasks.runtime.state(&task.runtime_id()),
-                ContainerState::Running { .. }
-            )
+    let runs = || {
+        matches!(
+            tasks.runtime.state(&task.runtime_id()),
+            ContainerState::Running { .. }
+        )
     };
-    task.volumes
+    let local = task
+        .volumes
         .iter()
-        .map(|claim| &claim.name)
-        .filter(is_deleted)
-        .cloned()
-        .collect()
+        .filter(|claim| !servers.serve(&tasks.volumes.path(&claim.name)));
+    let deleted = local.filter(|claim| runs() && tasks.volumes.has_lost(claim));
+    deleted.map(|claim| claim.name.clone()).collect()
 }
 
 /// For each running container: the kernel's count of its kills for memory, and the times at which the last ones were seen.

@@ -10,6 +10,7 @@ mod home;
 mod home_record;
 mod import;
 mod lent;
+mod loss;
 mod mount;
 mod owner;
 mod plugin;
@@ -106,6 +107,7 @@ pub(crate) struct Volumes {
     pub(crate) clock: ClusterTime,
     /// Volume → why a duty of this node needs its folders.
     needed: Mutex<BTreeMap<String, &'static str>>,
+    seen: Mutex<BTreeMap<String, loss::SeenFolder>>,
     broken: Mutex<crate::disk_state::BrokenDisks>,
     changes: watch::Sender<()>,
     /// Ends the pause of [`Self::watch`], which lasts long on a busy host.
@@ -158,6 +160,7 @@ impl Volumes {
             users: Mutex::default(),
             turns: Mutex::default(),
             clock: ClusterTime::default(),
+            seen: Mutex::default(),
             broken: Mutex::default(),
             needed: Mutex::default(),
             changes: watch::Sender::default(),
@@ -388,6 +391,7 @@ impl Volumes {
             unless_missing(fs::remove_dir_all(self.root.join(name)))?;
         }
         self.forget_disks(name)?;
+        self.forget_loss(name)?;
         self.changes.send_replace(());
         Ok(())
     }

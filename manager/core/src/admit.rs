@@ -85,7 +85,9 @@ pub use crate::txn::{StackChange, StackVerdict};
 pub use crate::volumes::admission::history::{
     BackupChoice, HistorySources, LATEST, SavedVolume, VolumeHistory, history_sources,
 };
-pub use crate::volumes::admission::home::{missing as missing_volume, rehome_volume, remove_volumes};
+pub use crate::volumes::admission::home::{
+    adopt_volume, missing as missing_volume, rehome_volume, remove_volumes,
+};
 pub use crate::volumes::admission::owner::reassign_volume;
 pub use crate::volumes::admission::protection::check_sizes;
 pub use crate::volumes::admission::restore::{RestoreRequest, VolumeHistories, restore_volume};

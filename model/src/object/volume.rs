@@ -105,7 +105,7 @@ pub struct VolumeClaim {
     pub name: String,
     /// The epoch of the volume when the task got its node.
     pub epoch: u64,
-    /// The role of the home when the task got its node.
+    /// The role of the home when the task got its node; [`VolumeRole::Home`] once any task has run with this epoch.
     pub role: VolumeRole,
 }
 

@@ -266,6 +266,7 @@ impl HostService {
             removed.map_err(|status| status.message().to_owned())?;
             // Only managers that have missed the removal send another task for these files. The name may have newer data elsewhere.
             (self.volumes.forget_removal(name))
+                .and_then(|()| self.volumes.forget_loss(name))
                 .map_err(|e| format!("cannot remove the volume {name}: {e}"))?;
             Ok(true)
         })

@@ -101,9 +101,14 @@ impl Drop for GroupWorker {
 /// Reads the folders of a volume, and checks that this node could do its part after the tasks have stopped. Blocks.
 fn look(keeper: &VolumeKeeper, duty: &VolumeDuty) -> LocalVolume {
     let (volume, tasks) = (&duty.volume, &keeper.tasks);
-    let mut local = keeper.store().look(&volume.name);
+    let is_home = volume.home == tasks.host.keychain.node();
+    let mut local = if is_home {
+        keeper.store().look_as_home(&volume.claim())
+    } else {
+        keeper.store().look(&volume.name)
+    };
     let is_copying = (volume.upkeep.handover.as_ref()).is_some_and(|h| h.phase == HandoverPhase::Copying);
-    if volume.home != tasks.host.keychain.node() {
+    if !is_home {
         let room = DiskRoom::of(&keeper.store().folder_of(&volume.name));
         local.is_disk_full = room.is_some_and(|room| room.is_full());
         local.hindrance = duty.tasks.iter().find_map(|task| tasks.check_start(task).err());

@@ -16,7 +16,7 @@ use volume_copies::{CopyLabel, CopyProgress, Replica, WholeCopy};
 use super::disks::MOUNT_NOTE;
 use super::home_record::{DataPresence, FolderStage, HomeRecord, SealRecord};
 use super::saved::{Shelf, failed, names_in, restores_among};
-use super::subvolume::SUBVOLUME_NOTE;
+use super::subvolume::WITNESS;
 use super::{COPY_FILES, DATA, RECORD, VolumeRecord, Volumes};
 use crate::clock::now;
 use crate::{mount_table, records};
@@ -381,7 +381,8 @@ impl Volumes {
             };
             self.remember(&record)
                 .map_err(failed("write", &self.folder_of(name).join(RECORD)))?;
-            (self.note_subvolume(name)).map_err(failed("write a note in", &self.folder_of(name)))?;
+            (self.renew_witness(name)).map_err(failed("write a note in", &self.folder_of(name)))?;
+            (self.forget_loss(name)).map_err(failed("remove", &self.loss_file(name)))?;
             let removal = self.removal_file(name);
             unless_missing(fs::remove_file(&removal)).map_err(failed("remove", &removal))?;
             self.store_home(
@@ -424,7 +425,7 @@ impl Volumes {
     pub(crate) fn remove_beside_stray(&self, name: &str) -> Result<(), String> {
         let folder = self.folder_of(name);
         let mut others = names_in(&folder)?;
-        others.retain(|own| ![DATA, RECORD, MOUNT_NOTE, SUBVOLUME_NOTE].contains(&own.as_str()));
+        others.retain(|own| ![DATA, RECORD, MOUNT_NOTE, WITNESS].contains(&own.as_str()));
         for other in others {
             self.check_removable(name)?;
             volume_copies::remove_folder(&folder.join(other)).map_err(chain)?;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use agent_core::volume_home::{Folder, HomeStep, next};
+use agent_core::volume_home::{Folder, HomeStep, is_lost, next};
+use agent_core::volume_upkeep::{DataFolder, LocalVolume};
 use causes::chain;
 use model::Timestamp;
 use model::object::{NodeVolumes, ReportedVolume, VolumeClaim, VolumeContent, VolumeOwner, VolumeRole};
@@ -31,7 +32,7 @@ pub(crate) enum ClaimError {
     #[error("volume {name}: {why}: {}", way_out(name))]
     Unreadable { name: String, why: String },
     #[error(
-        "the data of volume {name} is not on its node any more, and the task does not start without it: scale the service to 0, and restore the folder {}; or {}",
+        "the data of volume {name} is not on its node any more, and the task does not start without it: files that you put back into {} count only when you adopt them, once they are complete: {}",
         folder.display(),
         way_out(name)
     )]
@@ -142,6 +143,9 @@ impl Volumes {
 
     /// What this node has for a task that claims the epoch `wanted`.
     fn folder(&self, name: &str, wanted: u64) -> Result<Folder, String> {
+        if self.was_lost(name, wanted)? {
+            return Ok(Folder::Missing);
+        }
         let has_folder =
             (self.path(name).try_exists()).map_err(|e| format!("cannot read its folder: {e}"))?;
         // Without a folder, a damaged record protects nothing.
@@ -241,7 +245,10 @@ impl Volumes {
                 HomeStep::Empty => self.set_files_aside(name).map_err(failed)?,
                 HomeStep::Wait => return Err(ClaimError::NotReady(not_ready(name, folder))),
                 HomeStep::Refuse => {
-                    let (name, folder) = (name.clone(), self.root.join(name));
+                    if is_lost(folder, claim) {
+                        self.note_loss(name, claim.epoch);
+                    }
+                    let (name, folder) = (name.clone(), self.path(name));
                     return Err(ClaimError::Lost { name, folder });
                 }
             }
@@ -253,6 +260,8 @@ impl Volumes {
                 ..HomeRecord::default()
             };
             self.write_home(name, &home).map_err(failed)?;
+            self.forget_loss(name).map_err(failed)?;
+            self.remember_folder(name, claim.epoch);
             self.forget_removal(name).map_err(failed)
         })?;
         let wanted = VolumeRecord {
@@ -261,6 +270,29 @@ impl Volumes {
         };
         self.ensure(&wanted)
             .map_err(|e| ClaimError::Folder(name.clone(), e))
+    }
+
+    /// Whether this home has lost the folder of a claim. This records a new loss. Blocks.
+    pub(crate) fn has_lost(&self, claim: &VolumeClaim) -> bool {
+        let (name, epoch) = (&claim.name, claim.epoch);
+        self.alone(name, || {
+            let has_lost = self
+                .folder(name, epoch)
+                .is_ok_and(|folder| is_lost(folder, claim));
+            if has_lost && self.why_disk_is_missing(name).is_none() {
+                self.note_loss(name, epoch);
+            }
+            has_lost
+        })
+    }
+
+    /// Like [`Self::look`], on the home. There, the files in the place of a lost folder have no epoch. Blocks.
+    pub(crate) fn look_as_home(&self, claim: &VolumeClaim) -> LocalVolume {
+        let mut local = self.look(&claim.name);
+        if !local.has_broken_disk && self.has_lost(claim) && local.home().is_some() {
+            local.folder = DataFolder::Stray;
+        }
+        local
     }
 
     /// Gives a restored volume without labels those of its first task, as a new volume gets them.

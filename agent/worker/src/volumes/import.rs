@@ -107,7 +107,8 @@ impl Volumes {
                 // The kernel refuses this if a volume has got the name in the meantime.
                 fs::rename(&staged, &home)?;
                 files::sync_parent(&home)?;
-                self.note_subvolume(&record.name)?;
+                self.renew_witness(&record.name)?;
+                self.forget_loss(&record.name)?;
                 self.forget_removal(&record.name)
             };
             self.alone(&record.name, publish).map_err(failed)

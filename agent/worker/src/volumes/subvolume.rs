@@ -13,11 +13,11 @@ use super::{COPY_FILES, VolumeRecord, Volumes};
 use crate::blocking::in_place;
 use crate::{mount_table, records};
 
-/// This empty file in the folder of a volume says that `_data` is a subvolume.
-pub(super) const SUBVOLUME_NOTE: &str = "subvolume";
+/// A subvolume with one file, beside a `_data` that is a subvolume. If it is empty, a copy of the disk has left out subvolumes.
+pub(super) const WITNESS: &str = "subvolume";
 
-fn is_subvolume(folder: &Path) -> bool {
-    fs::File::open(folder).is_ok_and(|folder| btrfs::is_subvolume(folder.as_fd()))
+fn is_subvolume(folder: &Path) -> io::Result<bool> {
+    Ok(unless_missing(fs::File::open(folder))?.is_some_and(|folder| btrfs::is_subvolume(folder.as_fd())))
 }
 
 impl Volumes {
@@ -29,16 +29,21 @@ impl Volumes {
         }
         self.create_folder(&self.folder_of(&record.name))?;
         in_place(|| btrfs::create_folder(&path).and_then(|()| files::sync_parent(&path)))?;
-        self.note_subvolume(&record.name)
+        self.renew_witness(&record.name)
     }
 
-    /// Records whether `_data` is a subvolume now.
-    pub(super) fn note_subvolume(&self, name: &str) -> io::Result<()> {
-        let note = self.folder_of(name).join(SUBVOLUME_NOTE);
-        if is_subvolume(&self.path(name)) {
-            return records::write_note(&note, "");
+    /// Gives a volume a new witness if `_data` is a subvolume, and otherwise none.
+    pub(super) fn renew_witness(&self, name: &str) -> io::Result<()> {
+        let witness = self.folder_of(name).join(WITNESS);
+        let is_needed = is_subvolume(&self.path(name))?;
+        if witness.try_exists()? {
+            volume_copies::remove_folder(&witness).map_err(io::Error::other)?;
         }
-        unless_missing(fs::remove_file(note)).map(drop)
+        if is_needed {
+            btrfs::create_folder(&witness)?;
+            records::write_note(&witness.join("present"), "")?;
+        }
+        Ok(())
     }
 
     /// Removes the empty places of subvolumes, so that their files count as missing, and no task starts without them. Blocks.
@@ -53,9 +58,9 @@ impl Volumes {
 
     fn remove_empty_places_of(&self, name: &str) -> io::Result<()> {
         let (folder, data) = (self.folder_of(name), self.path(name));
-        let was_subvolume = folder.join(SUBVOLUME_NOTE).try_exists()?;
+        let witness = folder.join(WITNESS);
         // Most hosts have no btrfs, and need not read their mounts for each volume.
-        if !was_subvolume && !btrfs::is_btrfs(fs::File::open(&folder)?.as_fd()) {
+        if !witness.try_exists()? && !btrfs::is_btrfs(fs::File::open(&folder)?.as_fd()) {
             return Ok(());
         }
         if is_stub(&folder.join(COPY_FILES)) {
@@ -64,19 +69,23 @@ impl Volumes {
         if self.get(name).is_some_and(|record| record.is_mount()) || mount_table::is_mounted(&data)? {
             return Ok(());
         }
-        let is_now_subvolume = is_subvolume(&data);
-        if is_stub(&data) || was_subvolume && !is_now_subvolume && super::is_empty(&data) {
+        let is_hollow = |path: &Path| path.is_dir() && super::is_empty(path);
+        let is_now_subvolume = is_subvolume(&data)?;
+        if is_stub(&data) || !is_now_subvolume && is_hollow(&witness) && is_hollow(&data) {
+            if let Ok(Some(home)) = self.claimed(name) {
+                self.note_loss(name, home.epoch);
+            }
             fs::remove_dir(&data)?;
             tracing::error!(
                 volume = name,
-                "{} was a subvolume of btrfs, and a copy or a rollback of this disk has left out its files: stop its services, and put them there again. If it had none, create that folder",
+                "{} was a subvolume of btrfs, and a copy or a rollback of this disk has left out its files: stop its services, and create that folder with its files again. `rswarm service why` names the next step",
                 data.display()
             );
         }
-        if was_subvolume == is_now_subvolume {
+        if is_now_subvolume && is_subvolume(&witness)? && !is_hollow(&witness) {
             Ok(())
         } else {
-            self.note_subvolume(name)
+            self.renew_witness(name)
         }
     }
 }
@@ -111,10 +120,11 @@ mod tests {
             .ensure(&record)
             .unwrap();
         run(
-            "cd disk; touch volumes/data/_data/rows; btrfs -q subvolume snapshot . past; mkdir copy; cp -ax volumes copy",
+            "cd disk; touch volumes/data/_data/rows; btrfs -q subvolume snapshot . past; mkdir copy; cp -ax volumes copy; rm volumes/data/_data/rows; cp -a volumes whole",
         );
         for (root, is_there) in [
             ("volumes", true),
+            ("whole", true),
             ("past/volumes", false),
             ("copy/volumes", false),
         ] {
@@ -127,9 +137,12 @@ mod tests {
 
     #[test]
     fn the_empty_place_of_a_subvolume_is_no_empty_volume() {
-        for (was_subvolume, has_files, starts) in
-            [(true, false, false), (true, true, true), (false, false, true)]
-        {
+        for (witness, has_files, starts) in [
+            ("subvolume", false, false),
+            ("subvolume", true, true),
+            ("subvolume/present", false, true),
+            ("", false, true),
+        ] {
             let dir = tempfile::tempdir().unwrap();
             let volumes = Volumes::new(dir.path().to_owned());
             let record = VolumeRecord {
@@ -144,19 +157,13 @@ mod tests {
             // This is what a copy of the disk has.
             fs::remove_dir(volumes.path("data")).unwrap();
             fs::create_dir(volumes.path("data")).unwrap();
-            volumes.note_subvolume("data").unwrap();
-            if was_subvolume {
-                fs::write(volumes.folder_of("data").join(SUBVOLUME_NOTE), "").unwrap();
-            }
+            volumes.renew_witness("data").unwrap();
+            fs::create_dir_all(volumes.folder_of("data").join(witness)).unwrap();
             if has_files {
                 fs::write(volumes.path("data").join("rows"), "1").unwrap();
             }
             volumes.remove_empty_places();
-            assert_eq!(
-                claim(VolumeRole::Home).is_ok(),
-                starts,
-                "{was_subvolume} {has_files}"
-            );
+            assert_eq!(claim(VolumeRole::Home).is_ok(), starts, "{witness} {has_files}");
             assert_eq!(volumes.path("data").join("rows").exists(), has_files);
         }
     }

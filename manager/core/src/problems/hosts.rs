@@ -53,7 +53,7 @@ pub(super) fn find(state: &State, facts: Option<&NodeFacts>, node: &Node, name: 
                 format!("rswarm volume history {volume}"),
             );
             raw.problem.affected.extend(users);
-            raw.because(&format!("its folder on {name} was deleted under a running task: restore a backup, or promote a standby")).critical_if(true);
+            raw.because(&format!("its folder on {name} was deleted under a running task: put its files back and use `rswarm volume adopt`, restore a backup, or promote a standby")).critical_if(true);
         }
     }
     for hidden in &facts.hidden_folders {

@@ -149,7 +149,7 @@ fn of_pause(state: &State, condition: &VolumeCondition<'_>, out: &mut Findings) 
     );
     if is_protected && condition.details.pause > limit / 2 {
         add(out, state, volume, K::PauseNearLimit, "is near the limit of its pause", INSPECT).because(&format!(
-            "the last pause took more than half of {}, and standbys and backups fail above that limit: raise max_pause. Large files need no long pause in a subvolume of btrfs",
+            "the last pause took more than half of {}, and standbys and backups fail above that limit: raise max_pause, also on the other volumes of its service. Large files need no long pause in a subvolume of btrfs",
             format_duration(limit)
         ));
     }

@@ -172,10 +172,13 @@ fn a_task_waits_for_its_drained_lost_or_removed_home_and_says_so() {
     sim.admit(removed);
     sim.run(10);
     assert!(sim.waits("web").contains("the removed node"));
-    sim.rehome("data", None);
+    let reset = admit::rehome_volume(&sim.state, "data", None);
+    sim.admit(reset);
+    assert_eq!(sim.state.volume("data").unwrap().role, VolumeRole::Reset);
+    sim.run(10);
     assert_ne!(sim.host_of("web"), home);
     let claim = &sim.live("web")[0].volumes[0];
-    assert_eq!((claim.epoch, claim.role), (2, VolumeRole::Reset));
+    assert_eq!((claim.epoch, claim.role), (2, VolumeRole::Home));
 }
 
 #[test]
@@ -183,6 +186,7 @@ fn a_volume_outlives_its_service_and_is_neither_reset_nor_forgotten_while_in_use
     let mut sim = Sim::new(3);
     sim.create(on(service("web", 1, &["data"]), "n3"));
     assert!(admit::rehome_volume(&sim.state, "data", None).is_err());
+    assert!(admit::rehome_volume(&sim.state, "data", Some("n3")).is_err());
     assert!(admit::remove_volumes(&sim.state, &sim.reports, &["data".into()]).is_err());
     sim.remove_web();
     sim.create(service("web", 1, &["data"]));
@@ -821,5 +825,13 @@ fn a_volume_to_which_nothing_was_written_begins_again_when_its_home_is_lost() {
     sim.run(30);
     assert_ne!(sim.host_of("web"), home);
     let claim = &sim.live("web")[0].volumes[0];
-    assert_eq!((claim.epoch, claim.role), (2, VolumeRole::Create));
+    assert_eq!((claim.epoch, claim.role), (2, VolumeRole::Home));
+}
+
+#[test]
+fn the_first_task_of_a_volume_cannot_create_it_a_second_time() {
+    let mut sim = Sim::new(1);
+    sim.create(service("web", 2, &["data"]));
+    let roles = Vec::from_iter(sim.live("web").iter().map(|task| task.volumes[0].role));
+    assert_eq!(roles, [VolumeRole::Home; 2]);
 }

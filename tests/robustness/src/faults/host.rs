@@ -17,7 +17,7 @@ const PINNED: &str = "pinned";
 pub(crate) const FAULTS: &[Action] = &[
     Action {
         name: "power-cut",
-        variants: &["plain", "promote", "new-disk"],
+        variants: &["plain", "promote", "promote-unchecked", "new-disk"],
         commands: &["volume promote", "node rm"],
         place: Place::Node,
         harm: Harm::Host,
@@ -80,10 +80,15 @@ fn power_cut(turn: &Turn) -> Outcome {
         let moved = floating::fails_over(turn);
         turn.round.noticed.lock().extend(moved.err());
     }
-    if turn.variant == "promote" && turn.round.troubles() == 1 {
+    if turn.variant.starts_with("promote") && turn.round.troubles() == 1 {
+        let option = if turn.variant == "promote" {
+            ""
+        } else {
+            "--no-verify"
+        };
         world.attempt(
             world.manager(),
-            &format!("sleep 6; rswarm volume promote --accept-loss --timeout 20s {VOLUME}"),
+            &format!("sleep 6; rswarm volume promote --accept-loss {option} --timeout 20s {VOLUME}"),
         )?;
     }
     if turn.variant == "new-disk" && is_replaceable {

@@ -13,7 +13,7 @@ pub(crate) const SCRATCH: &str = "scratch";
 
 pub(crate) const STEPS: &[Action] = &[Action {
     name: "volume-life",
-    variants: &["reset", "owner"],
+    variants: &["reset", "owner", "lost"],
     place: Place::Worker,
     commands: &[
         "volume create",
@@ -65,7 +65,27 @@ pub(crate) fn has_left(name: &str, host: &Host) -> Outcome {
     Ok(())
 }
 
-/// Makes a volume, empties it or gives it another owner, and removes it from all hosts.
+/// The folder of a volume goes away and returns. Its task starts only after an adoption.
+fn lose_and_adopt(world: &World, name: &str) -> Outcome {
+    let (home, folder) = (world.cluster.first(), format!("$DATA/volumes/{name}"));
+    let [stop, start] =
+        [format!("{name}=0"), format!("-d {name}=1")].map(|end| format!("rswarm service scale {end}"));
+    let insist = |line: &str| world.insist(home, line).map(drop);
+    for (from, to) in [("_data", "away"), ("away", "_data")] {
+        insist(&stop)?;
+        insist(&format!("mv {folder}/{from} {folder}/{to}"))?;
+        insist(&start)?;
+        insist(&format!(
+            "rswarm service why {name} | grep 'not on its node any more'"
+        ))?;
+    }
+    insist(&stop)?;
+    insist(&format!("rswarm volume adopt {name} {}", home.name))?;
+    insist(&start)?;
+    insist(&format!("rswarm exec {name}.1 /app copy /data/mark /copy"))
+}
+
+/// Makes a volume, empties it, loses it or gives it another owner, and removes it from all hosts.
 fn live(turn: &Turn) -> Outcome {
     let world = turn.world;
     if turn.round.troubles() > 0 {
@@ -82,6 +102,9 @@ fn live(turn: &Turn) -> Outcome {
         insist(format!("rswarm volume reset --force {name}"))?;
         insist(format!("rswarm service scale -d {name}=1"))?;
         insist(format!("{} && ! {}", read("table"), read("mark")))?;
+    }
+    if turn.variant == "lost" {
+        lose_and_adopt(world, &name)?;
     }
     insist(format!("rswarm service rm {name}"))?;
     if turn.variant == "owner" && world.has(Workload::Tenant) && world.knows("volume update --owner none")? {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use model::object::{Key, Object, SlotKey, Task, TaskLoss, Upkeep, Volume, VolumeRole, WorkOutcome};
 use model::spec::{NODE_VOLUMES_MAX, UpdateOrder, VolumeScope, check_name};
 use model::task_state::DesiredState;
+use model::volume_duty::FolderState;
 use model::{Bytes, Level, NodeId};
 
 use crate::decision::{Admitted, Refusal, RefusalKind, require_level};
@@ -200,10 +201,7 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
         let has_files =
             state.nodes_with_files(name).any(|n| n == home) || known.is_some_and(|v| v.home == Some(home));
         if !has_files {
-            return Err(Refusal::invalid(format!(
-                "node {} reports no files in a volume {name}: `rswarm volume ls --cluster` shows the nodes that do, a few seconds after the files were written",
-                host_name(state, home)
-            )));
+            return Err(without_files(state, name, home));
         }
     } else if known.is_some_and(|v| v.scope == VolumeScope::Node) {
         return Err(Refusal::invalid(format!(
@@ -215,7 +213,9 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
         .filter(|t| t.node.is_some())
         .cloned()
         .partition(|t| t.loss == TaskLoss::None);
-    let in_the_way = placed.iter().filter(|t| home.is_none() || t.node != home);
+    // The tasks on a home have claims for its former contents.
+    let keeps_home = known.is_some_and(|v| v.home == home);
+    let in_the_way = placed.iter().filter(|t| keeps_home || t.node != home);
     if let Some(task) = in_the_way.min_by_key(|t| t.desired >= DesiredState::Shutdown) {
         if task.desired >= DesiredState::Shutdown {
             let why = format!(
@@ -234,32 +234,59 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
         )));
     }
     let id = volume_id(name);
-    if home.is_none() || known.is_none_or(|v| v.home != home) || placed.is_empty() {
-        let next = match known {
-            Some(old) => Volume {
-                epoch: volumes::next_epoch(state, old),
-                upkeep: for_other_contents(state, old, home),
-                ..(**old).clone()
-            },
-            None => volumes::blank(state, name.to_owned()),
-        };
-        scratch.put(Object::Volume(Arc::new(Volume {
-            owner: volumes::owner::to_record(state, name, None),
-            scope: VolumeScope::Cluster,
-            home,
-            role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
-            may_have_data: home.is_some(),
-            ..next
-        })));
-        // A waiting task that gets a node meanwhile would use the former contents.
-        for task in volumes::tasks_with(state, name) {
-            scratch.require_unchanged(Key::Task(task.id));
-        }
-        for task in lost {
-            scratch.edit_task(task.id, |t| t.desired = t.desired.max(DesiredState::Shutdown));
-        }
+    let next = match known {
+        Some(old) => Volume {
+            epoch: volumes::next_epoch(state, old),
+            upkeep: for_other_contents(state, old, home),
+            ..(**old).clone()
+        },
+        None => volumes::blank(state, name.to_owned()),
+    };
+    scratch.put(Object::Volume(Arc::new(Volume {
+        owner: volumes::owner::to_record(state, name, None),
+        scope: VolumeScope::Cluster,
+        home,
+        role: home.map_or(VolumeRole::Reset, |_| VolumeRole::Adopt),
+        may_have_data: home.is_some(),
+        ..next
+    })));
+    // A waiting task that gets a node meanwhile would use the former contents.
+    for task in volumes::tasks_with(state, name) {
+        scratch.require_unchanged(Key::Task(task.id));
+    }
+    for task in lost {
+        scratch.edit_task(task.id, |t| t.desired = t.desired.max(DesiredState::Shutdown));
     }
     Ok(Admitted::new(scratch, vec![Key::Volume(id)]))
+}
+
+/// [`rehome_volume`] to a node. The adoption of a missing folder would only turn the standbys into diverged copies.
+///
+/// # Errors
+/// Those of [`rehome_volume`], and a [`Refusal`] if the node reports that it lacks the folder.
+pub fn adopt_volume(
+    state: &State,
+    reports: &VolumeReports,
+    name: &str,
+    node: &str,
+) -> Result<Admitted, Refusal> {
+    let admitted = rehome_volume(state, name, Some(node))?;
+    if let Key::Node(id) = state.find(Kind::Node, node)?
+        && reports
+            .get(id, name)
+            .is_some_and(|r| r.folder == FolderState::Missing)
+        && state.nodes_with_files(name).all(|own| own != id)
+    {
+        return Err(without_files(state, name, id));
+    }
+    Ok(admitted)
+}
+
+fn without_files(state: &State, name: &str, node: NodeId) -> Refusal {
+    Refusal::invalid(format!(
+        "node {} reports no files in a volume {name}: `rswarm volume ls --cluster` shows the nodes that do, a few seconds after the files were written",
+        host_name(state, node)
+    ))
 }
 
 /// The replication of a volume whose contents descend from none of its copies, so that nodes set these aside.

@@ -164,16 +164,22 @@ impl Group<'_> {
     /// The state of a volume whose home is up, but lacks a usable folder.
     fn lost_folder(&self, volume: &Volume) -> Option<&'static str> {
         match self.loss_of_home().filter(|_| volume.upkeep.handover.is_none())? {
-            HomeLoss::Emptied => Some(self.later_home().map_or("data lost", |_| "needs adopt")),
+            HomeLoss::Emptied if self.needs_adoption() => Some("needs adopt"),
+            HomeLoss::Emptied => Some("data lost"),
             HomeLoss::BrokenDisk => Some("disk broken"),
             HomeLoss::Down | HomeLoss::Removed => None,
         }
     }
 
+    /// Whether a node has files that may be newer than all copies.
+    fn needs_adoption(&self) -> bool {
+        self.later_home().is_some() || self.refilled().is_some()
+    }
+
     /// Both commands name the loss, and change nothing until the operator accepts it.
     fn remedy(&self, volume: &Volume) -> Option<String> {
         self.loss_of_home()
-            .filter(|_| self.later_home().is_none() && self.handover().is_none())?;
+            .filter(|_| !self.needs_adoption() && self.handover().is_none())?;
         match self.best_copy(None) {
             Ok(_) => Some(format!("rswarm volume promote {}", volume.name)),
             Err(_) => (volume.upkeep.last_backup).map(|_| "rswarm volume restore --lost".into()),

@@ -295,6 +295,16 @@ impl<'a> Group<'a> {
             .find(|v| self.home_folder(v) == HomeFolder::Gone && self.current_report(home, v).is_some())
     }
 
+    /// The first volume whose home has files in the place of its lost folder. Only an operator knows whether they are complete.
+    pub(super) fn refilled(&self) -> Option<&Volume> {
+        let has_files = |v: &Volume| {
+            self.home_report(v)
+                .is_some_and(|r| r.folder == FolderState::Stray)
+        };
+        self.home().filter(|home| self.is_ready(*home))?;
+        (self.volumes.iter()).find(|v| self.home_folder(v) == HomeFolder::Gone && has_files(v))
+    }
+
     /// The first volume whose disk takes no writes, as its home says.
     pub(super) fn on_broken_disk(&self) -> Option<&Volume> {
         self.home().filter(|home| self.is_ready(*home))?;
@@ -325,7 +335,12 @@ impl<'a> Group<'a> {
         match loss {
             HomeLoss::Down => format!("volume {name} is on {host}, which is down"),
             HomeLoss::Removed => format!("volume {name} is on {host}"),
-            HomeLoss::Emptied => format!("the folder of volume {name} is missing on {host}"),
+            HomeLoss::Emptied => match self.refilled() {
+                Some(Volume { name, .. }) => format!(
+                    "the folder of volume {name} was missing on {host}, and is there again. If its files are complete, scale its services to 0, run `rswarm volume adopt {name} {host}`, and scale them up again"
+                ),
+                None => format!("the folder of volume {name} is missing on {host}"),
+            },
             HomeLoss::BrokenDisk => format!("the disk of volume {name} on {host} takes no writes"),
         }
     }

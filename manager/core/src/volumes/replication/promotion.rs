@@ -285,8 +285,19 @@ impl Group<'_> {
         if let Some(doubt) = self.doubt_about_files() {
             return doubt;
         }
+        let repair = match self
+            .emptied()
+            .zip(self.home().filter(|home| self.is_ready(*home)))
+        {
+            Some((lost, home)) => format!(
+                "put its files back and run `rswarm volume adopt {} {}`",
+                lost.name,
+                self.host(home)
+            ),
+            None => "bring its node back".into(),
+        };
         let Some(saved) = self.volumes.iter().find(|v| v.backup().is_some()) else {
-            return format!("bring its node back, or start empty with `rswarm volume reset {name}`");
+            return format!("{repair}, or start empty with `rswarm volume reset {name}`");
         };
         let backup = saved.upkeep.last_backup.map_or("the newest backup".into(), |at| {
             format!(
@@ -295,7 +306,7 @@ impl Group<'_> {
             )
         });
         format!(
-            "bring its node back, or run `rswarm volume restore {} latest{}` for {backup}",
+            "{repair}, or run `rswarm volume restore {} latest{}` for {backup}",
             saved.name,
             if self.volumes.len() > 1 { " --group" } else { "" }
         )
@@ -431,6 +442,9 @@ impl Group<'_> {
     fn check_fence(&self, loss: HomeLoss) -> Result<(), String> {
         if loss == HomeLoss::Removed {
             return Err("the managers cannot tell whether the removed node still runs tasks".into());
+        }
+        if self.refilled().is_some() {
+            return Err("the files on the volume's node may be newer than all copies".into());
         }
         self.check_users()?;
         let last_start = self.tasks_on(self.home()).filter_map(|t| t.running_at).max();

@@ -420,9 +420,11 @@ impl Control for ControlRpc {
     ) -> RpcResult<wire::UpdateReply> {
         let id = RequestOrigin::of(&request);
         let wanted = request.into_inner();
+        let volumes = self.manager.require_cluster()?.dispatcher.volumes.clone();
         let written = self
-            .write(id, move |state, _, _| {
-                admit::rehome_volume(state, &wanted.name, wanted.node.as_deref())
+            .write(id, move |state, _, _| match &wanted.node {
+                Some(node) => admit::adopt_volume(state, &volumes.reports(), &wanted.name, node),
+                None => admit::rehome_volume(state, &wanted.name, None),
             })
             .await?;
         Ok(updated(written))

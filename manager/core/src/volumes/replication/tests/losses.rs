@@ -523,3 +523,27 @@ fn a_volume_on_a_good_disk_moves_away_from_a_node_that_can_start_no_container() 
         );
     }
 }
+
+#[test]
+fn files_in_the_place_of_a_lost_folder_wait_for_an_operator() {
+    let mut hosts = Hosts::with(2, database(AUTO));
+    hosts.fault = |node, r| r.folder = if node == 1 { FolderState::Stray } else { r.folder };
+    hosts.steps(3);
+    hosts.update(|spec| spec.task.force_update += 1);
+    hosts.steps(16);
+    let (state, details) = hosts.described();
+    assert_eq!((hosts.home(), state), (1, "needs adopt"));
+    assert_has(&details.problems[0], "rswarm volume adopt data n1");
+}
+
+#[test]
+fn a_home_without_files_cannot_adopt_them() {
+    let mut hosts = Hosts::with(2, database("standby.copies=1"));
+    hosts.update(|spec| spec.mode = model::spec::ServiceMode::Replicated { replicas: 0 });
+    hosts.steps(8);
+    let adopt = |hosts: &Hosts| admit::adopt_volume(&hosts.state, &hosts.reports, "data", "n1");
+    adopt(&hosts).unwrap();
+    hosts.fault = |node, r| r.folder = if node == 1 { FolderState::Missing } else { r.folder };
+    hosts.steps(3);
+    assert_has(&adopt(&hosts).unwrap_err().to_string(), "reports no files");
+}

@@ -1,0 +1,170 @@
+//! Remembers that the folder of a volume was missing or replaced. The volume then stays lost until an operator gives it contents.
+//!
+//! Files that appear there later may be half of a copy. No task may start with them, and no standby or backup may take them.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use serde::{Deserialize, Serialize};
+
+use super::Volumes;
+use crate::records;
+
+#[derive(Serialize, Deserialize)]
+struct LossRecord {
+    epoch: u64,
+}
+
+/// The folder that a volume had at the last look of this daemon.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct SeenFolder {
+    epoch: u64,
+    mount: u64,
+    /// The time of its creation. A new folder often gets the inode of a deleted one.
+    born: (i64, u32),
+}
+
+impl SeenFolder {
+    /// `None` if there is no folder, or if its file system stores no times of creation.
+    fn read(path: &Path, epoch: u64) -> Option<Self> {
+        let needed = StatxFlags::BTIME | StatxFlags::MNT_ID;
+        let found = statx(CWD, path, AtFlags::empty(), needed).ok()?;
+        StatxFlags::from_bits_retain(found.stx_mask)
+            .contains(needed)
+            .then_some(Self {
+                epoch,
+                mount: found.stx_mnt_id,
+                born: (found.stx_btime.tv_sec, found.stx_btime.tv_nsec),
+            })
+    }
+
+    /// A disk that an operator mounts has rules of its own.
+    fn replaces(self, earlier: Self) -> bool {
+        (self.epoch, self.mount) == (earlier.epoch, earlier.mount) && self.born != earlier.born
+    }
+}
+
+impl Volumes {
+    /// The record is outside of the folder of the volume, which an operator may replace. No volume has a name with a dot in front.
+    pub(super) fn loss_file(&self, name: &str) -> PathBuf {
+        self.root.join(".lost").join(name)
+    }
+
+    /// Whether the folder of this epoch was missing or replaced at some time. Call this inside of [`Self::alone`].
+    pub(super) fn was_lost(&self, name: &str, epoch: u64) -> Result<bool, String> {
+        if let Some(now) = SeenFolder::read(&self.path(name), epoch) {
+            let earlier = self.seen.lock().get(name).copied();
+            if earlier.is_some_and(|earlier| now.replaces(earlier)) {
+                self.note_loss(name, epoch);
+                return Ok(true);
+            }
+            self.seen.lock().insert(name.to_owned(), now);
+        }
+        self.has_loss_record(name, epoch)
+    }
+
+    /// Takes the present folder as that of a new epoch.
+    pub(super) fn remember_folder(&self, name: &str, epoch: u64) {
+        let now = SeenFolder::read(&self.path(name), epoch);
+        self.seen.lock().extend(now.map(|now| (name.to_owned(), now)));
+    }
+
+    fn has_loss_record(&self, name: &str, epoch: u64) -> Result<bool, String> {
+        let record = records::read_json::<LossRecord>(&self.loss_file(name)).map_err(|e| e.to_string())?;
+        Ok(record.is_some_and(|record| record.epoch == epoch))
+    }
+
+    /// Records that the folder of this epoch is missing. A link that leads nowhere only waits for its disk.
+    pub(super) fn note_loss(&self, name: &str, epoch: u64) {
+        if self.has_loss_record(name, epoch) == Ok(true) || self.path(name).ancestors().any(is_broken_link) {
+            return;
+        }
+        let file = self.loss_file(name);
+        let created = self.create_folder(&file.with_file_name(""));
+        if let Err(error) = created.and_then(|()| records::write_json(&file, &LossRecord { epoch })) {
+            tracing::warn!(volume = name, %error, "cannot write {}", file.display());
+        }
+    }
+
+    /// Ends a loss, because the volume gets other contents or is removed.
+    pub(crate) fn forget_loss(&self, name: &str) -> io::Result<()> {
+        self.seen.lock().remove(name);
+        let file = self.loss_file(name);
+        files::unless_missing(fs::remove_file(&file))?.map_or(Ok(()), |()| files::sync_parent(&file))
+    }
+}
+
+fn is_broken_link(path: &Path) -> bool {
+    path.is_symlink() && !path.exists()
+}
+
+#[cfg(test)]
+mod tests {
+    use agent_core::volume_upkeep::DataFolder;
+    use model::object::{VolumeClaim, VolumeRole};
+
+    use super::super::VolumeRecord;
+    use super::*;
+
+    #[test]
+    fn files_that_return_after_a_loss_wait_for_their_adoption() {
+        let record = VolumeRecord {
+            name: "data".into(),
+            ..VolumeRecord::default()
+        };
+        let claim = |epoch, role| {
+            let name = "data".into();
+            VolumeClaim { name, epoch, role }
+        };
+        for (gone, is_seen_by_task, is_link) in [
+            ("data", true, false),
+            ("data", false, false),
+            ("data/_data", true, false),
+            ("data/_data", false, false),
+            ("data/_data", true, true),
+        ] {
+            let dir = tempfile::tempdir().unwrap();
+            let volumes = Volumes::new(dir.path().to_owned());
+            let starts = |epoch, role| {
+                volumes
+                    .claim(&record, &claim(epoch, role), crate::clock::now())
+                    .is_ok()
+            };
+            assert!(starts(1, VolumeRole::Create));
+            fs::write(volumes.path("data").join("rows"), "1").unwrap();
+            let [gone, away, disk] = [gone, ".away", ".disk"].map(|path| dir.path().join(path));
+            fs::rename(&gone, &away).unwrap();
+            if is_link {
+                std::os::unix::fs::symlink(&disk, &gone).unwrap();
+            }
+            if is_seen_by_task {
+                assert!(!starts(1, VolumeRole::Home));
+            } else {
+                volumes.look_as_home(&claim(1, VolumeRole::Home));
+            }
+            fs::rename(&away, if is_link { &disk } else { &gone }).unwrap();
+            assert_eq!(starts(1, VolumeRole::Home), is_link, "{gone:?}");
+            assert_eq!(
+                volumes.look_as_home(&claim(1, VolumeRole::Home)).folder == DataFolder::Stray,
+                !is_link
+            );
+            assert!(
+                volumes.look("data").home().is_some(),
+                "after a promotion, the files become a diverged copy"
+            );
+            assert!(volumes.is_home("data"), "a prune spares the files");
+            assert!(starts(2, VolumeRole::Adopt) && starts(2, VolumeRole::Home));
+            assert!(volumes.path("data").join("rows").exists());
+
+            // Nobody looks between the removal and the copy. The clock of a file system has coarse steps.
+            let born = || SeenFolder::read(&volumes.path("data"), 2).unwrap().born;
+            let first = born();
+            while born() == first {
+                fs::remove_dir_all(volumes.path("data")).unwrap();
+                fs::create_dir(volumes.path("data")).unwrap();
+            }
+            assert!(!starts(2, VolumeRole::Home) && starts(3, VolumeRole::Adopt));
+        }
+    }
+}
