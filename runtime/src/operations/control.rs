@@ -314,7 +314,10 @@ impl Runtime {
     /// Deletes the changed files of an ended container. The log and the exit status of the container stay.
     pub fn trim(&self, id: &str) {
         let dir = self.dir(id);
-        for folder in [state_dir::changes_folder(&dir), dir.join("work")] {
+        let (changes, discarded) = (state_dir::changes_folder(&dir), dir.join("discarded"));
+        // Nobody may take over a part of the files.
+        let _ = fs::rename(&changes, &discarded);
+        for folder in [discarded, changes, dir.join("work")] {
             let _ = fs::remove_dir_all(folder);
         }
     }

@@ -814,6 +814,7 @@ impl Worker {
         crash::point("agent.mid_release");
         // The managers do not know of this end yet, as after the end of a lease.
         let may_continue = self.task.spec.life() == Life::Compose && self.task.desired.is_live();
+        let mut unneeded = Vec::new();
         for view in self.views() {
             let (context, name) = (self.context.clone(), view.runtime_id());
             context.release_volumes(&Described::of_task(&view), &name).await;
@@ -825,11 +826,15 @@ impl Worker {
             if is_unstarted {
                 self.remove_unstarted(&view).await;
             } else if !self.task.keeps_files && !keeps_files(&self.local) && !may_continue {
-                let _ = blocking(move || context.runtime.trim(&name)).await;
+                unneeded.push(name);
             }
         }
         self.context.remove_scratch(self.id).await;
         self.local.released = true;
+        // The successor need not wait until the files are deleted.
+        self.report();
+        let context = self.context.clone();
+        let _ = blocking(move || unneeded.iter().for_each(|name| context.runtime.trim(name))).await;
     }
 
     /// Restarts the task on this host, because no manager can be reached to replace it.
