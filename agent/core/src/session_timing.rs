@@ -25,6 +25,9 @@ pub const PAUSE_MAX: Duration = Duration::from_secs(8);
 /// the bound can always grow to at least this value.
 pub const PAUSE_ELECTION: Duration = Duration::from_millis(800);
 
+/// Longest period of heartbeats in a small cluster.
+const SMALL_PERIOD: Duration = Duration::from_secs(2);
+
 /// Time limit for the first attempt to connect to a manager.
 pub const CONNECT_FIRST: Duration = Duration::from_secs(1);
 /// Longest time limit for an attempt to connect to a manager, after several failures.
@@ -45,24 +48,24 @@ pub fn next_pause(pause: Duration, electing: bool, period: Option<Duration>) -> 
 /// Upper bound of the pause before this node connects to the leader that another manager named. It is zero in a small
 /// cluster, and a twentieth of the period of heartbeats in a large one. At most 2,000 nodes per second then reach the leader.
 pub fn hint_pause(period: Option<Duration>) -> Duration {
-    const SMALL: Duration = Duration::from_millis(2_000);
-    period.filter(|period| *period > SMALL).unwrap_or_default() / 20
+    period.filter(|period| *period > SMALL_PERIOD).unwrap_or_default() / 20
+}
+
+/// Upper bound of the pause after the end of a session. All nodes lose a leader at once, and more than about 600 handshakes
+/// a second would hold up the election and the first writes.
+pub fn first_pause(period: Duration) -> Duration {
+    if period > SMALL_PERIOD {
+        (period / 6).min(PAUSE_MAX)
+    } else {
+        PAUSE_FIRST
+    }
 }
 
 /// The order in which the agent of node `own` tries the managers. A manager on the same host comes first, because it
 /// needs no network and knows the leader. The `lost` manager, with which the last session ended, comes last, because
-/// its host may be down. The others follow in a fixed order that begins at a random manager; `share` is a random number
-/// from 0 to 1.
-pub fn manager_order(managers: &[NodeId], own: NodeId, lost: Option<NodeId>, share: f64) -> Vec<NodeId> {
-    #[allow(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        clippy::cast_precision_loss,
-        reason = "a share of a small number, rounded down"
-    )]
-    let first = (share * managers.len() as f64) as usize;
+/// its host may be down. The others keep their order, which begins with the likely winner of an election.
+pub fn manager_order(managers: &[NodeId], own: NodeId, lost: Option<NodeId>) -> Vec<NodeId> {
     let mut all = managers.to_vec();
-    all.rotate_left(first % managers.len().max(1));
     all.sort_by_key(|id| match *id {
         id if Some(id) == lost => 2,
         id if id == own => 0,
@@ -88,30 +91,24 @@ mod tests {
     fn the_manager_on_the_same_host_is_first_and_the_lost_one_last() {
         let ids = |ids: &[u128]| ids.iter().map(|id| NodeId(*id)).collect::<Vec<_>>();
         let all = ids(&[1, 2, 3]);
-        for (name, own, lost, share, wanted) in [
-            ("a worker with a small random number", 9, None, 0.0, [1, 2, 3]),
-            ("a worker with a large random number", 9, None, 0.99, [3, 1, 2]),
-            ("a worker with the largest random number", 9, None, 1.0, [1, 2, 3]),
-            ("a worker that lost manager 1", 9, Some(1), 0.0, [2, 3, 1]),
-            ("manager 2", 2, None, 0.0, [2, 1, 3]),
-            ("manager 2 that lost manager 1", 2, Some(1), 0.0, [2, 3, 1]),
-            ("manager 2 that lost itself", 2, Some(2), 0.0, [1, 3, 2]),
-            (
-                "the lost node is not a manager any more",
-                2,
-                Some(7),
-                0.5,
-                [2, 3, 1],
-            ),
+        for (name, own, lost, wanted) in [
+            ("a worker", 9, None, [1, 2, 3]),
+            ("a worker that lost manager 1", 9, Some(1), [2, 3, 1]),
+            ("manager 2", 2, None, [2, 1, 3]),
+            ("manager 2 that lost manager 1", 2, Some(1), [2, 3, 1]),
+            ("manager 2 that lost itself", 2, Some(2), [1, 3, 2]),
+            ("the lost node is not a manager any more", 2, Some(7), [2, 1, 3]),
         ] {
-            let got = manager_order(&all, NodeId(own), lost.map(NodeId), share);
+            let got = manager_order(&all, NodeId(own), lost.map(NodeId));
             assert_eq!(got, ids(&wanted), "{name}");
         }
-        assert_eq!(
-            manager_order(&[], NodeId(1), None, 0.5),
-            [],
-            "no manager is known"
-        );
+        assert_eq!(manager_order(&[], NodeId(1), None), [], "no manager is known");
+    }
+
+    #[test]
+    fn only_the_nodes_of_a_large_cluster_spread_their_return() {
+        let pauses = [1_500, 30_000, 500_000].map(|ms| first_pause(Duration::from_millis(ms)).as_millis());
+        assert_eq!(pauses, [100, 5_000, 8_000]);
     }
 
     #[test]

@@ -270,7 +270,7 @@ fn choose(keychain: &Keychain, round: &mut Vec<NodeId>, lost: Option<NodeId>) ->
         if round.is_empty() {
             let ids: Vec<NodeId> = managers.iter().map(|(id, _)| *id).collect();
             let own = keychain.identity()?.subject.node;
-            *round = session_timing::manager_order(&ids, own, lost, random_share());
+            *round = session_timing::manager_order(&ids, own, lost);
             round.reverse();
         }
         let id = round.pop()?;
@@ -420,12 +420,13 @@ async fn serve(
         )
         .into();
     }
-    search.pause = PAUSE_FIRST;
+    let period = Duration::from_nanos(first.heartbeat_ns);
+    search.pause = session_timing::first_pause(period);
     search.round.clear();
     search.failures = 0;
     search.failing_since = None;
     context.problem.send_replace(None);
-    search.period = Some(Duration::from_nanos(first.heartbeat_ns));
+    search.period = Some(period);
     network.keys.set_registered(true);
     context.contact.heard(sent);
     tracing::info!(manager = %manager.1, "registered with the manager");
@@ -450,7 +451,7 @@ async fn serve(
         () = context.usage.report_tasks(session.clone()) => "the reports about the resource use of tasks ended".into(),
         () = context.keeper.report(session.clone()) => "the reports about volumes ended".into(),
         () = context.usage.measure_node() => "the measurement of this node's resource use ended".into(),
-        () = acknowledge(session.clone(), applied.subscribe()) => "the acknowledgements of assignments ended".into(),
+        () = acknowledge(session.clone(), network, applied.subscribe()) => "the acknowledgements of assignments ended".into(),
         () = certificate::keep_valid(context, channel, certificate.subscribe()) => {
             "this node has no certificate any more".into()
         }
@@ -511,9 +512,10 @@ async fn take_assignments(
 
 /// Reports to the manager which assignments are in effect in the kernel. If a report fails, the manager continues
 /// without it after a time limit.
-async fn acknowledge(mut manager: ManagerSession, mut applied: watch::Receiver<u64>) {
+async fn acknowledge(mut manager: ManagerSession, network: &HostNetwork, mut applied: watch::Receiver<u64>) {
     while applied.changed().await.is_ok() {
         let number = *applied.borrow_and_update();
+        network.tasks.wait_for_old_flows().await;
         let request = w::AcknowledgeRequest {
             session: manager.session.clone(),
             number,

@@ -60,13 +60,32 @@ pub struct Applied {
     pub shadowed: BTreeSet<(Protocol, u16)>,
     /// Firewalls of the host that may drop packets of containers.
     pub blocking_firewalls: BTreeSet<BlockingFirewall>,
-    /// The running removals of tracked UDP flows that lead to an old backend or port.
+    /// The running removals of tracked UDP flows that lead to an old port.
     forgotten: Vec<Done>,
+    /// The same for old backends.
+    pub(crate) old_flows: Option<OldFlows>,
+}
+
+/// The running removal of the tracked UDP flows to old backends. Removals end in the order in which they began.
+#[derive(Debug)]
+pub struct OldFlows(Done);
+
+impl OldFlows {
+    /// Waits until no datagram reaches these backends any more.
+    ///
+    /// # Errors
+    /// [`NetError`] if the kernel does not list or remove its flows.
+    pub async fn removed(self) -> Result<(), NetError> {
+        self.0.await.map_err(|_| NetError::Gone)?
+    }
 }
 
 impl Applied {
-    /// Waits until the kernel has removed the tracked UDP flows to old backends.
+    /// Waits until the kernel has removed the tracked UDP flows to old ports and backends.
     pub(crate) async fn settled(mut self) -> Result<Self, NetError> {
+        if let Some(flows) = self.old_flows.take() {
+            flows.removed().await?;
+        }
         for forgotten in std::mem::take(&mut self.forgotten) {
             forgotten.await.map_err(|_| NetError::Gone)??;
         }
@@ -516,7 +535,7 @@ impl DataplaneWorker {
             plan::record(&mut self.elements, &part);
         }
         // This happens even if a later step fails and nobody waits for it.
-        done.forgotten.extend(self.conntrack.forget_backends(unused));
+        done.old_flows = self.conntrack.forget_backends(unused).map(OldFlows);
         let newly_silent = &wanted.silent - &self.silent;
         (self.lost_servers).extend(self.conntrack.forget_lost_servers(newly_silent));
         self.silent.clone_from(&wanted.silent);

@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -20,6 +21,11 @@ use crate::sys::netlink::Socket;
 
 /// Maximum number of requests that are answered with one read of the kernel's table.
 const REQUESTS_MAX: usize = 1024;
+/// Requests that the stop of one task brings at once. After more, the thread pauses, so that many tasks share the next read.
+const FEW_REQUESTS: usize = 2;
+/// That pause, as a multiple of the time for the last read, and its limit.
+const PAUSE: u32 = 4;
+const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Receives the result after the conntrack thread has finished a request.
 pub(crate) type Done = oneshot::Receiver<Result<(), NetError>>;
@@ -89,7 +95,11 @@ impl Conntrack {
             while let Ok(first) = queue.recv() {
                 let more = queue.try_iter().take(REQUESTS_MAX - 1);
                 let all: Vec<Request> = [first].into_iter().chain(more).collect();
+                let (began, is_busy) = (Instant::now(), all.len() > FEW_REQUESTS);
                 answer(&mut socket, all);
+                if is_busy {
+                    std::thread::sleep((began.elapsed() * PAUSE).min(PAUSE_MAX));
+                }
             }
         };
         let thread = std::thread::Builder::new().name("flows".into()).spawn(run);

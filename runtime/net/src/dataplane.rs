@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use crate::apply::{Applied, DataplaneWorker};
+use crate::apply::{Applied, DataplaneWorker, OldFlows};
 use crate::config::DataplaneConfig;
 use crate::conntrack::Conntrack;
 use crate::containers::{Containers, EndpointConfig};
@@ -258,7 +258,20 @@ impl Dataplane {
     ///
     /// # Errors [`NetError`] with the step that failed. Some changes may have been made; [`Dataplane::repair`] makes
     /// the other changes. An unreachable host is no error, but is reported in [`Applied::unreachable`].
-    pub async fn apply(&self, mut wanted: Wanted) -> Result<Applied, NetError> {
+    pub async fn apply(&self, wanted: Wanted) -> Result<Applied, NetError> {
+        let (mut applied, old_flows) = self.apply_to_new_flows(wanted).await?;
+        applied.old_flows = old_flows;
+        applied.settled().await
+    }
+
+    /// Like [`Dataplane::apply`], but returns while UDP flows may still lead to old backends. The search for them takes 10 ms or more.
+    ///
+    /// # Errors
+    /// Those of [`Dataplane::apply`].
+    pub async fn apply_to_new_flows(
+        &self,
+        mut wanted: Wanted,
+    ) -> Result<(Applied, Option<OldFlows>), NetError> {
         if !Self::has_ipv6() {
             wanted = wanted.without_ipv6();
         }
@@ -267,8 +280,10 @@ impl Dataplane {
             (self.names).run(move |names| names.set_zone(zone).map_err(failed_to("start the name server"))),
             (self.worker).run(move |worker| worker.apply(Arc::new(wanted)))
         );
-        let applied = applied?.settled().await?;
-        named.map(|()| applied)
+        let mut applied = applied?;
+        let old_flows = applied.old_flows.take();
+        let applied = applied.settled().await?;
+        named.map(|()| (applied, old_flows))
     }
 
     /// Compares the real state of the kernel with the last wanted state, and corrects the differences. The result

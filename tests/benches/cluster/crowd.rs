@@ -44,6 +44,8 @@ pub(crate) struct Crowd {
     served: Mutex<BTreeMap<NodeId, Instant>>,
     /// Hosts that are gone at the moment, and until when.
     pub(crate) away: watch::Sender<BTreeMap<NodeId, Instant>>,
+    /// Connections that the agents have opened to managers.
+    pub(crate) connections: AtomicUsize,
     /// Sessions that the agents have begun.
     pub(crate) sessions: AtomicUsize,
     /// Bytes of assignments that the agents have received.
@@ -156,7 +158,7 @@ async fn agent(crowd: Arc<Crowd>, mut host: Host, mut announced: watch::Receiver
             let managers = crowd.managers.lock().unwrap();
             if search.round.is_empty() {
                 let ids: Vec<NodeId> = managers.iter().map(|(id, _)| *id).collect();
-                search.round = session_timing::manager_order(&ids, node, lost, share());
+                search.round = session_timing::manager_order(&ids, node, lost);
                 search.round.reverse();
             }
             let next = search.round.pop().unwrap();
@@ -209,6 +211,7 @@ async fn serve(
         search.unreached += 1;
         return Err(Status::unavailable("cannot be reached"));
     };
+    crowd.connections.fetch_add(1, Ordering::Relaxed);
     let mut client = DispatcherClient::new(channel).max_decoding_message_size(8 << 20);
     let description = types::NodeDescription {
         hostname: format!("a{}", node.short()),
@@ -230,13 +233,15 @@ async fn serve(
         .message()
         .await?
         .ok_or_else(|| Status::unavailable("no session"))?;
+    let (session, period) = (first.session, Duration::from_nanos(first.heartbeat_ns));
     *search = Search {
-        period: Some(Duration::from_nanos(first.heartbeat_ns)),
+        pause: Some(session_timing::first_pause(period)),
+        period: Some(period),
         ..Search::default()
     };
     crowd.registered.lock().unwrap().insert(node, Instant::now());
+    *crowd.managers.lock().unwrap() = addresses_of(&first.managers);
     crowd.sessions.fetch_add(1, Ordering::Relaxed);
-    let (session, period) = (first.session, Duration::from_nanos(first.heartbeat_ns));
     let (updates, queued) = mpsc::unbounded_channel();
     let listening = async {
         while messages.message().await?.is_some() {}
@@ -361,6 +366,14 @@ fn react(task: &types::Task) -> Option<dispatch::TaskUpdate> {
     })
 }
 
+fn addresses_of(managers: &[types::Peer]) -> Vec<(NodeId, String)> {
+    Vec::from_iter(
+        managers
+            .iter()
+            .map(|p| (p.node_id.parse().unwrap(), p.address.clone())),
+    )
+}
+
 /// Joins so many workers and has them register. They end when the returned set is dropped.
 pub(crate) async fn crowd(daemons: &[Daemon], count: usize) -> (Arc<Crowd>, JoinSet<()>) {
     let mut files = getrlimit(Resource::Nofile);
@@ -370,16 +383,12 @@ pub(crate) async fn crowd(daemons: &[Daemon], count: usize) -> (Arc<Crowd>, Join
     let secret = token.rsplit('-').next().unwrap().to_owned();
     let leader = leader_of(daemons).await;
     let info = daemons[leader].info().await;
-    let managers = info
-        .known_managers
-        .iter()
-        .map(|p| (p.node_id.parse().unwrap(), p.address.clone()))
-        .collect();
     let crowd = Arc::new(Crowd {
-        managers: Mutex::new(managers),
+        managers: Mutex::new(addresses_of(&info.known_managers)),
         registered: Mutex::default(),
         served: Mutex::default(),
         away: watch::Sender::default(),
+        connections: AtomicUsize::new(0),
         sessions: AtomicUsize::new(0),
         received: AtomicUsize::new(0),
     });

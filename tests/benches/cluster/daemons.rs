@@ -123,6 +123,13 @@ impl Daemon {
         kib_as_mb(&format!("/proc/{}/status", self.child.id()), "VmHWM:")
     }
 
+    /// The CPU time of all threads since the start, in seconds.
+    pub(crate) fn cpu_s(&self) -> f64 {
+        let text = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap();
+        let ticks = text.rsplit_once(") ").unwrap().1.split(' ').skip(11).take(2);
+        ticks.map(|count| count.parse::<f64>().unwrap()).sum::<f64>() / 100.0
+    }
+
     /// The number of open file descriptors, and its limit.
     pub(crate) fn files(&self) -> (f64, f64) {
         let open = std::fs::read_dir(format!("/proc/{}/fd", self.child.id())).unwrap();

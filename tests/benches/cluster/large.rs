@@ -184,10 +184,14 @@ async fn fail_over(
     size: Size,
     figures: &mut Figures,
 ) -> Result<Duration, String> {
-    let mut client = daemons[(leader + 1) % daemons.len()].control().await;
-    let counts = || [&crowd.received, &crowd.sessions].map(|count| count.load(Ordering::Relaxed));
+    // The killed manager stays down while the others are asked.
+    daemons.swap(0, leader);
+    let mut client = daemons[1].control().await;
+    let counts =
+        || [&crowd.received, &crowd.sessions, &crowd.connections].map(|count| count.load(Ordering::Relaxed));
+    let cpu_before = Vec::from_iter(daemons.iter().map(Daemon::cpu_s));
     let (before, cpu, killed) = (counts(), CpuTime::now(), Instant::now());
-    daemons[leader].kill();
+    daemons[0].kill();
     let mut attempt = 0;
     while let Err(status) = client.create(config(format!("after{attempt}"))).await {
         if killed.elapsed() > LIMIT {
@@ -208,20 +212,21 @@ async fn fail_over(
         tokio::time::sleep(LOOK_EVERY).await;
     };
     let (busy, after, took) = (cpu.busy_since(), counts(), served.max(written));
-    // The killed manager stays down while the others are asked.
-    daemons.swap(0, leader);
-    let rss = daemons[1 + leader_of(&daemons[1..]).await].rss_mb();
+    let next = 1 + leader_of(&daemons[1..]).await;
+    let (peak, own_cpu) = (daemons[next].peak_mb(), daemons[next].cpu_s() - cpu_before[next]);
     daemons[0].restart();
     println!(
-        "  leader killed: a write after {written:.1?}, all agents served after {served:.1?}, in {} sessions and {:.0} MB; \
-         CPUs {busy:.0} % busy; new leader {rss:.0} MB",
+        "  leader killed: a write after {written:.1?}, all agents served after {served:.1?}, in {} connections, {} sessions and {:.0} MB; \
+         CPUs {busy:.0} % busy; new leader {own_cpu:.1} s of CPU time, at most {peak:.0} MB",
+        after[2] - before[2],
         after[1] - before[1],
         (after[0] - before[0]) as f64 / 1e6
     );
     figures.extend([
         ("failover_s", took.as_secs_f64()),
         ("failover_write_s", written.as_secs_f64()),
-        ("new_leader_rss_mb", rss),
+        ("new_leader_peak_mb", peak),
+        ("new_leader_cpu_s", own_cpu),
     ]);
     Ok(took)
 }

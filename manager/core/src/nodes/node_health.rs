@@ -39,15 +39,23 @@ pub const DOWN_BATCH_MAX: usize = 256;
 /// Longest time in which a new leader places no tasks because few nodes have registered. Otherwise, the first
 /// registered nodes would get all tasks.
 pub const SETTLE_MAX: Duration = Duration::from_secs(3);
-/// Interval in which a new leader counts the nodes that have registered.
-pub const CROWD_LOOK: Duration = Duration::from_millis(500);
+/// Interval in which a new leader counts the nodes that have registered. It outlasts the first plan of a large cluster.
+pub const CROWD_LOOK: Duration = Duration::from_secs(2);
 /// Number of registrations in one [`CROWD_LOOK`] that make a crowd. Failed heartbeats alone bring half as many.
-const CROWD_MIN: usize = 100;
+const CROWD_MIN: usize = 400;
+/// The leader of a cluster with up to so many nodes calls them at once.
+const CALLED_AT_ONCE: usize = 1_000;
 
 /// Whether a new leader waits another [`CROWD_LOOK`] before it calls the nodes. `arrived` is the number of registrations in the last
 /// one, if there was one. Nodes whose connection broke come by themselves, and a call would cost each of them one more TLS handshake.
 pub fn waits_for_crowd(nodes: usize, arrived: Option<usize>) -> bool {
-    nodes > 10 * CROWD_MIN && arrived.is_none_or(|arrived| arrived >= CROWD_MIN)
+    nodes > CALLED_AT_ONCE && arrived.is_none_or(|arrived| arrived >= CROWD_MIN)
+}
+
+/// Pause between two checks of all nodes while they register, so that these checks take the same small share of a CPU in any cluster.
+pub fn check_pause(nodes: usize) -> Duration {
+    const FOR_EACH: Duration = Duration::from_micros(200);
+    FOR_EACH * u32::try_from(nodes).unwrap_or(u32::MAX)
 }
 
 /// Time between two heartbeats of a node. It is the configured time, or longer in large clusters, so that all nodes
@@ -665,8 +673,8 @@ mod tests {
         for (name, nodes, arrived, waits) in [
             ("a small cluster", 1_000, None, false),
             ("a large cluster, before the first count", 1_001, None, true),
-            ("a crowd registers", 1_001, Some(100), true),
-            ("the crowd has passed", 1_001, Some(99), false),
+            ("a crowd registers", 1_001, Some(400), true),
+            ("the crowd has passed", 1_001, Some(399), false),
             ("no node has noticed the change", 10_000, Some(0), false),
         ] {
             assert_eq!(waits_for_crowd(nodes, arrived), waits, "{name}");

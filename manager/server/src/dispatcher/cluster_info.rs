@@ -1,6 +1,7 @@
 //! Data about the cluster that every node gets in addition to its tasks: managers, certificate authorities, the
 //! role of the node and the volumes that it adopts.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,9 +56,11 @@ impl NodeInfo {
     }
 }
 
-/// Returns all managers with their addresses.
+/// Returns all managers with their addresses, in the order in which they ask for votes if their logs are equal.
 pub(crate) fn managers(state: &State) -> Vec<types::Peer> {
-    (state.managers())
+    let mut all = Vec::from_iter(state.managers());
+    all.sort_by_key(|n| Reverse(n.identity.raft_id));
+    (all.into_iter())
         .map(|n| types::Peer {
             node_id: n.id.to_string(),
             address: n.description.address.clone(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_core::nodes::node_health::HeartbeatMonitor;
+use manager_core::nodes::node_health::{HeartbeatMonitor, check_pause};
 use manager_core::{Action, Txn};
 use model::Timestamp;
 use model::object::Key;
@@ -68,7 +68,8 @@ async fn lead(sessions: &Sessions, mut agent_is_starting: watch::Receiver<bool>)
 /// register within seconds.
 async fn registration(sessions: &Sessions) {
     sessions.health_changed.notified().await;
-    tokio::time::sleep(CHECK_EVERY).await;
+    let pause = check_pause(sessions.log.read().node_count());
+    tokio::time::sleep(pause.max(CHECK_EVERY)).await;
 }
 
 async fn quorum_is_late(log: &Log) {

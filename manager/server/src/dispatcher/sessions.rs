@@ -264,7 +264,8 @@ impl Sessions {
     ) -> NodeStream<wire::SessionMessage> {
         let id = format!("{:032x}", RandomIds.next_id());
         let (messages, stream) = node_stream::queue(MESSAGES_QUEUED);
-        let info = NodeInfo::new(state, node, &self.current_cluster_info());
+        let cluster = self.current_cluster_info();
+        let info = NodeInfo::new(state, node, &cluster);
         let mut nodes = self.nodes();
         // The state is read under the lock, so that `send_duties` finds this session for each later change.
         let duties = replication::assignments(&self.log.read(), node);
@@ -275,7 +276,7 @@ impl Sessions {
         };
         // The channel is new and has room.
         let _ = messages.try_send(Ok(Box::new(first)));
-        nodes.informed = None;
+        nodes.informed.take_if(|known| *known != (state.index(), cluster));
         nodes.watch.register(node, id.clone(), heartbeat, self.uptime());
         let session = NodeSession {
             id,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use manager_core::nodes::node_health::UnregisteredNodes;
+use manager_core::nodes::node_health::{UnregisteredNodes, check_pause};
 use manager_core::plan::plan_within;
 use manager_core::{Dirty, PlanLimits};
 use model::{ServiceId, Timestamp};
@@ -66,6 +66,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
     let mut limits = PlanLimits::default();
     let mut unregistered = UnregisteredNodes::default();
     let (mut checked, mut check_at) = (Timestamp(0), Some(Timestamp(0)));
+    let pause = || check_pause(log.read().node_count()).max(CHECK_EVERY);
     loop {
         if dirty.is_empty() {
             tokio::select! {
@@ -74,7 +75,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
                     None => return,
                 },
                 // This fails only when the dispatcher is dropped, and then the log is closed as well.
-                _ = registrations.changed(), if check_at.is_none() => check_at = Some(checked + CHECK_EVERY),
+                _ = registrations.changed(), if check_at.is_none() => check_at = Some(checked + pause()),
                 () = sleep_until(check_at, sessions.uptime()) => {}
                 () = sleep_until(unregistered.settles_at, sessions.uptime()) => {}
                 () = sleep_until(timers.values().min().copied(), log.now()) => {}
@@ -84,7 +85,7 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions) {
         // A node may also have registered while the loop woke up for another reason.
         if registrations.has_changed().unwrap_or(false) {
             registrations.mark_unchanged();
-            check_at.get_or_insert(checked + CHECK_EVERY);
+            check_at.get_or_insert(checked + pause());
         }
         let uptime = sessions.uptime();
         if [check_at, unregistered.settles_at]
