@@ -198,7 +198,7 @@ fn main() {
     let mut engines = vec![Engine::start(
         &own,
         2377,
-        Command::new(env!("CARGO_BIN_EXE_rswarm"))
+        Command::new(std::env::var_os("RSWARM").unwrap_or(env!("CARGO_BIN_EXE_rswarm").into()))
             .arg("--socket")
             .arg(own.join("socket"))
             .arg("daemon")

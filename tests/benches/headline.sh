@@ -7,7 +7,7 @@
 #   bash tests/benches/headline.sh ingress render-ingress                the same for the routes
 #
 # Each part keeps its results in target/bench/headline/PART.json. A figure that a part did not deliver is shown as not measured.
-#   RSWARM=PATH   measures this program in the parts `rswarm`, `pods` and `ingress`; the first two then build nothing
+#   RSWARM=PATH   measures this program in each part that has a daemon; `rswarm` and `pods` then build nothing
 #   NOMAD=PATH    names Nomad, if it is not on the PATH
 #   CNI=FOLDER    names the CNI plugins for Kubernetes, if they are not in /usr/lib/cni
 #   LONG=1        gives the comparisons more rounds
@@ -28,6 +28,7 @@ declare -A BENCHES=(
     [starts]="scale"
     [runtime]="runtime"
     [engine]="engine"
+    [pull]="image pull"
     [writes]="cluster --only writes"
     [network]="network --only overlay,encrypted,vip,reach,rolling"
     [silent]="network --only silent"
@@ -37,7 +38,7 @@ declare -A BENCHES=(
     [failover]="cluster --only failover"
     [ingress]="ingress"
 )
-OWN_PARTS=(starts runtime engine writes network silent scheduler nodes agents failover)
+OWN_PARTS=(starts runtime engine pull writes network silent scheduler nodes agents failover)
 PARTS=("${SYSTEMS[@]}" "${ONE_NODE[@]}" "${OWN_PARTS[@]}" ingress)
 STEPS=(build "${PARTS[@]}" render render-peers render-pods render-ingress goals)
 # Seconds after which a part is ended.

@@ -2,7 +2,7 @@
 //!
 //! `cargo bench --bench image` prints one JSON object at the end; each figure is the median of rounds, and ratios are of one run.
 //! Needs root, `docker-registry`, and for the ratios `dockerd` (Debian: docker-registry, docker.io). A command `docker` of version
-//! 23 or newer also needs buildx.
+//! 23 or newer also needs buildx. `-- pull` ends after the pulls, which need no buildx.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -236,6 +236,10 @@ fn main() {
     if docker.is_some() {
         figures["pull_of_docker"] = json!(median(ours) / median(theirs));
         docked(&["pull", "-q", NAME]);
+    }
+
+    if std::env::args().any(|word| word == "pull") {
+        return println!("{figures}");
     }
 
     dockerfile(0);

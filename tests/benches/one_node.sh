@@ -21,6 +21,10 @@ system=${2:-}
 
 HOSTS=(1)
 PODS=50
+NODE_PORT=30080
+# Clients of an update, and the requests of each in a second.
+CLIENTS=4
+RATE=25
 # No round begins after ROUNDS_SECONDS.
 ROUNDS=3
 ROUNDS_SECONDS=120
@@ -53,8 +57,9 @@ END
     tar -cf ../task.tar manifest.json config.json layer.tar
 )
 
-# Prints the manifests. The mark in the command line tells their versions apart: MARK.
+# Prints the manifests. The mark in the command line tells their versions apart: MARK [serving].
 manifests() {
+    local probe='readinessProbe: {httpGet: {path: /etc/hosts, port: 8080}, periodSeconds: 1}'
     cat <<END
 apiVersion: apps/v1
 kind: Deployment
@@ -69,13 +74,15 @@ spec:
         - name: web
           image: localhost/task:1
           command: [/bin/busybox, httpd, -r, $1, -f, -p, "8080"]
+          ${2:+$probe}
 ---
 apiVersion: v1
 kind: Service
 metadata: {name: web}
 spec:
   selector: {app: web}
-  ports: [{port: 80, targetPort: 8080}]
+  ${2:+type: NodePort}
+  ports: [{port: 80, targetPort: 8080${2:+, nodePort: $NODE_PORT}}]
 END
 }
 
@@ -85,10 +92,10 @@ servers_are() { [ "$(pgrep -cf "^/bin/busybox httpd -r $2 ")" = "$1" ]; }
 # Prints the ticks in which the CPUs of the machine were busy, and those in which they were idle.
 cpu_ticks() { awk '$1 == "cpu" { print $2 + $3 + $4 + $7 + $8, $5 + $6 }' /proc/stat; }
 
-# Reports the time of a deploy, and how busy the CPUs were in per cent. Sets `began`: MEASURE MARK.
+# Reports the time of a deploy, and how busy the CPUs were in per cent. Sets `began`: MEASURE MARK [serving].
 timed_apply() {
     local ticks
-    manifests "$2" >"$work/web.yaml"
+    manifests "${@:2}" >"$work/web.yaml"
     # The kernel and the orchestrator clear up after the last step in their own time.
     sleep 5
     ticks=$(cpu_ticks)
@@ -105,8 +112,33 @@ one_round() {
     explain "$began"
     timed_apply update_50 new
     await servers_are 0 old
+    remove_pods
+}
+
+remove_pods() {
     delete "$work/web.yaml" >>"$work/log-client" 2>&1
     await servers_are 0 new
+}
+
+# An update while clients send requests, each in a new connection. They go on until the last old pod has ended.
+serving_round() {
+    local began url client clients=()
+    url=http://$(address 1):$NODE_PORT/etc/hosts
+    timed_apply serving_ready_50 old serving
+    await request 1 "$url"
+    for ((client = 0; client < CLIENTS; client++)); do
+        become 1 curl --silent --max-time 5 --rate "$RATE/s" --write-out '%{stderr}%{exitcode} %{http_code}\n' \
+            "$url?[1-$((RATE * PATIENCE))]" >/dev/null 2>"$work/answers-$client" &
+        clients+=($!)
+    done
+    timed_apply serving_update_50 new serving
+    await servers_are 0 old
+    # A request that hangs counts only after its time limit.
+    sleep 5
+    kill "${clients[@]}"
+    report requests "$(awk 'NF == 2 { n++ } END { print n }' "$work"/answers-*)"
+    report lost_requests "$(awk 'NF == 2 && $0 != "0 200" { n++ } END { print n + 0 }' "$work"/answers-*)"
+    remove_pods
 }
 
 measure() {
@@ -116,6 +148,7 @@ measure() {
     sleep "$IDLE"
     report idle_memory "$(mib_each "$(memory_kib)" 1)"
     rounds one_round
+    rounds serving_round
 }
 
 found=$(version) || { echo "$system is not installed: not measured" >&2; exit 0; }

@@ -4,7 +4,7 @@
 # A row with a short `headline` also stands in the README and the chart.
 def compared_rows: [
   {measure: "scale_51", unit: "s", headline: "Scale a service from 0 to 51 tasks",
-   what: "scale a service from 0 to 51 tasks", goal: {peer: "best", share: (1 / 25)},
+   what: "scale a service from 0 to 51 tasks", goal: {peer: "nomad", share: (1 / 25)},
    method: "from the command until the last task runs"},
   {measure: "update_10", unit: "s", headline: "Update 10 tasks, default settings",
    what: "update 10 tasks", goal: {peer: "docker", share: 0.4},
@@ -32,7 +32,8 @@ def compared_rows: [
 # Figures of one_node.sh. A goal bounds rswarm's share of the figure of Kubernetes.
 def pod_rows: [
   {measure: "ready_50", unit: "s", what: "Deploy 50 pods, until all are ready", share: (1 / 20)},
-  {measure: "update_50", unit: "s", what: "Rolling update of 50 pods, without clients", share: (1 / 10)},
+  {measure: "update_50", unit: "s", what: "Rolling update of 50 pods, without a probe or clients", share: (1 / 25)},
+  {measure: "serving_update_50", unit: "s", what: "The same with a readiness probe and clients", share: (1 / 25)},
   {measure: "idle_memory", unit: "MiB", what: "Memory of the idle node", share: (1 / 20)}
 ];
 
@@ -41,6 +42,8 @@ def pod_rows: [
 def daily_rows: [
   {part: "network", field: "rolling_failed_requests", unit: "", goal: {most: 0},
    what: "failed requests during 20 rolling updates", method: "clients on three hosts; both update orders, a health check and `--update-monitor 0s`"},
+  {part: "pull", field: "pull_of_docker", unit: "×", goal: {most: (1 / 3)},
+   what: "pull of an image, compared with Docker", method: "500 MiB of real files in three layers, from a registry on the same host"},
   {part: "starts", field: "replaced_ms", unit: "ms", goal: {most: 100},
    what: "container killed → its replacement runs", method: "`--restart-delay 0s`"},
   {part: "network", field: "running_to_reachable_ms", unit: "ms", goal: {most: 50},
@@ -78,7 +81,7 @@ def sections: [
      what: "durable write, compared with an `fdatasync`", method: "one manager, one writer, the same disk"},
     {part: "writes", field: "writers64_over_1", unit: "×", goal: {least: 10},
      what: "writes per second of 64 writers, compared with one", method: "one manager; the writers share its CPUs"},
-    {part: "failover", field: "failover_p95_s", unit: "s", goal: {most: 3},
+    {part: "failover", field: "failover_p95_s", unit: "s", goal: {most: 0.05},
      what: "leader killed → next write, 95th percentile", method: "three managers, 20 losses; one write waits for the new leader"},
     {part: "failover", field: "failover_stopped_p95_s", unit: "s", goal: {most: 3},
      what: "leader stopped in order → next write, 95th percentile", method: "the same, with `SIGTERM`"},
@@ -89,8 +92,12 @@ def sections: [
      what: "the same with 2,500 agents and 50,000 tasks", method: "the same"},
     {part: "agents", field: "large_failover_s", unit: "s", goal: {most: 10},
      what: "the same with {large_agents} agents and {large_tasks} tasks", method: "the same"},
+    {part: "agents", field: "large_new_leader_cpu_s", unit: "s", goal: {most: 4},
+     what: "CPU time of the new leader for that", method: "all its threads"},
+    {part: "agents", field: "large_new_leader_peak_mb", unit: "MiB", goal: {most: 400},
+     what: "memory of the new leader", method: "peak of its resident memory"},
     {part: "agents", field: "large_leader_peak_mb", unit: "MiB", goal: {most: 400},
-     what: "memory of that leader", method: "peak of its resident memory"},
+     what: "memory of the first leader, which has started all tasks", method: "the same"},
     {part: "scheduler", field: "placements_per_s_1k_100k", unit: "/s", goal: {least: 200000},
      what: "placements with 1,000 nodes and 100,000 tasks", method: "the planner alone; constraints, reservations and a spread"},
     {part: "nodes", field: "large_placements_per_s", unit: "/s",

@@ -29,6 +29,7 @@ def headline_pods: (["the same manifests on one node", pod_columns] | head), (po
 
 def pods:
   def peer($measure; $unit): figure("kubernetes"; $measure) | quantity($unit);
+  def lost($part): [rounds($part; "lost_requests", "requests") | add | with_commas] | join(" of ");
   "## Compared with Kubernetes",
   "",
   "Both get [one node and the same manifests](reference/benchmarks.md#how-kubernetes-is-compared). A figure is a median.",
@@ -38,7 +39,8 @@ def pods:
   "",
   (select(figure("kubernetes"; "update_50"))
     | "Kubernetes had created and scheduled all pods after \(peer("scheduled_50"; "s")); the rest is the work of its node.",
-      "It kept the CPUs busy for \(peer("ready_50_busy"; "%")) of the deploy and \(peer("update_50_busy"; "%")) of the update."),
+      "It kept the CPUs busy for \(peer("ready_50_busy"; "%")) of the deploy and \(peer("update_50_busy"; "%")) of the update.",
+      "The clients of all rounds lost \(lost("pods")) requests with rswarm, and \(lost("kubernetes")) with Kubernetes."),
   origin;
 
 def table($rows):

@@ -58,7 +58,7 @@ impl Site {
 
     /// `mount` gets the folder for the volumes of each worker, before its daemon starts.
     pub(crate) fn with_disks(mount: impl Fn(&Path)) -> Self {
-        let program = std::env::var_os("RSWARM").map_or(env!("CARGO_BIN_EXE_rswarm").into(), PathBuf::from);
+        let program = crate::bed::program();
         let bed = Bed {
             hosts: Hosts::without_daemons(&program, 3, "info,openraft=error").unwrap(),
         };

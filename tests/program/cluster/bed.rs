@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use hosts::{CommandOutput, Host, Hosts};
@@ -114,10 +114,16 @@ pub(crate) fn is<T: PartialEq + std::fmt::Debug>(got: T, want: T) -> Result<(), 
     }
 }
 
+/// The program that cargo has built. For a bench, the variable `RSWARM` may name another one.
+pub(crate) fn program() -> PathBuf {
+    let named = std::env::var_os("RSWARM").filter(|_| std::env::args().any(|word| word == "--bench"));
+    named.map_or(env!("CARGO_BIN_EXE_rswarm").into(), Into::into)
+}
+
 impl Bed {
     /// Hosts whose daemons run and are in no cluster.
     pub(crate) fn hosts(count: u8) -> Result<Self, Failed> {
-        let hosts = Hosts::make(Path::new(env!("CARGO_BIN_EXE_rswarm")), count, LOG)?;
+        let hosts = Hosts::make(&program(), count, LOG)?;
         Ok(Self { hosts })
     }
 
