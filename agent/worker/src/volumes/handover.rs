@@ -200,7 +200,8 @@ impl Volumes {
         self.alone(name, || {
             // A round that has read an empty mount point must not become a moment.
             self.check_disks(name)?;
-            let home = self.claimed(name)?.filter(|home| home.epoch == epoch);
+            let is_lost = self.was_lost(name, epoch)?;
+            let home = self.claimed(name)?.filter(|home| home.epoch == epoch && !is_lost);
             let mut home = home.ok_or("its folder was removed or replaced in the meantime")?;
             let was_sealed = home.seal.is_some();
             change(&mut home);

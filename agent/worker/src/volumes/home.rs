@@ -275,11 +275,14 @@ impl Volumes {
     /// Whether this home has lost the folder of a claim. This records a new loss. Blocks.
     pub(crate) fn has_lost(&self, claim: &VolumeClaim) -> bool {
         let (name, epoch) = (&claim.name, claim.epoch);
+        if self.why_disk_is_missing(name).is_some() {
+            return false;
+        }
         self.alone(name, || {
             let has_lost = self
                 .folder(name, epoch)
                 .is_ok_and(|folder| is_lost(folder, claim));
-            if has_lost && self.why_disk_is_missing(name).is_none() {
+            if has_lost {
                 self.note_loss(name, epoch);
             }
             has_lost
@@ -289,8 +292,12 @@ impl Volumes {
     /// Like [`Self::look`], on the home. There, the files in the place of a lost folder have no epoch. Blocks.
     pub(crate) fn look_as_home(&self, claim: &VolumeClaim) -> LocalVolume {
         let mut local = self.look(&claim.name);
-        if !local.has_broken_disk && self.has_lost(claim) && local.home().is_some() {
-            local.folder = DataFolder::Stray;
+        if self.has_lost(claim) && local.home().is_some() {
+            local.folder = if is_empty(&self.path(&claim.name)) {
+                DataFolder::Missing
+            } else {
+                DataFolder::Stray
+            };
         }
         local
     }

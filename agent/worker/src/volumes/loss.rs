@@ -5,7 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::fs::{AtFlags, CWD, StatxFlags, statvfs, statx};
 use serde::{Deserialize, Serialize};
 
 use super::Volumes;
@@ -20,7 +20,8 @@ struct LossRecord {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SeenFolder {
     epoch: u64,
-    mount: u64,
+    /// The IDs of its mount, which the kernel gives out again, and of the file system above it.
+    disk: (u64, u64),
     /// The time of its creation. A new folder often gets the inode of a deleted one.
     born: (i64, u32),
 }
@@ -34,14 +35,14 @@ impl SeenFolder {
             .contains(needed)
             .then_some(Self {
                 epoch,
-                mount: found.stx_mnt_id,
+                disk: (found.stx_mnt_id, statvfs(path.parent()?).ok()?.f_fsid),
                 born: (found.stx_btime.tv_sec, found.stx_btime.tv_nsec),
             })
     }
 
     /// A disk that an operator mounts has rules of its own.
     fn replaces(self, earlier: Self) -> bool {
-        (self.epoch, self.mount) == (earlier.epoch, earlier.mount) && self.born != earlier.born
+        (self.epoch, self.disk) == (earlier.epoch, earlier.disk) && self.born != earlier.born
     }
 }
 
@@ -164,6 +165,14 @@ mod tests {
                 fs::remove_dir_all(volumes.path("data")).unwrap();
                 fs::create_dir(volumes.path("data")).unwrap();
             }
+            assert_eq!(
+                volumes.look_as_home(&claim(2, VolumeRole::Home)).folder,
+                DataFolder::Missing
+            );
+            let (epoch, at) = (2, crate::clock::now());
+            volumes
+                .note_moment("data", model::object::Moment { epoch, at })
+                .unwrap_err();
             assert!(!starts(2, VolumeRole::Home) && starts(3, VolumeRole::Adopt));
         }
     }

@@ -151,7 +151,8 @@ mod tests {
             };
             let claim = |role| {
                 let (name, epoch) = ("data".into(), 1);
-                volumes.claim(&record, &VolumeClaim { name, epoch, role }, crate::clock::now())
+                let restarted = Volumes::new(dir.path().to_owned());
+                restarted.claim(&record, &VolumeClaim { name, epoch, role }, crate::clock::now())
             };
             claim(VolumeRole::Create).unwrap();
             // This is what a copy of the disk has.

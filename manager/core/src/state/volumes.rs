@@ -342,18 +342,17 @@ pub(crate) fn record_use(scratch: &mut Scratch, service: ServiceId) {
                 used.upkeep.origin.take_if(|_| role == VolumeRole::Home);
                 scratch.put(Object::Volume(Arc::new(used)));
             }
-            withdraw_first_claims(scratch, &claim.name);
+            if let Some(home) = task.node.filter(|_| started.is_some()) {
+                withdraw_first_claims(scratch, home, claim);
+            }
         }
     }
 }
 
 /// Takes from all tasks the right to make the folder of a volume that has one. A host with an old disk image gets its tasks a second time.
-fn withdraw_first_claims(scratch: &mut Scratch, name: &str) {
-    let made = scratch.volume(name).filter(|v| v.role == VolumeRole::Home);
-    let Some((Some(home), epoch)) = made.map(|v| (v.home, v.epoch)) else {
-        return;
-    };
-    let is_first = |c: &VolumeClaim| c.name == name && c.epoch == epoch && c.role != VolumeRole::Home;
+fn withdraw_first_claims(scratch: &mut Scratch, home: NodeId, used: &VolumeClaim) {
+    let VolumeClaim { name, epoch, .. } = used;
+    let is_first = |c: &VolumeClaim| (&c.name, &c.epoch) == (name, epoch) && c.role != VolumeRole::Home;
     let tasks = tasks_on_node_with(scratch, home, name).filter(|t| t.volumes.iter().any(is_first));
     for id in Vec::from_iter(tasks.map(|t| t.id)) {
         scratch.edit_task(id, |task| {

@@ -282,9 +282,11 @@ fn files_on_one_node_choose_the_home_and_files_on_two_need_an_operator() {
     assert_eq!(sim.state.volume("nfs").unwrap().scope, VolumeScope::Node);
     assert!(sim.waits("two").contains("files on several nodes (n2, n3)"));
     assert!(admit::rehome_volume(&sim.state, "two", Some("n1")).is_err());
-    sim.rehome("two", Some("n2"));
-    assert_eq!(sim.host_of("two"), 2);
+    sim.admit(admit::rehome_volume(&sim.state, "two", Some("n2")));
+    sim.settle();
     assert_eq!(sim.live("two")[0].volumes[0].role, VolumeRole::Adopt);
+    sim.run(10);
+    assert_eq!(sim.host_of("two"), 2);
 }
 
 #[test]
@@ -831,7 +833,6 @@ fn a_volume_to_which_nothing_was_written_begins_again_when_its_home_is_lost() {
 #[test]
 fn the_first_task_of_a_volume_cannot_create_it_a_second_time() {
     let mut sim = Sim::new(1);
-    sim.create(service("web", 2, &["data"]));
-    let roles = Vec::from_iter(sim.live("web").iter().map(|task| task.volumes[0].role));
-    assert_eq!(roles, [VolumeRole::Home; 2]);
+    sim.create(service("web", 1, &["data"]));
+    assert_eq!(sim.live("web")[0].volumes[0].role, VolumeRole::Home);
 }

@@ -42,6 +42,7 @@ impl Worker {
             let look = move || ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().any(is_connected);
             blocking(look).await.map_err(String::from)
         } else {
+            // The answer comes after the removal of the UDP flows to this task, so the stop waits for that too.
             let any = self.context.network.is_connected(&self.task).await;
             any.map_err(causes::chain)
         };
