@@ -35,8 +35,8 @@ def systems($rows):
 
 # A sentence for an old Docker, or nothing. Debian 12 has Docker 20.10.
 def docker_note:
-  part("docker").version // empty | split(".") | select(.[0] | tonumber < 25)
-  | "Docker \(.[0]).\(.[1]) is old, and newer releases may be faster.";
+  part("docker").version // empty | split(".") | select(.[0] | tonumber < 29)
+  | "Docker 29 may be faster than Docker \(.[0]).\(.[1]).";
 
 # The machine of all parts. Figures of several machines must not stand in one table.
 def machine:
