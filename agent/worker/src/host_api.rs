@@ -63,7 +63,7 @@ const COPIES_MAX: usize = 16;
 const HANGING_COPIES_MAX: usize = 256;
 /// Maximum number of builds at the same time. Each one runs several commands, and each command needs a CPU.
 const BUILDS_MAX: usize = 8;
-/// Maximum number of logs that clients read at the same time. Each one has an open file and up to 1 MiB of lines in memory.
+/// Maximum number of logs that clients read at the same time. Each one has a few open files and up to 1 MiB of lines in memory.
 const READERS_MAX: usize = 1024;
 
 pub(crate) type Events<T> = ReceiverStream<Result<T, Status>>;

@@ -204,6 +204,8 @@ fn watch(plan: LaunchPlan, mut child: Child, caller: UnixStream) -> i32 {
             format!("cannot keep the variables in memory: {e}"),
         );
     }
+    // Whoever learns of the start finds a log to open.
+    let mut writer = LogWriter::open(&plan.dir, plan.log);
     let lease = LeaseWatch::begin(&plan.dir);
     let running = RunningProcesses {
         boot: state_dir::boot_id(),
@@ -227,10 +229,7 @@ fn watch(plan: LaunchPlan, mut child: Child, caller: UnixStream) -> i32 {
     }
     answer(&caller, Ok(&running));
     drop(caller);
-    let LaunchPlan {
-        dir, cgroups, log, ..
-    } = plan;
-    let mut writer = LogWriter::open(&dir, log);
+    let LaunchPlan { dir, cgroups, .. } = plan;
     let status = pump(&child, &cgroups, &mut writer, &mut clients, lease);
     let (code, signal) = sys::decode(status);
     let exit = ExitStatus {

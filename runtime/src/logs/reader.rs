@@ -28,6 +28,8 @@ const JOINED_MAX: usize = 1 << 20;
 const TAIL_GUESS: u64 = 2 << 10;
 /// Maximum number of missing files between two files of a log. A rotation renames one after the other, so it leaves a gap for a moment.
 const GAP_MAX: u32 = 3;
+/// Maximum number of files that a reader opens at its start: twice as many as a log has by default.
+const OPEN_MAX: usize = 8;
 /// Pause after which a follower looks again although no change was reported. Without reports from the kernel, it is shorter.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 const LOOK_AGAIN_UNTOLD: Duration = Duration::from_millis(50);
@@ -66,6 +68,8 @@ pub fn read_linked_log(dir: PathBuf, query: LogQuery, pattern: Option<LogPattern
 
 /// Reads a log and sends the lines through a channel. The channel closes at the end of the log. A reader that waits for new lines
 /// uses no thread.
+///
+/// The files are open when this returns, so a client may remove the container before it has got the lines.
 pub(crate) fn read(
     dir: PathBuf,
     query: LogQuery,
@@ -75,7 +79,7 @@ pub(crate) fn read(
     let (sender, receiver) = mpsc::channel(QUEUE);
     // The watch begins before the first read, so no later line is missed.
     let changes = query.follow.then(|| FolderChanges::of(&dir)).flatten();
-    let reader = LogReader {
+    let mut reader = LogReader {
         dir,
         query,
         tail: query.tail,
@@ -83,10 +87,12 @@ pub(crate) fn read(
         pieces: Default::default(),
         sender: sender.clone(),
         place: None,
-        next: None,
+        next: VecDeque::new(),
         ended: Box::new(ended),
         failure: Arc::default(),
     };
+    let files = std::iter::successors(reader.newer(None), |file| reader.newer(Some(file)));
+    reader.next = files.take(OPEN_MAX).collect();
     let failure = reader.failure.clone();
     tokio::spawn(send_lines(reader, changes, sender));
     LogLines { receiver, failure }
@@ -165,8 +171,8 @@ struct LogReader {
     /// A long search ends when this channel is closed.
     sender: mpsc::Sender<LogLine>,
     place: Option<BufReader<File>>,
-    /// The log file after that of `place`. The present one is read to its end first.
-    next: Option<File>,
+    /// The open log files after that of `place`, the oldest first. The present one is read to its end first.
+    next: VecDeque<File>,
     ended: Box<dyn Fn() -> bool + Send>,
     failure: Arc<OnceLock<io::Error>>,
 }
@@ -189,13 +195,13 @@ impl LogReader {
             return self.read_on();
         };
         if let Some(file) = self.near_end(most) {
-            self.next = Some(file);
+            let all = std::mem::replace(&mut self.next, [file].into());
             let (batch, count) = self.last_lines(most);
             // The first line of each stream may lack its beginning.
             if most == 0 || count >= most.saturating_add(2) {
                 return batch;
             }
-            (self.place, self.next, self.pieces) = (None, None, Default::default());
+            (self.place, self.next, self.pieces) = (None, all, Default::default());
         }
         self.last_lines(most).0
     }
@@ -263,16 +269,16 @@ impl LogReader {
                 } else if self.query.is_over(line.time_ns) {
                     batch.then = Then::End;
                 }
-            } else if let Some(next) = self.next.take() {
+            } else if let Some(next) = self.next.pop_front() {
                 let block = if self.pattern.is_some() {
                     BLOCK
                 } else {
                     SMALL_BLOCK
                 };
                 self.place = Some(BufReader::with_capacity(block, next));
-            } else if let Some(newer) = self.newer() {
+            } else if let Some(newer) = self.newer(self.place.as_ref().map(BufReader::get_ref)) {
                 // Lines that were written between the last read and the rotation are still in the present file.
-                self.next = Some(newer);
+                self.next.push_back(newer);
             } else {
                 batch.then = if is_last { Then::End } else { Then::Wait };
             }
@@ -327,9 +333,9 @@ impl LogReader {
 
     /// Returns the log file that was written directly after the present one, because a slow reader may be several files behind. If the
     /// present file was deleted, or if there is none yet, returns the oldest log file. `None` if the present file is the newest.
-    fn newer(&self) -> Option<File> {
+    fn newer(&self, present: Option<&File>) -> Option<File> {
         let inode = |file: &File| file.metadata().map(|m| m.ino()).ok();
-        let held = self.place.as_ref().and_then(|place| inode(place.get_ref()));
+        let held = present.and_then(inode);
         // Most calls find the newest file, which needs no descriptor.
         if held.is_some() && fs::metadata(file_of(&self.dir, 0)).map(|m| m.ino()).ok() == held {
             return None;
@@ -594,6 +600,30 @@ mod tests {
                 seen.extend(line.text);
             }
             assert!(seen == want.as_bytes(), "{text} selects {} bytes", seen.len());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_removal_after_the_request_takes_no_line_away() {
+        for (tail, follow, want) in [(None, true, "abc"), (None, false, "abc"), (Some(2), true, "bc")] {
+            let dir = tempfile::tempdir().unwrap();
+            for (age, line) in [(2, b"a"), (1, b"b"), (0, b"c")] {
+                let mut text = Vec::new();
+                record(&mut text, LogStream::Stdout, line, 1);
+                fs::write(file_of(dir.path(), age), text).unwrap();
+            }
+            let query = LogQuery {
+                tail,
+                follow,
+                ..LogQuery::default()
+            };
+            let (mut lines, mut seen) = (read(dir.path().to_owned(), query, None, || true), Vec::new());
+            // The test has one thread, so the reader has not run yet.
+            drop(dir);
+            while let Some(line) = lines.recv().await {
+                seen.extend(line.text);
+            }
+            assert_eq!(seen, want.as_bytes(), "{query:?}");
         }
     }
 
