@@ -259,19 +259,24 @@ impl Dataplane {
     /// # Errors [`NetError`] with the step that failed. Some changes may have been made; [`Dataplane::repair`] makes
     /// the other changes. An unreachable host is no error, but is reported in [`Applied::unreachable`].
     pub async fn apply(&self, wanted: Wanted) -> Result<Applied, NetError> {
-        let (mut applied, old_flows) = self.apply_to_new_flows(wanted).await?;
-        applied.old_flows = old_flows;
-        applied.settled().await
+        let mut old_flows = None;
+        let applied = (self.apply_to_new_flows(wanted, |flows| old_flows = Some(flows))).await;
+        if let Some(flows) = old_flows {
+            flows.removed().await?;
+        }
+        applied
     }
 
     /// Like [`Dataplane::apply`], but returns while UDP flows may still lead to old backends. The search for them takes 10 ms or more.
+    /// `follow` gets their running removal, also if a later step fails.
     ///
     /// # Errors
     /// Those of [`Dataplane::apply`].
     pub async fn apply_to_new_flows(
         &self,
         mut wanted: Wanted,
-    ) -> Result<(Applied, Option<OldFlows>), NetError> {
+        follow: impl FnOnce(OldFlows),
+    ) -> Result<Applied, NetError> {
         if !Self::has_ipv6() {
             wanted = wanted.without_ipv6();
         }
@@ -281,9 +286,11 @@ impl Dataplane {
             (self.worker).run(move |worker| worker.apply(Arc::new(wanted)))
         );
         let mut applied = applied?;
-        let old_flows = applied.old_flows.take();
+        if let Some(flows) = applied.old_flows.take() {
+            follow(flows);
+        }
         let applied = applied.settled().await?;
-        named.map(|()| (applied, old_flows))
+        named.map(|()| applied)
     }
 
     /// Compares the real state of the kernel with the last wanted state, and corrects the differences. The result

@@ -516,11 +516,9 @@ impl TaskNetwork {
             (wanted, inputs.generation)
         };
         let isolated = isolated_hosts(&wanted);
-        let applied = match self.plane.apply_to_new_flows(translate(wanted)).await {
-            Ok((applied, old_flows)) => {
-                old_flows.into_iter().for_each(|flows| self.follow_removal(flows));
-                applied
-            }
+        let follow = |flows| self.follow_removal(flows);
+        let applied = match self.plane.apply_to_new_flows(translate(wanted), follow).await {
+            Ok(applied) => applied,
             // The kernel may have another state than the last call left.
             Err(error) => {
                 tracing::warn!(
