@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use rustix::mount::UnmountFlags;
 use rustix::process::{Pid, Signal};
 
-/// Time limit for the removal after processes were killed.
+/// Time limit for the end of killed processes, and for the removal of their cgroups.
 const LIMIT: Duration = Duration::from_secs(10);
 /// Interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -88,6 +88,8 @@ impl Remains {
         for mount in left.mounts.iter().rev() {
             let _ = rustix::mount::unmount(mount, UnmountFlags::DETACH);
         }
+        // The unmount of a disk writes its cache, which can take any time.
+        let began = Instant::now();
         while !left.cgroups.is_empty() && began.elapsed() < LIMIT {
             // Remove the deepest first. The kernel frees a cgroup shortly after its last process ended.
             for folder in left.cgroups.iter().rev() {
