@@ -90,9 +90,42 @@ pub fn is_lost(folder: Folder, claim: &VolumeClaim) -> bool {
     folder == Folder::Missing && matches!(claim.role, VolumeRole::Home | VolumeRole::Adopt)
 }
 
+/// The folder that a volume had at one look of its home.
+#[derive(Debug, Clone, Copy)]
+pub struct SeenFolder {
+    /// The epoch that the managers expected.
+    pub epoch: u64,
+    /// The IDs of its mount, which the kernel gives out again, and of the file system above it.
+    pub disk: (u64, u64),
+    /// The time of its creation, in seconds and nanoseconds. An inode tells less: a new folder often gets that of a deleted one, and
+    /// some file servers change theirs.
+    pub born: (i64, u32),
+}
+
+impl SeenFolder {
+    /// Whether someone has put this folder in the place of the earlier one. A disk that an operator mounts has rules of its own.
+    pub fn replaces(self, earlier: Self) -> bool {
+        (self.epoch, self.disk) == (earlier.epoch, earlier.disk) && self.born != earlier.born
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_new_folder_of_the_same_epoch_and_disk_is_a_replacement() {
+        let seen = |epoch, mount, born| SeenFolder {
+            epoch,
+            disk: (mount, 1),
+            born: (born, 0),
+        };
+        let later = [seen(1, 1, 1), seen(1, 1, 2), seen(2, 1, 2), seen(1, 2, 2)];
+        assert_eq!(
+            later.map(|now| now.replaces(seen(1, 1, 1))),
+            [false, true, false, false]
+        );
+    }
 
     #[test]
     fn only_a_first_task_or_an_operator_lets_a_volume_begin_empty() {

@@ -107,7 +107,7 @@ pub(crate) struct Volumes {
     pub(crate) clock: ClusterTime,
     /// Volume → why a duty of this node needs its folders.
     needed: Mutex<BTreeMap<String, &'static str>>,
-    seen: Mutex<BTreeMap<String, loss::SeenFolder>>,
+    seen: Mutex<BTreeMap<String, agent_core::volume_home::SeenFolder>>,
     broken: Mutex<crate::disk_state::BrokenDisks>,
     changes: watch::Sender<()>,
     /// Ends the pause of [`Self::watch`], which lasts long on a busy host.

@@ -111,6 +111,17 @@ impl LocalVolume {
         }
     }
 
+    /// Takes the epoch from a folder that is in the place of a lost one.
+    pub fn mark_as_lost(&mut self, has_files: bool) {
+        if self.home().is_some() {
+            self.folder = if has_files {
+                DataFolder::Stray
+            } else {
+                DataFolder::Missing
+            };
+        }
+    }
+
     /// The seal of the folder.
     pub fn seal(&self) -> Option<&FolderSeal> {
         self.home()?.seal.as_ref()

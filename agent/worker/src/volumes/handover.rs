@@ -200,7 +200,7 @@ impl Volumes {
         self.alone(name, || {
             // A round that has read an empty mount point must not become a moment.
             self.check_disks(name)?;
-            let is_lost = self.was_lost(name, epoch)?;
+            let is_lost = self.detect_loss(name, epoch)?;
             let home = self.claimed(name)?.filter(|home| home.epoch == epoch && !is_lost);
             let mut home = home.ok_or("its folder was removed or replaced in the meantime")?;
             let was_sealed = home.seal.is_some();
@@ -382,7 +382,7 @@ impl Volumes {
             };
             self.remember(&record)
                 .map_err(failed("write", &self.folder_of(name).join(RECORD)))?;
-            (self.renew_witness(name)).map_err(failed("write a note in", &self.folder_of(name)))?;
+            (self.renew_witness(name)).map_err(failed("renew the subvolume in", &self.folder_of(name)))?;
             (self.forget_loss(name)).map_err(failed("remove", &self.loss_file(name)))?;
             let removal = self.removal_file(name);
             unless_missing(fs::remove_file(&removal)).map_err(failed("remove", &removal))?;

@@ -143,7 +143,7 @@ impl Volumes {
 
     /// What this node has for a task that claims the epoch `wanted`.
     fn folder(&self, name: &str, wanted: u64) -> Result<Folder, String> {
-        if self.was_lost(name, wanted)? {
+        if self.detect_loss(name, wanted)? {
             return Ok(Folder::Missing);
         }
         let has_folder =
@@ -273,31 +273,36 @@ impl Volumes {
     }
 
     /// Whether this home has lost the folder of a claim. This records a new loss. Blocks.
-    pub(crate) fn has_lost(&self, claim: &VolumeClaim) -> bool {
+    fn has_lost(&self, claim: &VolumeClaim) -> Result<bool, String> {
         let (name, epoch) = (&claim.name, claim.epoch);
         if self.why_disk_is_missing(name).is_some() {
-            return false;
+            return Ok(false);
         }
         self.alone(name, || {
-            let has_lost = self
-                .folder(name, epoch)
-                .is_ok_and(|folder| is_lost(folder, claim));
+            let has_lost = is_lost(self.folder(name, epoch)?, claim);
             if has_lost {
                 self.note_loss(name, epoch);
             }
-            has_lost
+            Ok(has_lost)
         })
+    }
+
+    /// Whether the folder of a running task was deleted or replaced. The task has had one, whatever its role was at its start. Blocks.
+    pub(crate) fn is_lost_under_task(&self, claim: &VolumeClaim) -> bool {
+        let role = VolumeRole::Home;
+        self.has_lost(&VolumeClaim {
+            role,
+            ..claim.clone()
+        }) == Ok(true)
     }
 
     /// Like [`Self::look`], on the home. There, the files in the place of a lost folder have no epoch. Blocks.
     pub(crate) fn look_as_home(&self, claim: &VolumeClaim) -> LocalVolume {
         let mut local = self.look(&claim.name);
-        if self.has_lost(claim) && local.home().is_some() {
-            local.folder = if is_empty(&self.path(&claim.name)) {
-                DataFolder::Missing
-            } else {
-                DataFolder::Stray
-            };
+        match self.has_lost(claim) {
+            Ok(false) => {}
+            Ok(true) => local.mark_as_lost(!is_empty(&self.path(&claim.name))),
+            Err(why) => local.folder = DataFolder::Unreadable(why),
         }
         local
     }

@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use agent_core::volume_home::SeenFolder;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statvfs, statx};
 use serde::{Deserialize, Serialize};
 
@@ -16,34 +17,17 @@ struct LossRecord {
     epoch: u64,
 }
 
-/// The folder that a volume had at the last look of this daemon.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct SeenFolder {
-    epoch: u64,
-    /// The IDs of its mount, which the kernel gives out again, and of the file system above it.
-    disk: (u64, u64),
-    /// The time of its creation. A new folder often gets the inode of a deleted one.
-    born: (i64, u32),
-}
-
-impl SeenFolder {
-    /// `None` if there is no folder, or if its file system stores no times of creation.
-    fn read(path: &Path, epoch: u64) -> Option<Self> {
-        let needed = StatxFlags::BTIME | StatxFlags::MNT_ID;
-        let found = statx(CWD, path, AtFlags::empty(), needed).ok()?;
-        StatxFlags::from_bits_retain(found.stx_mask)
-            .contains(needed)
-            .then_some(Self {
-                epoch,
-                disk: (found.stx_mnt_id, statvfs(path.parent()?).ok()?.f_fsid),
-                born: (found.stx_btime.tv_sec, found.stx_btime.tv_nsec),
-            })
-    }
-
-    /// A disk that an operator mounts has rules of its own.
-    fn replaces(self, earlier: Self) -> bool {
-        (self.epoch, self.disk) == (earlier.epoch, earlier.disk) && self.born != earlier.born
-    }
+/// `None` if there is no folder, or if its file system stores no times of creation.
+fn see_folder(path: &Path, epoch: u64) -> Option<SeenFolder> {
+    let needed = StatxFlags::BTIME | StatxFlags::MNT_ID;
+    let found = statx(CWD, path, AtFlags::empty(), needed).ok()?;
+    StatxFlags::from_bits_retain(found.stx_mask)
+        .contains(needed)
+        .then_some(SeenFolder {
+            epoch,
+            disk: (found.stx_mnt_id, statvfs(path.parent()?).ok()?.f_fsid),
+            born: (found.stx_btime.tv_sec, found.stx_btime.tv_nsec),
+        })
 }
 
 impl Volumes {
@@ -52,9 +36,9 @@ impl Volumes {
         self.root.join(".lost").join(name)
     }
 
-    /// Whether the folder of this epoch was missing or replaced at some time. Call this inside of [`Self::alone`].
-    pub(super) fn was_lost(&self, name: &str, epoch: u64) -> Result<bool, String> {
-        if let Some(now) = SeenFolder::read(&self.path(name), epoch) {
+    /// Records a replacement of the folder, and returns whether that of this epoch was ever lost. Call this inside of [`Self::alone`].
+    pub(super) fn detect_loss(&self, name: &str, epoch: u64) -> Result<bool, String> {
+        if let Some(now) = see_folder(&self.path(name), epoch) {
             let earlier = self.seen.lock().get(name).copied();
             if earlier.is_some_and(|earlier| now.replaces(earlier)) {
                 self.note_loss(name, epoch);
@@ -67,7 +51,7 @@ impl Volumes {
 
     /// Takes the present folder as that of a new epoch.
     pub(super) fn remember_folder(&self, name: &str, epoch: u64) {
-        let now = SeenFolder::read(&self.path(name), epoch);
+        let now = see_folder(&self.path(name), epoch);
         self.seen.lock().extend(now.map(|now| (name.to_owned(), now)));
     }
 
@@ -107,6 +91,30 @@ mod tests {
 
     use super::super::VolumeRecord;
     use super::*;
+
+    #[test]
+    fn a_first_task_loses_its_folder_and_a_damaged_record_hides_no_loss() {
+        let dir = tempfile::tempdir().unwrap();
+        let volumes = Volumes::new(dir.path().to_owned());
+        let record = VolumeRecord {
+            name: "data".into(),
+            ..VolumeRecord::default()
+        };
+        let first = VolumeClaim {
+            name: "data".into(),
+            epoch: 1,
+            role: VolumeRole::Create,
+        };
+        volumes.claim(&record, &first, crate::clock::now()).unwrap();
+        assert!(!volumes.is_lost_under_task(&first));
+        fs::remove_dir(volumes.path("data")).unwrap();
+        assert!(volumes.is_lost_under_task(&first));
+
+        fs::create_dir(volumes.path("data")).unwrap();
+        fs::write(volumes.loss_file("data"), "{").unwrap();
+        let folder = Volumes::new(dir.path().to_owned()).look_as_home(&first).folder;
+        assert!(matches!(folder, DataFolder::Unreadable(_)), "{folder:?}");
+    }
 
     #[test]
     fn files_that_return_after_a_loss_wait_for_their_adoption() {
@@ -158,13 +166,10 @@ mod tests {
             assert!(starts(2, VolumeRole::Adopt) && starts(2, VolumeRole::Home));
             assert!(volumes.path("data").join("rows").exists());
 
-            // Nobody looks between the removal and the copy. The clock of a file system has coarse steps.
-            let born = || SeenFolder::read(&volumes.path("data"), 2).unwrap().born;
-            let first = born();
-            while born() == first {
-                fs::remove_dir_all(volumes.path("data")).unwrap();
-                fs::create_dir(volumes.path("data")).unwrap();
-            }
+            // Nobody looks between the removal and the copy. The clock of a file system has steps of up to 10 ms.
+            std::thread::sleep(std::time::Duration::from_millis(20));
+            fs::remove_dir_all(volumes.path("data")).unwrap();
+            fs::create_dir(volumes.path("data")).unwrap();
             assert_eq!(
                 volumes.look_as_home(&claim(2, VolumeRole::Home)).folder,
                 DataFolder::Missing
