@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use model::spec::{LogAddress, LogDriver, LogReceiver};
 use parking_lot::Mutex;
-use runtime::{LogLine, LogQuery, Runtime};
+use runtime::{LogLine, LogLines, LogQuery, Runtime};
 use tokio::task::AbortHandle;
 
 use crate::blocking::in_place;
@@ -185,7 +185,9 @@ impl LogDelivery {
         };
         let source = LogSource::new(&info, &driver.options, &self.hostname);
         let (delivery, id) = (self.clone(), container.to_owned());
-        let task = tokio::spawn(async move { delivery.run(&id, receiver, &source).await });
+        // With `--rm`, the container may be gone before the task runs.
+        let (lines, delivered) = self.open(container);
+        let task = tokio::spawn(async move { delivery.run(&id, lines, delivered, receiver, &source).await });
         let before = self
             .running
             .lock()
@@ -195,10 +197,9 @@ impl LogDelivery {
         }
     }
 
-    /// Delivers the lines of one run of a container, until its log ends.
-    async fn run(&self, container: &str, mut receiver: Receiver, source: &LogSource) {
-        let file = self.folder.join(container);
-        let delivered = LogPosition::read(&file).unwrap_or_else(|damage| {
+    /// Opens the log of a container at the time of the last delivered line, and returns the position of that line.
+    fn open(&self, container: &str) -> (LogLines, LogPosition) {
+        let delivered = LogPosition::read(&self.folder.join(container)).unwrap_or_else(|damage| {
             tracing::warn!(
                 container,
                 "the whole log of a container is delivered again: {damage}"
@@ -211,7 +212,19 @@ impl LogDelivery {
             follow: true,
             ..LogQuery::default()
         };
-        let mut lines = self.runtime.logs(container, query);
+        (self.runtime.logs(container, query), delivered)
+    }
+
+    /// Delivers the lines of one run of a container, until its log ends.
+    async fn run(
+        &self,
+        container: &str,
+        mut lines: LogLines,
+        delivered: LogPosition,
+        mut receiver: Receiver,
+        source: &LogSource,
+    ) {
+        let file = self.folder.join(container);
         let (mut position, mut unstored) = (LogPosition::default(), 0);
         let mut long_lines = LongLines::default();
         loop {

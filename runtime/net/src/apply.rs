@@ -120,6 +120,8 @@ pub(crate) struct DataplaneWorker {
     host_conntrack: Conntrack,
     /// The removals of flows to lost servers that may still run.
     lost_servers: Vec<LostServers>,
+    /// The last removal of flows to old backends, until a change or a repair succeeds and returns it.
+    old_flows: Option<OldFlows>,
     /// The silent backends of the last change of the dataplane's sets.
     silent: BTreeSet<IpAddr>,
     prober: PeerProber,
@@ -226,6 +228,7 @@ impl DataplaneWorker {
             conntrack: Conntrack::start(copy()?)?,
             host_conntrack: Conntrack::start(host_copy)?,
             lost_servers: Vec::new(),
+            old_flows: None,
             silent: BTreeSet::new(),
             prober: PeerProber::start(copy()?, path_mtu)?,
             proxy: Proxy::start(copy()?, proxy_tables)?,
@@ -497,6 +500,7 @@ impl DataplaneWorker {
             .filter(|address| !is_known(address));
         (self.lost_servers).extend(self.conntrack.forget_lost_servers(lost.collect()));
         self.is_complete = true;
+        done.old_flows = self.old_flows.take();
         Ok(done)
     }
 
@@ -534,8 +538,9 @@ impl DataplaneWorker {
             }
             plan::record(&mut self.elements, &part);
         }
-        // This happens even if a later step fails and nobody waits for it.
-        done.old_flows = self.conntrack.forget_backends(unused).map(OldFlows);
+        if let Some(removal) = self.conntrack.forget_backends(unused) {
+            self.old_flows = Some(OldFlows(removal));
+        }
         let newly_silent = &wanted.silent - &self.silent;
         (self.lost_servers).extend(self.conntrack.forget_lost_servers(newly_silent));
         self.silent.clone_from(&wanted.silent);

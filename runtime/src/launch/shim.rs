@@ -204,7 +204,7 @@ fn watch(plan: LaunchPlan, mut child: Child, caller: UnixStream) -> i32 {
             format!("cannot keep the variables in memory: {e}"),
         );
     }
-    // Whoever learns of the start finds a log to open.
+    // The log must exist before the start is reported, so that a reader can open it at once.
     let mut writer = LogWriter::open(&plan.dir, plan.log);
     let lease = LeaseWatch::begin(&plan.dir);
     let running = RunningProcesses {

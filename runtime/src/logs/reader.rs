@@ -69,7 +69,7 @@ pub fn read_linked_log(dir: PathBuf, query: LogQuery, pattern: Option<LogPattern
 /// Reads a log and sends the lines through a channel. The channel closes at the end of the log. A reader that waits for new lines
 /// uses no thread.
 ///
-/// The files are open when this returns, so a client may remove the container before it has got the lines.
+/// Up to [`OPEN_MAX`] files are open when this returns, and their lines outlast a removal of the container. Later files are opened in turn.
 pub(crate) fn read(
     dir: PathBuf,
     query: LogQuery,

@@ -111,7 +111,7 @@ impl LocalVolume {
         }
     }
 
-    /// Takes the epoch from a folder that is in the place of a lost one.
+    /// Removes the epoch of a folder that is in the place of a lost one.
     pub fn mark_as_lost(&mut self, has_files: bool) {
         if self.home().is_some() {
             self.folder = if has_files {

@@ -269,10 +269,19 @@ pub(super) fn wait(
     let ended = async move {
         match named {
             Named::Single(entry) => outcome(&host.containers, &entry, until, ends).await,
-            Named::OfTask(info) => match host.runtime.wait(&info.id).await {
-                Ok(status) => (status.code.unwrap_or(LOST_EXIT), String::new()),
-                Err(error) => (LOST_EXIT, chain(error)),
-            },
+            Named::OfTask(info) => {
+                let status = match info.state {
+                    // The client may have removed the container by now.
+                    ContainerState::Exited(status) => Ok(status),
+                    ContainerState::Created | ContainerState::Running { .. } => {
+                        host.runtime.wait(&info.id).await
+                    }
+                };
+                match status {
+                    Ok(status) => (status.code.unwrap_or(LOST_EXIT), String::new()),
+                    Err(error) => (LOST_EXIT, chain(error)),
+                }
+            }
         }
     };
     tokio::spawn(async move {

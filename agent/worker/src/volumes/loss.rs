@@ -167,9 +167,13 @@ mod tests {
             assert!(volumes.path("data").join("rows").exists());
 
             // Nobody looks between the removal and the copy. The clock of a file system has steps of up to 10 ms.
-            std::thread::sleep(std::time::Duration::from_millis(20));
-            fs::remove_dir_all(volumes.path("data")).unwrap();
-            fs::create_dir(volumes.path("data")).unwrap();
+            let born = || see_folder(&volumes.path("data"), 2).unwrap().born;
+            let first = born();
+            assert!((0..100_000).any(|_| {
+                fs::remove_dir_all(volumes.path("data")).unwrap();
+                fs::create_dir(volumes.path("data")).unwrap();
+                born() != first
+            }));
             assert_eq!(
                 volumes.look_as_home(&claim(2, VolumeRole::Home)).folder,
                 DataFolder::Missing
