@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::draw_project::SEPARATE_FILE;
 use super::life::{MAIN_FILE, Record, Step, first_key, services};
 use super::player::ANONYMOUS;
-use crate::observation::{DISK, FATE, KEPT, Mismatch, NEW, Observation};
+use crate::observation::{DISK, FATE, KEPT, Mismatch, NEW, Observation, RESTARTED};
 use crate::process::step_of;
 
 const PAGE: &str = include_str!("../../../../docs/reference/stacks/compose-differences.md");
@@ -114,6 +114,13 @@ impl History<'_> {
                     && (names_origin || names_empty)
                     && self.has_other_origin
                     && self.mounts_project_path(),
+            ),
+            (
+                PROJECT_NODE,
+                WayOn::NextManager,
+                message.contains("--volume")
+                    && self.has_other_origin
+                    && self.step().to_string().contains(" --volume ./"),
             ),
             (
                 NO_SECOND_WRITER,
@@ -308,6 +315,7 @@ impl History<'_> {
     pub(super) fn excuse(&self, mismatch: &Mismatch, found: &Observation) -> Option<&'static str> {
         let (row, holds) = match mismatch.aspect.as_str() {
             FATE if self.is_kept_for_the_same_policy(mismatch) => (RESTART_RULES, true),
+            FATE if self.is_restarted_for_a_copy(mismatch, found) => (COPIED_FILES, true),
             FATE => (COPIED_FILES, self.is_replaced_for_a_copy(mismatch, found)),
             _ if self.has_a_value_that_compose_lacks(mismatch) => (SECRET_VALUES, true),
             aspect if is_copied(aspect) => (COPIED_FILES, self.keeps_its_copy(mismatch)),
@@ -476,6 +484,23 @@ impl History<'_> {
                 .any(is_renewed)
     }
 
+    /// Whether a service has restarted, as it asks to, with a dependency that was replaced for a copy.
+    fn is_restarted_for_a_copy(&self, mismatch: &Mismatch, found: &Observation) -> bool {
+        let files = self.record.life.files_after(self.seen.len());
+        let restarts_with = |dependency: &str| {
+            (files.values().flat_map(services))
+                .filter(|(key, _)| first_key(key) == mismatch.subject)
+                .filter_map(|(_, service)| service["depends_on"].as_object())
+                .flatten()
+                .any(|(key, rule)| first_key(key) == dependency && rule["restart"] == true)
+        };
+        has_all_values(mismatch)
+            && mismatch.expected.iter().all(|fate| fate == KEPT)
+            && mismatch.found.iter().all(|fate| fate == RESTARTED)
+            && (self.expected().mismatches(found).iter())
+                .any(|other| restarts_with(&other.subject) && self.is_replaced_for_a_copy(other, found))
+    }
+
     fn renews_volumes_of(&self, subject: &str) -> bool {
         let line = self.step().line();
         let is_selected = line.arguments.is_empty() || line.arguments.contains(&subject);
@@ -603,6 +628,15 @@ mod tests {
             (none, "down -v", false, "--change-origin", None),
             (none, "down", true, "--change-origin", None),
             (none, "up", true, "--change-origin", None),
+            (
+                none,
+                "run --volume ./a:/a db",
+                true,
+                "--volume",
+                Some(PROJECT_NODE),
+            ),
+            (none, "run --volume ./a:/a db", false, "--volume", None),
+            (none, "run --volume a:/a db", true, "--volume", None),
         ];
         for (cause, command, has_other_origin, message, excuse) in rows {
             let history = History {
@@ -709,6 +743,24 @@ mod tests {
             let copy = history.excuse_foreign_copy("`rswarm up`", &mismatches);
             let image = history.excuse_kept_image("--pull always", &mismatches);
             assert_eq!([copy.is_some(), image.is_some()], [is_excused; 2], "{found}");
+        }
+    }
+
+    #[test]
+    fn only_a_dependent_that_asks_for_it_restarts_with_a_new_copy() {
+        let text = |db, content, web| {
+            format!("{{db: {{fate: [{db}], file /in/ro-file: [{content}]}}, web: {{fate: [{web}]}}}}")
+        };
+        let seen = |db, content, web| serde_yaml::from_str(&text(db, content, web)).unwrap();
+        for row @ (asks, db, is_excused) in [(true, NEW, true), (false, NEW, false), (true, KEPT, false)] {
+            let cause = format!("edit: compose.yaml, at: services.web.depends_on.db.restart, to: {asks}");
+            let history = History {
+                record: &record(&cause, "up", &text(KEPT, "edited", KEPT)),
+                seen: &[seen(NEW, "old", NEW), seen(KEPT, "old", KEPT)],
+                has_other_origin: false,
+            };
+            let left = history.unexcused(&seen(db, "edited", RESTARTED));
+            assert_eq!(left.is_empty(), is_excused, "{row:?}");
         }
     }
 
