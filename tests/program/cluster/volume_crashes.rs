@@ -228,7 +228,12 @@ pub(crate) fn no_snapshot_is_unsound(bed: &Bed) -> Outcome {
             format!("number-{number}"),
         );
         let place = (number % 7 == 0).then(|| (2, SNAPSHOT[number / 7 % SNAPSHOT.len()]));
+        let began = SystemTime::now();
         snapshot(database, &id, place.as_slice())?;
+        // The next death should still meet a transfer, so only the middle between two waits for the standby.
+        if number % 7 == 3 {
+            standby_has_writes(database, 3, began - Duration::from_secs(1))?;
+        }
         database.ok("snapshot --rm", &id)?;
     }
     println!(

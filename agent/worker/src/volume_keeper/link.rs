@@ -10,6 +10,7 @@ use futures::{StreamExt, TryStreamExt};
 use proto::channel::MESSAGE_MAX;
 use proto::copies as w;
 use proto::copies::copies_client::CopiesClient;
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -31,13 +32,22 @@ type Question = (w::PullRequest, oneshot::Sender<Vec<u8>>);
 pub(super) struct HomeLink {
     questions: mpsc::Sender<Question>,
     volume: u32,
+    runtime: Handle,
 }
 
 impl HomeLink {
     /// A link, and the questions that [`HomeCall::carry`] takes from it.
     pub(super) fn new() -> (Self, mpsc::Receiver<Question>) {
         let (questions, asked) = mpsc::channel(QUESTIONS_MAX);
-        (Self { questions, volume: 0 }, asked)
+        let (volume, runtime) = (0, Handle::current());
+        (
+            Self {
+                questions,
+                volume,
+                runtime,
+            },
+            asked,
+        )
     }
 
     pub(super) fn about(&self, volume: u32) -> Self {
@@ -56,11 +66,16 @@ impl SourceLink for HomeLink {
             volume: self.volume,
             question,
         };
-        // An ended call drops the sender.
         let _ = self.questions.blocking_send((request, sender));
-        answer
-            .blocking_recv()
-            .map_err(|_| "the call to the volume's node has ended".into())
+        // A question that is sent while the call ends stays in the channel, and nothing drops its sender.
+        let answer = self.runtime.block_on(async {
+            tokio::select! {
+                biased;
+                answer = answer => answer.ok(),
+                () = self.questions.closed() => None,
+            }
+        });
+        answer.ok_or_else(|| "the call to the volume's node has ended".into())
     }
 }
 
@@ -159,5 +174,19 @@ impl HomeCall {
                 },
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_question_that_outlasts_its_call_fails() {
+        let (link, mut asked) = HomeLink::new();
+        let call = tokio::task::spawn_blocking(move || link.call(vec![1]).is_err());
+        let _never_dropped = asked.recv().await;
+        drop(asked);
+        assert!(timeout(SILENCE_LIMIT, call).await.unwrap().unwrap());
     }
 }
