@@ -186,7 +186,7 @@ impl LogDelivery {
         let source = LogSource::new(&info, &driver.options, &self.hostname);
         let (delivery, id) = (self.clone(), container.to_owned());
         // With `--rm`, the container may be gone before the task runs.
-        let (lines, delivered) = self.open(container);
+        let (lines, delivered) = in_place(|| self.open(container));
         let task = tokio::spawn(async move { delivery.run(&id, lines, delivered, receiver, &source).await });
         let before = self
             .running

@@ -268,7 +268,7 @@ impl Dataplane {
     }
 
     /// Like [`Dataplane::apply`], but returns while UDP flows may still lead to old backends. The search for them takes 10 ms or more.
-    /// `follow` gets their running removal. If an error prevents that, [`Dataplane::repair`] waits for it.
+    /// `follow` gets their running removal. After a failed change, the next change or [`Dataplane::repair`] takes over the removal.
     ///
     /// # Errors
     /// Those of [`Dataplane::apply`].

@@ -230,7 +230,7 @@ pub(crate) fn no_snapshot_is_unsound(bed: &Bed) -> Outcome {
         let place = (number % 7 == 0).then(|| (2, SNAPSHOT[number / 7 % SNAPSHOT.len()]));
         let began = SystemTime::now();
         snapshot(database, &id, place.as_slice())?;
-        // The next death should still meet a transfer, so only the middle between two waits for the standby.
+        // A wait just before a death would end the transfer that it should meet. The second allows for the time of a call.
         if number % 7 == 3 {
             standby_has_writes(database, 3, began - Duration::from_secs(1))?;
         }
@@ -274,7 +274,7 @@ fn survives(database: Database, places: &[(u8, &str)], verb: &str, rest: &str) -
         outcome = ended;
         for (host, place) in places {
             if alive_since(bed, bed.host(*host)).unwrap_or(true) {
-                return Ok(Err(format!("h{host} has not reached {place}")));
+                return Ok(Err(format!("h{host} has not reached {place}: {found}")));
             }
         }
         Ok(is(&found["Taken"], &true.into()))

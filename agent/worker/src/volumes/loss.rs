@@ -169,11 +169,12 @@ mod tests {
             // Nobody looks between the removal and the copy. The clock of a file system has steps of up to 10 ms.
             let born = || see_folder(&volumes.path("data"), 2).unwrap().born;
             let first = born();
-            assert!((0..100_000).any(|_| {
+            let is_replaced = (0..100_000).any(|_| {
                 fs::remove_dir_all(volumes.path("data")).unwrap();
                 fs::create_dir(volumes.path("data")).unwrap();
                 born() != first
-            }));
+            });
+            assert!(is_replaced, "the time of creation never changes");
             assert_eq!(
                 volumes.look_as_home(&claim(2, VolumeRole::Home)).folder,
                 DataFolder::Missing
