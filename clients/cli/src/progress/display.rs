@@ -170,11 +170,14 @@ impl<'a> Display<'a> {
                     drawn.set(true);
                     // The service itself needs no bar if each task has one.
                     let task_bars = self.label.is_empty() && wanted <= BARS_MAX;
-                    let bar = multi.add(styled(if task_bars {
-                        "{prefix}: {pos} out of {len} tasks {wide_msg}"
-                    } else {
-                        "{prefix}: [{bar:20}] {pos}/{len} tasks {wide_msg}"
-                    }));
+                    let bar = multi.add(styled(
+                        wanted,
+                        if task_bars {
+                            "{prefix}: {pos} out of {len} tasks {wide_msg}"
+                        } else {
+                            "{prefix}: [{bar:20}] {pos}/{len} tasks {wide_msg}"
+                        },
+                    ));
                     bar.set_prefix(title.to_owned());
                     bar
                 });
@@ -206,9 +209,7 @@ impl Summary {
         };
         Self((services > BARS_MAX).then(|| {
             drawn.set(true);
-            let bar = multi.add(styled("[{bar:20}] {pos}/{len} services {wide_msg}"));
-            bar.set_length(services as u64);
-            bar
+            multi.add(styled(services, "[{bar:20}] {pos}/{len} services {wide_msg}"))
         }))
     }
 
@@ -227,9 +228,9 @@ impl Drop for Summary {
     }
 }
 
-fn styled(template: &str) -> ProgressBar {
+fn styled(length: usize, template: &str) -> ProgressBar {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
-    let bar = ProgressBar::new(TaskState::Running as u64);
+    let bar = ProgressBar::new(length as u64);
     bar.set_style(style.progress_chars("=> "));
     bar
 }
@@ -259,7 +260,10 @@ fn update_task_bars(
     });
     for (slot, task) in newest {
         let bar = bars.entry(slot).or_insert_with(|| {
-            let bar = multi.add(styled("{prefix}: {msg:10} [{bar:50}]"));
+            let bar = multi.add(styled(
+                TaskState::Running as usize,
+                "{prefix}: {msg:10} [{bar:50}]",
+            ));
             bar.set_prefix(task.name());
             bar
         });
