@@ -95,6 +95,10 @@ fn trials() -> Vec<Trial> {
         ),
         ("a container is found after its shim was killed", killed_shim),
         (
+            "a wait gets the exit code of a removed container",
+            wait_before_removal,
+        ),
+        (
             "a link in the image cannot redirect a mount to the host",
             hostile_links,
         ),
@@ -727,6 +731,22 @@ fn adoption(host: Host) -> Result<(), Failed> {
             .await?
             .ok_or("no status")?;
         equal(exit.code, Some(137))
+    })
+}
+
+fn wait_before_removal(host: Host) -> Result<(), Failed> {
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease")?;
+    let kernel = Vec::from_iter(release.split('.').map_while(|number| number.parse::<u32>().ok()));
+    host.tokio.block_on(async {
+        host.runtime.create(host.sh("a", "sleep 60"))?;
+        host.runtime.start("a").await.map_err(|e| e.to_string())?;
+        let of_running = host.runtime.wait("a");
+        host.runtime.stop("a", 9, Duration::ZERO).await?;
+        let of_ended = host.runtime.wait("a");
+        host.runtime.remove("a").await?;
+        equal(of_ended.await?.code, Some(137))?;
+        let code = of_running.await.ok().and_then(|exit| exit.code);
+        equal(code, (kernel >= vec![6, 15]).then_some(137))
     })
 }
 

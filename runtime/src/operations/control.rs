@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::time::Duration;
 
@@ -61,16 +61,37 @@ fn despite_late_files(mut remove: impl FnMut() -> io::Result<()>) -> io::Result<
 impl Runtime {
     /// Waits for the end of a started container and returns its exit status.
     ///
+    /// The wait begins with this call, not with the first poll. So the exit code outlasts a later removal of the container, if the
+    /// container has ended already or the kernel is Linux 6.15 or newer.
+    ///
     /// # Errors
     /// [`StopError::Unknown`] when the container does not exist or was never started.
-    pub async fn wait(&self, id: &str) -> Result<ExitStatus, StopError> {
-        let unknown = || StopError::Unknown { id: id.into() };
+    pub fn wait(&self, id: &str) -> impl Future<Output = Result<ExitStatus, StopError>> + use<> {
         let dir = self.dir(id);
-        if let Some(exit) = run_record::exit(&dir) {
-            return Ok(exit);
+        let held = |run: RunningProcesses| (open_process(run.pid, run.pid_start), run);
+        let running = run_record::try_running(&dir).map(|run| run.map(held));
+        let exit = run_record::exit(&dir);
+        let (runtime, id) = (self.clone(), id.to_owned());
+        async move {
+            if let Some(exit) = exit {
+                return Ok(exit);
+            }
+            let exit = match running? {
+                Some((container, run)) => runtime.end_of(&id, run, container).await,
+                None => None,
+            };
+            exit.ok_or(StopError::Unknown { id })
         }
-        let running = run_record::try_running(&dir)?.ok_or_else(unknown)?;
-        let container = open_process(running.pid, running.pid_start);
+    }
+
+    /// Waits for the end of one run, whose first process is `container`. `None` if a removal has taken its exit status away.
+    async fn end_of(
+        &self,
+        id: &str,
+        running: RunningProcesses,
+        container: Option<OwnedFd>,
+    ) -> Option<ExitStatus> {
+        let dir = self.dir(id);
         let copy = container
             .as_ref()
             .and_then(|c| rustix::io::fcntl_dupfd_cloexec(c, 3).ok());
@@ -80,18 +101,15 @@ impl Runtime {
         // The shim writes the exit status immediately and cleans up afterwards.
         while state_dir::alive(running.shim, running.shim_start) {
             if let Some(exit) = self.exit_of(id, &running) {
-                return Ok(exit);
+                return Some(exit);
             }
             tokio::time::sleep(STATUS_PAUSE).await;
         }
         if let Some(exit) = self.exit_of(id, &running) {
-            return Ok(exit);
+            return Some(exit);
         }
-        // The shim was killed, and the container continued without it.
+        // The container was removed, or it continued without its killed shim.
         let code = copy.and_then(|fd| sys::exit_info(fd.as_fd())).map(sys::decode);
-        if !dir.exists() {
-            return Err(unknown());
-        }
         // A power cut may have emptied the identity. The container has ended all the same.
         let cgroups = state_dir::identity(&dir)
             .ok()
@@ -103,12 +121,15 @@ impl Runtime {
             oom_killed: cgroups.as_ref().is_some_and(|plan| cgroup::oom_kills(plan) > 0),
             finished_ms: state_dir::now_ms(),
         };
+        if !dir.exists() {
+            return code.map(|_| exit);
+        }
         if state_dir::write(&dir, EXIT, &exit, true).is_err() && dir.exists() {
             let processes = running;
             self.last_runs().insert(id.into(), LastRun { processes, exit });
         }
         cgroups.iter().for_each(cgroup::remove);
-        Ok(exit)
+        Some(exit)
     }
 
     /// Returns the exit status of one run of a container, also after [`Runtime::renew`] has deleted its file. `None` if

@@ -2,6 +2,7 @@
 //!
 //! Users can stop the container of a task, and the managers replace it. Its service decides about all else.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use agent_core::single::{Input, LOST_EXIT, Phase, Record, Refusal};
@@ -260,30 +261,23 @@ pub(super) fn wait(
 ) -> Result<Response<Events<w::WaitContainerReply>>, Status> {
     let (named, until, host) = (host.named(&r.container)?, r.until(), host.clone());
     // Ends that happen after this call count, even if the background task begins late.
-    let ends = match &named {
-        Named::Single(entry) => entry.record().ends,
-        Named::OfTask(_) => 0,
-    };
-    let (sender, receiver) = mpsc::channel(2);
-    let _ = sender.try_send(Ok(w::WaitContainerReply::default()));
-    let ended = async move {
-        match named {
-            Named::Single(entry) => outcome(&host.containers, &entry, until, ends).await,
-            Named::OfTask(info) => {
-                let status = match info.state {
-                    // The client may have removed the container by now.
-                    ContainerState::Exited(status) => Ok(status),
-                    ContainerState::Created | ContainerState::Running { .. } => {
-                        host.runtime.wait(&info.id).await
-                    }
-                };
-                match status {
+    let ended: Pin<Box<dyn Future<Output = _> + Send>> = match named {
+        Named::Single(entry) => {
+            let ends = entry.record().ends;
+            Box::pin(async move { outcome(&host.containers, &entry, until, ends).await })
+        }
+        Named::OfTask(info) => {
+            let status = host.runtime.wait(&info.id);
+            Box::pin(async move {
+                match status.await {
                     Ok(status) => (status.code.unwrap_or(LOST_EXIT), String::new()),
                     Err(error) => (LOST_EXIT, chain(error)),
                 }
-            }
+            })
         }
     };
+    let (sender, receiver) = mpsc::channel(2);
+    let _ = sender.try_send(Ok(w::WaitContainerReply::default()));
     tokio::spawn(async move {
         let (exit_code, error) = tokio::select! {
             ended = ended => ended,
