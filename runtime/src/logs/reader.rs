@@ -91,6 +91,7 @@ pub(crate) fn read(
         ended: Box::new(ended),
         failure: Arc::default(),
     };
+    // Each file needs a walk of its own: during rotations, one walk can meet files twice and out of order.
     let files = std::iter::successors(reader.newer(None), |file| reader.newer(Some(file)));
     reader.next = files.take(OPEN_MAX).collect();
     let failure = reader.failure.clone();

@@ -12,6 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status};
 
 use super::{Events, HostService, QUEUE, admit};
+use crate::blocking::in_place;
 use crate::container_labels::{TASK_LABEL, task_of};
 use crate::kept_logs::KeptLog;
 
@@ -49,11 +50,8 @@ impl LaterRuns {
             let started_ms = self.host.runtime.inspect(id).map_or(0, |info| info.started_ms);
             if started_ms != 0 && started_ms != self.started_ms {
                 self.started_ms = started_ms;
-                return Some(
-                    self.host
-                        .runtime
-                        .search_logs(id, self.query, self.pattern.clone()),
-                );
+                let open = || (self.host.runtime).search_logs(id, self.query, self.pattern.clone());
+                return Some(in_place(open));
             }
             if !goes_on {
                 return None;
@@ -179,9 +177,11 @@ impl Runs {
     /// Opens the earlier logs. Each gets the part of `tail` that the later ones leave.
     async fn open_earlier(mut self, mut query: LogQuery, pattern: Option<LogPattern>) -> Vec<OpenLog> {
         query.follow = false;
-        let open = |run: &RunLog, query| match run {
-            RunLog::Container(id) => self.host.runtime.search_logs(id, query, pattern.clone()),
-            RunLog::Kept(folder) => read_linked_log(folder.clone(), query, pattern.clone()),
+        let open = |run: &RunLog, query| {
+            in_place(|| match run {
+                RunLog::Container(id) => self.host.runtime.search_logs(id, query, pattern.clone()),
+                RunLog::Kept(folder) => read_linked_log(folder.clone(), query, pattern.clone()),
+            })
         };
         let (mut logs, mut later) = (Vec::new(), RunLog::Container(self.origin.container.clone()));
         for run in self.earlier {
