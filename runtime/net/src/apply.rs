@@ -62,30 +62,11 @@ pub struct Applied {
     pub blocking_firewalls: BTreeSet<BlockingFirewall>,
     /// The running removals of tracked UDP flows that lead to an old port.
     forgotten: Vec<Done>,
-    /// The same for old backends.
-    pub(crate) old_flows: Option<OldFlows>,
-}
-
-/// The running removal of the tracked UDP flows to old backends. Removals end in the order in which they began.
-#[derive(Debug)]
-pub struct OldFlows(Done);
-
-impl OldFlows {
-    /// Waits until no datagram reaches these backends any more.
-    ///
-    /// # Errors
-    /// [`NetError`] if the kernel does not list or remove its flows.
-    pub async fn removed(self) -> Result<(), NetError> {
-        self.0.await.map_err(|_| NetError::Gone)?
-    }
 }
 
 impl Applied {
-    /// Waits until the kernel has removed the tracked UDP flows to old ports and backends.
+    /// Waits until the kernel has removed the tracked UDP flows to old ports.
     pub(crate) async fn settled(mut self) -> Result<Self, NetError> {
-        if let Some(flows) = self.old_flows.take() {
-            flows.removed().await?;
-        }
         for forgotten in std::mem::take(&mut self.forgotten) {
             forgotten.await.map_err(|_| NetError::Gone)??;
         }
@@ -120,8 +101,6 @@ pub(crate) struct DataplaneWorker {
     host_conntrack: Conntrack,
     /// The removals of flows to lost servers that may still run.
     lost_servers: Vec<LostServers>,
-    /// The last removal of flows to old backends, until a change or a repair succeeds and returns it.
-    old_flows: Option<OldFlows>,
     /// The silent backends of the last change of the dataplane's sets.
     silent: BTreeSet<IpAddr>,
     prober: PeerProber,
@@ -228,7 +207,6 @@ impl DataplaneWorker {
             conntrack: Conntrack::start(copy()?)?,
             host_conntrack: Conntrack::start(host_copy)?,
             lost_servers: Vec::new(),
-            old_flows: None,
             silent: BTreeSet::new(),
             prober: PeerProber::start(copy()?, path_mtu)?,
             proxy: Proxy::start(copy()?, proxy_tables)?,
@@ -500,7 +478,6 @@ impl DataplaneWorker {
             .filter(|address| !is_known(address));
         (self.lost_servers).extend(self.conntrack.forget_lost_servers(lost.collect()));
         self.is_complete = true;
-        done.old_flows = self.old_flows.take();
         Ok(done)
     }
 
@@ -538,9 +515,7 @@ impl DataplaneWorker {
             }
             plan::record(&mut self.elements, &part);
         }
-        if let Some(removal) = self.conntrack.forget_backends(unused) {
-            self.old_flows = Some(OldFlows(removal));
-        }
+        self.conntrack.forget_backends(unused);
         let newly_silent = &wanted.silent - &self.silent;
         (self.lost_servers).extend(self.conntrack.forget_lost_servers(newly_silent));
         self.silent.clone_from(&wanted.silent);

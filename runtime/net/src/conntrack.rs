@@ -7,11 +7,12 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use tokio::sync::oneshot;
+use arc_swap::ArcSwap;
 use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{Mutex, oneshot};
 
 use crate::error::{NetError, failed_to};
 use crate::family::Family;
@@ -32,8 +33,8 @@ pub(crate) type Done = oneshot::Receiver<Result<(), NetError>>;
 
 /// A request to the conntrack thread.
 enum Request {
-    /// Removes tracked flows to these servers, so that the next packet of a client goes to another backend.
-    ForgetServers(BTreeSet<IpAddr>, Stale, oneshot::Sender<Result<(), NetError>>),
+    /// Removes tracked flows to these servers, so that the next packet of a client goes to another backend. A failure is logged.
+    ForgetServers(BTreeSet<IpAddr>, Stale, oneshot::Sender<()>),
     /// Removes the tracked UDP flows to these ports of the host, if a flow has no answer yet or if one of these
     /// addresses has answered.
     ForgetPorts(
@@ -58,7 +59,7 @@ enum Stale {
 #[derive(Debug)]
 pub(crate) struct LostServers {
     servers: BTreeSet<IpAddr>,
-    forgotten: Done,
+    forgotten: oneshot::Receiver<()>,
 }
 
 impl LostServers {
@@ -81,6 +82,8 @@ impl LostServers {
 #[derive(Debug, Clone)]
 pub(crate) struct Conntrack {
     requests: mpsc::Sender<Request>,
+    /// The last removal of flows to old backends, until a caller has seen its end. Removals end in the order in which they began.
+    old_flows: Arc<ArcSwap<Mutex<Option<oneshot::Receiver<()>>>>>,
 }
 
 impl Conntrack {
@@ -104,19 +107,31 @@ impl Conntrack {
         };
         let thread = std::thread::Builder::new().name("flows".into()).spawn(run);
         thread.map_err(failed_to("start the thread for tracked connections"))?;
-        Ok(Self { requests })
+        Ok(Self {
+            requests,
+            old_flows: Arc::default(),
+        })
     }
 
-    /// Asks the conntrack thread to remove the tracked UDP flows to these backends. The caller can wait for the result
-    /// with the returned `Done`. Returns `None` if `backends` is empty or the thread has ended.
-    pub(crate) fn forget_backends(&self, backends: BTreeSet<IpAddr>) -> Option<Done> {
+    /// Asks the conntrack thread to remove the tracked UDP flows to these backends.
+    pub(crate) fn forget_backends(&self, backends: BTreeSet<IpAddr>) {
         if backends.is_empty() {
-            return None;
+            return;
         }
         let (done, result) = oneshot::channel();
         let request = Request::ForgetServers(backends, Stale::Datagrams, done);
-        self.requests.send(request).ok()?;
-        Some(result)
+        if self.requests.send(request).is_ok() {
+            self.old_flows.store(Arc::new(Mutex::new(Some(result))));
+        }
+    }
+
+    /// Waits for all earlier calls of [`Self::forget_backends`].
+    pub(crate) async fn wait_for_old_flows(&self) {
+        let mut last = self.old_flows.load_full().lock_owned().await;
+        if let Some(done) = last.as_mut() {
+            let _ = done.await;
+            *last = None;
+        }
     }
 
     /// Asks the conntrack thread to remove the flows that still wait for the first answer of a lost server. Returns `None` if
@@ -192,7 +207,11 @@ fn answer(socket: &mut Socket, requests: Vec<Request>) {
                             Stale::Unanswered => !flow.answered,
                         }
                 };
-                let _ = done.send(listed().and_then(|flows| forget(socket, flows, is_stale)));
+                if let Err(error) = listed().and_then(|flows| forget(socket, flows, is_stale)) {
+                    let error: &dyn std::error::Error = &error;
+                    tracing::warn!(error, "clients may stay with a task that stops or is lost");
+                }
+                let _ = done.send(());
             }
             Request::ForgetPorts(ports, dataplane, done) => {
                 let is_stale = |flow: &Flow| {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use crate::apply::{Applied, DataplaneWorker, OldFlows};
+use crate::apply::{Applied, DataplaneWorker};
 use crate::config::DataplaneConfig;
 use crate::conntrack::Conntrack;
 use crate::containers::{Containers, EndpointConfig};
@@ -259,24 +259,16 @@ impl Dataplane {
     /// # Errors [`NetError`] with the step that failed. Some changes may have been made; [`Dataplane::repair`] makes
     /// the other changes. An unreachable host is no error, but is reported in [`Applied::unreachable`].
     pub async fn apply(&self, wanted: Wanted) -> Result<Applied, NetError> {
-        let mut old_flows = None;
-        let applied = (self.apply_to_new_flows(wanted, |flows| old_flows = Some(flows))).await;
-        if let Some(flows) = old_flows {
-            flows.removed().await?;
-        }
-        applied
+        let applied = self.apply_to_new_flows(wanted).await?;
+        self.wait_for_old_flows().await;
+        Ok(applied)
     }
 
     /// Like [`Dataplane::apply`], but returns while UDP flows may still lead to old backends. The search for them takes 10 ms or more.
-    /// `follow` gets their running removal. After a failed change, the next change or [`Dataplane::repair`] takes over the removal.
     ///
     /// # Errors
     /// Those of [`Dataplane::apply`].
-    pub async fn apply_to_new_flows(
-        &self,
-        mut wanted: Wanted,
-        follow: impl FnOnce(OldFlows),
-    ) -> Result<Applied, NetError> {
+    pub async fn apply_to_new_flows(&self, mut wanted: Wanted) -> Result<Applied, NetError> {
         if !Self::has_ipv6() {
             wanted = wanted.without_ipv6();
         }
@@ -285,12 +277,14 @@ impl Dataplane {
             (self.names).run(move |names| names.set_zone(zone).map_err(failed_to("start the name server"))),
             (self.worker).run(move |worker| worker.apply(Arc::new(wanted)))
         );
-        let mut applied = applied?;
-        if let Some(flows) = applied.old_flows.take() {
-            follow(flows);
-        }
-        let applied = applied.settled().await?;
+        let applied = applied?.settled().await?;
         named.map(|()| applied)
+    }
+
+    /// Waits until no UDP flow leads to a backend that an earlier change or repair has taken away, even one that has failed.
+    /// If the kernel does not list or remove its flows, this is logged and the wait ends.
+    pub async fn wait_for_old_flows(&self) {
+        self.conntrack.wait_for_old_flows().await;
     }
 
     /// Compares the real state of the kernel with the last wanted state, and corrects the differences. The result

@@ -51,7 +51,7 @@ mod overlay_path;
 mod stable_hash;
 mod wanted;
 
-pub use apply::{Applied, OldFlows};
+pub use apply::Applied;
 pub use config::DataplaneConfig;
 pub use containers::{EndpointAddress, EndpointConfig, Interface, default_mac};
 pub use dataplane::Dataplane;

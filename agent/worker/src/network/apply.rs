@@ -19,7 +19,7 @@ use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::spec::Protocol;
 use model::{NodeId, TaskId};
-use net::{Applied, Dataplane, EndpointConfig, NetError, OldFlows};
+use net::{Applied, Dataplane, EndpointConfig, NetError};
 use parking_lot::Mutex;
 use proto::identity::Keychain;
 use runtime::NetworkNamespace;
@@ -54,8 +54,6 @@ pub(crate) struct TaskNetwork {
     inputs: Mutex<Inputs>,
     /// Locked while the network configuration in the kernel changes.
     applied: tokio::sync::Mutex<LastApplied>,
-    /// Closes when the UDP flows to the backends that the last changes took away are removed.
-    old_flows: Mutex<watch::Receiver<()>>,
     /// Notified when a change of the network failed and must be repeated.
     retry: Notify,
     /// Network paths to other hosts that the tasks of this host need → the node at the end of each path.
@@ -133,7 +131,6 @@ impl TaskNetwork {
                 at: Instant::now(),
                 took: Duration::ZERO,
             }),
-            old_flows: Mutex::new(watch::channel(()).1),
             retry: Notify::new(),
             paths: Mutex::default(),
             balanced_paths: watch::Sender::default(),
@@ -516,8 +513,7 @@ impl TaskNetwork {
             (wanted, inputs.generation)
         };
         let isolated = isolated_hosts(&wanted);
-        let follow = |flows| self.follow_removal(flows);
-        let applied = match self.plane.apply_to_new_flows(translate(wanted), follow).await {
+        let applied = match self.plane.apply_to_new_flows(translate(wanted)).await {
             Ok(applied) => applied,
             // The kernel may have another state than the last call left.
             Err(error) => {
@@ -538,21 +534,9 @@ impl TaskNetwork {
         Ok(())
     }
 
-    fn follow_removal(&self, flows: OldFlows) {
-        let (running, receiver) = watch::channel(());
-        *self.old_flows.lock() = receiver;
-        tokio::spawn(async move {
-            if let Err(error) = flows.removed().await {
-                tracing::warn!("UDP clients may stay with a task that stops: {}", chain(&error));
-            }
-            drop(running);
-        });
-    }
-
     /// Waits until no UDP flow leads to a backend that an earlier change has taken away.
     pub(crate) async fn wait_for_old_flows(&self) {
-        let mut removal = self.old_flows.lock().clone();
-        let _ = removal.changed().await;
+        self.plane.wait_for_old_flows().await;
     }
 
     /// Tells the probes and the proxy about the paths to other hosts.
