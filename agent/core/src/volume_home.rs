@@ -90,6 +90,11 @@ pub fn is_lost(folder: Folder, claim: &VolumeClaim) -> bool {
     folder == Folder::Missing && matches!(claim.role, VolumeRole::Home | VolumeRole::Adopt)
 }
 
+/// Whether a running task has lost its folder. It has had one, whatever its role was at its start.
+pub fn is_lost_under_task(folder: Folder) -> bool {
+    folder == Folder::Missing
+}
+
 /// The folder that a volume had at one look of its home.
 #[derive(Debug, Clone, Copy)]
 pub struct SeenFolder {

@@ -197,7 +197,7 @@ fn deleted_folders(tasks: &TaskContext, servers: &FileServers, task: &Task) -> V
         .volumes
         .iter()
         .filter(|claim| !servers.serve(&tasks.volumes.path(&claim.name)));
-    let deleted = local.filter(|claim| runs() && tasks.volumes.is_lost_under_task(claim));
+    let deleted = local.filter(|claim| runs() && tasks.volumes.detect_loss_under_task(claim));
     deleted.map(|claim| claim.name.clone()).collect()
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
-use agent_core::volume_home::{Folder, HomeStep, is_lost, next};
+use agent_core::volume_home::{Folder, HomeStep, is_lost, is_lost_under_task, next};
 use agent_core::volume_upkeep::{DataFolder, LocalVolume};
 use causes::chain;
 use model::Timestamp;
@@ -272,14 +272,18 @@ impl Volumes {
             .map_err(|e| ClaimError::Folder(name.clone(), e))
     }
 
-    /// Whether this home has lost the folder of a claim. This records a new loss. Blocks.
-    fn has_lost(&self, claim: &VolumeClaim) -> Result<bool, String> {
+    /// Looks at the folder of a claim, and records its loss if `is_lost` says so. Returns that answer. Blocks.
+    fn record_if_lost(
+        &self,
+        claim: &VolumeClaim,
+        is_lost: impl FnOnce(Folder) -> bool,
+    ) -> Result<bool, String> {
         let (name, epoch) = (&claim.name, claim.epoch);
         if self.why_disk_is_missing(name).is_some() {
             return Ok(false);
         }
         self.alone(name, || {
-            let has_lost = is_lost(self.folder(name, epoch)?, claim);
+            let has_lost = is_lost(self.folder(name, epoch)?);
             if has_lost {
                 self.note_loss(name, epoch);
             }
@@ -287,19 +291,15 @@ impl Volumes {
         })
     }
 
-    /// Whether the folder of a running task was deleted or replaced. The task has had one, whatever its role was at its start. Blocks.
-    pub(crate) fn is_lost_under_task(&self, claim: &VolumeClaim) -> bool {
-        let role = VolumeRole::Home;
-        self.has_lost(&VolumeClaim {
-            role,
-            ..claim.clone()
-        }) == Ok(true)
+    /// Records a loss if the folder of a running task was deleted or replaced, and returns whether it was. Blocks.
+    pub(crate) fn detect_loss_under_task(&self, claim: &VolumeClaim) -> bool {
+        self.record_if_lost(claim, is_lost_under_task) == Ok(true)
     }
 
     /// Like [`Self::look`], on the home. There, the files in the place of a lost folder have no epoch. Blocks.
     pub(crate) fn look_as_home(&self, claim: &VolumeClaim) -> LocalVolume {
         let mut local = self.look(&claim.name);
-        match self.has_lost(claim) {
+        match self.record_if_lost(claim, |folder| is_lost(folder, claim)) {
             Ok(false) => {}
             Ok(true) => local.mark_as_lost(!is_empty(&self.path(&claim.name))),
             Err(why) => local.folder = DataFolder::Unreadable(why),

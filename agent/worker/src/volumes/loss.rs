@@ -106,9 +106,9 @@ mod tests {
             role: VolumeRole::Create,
         };
         volumes.claim(&record, &first, crate::clock::now()).unwrap();
-        assert!(!volumes.is_lost_under_task(&first));
+        assert!(!volumes.detect_loss_under_task(&first));
         fs::remove_dir(volumes.path("data")).unwrap();
-        assert!(volumes.is_lost_under_task(&first));
+        assert!(volumes.detect_loss_under_task(&first));
 
         fs::create_dir(volumes.path("data")).unwrap();
         fs::write(volumes.loss_file("data"), "{").unwrap();
