@@ -156,6 +156,7 @@ fn syncs(site: &Site, name: &str, is_btrfs: bool) {
     site.set("standby.interval=60s");
 }
 
+/// The downtime of a move. The logs of both workers go to stderr, with the time of each step.
 fn moves(site: &Site, name: &str) {
     let (mut moves, mut restarts) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
@@ -163,10 +164,17 @@ fn moves(site: &Site, name: &str) {
         restart(site, Duration::ZERO);
         restarts.push(restart(site, Duration::ZERO));
         site.add_standby("standby.interval=60s");
+        let workers = [site.home(), site.other()].map(|number| site.bed.host(number));
+        let logged = workers.map(|host| host.whole_log().lines().count());
         moves.push(under_load(site, || {
             longest_silence(site, || _ = move_volume(site))
         }));
         wait_for_answer(site);
+        for (host, logged) in workers.into_iter().zip(logged) {
+            for line in host.whole_log().lines().skip(logged) {
+                eprintln!("h{} {line}", host.number);
+            }
+        }
     }
     println!("{name}: moves {moves:.2?} s, restarts {restarts:.2?} s");
     site.compare(

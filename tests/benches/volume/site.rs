@@ -14,6 +14,8 @@ use crate::bed::{Bed, text_of, until};
 pub(crate) const VOLUME: &str = "bench_data";
 pub(crate) const SERVICE: &str = "bench_db";
 pub(crate) const PASSWORD: &str = "bench";
+/// The daemons also log how long each step for volumes takes.
+const LOG: &str = "info,openraft=error,agent_worker::volume_keeper::worker=debug";
 /// The longest time for one step.
 const LIMIT: Duration = Duration::from_secs(900);
 
@@ -60,7 +62,7 @@ impl Site {
     pub(crate) fn with_disks(mount: impl Fn(&Path)) -> Self {
         let program = crate::bed::program();
         let bed = Bed {
-            hosts: Hosts::without_daemons(&program, 3, "info,openraft=error").unwrap(),
+            hosts: Hosts::without_daemons(&program, 3, LOG).unwrap(),
         };
         [2, 3]
             .into_iter()
