@@ -216,6 +216,8 @@ fn docker(dir: &Path, layer: &Path) -> Result<(f64, String), String> {
             &socket,
         ])
         .args(["--storage-driver", "overlay2"])
+        // A bench has only a part of each cgroup hierarchy, which runc must take for the whole.
+        .arg("--default-cgroupns-mode=private")
         .arg("--data-root")
         .arg(root.join("data"))
         .arg("--exec-root")

@@ -160,6 +160,8 @@ impl Engine {
             .arg(format!("--data-root={}", folder.join("data").display()))
             .arg(format!("--exec-root={}", folder.join("exec").display()))
             .arg(format!("--pidfile={}", folder.join("pid").display()))
+            // A bench has only a part of each cgroup hierarchy, which runc must take for the whole.
+            .arg("--default-cgroupns-mode=private")
             // Containers that do not end by themselves are killed when it ends.
             .arg("--shutdown-timeout=2")
             .stdin(Stdio::null())
