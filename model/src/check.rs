@@ -25,7 +25,9 @@ use std::time::Duration;
 use crate::fields::{EncodedSize, SPEC_BYTES_MAX};
 use crate::spec::{COMPANIONS_MAX, ContainerSpec, Labels, Resources, TaskSpec, check_name};
 
-pub use endpoint::{KnownNetwork, assignable, can_be_given, endpoint, is_of_node, is_on_host, ports_clash};
+pub use endpoint::{
+    KnownNetwork, assignable, can_be_given, endpoint, fixed_addresses, is_of_node, is_on_host, ports_clash,
+};
 pub use file::file;
 pub use network::{added_subnets, network, overlap, predefined_network};
 pub use placement::is_label;

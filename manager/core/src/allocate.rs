@@ -18,6 +18,7 @@ pub(crate) use address::{free_subnet, free_vni, held_within, hosts_within, overl
 pub(crate) use endpoint::{EndpointError, check_not_lent, check_unused, endpoint};
 pub(crate) use port::{free_port, ports_on};
 
+use self::address::{Search, free_address};
 use crate::state::{Scratch, State};
 
 /// Gives new tasks their addresses. If no address is free, the task stays New, and its status and `report` contain the
@@ -70,11 +71,12 @@ fn networks_of(state: &State, task: &Task) -> Vec<NetworkId> {
 }
 
 fn addresses(state: &State, networks: &[NetworkId], task: &Task) -> Result<Vec<(NetworkId, IpAddr)>, String> {
+    let search = Search::Inner(task.id.0);
     let mut given = Vec::new();
     for id in networks {
         let network = (state.network(*id)).ok_or_else(|| format!("network {id} does not exist any more"))?;
         for family in network.spec.families() {
-            let address = address::free_address(state, network, *family, task.id.0).ok_or_else(|| {
+            let address = free_address(state, network, *family, search, &[]).ok_or_else(|| {
                 format!(
                     "network {} has {} left: remove tasks, or add a subnet (rswarm network update --subnet-add)",
                     network.spec.name,
@@ -123,7 +125,7 @@ pub(crate) enum VipError {
 /// # Errors
 /// [`VipError`] with the network that has no address for the service.
 pub(crate) fn vips(
-    state: &State,
+    state: &Scratch,
     spec: &ServiceSpec,
     have: &[(NetworkId, IpAddr)],
     seed: u128,
@@ -151,7 +153,7 @@ pub(crate) fn vips(
 /// A new virtual address of a service in a network: the requested address, or any free one. Returns `None` if the
 /// network does not have this protocol version.
 fn vip(
-    state: &State,
+    state: &Scratch,
     network: &Network,
     family: Family,
     asked: Option<IpAddr>,
@@ -161,7 +163,13 @@ fn vip(
     let has = network.spec.families().contains(&family);
     match asked {
         None if !has => Ok(None),
-        None => match address::free_address(state, network, family, seed) {
+        None => match free_address(
+            state,
+            network,
+            family,
+            Search::Inner(seed),
+            &state.fixed_addresses,
+        ) {
             Some(address) => Ok(Some(address)),
             None => Err(VipError::Full {
                 network: name(),

@@ -140,7 +140,8 @@ pub fn endpoint<'a>(
     out.all
 }
 
-pub(super) fn fixed_addresses(attachment: &NetworkAttachment) -> impl Iterator<Item = IpAddr> {
+/// The addresses that a service requests in a network.
+pub fn fixed_addresses(attachment: &NetworkAttachment) -> impl Iterator<Item = IpAddr> {
     [Family::V4, Family::V6]
         .into_iter()
         .filter_map(|family| attachment.asked(family))

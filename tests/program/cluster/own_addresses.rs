@@ -8,7 +8,7 @@ pub(crate) fn containers_keep_their_names_and_addresses(bed: &Bed) -> Outcome {
     own_names(bed)?;
     bed.ok(
         1,
-        "network create -d overlay --attachable --subnet 10.77.0.0/28 lan",
+        "network create -d overlay --attachable --subnet 10.77.0.0/24 lan",
     )?;
     let is_refused = |address: &str| {
         let other = format!("run --rm --network lan --ip {address} web:v1 sleep 0");

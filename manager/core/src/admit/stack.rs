@@ -11,7 +11,7 @@ use model::spec::{
     STACK_SOURCE_BYTES, ServiceMode, ServiceSpec, StackSource, StackSpec, Starts, check_name,
 };
 use model::task_state::TaskState;
-use model::{ConfigId, Level, SecretId, ServiceId, Timestamp};
+use model::{ConfigId, Level, SecretId, ServiceId, Timestamp, check};
 
 use super::{
     Admitted, Refusal, RefusalKind, dependencies, level, network, owner, secrets_and_configs, service, switch,
@@ -328,6 +328,8 @@ impl<'a> StackUpdate<'a> {
         super::moved_names::prepare(&mut self.scratch, &namespace, &services, &starts.kept)?;
         services.extend(others);
         let given: BTreeSet<String> = services.iter().map(|spec| spec.name.clone()).collect();
+        let networks = services.iter().flat_map(|spec| &spec.task.networks);
+        self.scratch.fixed_addresses = networks.flat_map(check::fixed_addresses).collect();
         for spec in services {
             let ports = spec.endpoint.ports.clone();
             let deployed = self.deploy_service(spec, now, ids);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ipnet::{IpNet, Ipv6Net};
 use model::object::{Cluster, Network};
 use model::spec::Family;
-use model::{ClusterId, NetworkId, check};
+use model::{ClusterId, check};
 use sha2::{Digest, Sha256};
 
 use crate::nodes::node_health;
@@ -19,6 +19,9 @@ const VNI_FIRST: u32 = 4096;
 const VNI_END: u32 = 1 << 24;
 /// Prefix length of an IPv6 subnet that the cluster chooses (RFC 4291).
 const IPV6_PREFIX: u8 = 64;
+/// Maximum number of addresses at each end of a subnet at which no [`Search::Inner`] begins. Wider margins would make the
+/// searches in a crowded network long.
+const MARGIN_MAX: u128 = 256;
 
 /// Shortest time after which a released address is used again, as long as other addresses are free.
 const REUSE_AFTER: Duration = Duration::from_secs(10);
@@ -34,31 +37,48 @@ fn reuse_after(state: &State) -> Duration {
     )))
 }
 
-/// Finds a free address in a network. The search begins at a place that `seed` chooses, in the first subnet with a free
-/// address. An address that was released a short time ago is the last choice.
-pub(crate) fn free_address(state: &State, network: &Network, family: Family, seed: u128) -> Option<IpAddr> {
-    free_address_except(state, network, family, seed, &[])
+/// The order in which the addresses of a subnet are tried. The number is a seed, which chooses the first one.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Search {
+    /// Begins away from both ends, where people choose fixed addresses: from .128 to .191 of a /24. The lowest address is the last.
+    Inner(u128),
+    /// Begins at any address, and wraps around.
+    Anywhere(u128),
 }
 
-/// As [`free_address`]. `given` has addresses that the state does not know yet.
-pub(super) fn free_address_except(
+impl Search {
+    /// The place among `count` addresses that a step tries. Both are less than `count`.
+    fn place(self, step: u128, count: u128) -> u128 {
+        match self {
+            Self::Anywhere(seed) => (seed % count + step) % count,
+            Self::Inner(seed) => {
+                let (below, above) = (MARGIN_MAX.min(count / 2), MARGIN_MAX.min(count / 4));
+                let upward = below + seed % (count - below - above) + step;
+                if upward < count { upward } else { count - 1 - step }
+            }
+        }
+    }
+}
+
+/// Finds a free address in the first subnet of a network that has one. An address that was released a short time ago is the last
+/// choice. `promised` has addresses that are not free, although the state does not know them yet.
+pub(super) fn free_address(
     state: &State,
     network: &Network,
     family: Family,
-    seed: u128,
-    given: &[(NetworkId, IpAddr)],
+    search: Search,
+    promised: &[IpAddr],
 ) -> Option<IpAddr> {
     let subnets = network.subnets.iter().filter(|s| Family::of_subnet(s) == family);
     let (rest, mut resting) = (reuse_after(state), None);
     for subnet in subnets {
         let (first, count) = check::assignable(subnet);
-        let start = seed.checked_rem(count).unwrap_or(0);
         // The loop ends at most one step after all held and recently released addresses.
         for step in 0..count {
-            let Some(address) = address(family, first + (start + step) % count) else {
+            let Some(address) = address(family, first + search.place(step, count)) else {
                 continue;
             };
-            if state.address_in_use(network.id, address) || given.contains(&(network.id, address)) {
+            if state.address_in_use(network.id, address) || promised.contains(&address) {
                 continue;
             }
             if !state.address_was_released_within(network.id, address, rest) {
@@ -183,6 +203,7 @@ pub(crate) fn free_vni(state: &State) -> Option<u32> {
 
 #[cfg(test)]
 mod tests {
+    use model::NetworkId;
     use model::object::Meta;
 
     use super::*;
@@ -195,6 +216,31 @@ mod tests {
             spec: model::spec::NetworkSpec::default(),
             subnets: subnets.iter().map(|s| s.parse().unwrap()).collect(),
             vni: 1,
+        }
+    }
+
+    fn found_from(state: &State, network: &Network, family: Family, seed: u128) -> Option<IpAddr> {
+        free_address(state, network, family, Search::Anywhere(seed), &[])
+    }
+
+    #[test]
+    fn an_inner_search_tries_each_address_once_and_the_lowest_last() {
+        let places = Vec::from_iter((0..8).map(|step| Search::Inner(1).place(step, 8)));
+        assert_eq!(places, [5, 6, 7, 4, 3, 2, 1, 0]);
+    }
+
+    #[test]
+    fn an_inner_search_begins_away_from_both_ends() {
+        for (subnet, lowest, highest) in [
+            ("10.0.0.0/30", "10.0.0.2", "10.0.0.2"),
+            ("10.0.0.0/24", "10.0.0.128", "10.0.0.191"),
+            ("10.0.0.0/20", "10.0.1.2", "10.0.14.254"),
+        ] {
+            let (state, network) = (State::new(), network(&[subnet]));
+            let find = |seed| free_address(&state, &network, Family::V4, Search::Inner(seed), &[]);
+            let found = (0..4096).filter_map(find);
+            let ends = (found.clone().min(), found.max());
+            assert_eq!(ends, (lowest.parse().ok(), highest.parse().ok()), "{subnet}");
         }
     }
 
@@ -228,7 +274,7 @@ mod tests {
         ] {
             let network = network(&[subnet]);
             let found: BTreeSet<IpAddr> = (1 << 64..(1 << 64) + 600)
-                .filter_map(|seed| free_address(&state, &network, family, seed))
+                .filter_map(|seed| found_from(&state, &network, family, seed))
                 .collect();
             let ends = (found.first().copied(), found.last().copied());
             assert_eq!(ends, (first.parse().ok(), last.parse().ok()), "{subnet}");
@@ -250,7 +296,7 @@ mod tests {
     #[test]
     fn the_search_begins_at_random_places_of_large_subnets_too() {
         let (state, network) = (State::new(), network(&["10.0.0.0/24", "fd00:0:0:9::/64"]));
-        let six = |seed| free_address(&state, &network, Family::V6, seed);
+        let six = |seed| found_from(&state, &network, Family::V6, seed);
         assert_eq!(six(0), "fd00:0:0:9::2".parse().ok());
         assert_eq!(
             six(0x1234_5678_0000_0000),
@@ -259,10 +305,10 @@ mod tests {
         assert_eq!(six((1 << 64) - 3), "fd00:0:0:9:ffff:ffff:ffff:ffff".parse().ok());
         assert_eq!(six((1 << 64) - 2), six(0), "the search wraps around");
         assert_eq!(
-            free_address(&state, &self::network(&["10.0.0.0/24"]), Family::V6, 0),
+            found_from(&state, &self::network(&["10.0.0.0/24"]), Family::V6, 0),
             None
         );
-        let four = free_address(&state, &network, Family::V4, 1);
+        let four = found_from(&state, &network, Family::V4, 1);
         assert_eq!(four, "10.0.0.3".parse().ok(), "from the IPv4 subnet");
     }
 

@@ -381,6 +381,42 @@ fn a_stack_can_be_deployed_again_with_a_network_of_both_families() {
     }
 }
 
+fn with_address(address: &str, network: &str) -> ServiceSpec {
+    let mut fixed = in_network(&format!("at-{}", address.replace('.', "-")), network, 1);
+    fixed.task.networks[0].address = Some(address.parse().unwrap());
+    fixed
+}
+
+#[test]
+fn tasks_leave_the_ends_of_a_subnet_to_later_services_with_fixed_addresses() {
+    let mut sim = dual_sim(1);
+    make(&mut sim, dual("lan", &["10.80.0.0/24"])).unwrap();
+    sim.create(in_network("web", "lan", 40));
+    assert_eq!(sim.running().len(), 40);
+    for last in (2..=127).chain(200..=254) {
+        let fixed = with_address(&format!("10.80.0.{last}"), "lan");
+        let made = admit::create_service(&sim.state, fixed, sim.now, &mut sim.ids);
+        assert_eq!(made.err(), None);
+    }
+}
+
+#[test]
+fn no_service_of_a_deploy_takes_an_address_that_a_later_one_requests() {
+    let mut sim = dual_sim(1);
+    make(&mut sim, dual("lan", &["10.80.0.0/28"])).unwrap();
+    let fixed = (3..=14).map(|last| with_address(&format!("10.80.0.{last}"), "lan"));
+    let stack = StackSpec {
+        namespace: "shop".into(),
+        services: std::iter::once(in_network("any", "lan", 1))
+            .chain(fixed)
+            .collect(),
+        ..StackSpec::default()
+    };
+    let made = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+    sim.admit(made);
+    assert_eq!(vips(&sim, "any")[0], "10.80.0.2");
+}
+
 /// Creates the service `web` in its own network, which has 13 addresses.
 fn in_small(sim: &mut Sim, replicas: u32) {
     let mut small = dual("small", &["10.77.0.0/28"]);

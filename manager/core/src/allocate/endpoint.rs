@@ -8,11 +8,11 @@ use model::object::{Endpoint, NameVip, Node, Service};
 use model::spec::{Family, PortSpec, Protocol, PublishMode, STACK_LABEL, ServiceSpec};
 use model::{Level, ServiceId};
 
-use super::address::free_address_except;
+use super::address::{Search, free_address};
 use super::port::free_port;
 use super::{VipError, no_free_address, vips};
 use crate::network::host_ports;
-use crate::state::State;
+use crate::state::{Scratch, State};
 
 /// The reason why a service cannot get the ports and addresses that its spec requests.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -210,7 +210,7 @@ pub(crate) fn check_unused(state: &State, spec: &ServiceSpec, have: &Endpoint) -
 /// Computes the published ports and virtual addresses of a service. The service keeps the ports and addresses that it
 /// has in `have`. Port numbers that the user requests are assigned before those that the cluster chooses.
 pub(crate) fn endpoint(
-    state: &State,
+    state: &Scratch,
     spec: &ServiceSpec,
     id: ServiceId,
     have: &Endpoint,
@@ -285,7 +285,7 @@ pub(crate) fn endpoint(
 
 /// Gives a name its virtual addresses. It keeps those that it has in `have`.
 fn add_name_vips(
-    state: &State,
+    state: &Scratch,
     spec: &ServiceSpec,
     name: &str,
     have: &Endpoint,
@@ -297,13 +297,14 @@ fn add_name_vips(
     });
     for network in spec.task.networks.iter().filter_map(|n| state.network(n.network)) {
         for &family in network.spec.families() {
-            let given = Vec::from_iter(endpoint.addresses());
+            let mut promised = state.fixed_addresses.clone();
+            promised.extend(endpoint.addresses().map(|(_, address)| address));
             let ip = have
                 .name_vips
                 .iter()
                 .find(|vip| vip.name == name && vip.network == network.id && Family::of(vip.ip) == family)
                 .map(|vip| vip.ip)
-                .or_else(|| free_address_except(state, network, family, seed, &given))
+                .or_else(|| free_address(state, network, family, Search::Anywhere(seed), &promised))
                 .ok_or_else(|| EndpointError::NoAddress {
                     service: spec.name.clone(),
                     network: network.spec.name.clone(),

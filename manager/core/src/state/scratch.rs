@@ -1,6 +1,7 @@
 //! A copy of the state for one decision, and the transaction that results from the decision.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -28,6 +29,8 @@ pub(crate) struct Scratch {
     unchanged: Vec<Key>,
     /// What the histories of the changed stacks say about the decision.
     pub(crate) occasion: Occasion,
+    /// The addresses that services of the decision request. The cluster chooses none of them for another service.
+    pub(crate) fixed_addresses: Vec<IpAddr>,
     /// The room in the log entry of a plan; absent: the decision is written as a whole, or not at all.
     pub(crate) budget: Option<Budget>,
     /// The last specs of which tasks were made, each with the parts that these tasks share.
@@ -57,6 +60,7 @@ impl Scratch {
             touched: BTreeMap::new(),
             unchanged: Vec::new(),
             occasion: Occasion::default(),
+            fixed_addresses: Vec::new(),
             budget: None,
             copies: Vec::new(),
         }
