@@ -36,7 +36,7 @@ use proto::control::{self, GetInfoRequest};
 use tonic::transport::Channel;
 
 use crowd::{create_services, crowd, wait_for_tasks};
-use daemons::{LIMIT, config, leader_of, managers, percentile};
+use daemons::{Daemon, LIMIT, config, leader_of, managers, percentile};
 
 /// Writes that are measured, one after another.
 const WRITES: usize = 400;
@@ -54,15 +54,11 @@ struct WriteFigures {
     one: f64,
     many: f64,
     refused: f64,
-    slower_one: f64,
-    slower_many: f64,
 }
 
-/// One write after another, beside an fdatasync of 4 KiB on the same disk; then 64 writers at once. Then both again as if
-/// the disk were one whose sync takes longer.
-async fn writes(dir: &Path) -> WriteFigures {
-    let mut daemons = managers(dir, 1, "bw").await;
-    let mut client = daemons[0].control().await;
+/// One write after another, beside an fdatasync of 4 KiB on the same disk; then 64 writers at once.
+async fn writes(dir: &Path, manager: &Daemon) -> WriteFigures {
+    let mut client = manager.control().await;
     let mut raw = std::fs::File::create(dir.join("raw")).unwrap();
     let (mut ours, mut floor) = (Vec::new(), Vec::new());
     for n in 0..WRITES {
@@ -77,26 +73,31 @@ async fn writes(dir: &Path) -> WriteFigures {
     let one = WRITES as f64 / ours.iter().sum::<f64>();
     let many = by_64(&client, "w", true).await;
     let refused = by_64(&client, "r", false).await;
-    daemons[0].slower = SLOWER;
-    daemons[0].kill();
-    daemons[0].restart();
-    let mut client = daemons[0].control().await;
-    client.create(config("first".into())).await.unwrap();
-    let began = Instant::now();
-    for n in 0..WRITES {
-        client.create(config(format!("s{n}"))).await.unwrap();
-    }
-    let slower_one = WRITES as f64 / began.elapsed().as_secs_f64();
-    let slower_many = by_64(&client, "x", true).await;
-    let (ours, floor) = (percentile(&mut ours, 0.5), percentile(&mut floor, 0.5));
     WriteFigures {
-        over_fdatasync: ours / floor,
+        over_fdatasync: percentile(&mut ours, 0.5) / percentile(&mut floor, 0.5),
         one,
         many,
         refused,
-        slower_one,
-        slower_many,
     }
+}
+
+/// Writes a second of one writer and of 64, while a failpoint delays each sync. `None` if a write was faster than the delay.
+async fn slower_writes(manager: &mut Daemon) -> Option<(f64, f64)> {
+    manager.slower = SLOWER;
+    manager.kill();
+    manager.restart();
+    let mut client = manager.control().await;
+    client.create(config("first".into())).await.unwrap();
+    let began = Instant::now();
+    for n in 0..WRITES {
+        let sent = Instant::now();
+        client.create(config(format!("s{n}"))).await.unwrap();
+        if sent.elapsed() < SLOWER {
+            return None;
+        }
+    }
+    let one = WRITES as f64 / began.elapsed().as_secs_f64();
+    Some((one, by_64(&client, "x", true).await))
 }
 
 /// Calls a second of 64 callers at once: writes, or calls that are refused before anything is decided, which is what the
@@ -214,29 +215,32 @@ async fn main() {
     let dir = tempfile::tempdir().unwrap();
     let mut figures: Vec<(&str, f64)> = Vec::new();
     if wanted("writes") {
+        let mut manager = managers(dir.path(), 1, "bw").await.remove(0);
         let WriteFigures {
             over_fdatasync,
             one,
             many,
             refused,
-            slower_one,
-            slower_many,
-        } = writes(dir.path()).await;
+        } = writes(dir.path(), &manager).await;
         println!(
             "a durable write: {over_fdatasync:.2} × an fdatasync; 64 writers {:.1} × one ({one:.0} and {many:.0} \
              writes/s; {refused:.0} calls/s that are refused at once)",
             many / one
         );
-        println!(
-            "with syncs that take {SLOWER:?} longer: 64 writers {:.1} × one ({slower_one:.0} and {slower_many:.0} writes/s)",
-            slower_many / slower_one
-        );
         figures.extend([
             ("write_over_fdatasync", over_fdatasync),
             ("writers64_over_1", many / one),
             ("writers64_over_refused", many / refused),
-            ("writers64_over_1_slower", slower_many / slower_one),
         ]);
+        if let Some((one, many)) = slower_writes(&mut manager).await {
+            println!(
+                "with syncs that take {SLOWER:?} longer: 64 writers {:.1} × one ({one:.0} and {many:.0} writes/s)",
+                many / one
+            );
+            figures.push(("writers64_over_1_slower", many / one));
+        } else {
+            println!("skipped: slower syncs need a program with failpoints, as the profile `bench` builds");
+        }
     }
     if wanted("tokens") {
         figures.extend(tokens::measure(dir.path()).await);
