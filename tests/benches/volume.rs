@@ -6,7 +6,8 @@
 //! sizes and times, to try the bench itself. All hosts share the processors and the disk of this machine.
 //!
 //! The part `large` runs only by name. It compares the file systems in `DISKS` (default `ext4 btrfs`; options follow a comma) at the sizes in
-//! `GB` (default `1 10`), with `MINUTES` of pgbench (default 2). It needs loop devices and 45 GB.
+//! `GB` (default `1 10`), with `MINUTES` of pgbench (default 2). Each disk is a sparse file of `DISK_GB` (default twice the size, plus 6).
+//! It needs loop devices and 45 GB.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,

@@ -47,10 +47,10 @@ fn mount_disk(folder: &Path, disk: &str, gigabytes: u64) {
     } else {
         ""
     };
+    let size = &choices("DISK_GB", &(2 * gigabytes + 6).to_string())[0];
     let line = format!(
-        "mkdir -p $0 && truncate -s {}G $0.image && device=$(losetup --find --show --direct-io=on $0.image) && rm $0.image && \
-         {{ mkfs.{kind} -q {eager} $device && mount -o {options} $device $0; status=$?; losetup -d $device; exit $status; }}",
-        2 * gigabytes + 6
+        "mkdir -p $0 && truncate -s {size}G $0.image && device=$(losetup --find --show --direct-io=on $0.image) && rm $0.image && \
+         {{ mkfs.{kind} -q {eager} $device && mount -o {options} $device $0; status=$?; losetup -d $device; exit $status; }}"
     );
     run(Command::new("sh").args(["-c", &line]).arg(folder));
 }
@@ -60,10 +60,10 @@ fn speed(site: &Site, name: &str) {
     let minutes: u64 = choices("MINUTES", "2")[0].parse().unwrap();
     let rates = Vec::from_iter((0..minutes.div_ceil(2)).map(|_| rate(site, scaled(120))));
     println!("{name}: {rates:.0?} transactions/s");
-    site.note(&format!("{name}_tps"), rates[0]);
-    if let [_, .., last] = rates[..] {
-        site.note(&format!("{name}_last_tps"), last);
-    }
+    let mean = |rates: &[f64]| rates.iter().sum::<f64>() / rates.len() as f64;
+    site.note(&format!("{name}_tps"), mean(&rates));
+    // Single spans differ by a factor of two, so the end is the last third.
+    site.note(&format!("{name}_last_tps"), mean(&rates[rates.len() * 2 / 3..]));
 }
 
 /// Returns when the standby has applied its next round.
