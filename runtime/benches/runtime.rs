@@ -206,24 +206,11 @@ fn docker(dir: &Path, layer: &Path) -> Result<(f64, String), String> {
     fs::create_dir_all(&root).map_err(|e| e.to_string())?;
     let socket = format!("unix://{}/docker.sock", root.display());
     let log = fs::File::create(root.join("log")).map_err(|e| e.to_string())?;
-    let mut daemon = Command::new("dockerd")
-        .args([
-            "--bridge",
-            "none",
-            "--iptables=false",
-            "--ip-masq=false",
-            "--host",
-            &socket,
-        ])
+    let dockerd = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/benches/dockerd.sh");
+    let mut daemon = Command::new(dockerd)
+        .arg(&root)
+        .args(["--bridge", "none", "--iptables=false", "--ip-masq=false"])
         .args(["--storage-driver", "overlay2"])
-        // A bench has only a part of each cgroup hierarchy, which runc must take for the whole.
-        .arg("--default-cgroupns-mode=private")
-        .arg("--data-root")
-        .arg(root.join("data"))
-        .arg("--exec-root")
-        .arg(root.join("exec"))
-        .arg("--pidfile")
-        .arg(root.join("pid"))
         .stdout(Stdio::null())
         .stderr(log)
         .spawn()

@@ -20,6 +20,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+const DOCKERD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/benches/dockerd.sh");
 const ROUNDS: usize = 31;
 /// Number of services and of running containers while the lists are measured.
 const OBJECTS: usize = 5;
@@ -209,18 +210,10 @@ fn main() {
     )];
     if Command::new("dockerd").arg("--version").output().is_ok() {
         let other = path("docker");
-        let at = |option: &str, name: &str| format!("--{option}={}", other.join(name).display());
         engines.push(Engine::start(
             &other,
             12377,
-            Command::new("dockerd")
-                .arg(format!("--host=unix://{}", other.join("docker.sock").display()))
-                .arg(at("data-root", "data"))
-                .arg(at("exec-root", "exec"))
-                .arg(at("pidfile", "pid"))
-                // The runner of benches gives them a part of each cgroup hierarchy, which runc must take for the whole.
-                .arg("--default-cgroupns-mode=private")
-                .arg("--shutdown-timeout=2"),
+            Command::new(DOCKERD).arg(&other).arg("--shutdown-timeout=2"),
         ));
     } else {
         println!("skipped: the times of Docker need dockerd (apt-get install docker.io)");

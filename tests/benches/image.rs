@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use bed::Bed;
 use serde_json::json;
 
+const DOCKERD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/benches/dockerd.sh");
 const ROUNDS: usize = 3;
 /// Bytes of the image before it is packed; a third of that is sent.
 const IMAGE_BYTES: u64 = 500 << 20;
@@ -158,8 +159,8 @@ fn main() {
     };
     let _registry =
         spawn("docker-registry", &["serve", &config.display().to_string()]).expect("docker-registry");
-    let at = |name: &str| dir.join(name).display().to_string();
-    let socket = format!("unix://{}", at("docker.sock"));
+    let docker_folder = dir.join("docker").display().to_string();
+    let socket = format!("unix://{docker_folder}/docker.sock");
     let is_installed = Command::new("dockerd").arg("--version").output().is_ok();
     let docker = is_installed
         .then(|| {
@@ -168,15 +169,8 @@ fn main() {
                 &[
                     // Its containers find their cgroups by names that begin where the bench's do.
                     "--cgroup",
-                    "dockerd",
-                    "--host",
-                    &socket,
-                    "--data-root",
-                    &at("docker"),
-                    "--exec-root",
-                    &at("docker-exec"),
-                    "--pidfile",
-                    &at("docker.pid"),
+                    DOCKERD,
+                    &docker_folder,
                     "--bridge",
                     "none",
                     "--iptables=false",

@@ -12,6 +12,7 @@ use net::{TestLan, inside};
 
 use super::{Serve, in_turn, latency, serve, streams_in_turn, throughput};
 
+const DOCKERD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/benches/dockerd.sh");
 /// How long a daemon may take to start, or to end.
 const PATIENCE: Duration = Duration::from_secs(60);
 const SINK: u16 = 9000;
@@ -150,18 +151,13 @@ impl Engine {
     fn start(dir: &Path, wire: &TestLan, host: u8) -> Result<Self, String> {
         let folder = dir.join(format!("docker{host}"));
         std::fs::create_dir_all(&folder).map_err(said("make a folder"))?;
-        let (socket, log) = (folder.join("socket"), folder.join("log"));
+        let (socket, log) = (folder.join("docker.sock"), folder.join("log"));
         let out = std::fs::File::create(&log).map_err(said("make a log"))?;
         let err = out.try_clone().map_err(said("make a log"))?;
         let namespace = wire.namespace(host);
-        let mut command = Command::new("dockerd");
+        let mut command = Command::new(DOCKERD);
         command
-            .arg(format!("--host=unix://{}", socket.display()))
-            .arg(format!("--data-root={}", folder.join("data").display()))
-            .arg(format!("--exec-root={}", folder.join("exec").display()))
-            .arg(format!("--pidfile={}", folder.join("pid").display()))
-            // A bench has only a part of each cgroup hierarchy, which runc must take for the whole.
-            .arg("--default-cgroupns-mode=private")
+            .arg(&folder)
             // Containers that do not end by themselves are killed when it ends.
             .arg("--shutdown-timeout=2")
             .stdin(Stdio::null())

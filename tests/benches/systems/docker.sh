@@ -8,11 +8,6 @@ version() { command -v docker >/dev/null && dockerd --version | grep -oE '[0-9]+
 cli() { env -i PATH="$PATH" HOME="$work" timeout --foreground 30 docker -H "unix://$work/$1/docker.sock" "${@:2}"; }
 
 run_daemon() {
-    local options=()
-    # From version 29 on, Docker asks for a time namespace, which Debian's runc cannot make.
-    [ "$(version | cut -d . -f 1)" -lt 29 ] || options=(--feature time-namespaces=false)
-    # The variable spares each task an attempt to pull its image. `apart` gives the daemon a part of each cgroup hierarchy, which
-    # runc takes for the whole only in a cgroup namespace.
-    become "$1" env DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 dockerd -H "unix://$work/$1/docker.sock" --data-root "$work/$1/data" \
-        --exec-root "$work/$1/exec" --pidfile "$work/$1/docker.pid" --iptables=false --default-cgroupns-mode=private "${options[@]}"
+    # The variable spares each task an attempt to pull its image.
+    become "$1" env DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 "$here/dockerd.sh" "$work/$1" --iptables=false
 }
