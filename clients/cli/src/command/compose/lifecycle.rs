@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use client::stack::{self, CommandWords, FoundProject, Machine, NoMessages, ProjectOptions};
-use model::spec::{Dependency, DependencyCondition, Life, ServiceMode};
+use model::spec::{Dependency, DependencyCondition, Life, ServiceMode, ServiceSpec};
 use proto::control::Switch;
 use proto::types::Kind;
 
@@ -179,21 +179,26 @@ fn not_deployed(kind: &str, name: &str) -> String {
     format!("{kind} {name} is not deployed: `rswarm compose up -d` creates and starts it")
 }
 
-/// The services of the files that wait for the health or the end of a missing service, each with that service.
-fn missing_dependencies(
-    options: &ProjectOptions,
-    keys: &[String],
-    is_missing: impl Fn(&Dependency) -> bool,
-) -> Result<Vec<(String, String)>, Fail> {
+/// The services with these keys and their dependencies, as the files describe them.
+fn specs_in_files(options: &ProjectOptions, keys: &[String]) -> Result<Vec<ServiceSpec>, Fail> {
     if options.stack_as_a_whole() {
         return Ok(Vec::new());
     }
     let (machine, mut options) = (Machine::of_process()?, options.clone());
     options.selection.keys = keys.to_vec();
     let mut project = FoundProject::find(&machine, &options, &NoMessages)?.load()?;
-    let services = stack::chosen_services(&mut project, &NoMessages)?.stack.services;
+    let mut specs = stack::chosen_services(&mut project, &NoMessages)?.stack.services;
+    specs.retain(|spec| spec.task.life() == Life::Compose);
+    Ok(specs)
+}
+
+/// The services that wait for the health or the end of a missing service, each with that service.
+fn missing_dependencies(
+    specs: &[ServiceSpec],
+    is_missing: impl Fn(&Dependency) -> bool,
+) -> Vec<(String, String)> {
     let mut missing = Vec::new();
-    for spec in services.iter().filter(|spec| spec.task.life() == Life::Compose) {
+    for spec in specs {
         let mut awaited = spec
             .task
             .depends_on
@@ -202,11 +207,11 @@ fn missing_dependencies(
         let absent = awaited.find(|d| is_missing(d));
         missing.extend(absent.map(|d| (spec.name.clone(), d.service.clone())));
     }
-    Ok(missing)
+    missing
 }
 
 /// A start needs no files: its user may be unable to read a secret.
-fn warn_of_unread_dependencies(error: Fail) -> Vec<(String, String)> {
+fn warn_of_unread_dependencies(error: Fail) -> Vec<ServiceSpec> {
     render::warn(&format!("the dependencies were not checked: {}", error.message));
     Vec::new()
 }
@@ -241,13 +246,21 @@ pub(super) async fn start(
         )));
     }
     let keys = &project.hosts_of(&args.services);
-    let members = existing(project, options, keys)?;
+    let mut members = existing(project, options, keys)?;
     let deployed = names(&others);
-    let missing = missing_dependencies(options, &args.services, |d| !deployed.contains(&d.service))
-        .unwrap_or_else(warn_of_unread_dependencies);
+    let specs = specs_in_files(options, &args.services).unwrap_or_else(warn_of_unread_dependencies);
+    let missing = missing_dependencies(&specs, |d| !deployed.contains(&d.service));
     // Compose also starts a dependency that has ended, such as a migration.
     others.retain(|other| other.service.is_stopped || other.service.spec.task.life() == Life::Compose);
     others.retain(|other| members.iter().all(|m| m.key != other.key));
+    // Only the files know the dependencies of a service that is not deployed.
+    let absent = specs.iter().filter(|spec| !deployed.contains(&spec.name));
+    let needed = Vec::from_iter(
+        absent
+            .flat_map(|spec| &spec.task.depends_on)
+            .map(|on| &on.service),
+    );
+    members.extend(others.extract_if(.., |other| needed.contains(&&other.service.spec.name)));
     let mut members = stack::with_related(members, others, |own, other| {
         (own.service.spec.task.depends_on.iter()).any(|on| on.service == other.service.spec.name)
     });
@@ -282,8 +295,8 @@ pub(super) async fn restart(
     let absent = Vec::from_iter(absent.iter().map(|key| deploy::service_name(&project.name, key)));
     let mut missing = Vec::new();
     if with_dependents && !absent.is_empty() {
-        missing = missing_dependencies(options, &[], |d| d.restart && absent.contains(&d.service))
-            .unwrap_or_else(warn_of_unread_dependencies);
+        let specs = specs_in_files(options, &[]).unwrap_or_else(warn_of_unread_dependencies);
+        missing = missing_dependencies(&specs, |d| d.restart && absent.contains(&d.service));
     }
     // The managers know no profiles, so they choose the dependents only if the files cannot.
     let is_compose = members
