@@ -319,6 +319,7 @@ impl History<'_> {
             FATE => (COPIED_FILES, self.is_replaced_for_a_copy(mismatch, found)),
             _ if self.has_a_value_that_compose_lacks(mismatch) => (SECRET_VALUES, true),
             aspect if is_copied(aspect) => (COPIED_FILES, self.keeps_its_copy(mismatch)),
+            "data tmp" => (COPIED_FILES, self.has_a_newer_tmpfs(mismatch, found)),
             "data anonymous" | "data image" => (ANONYMOUS_VOLUMES, self.has_its_volume_back(mismatch)),
             ANONYMOUS => (ANONYMOUS_VOLUMES, self.lacks_only_abandoned_volumes(mismatch)),
             "variable RSWARM_FENCE" => (LOST_NODES, mismatch.expected.is_empty()),
@@ -362,17 +363,23 @@ impl History<'_> {
 
     /// Finds the row for a deploy that has warned, and has kept an image which Compose had pulled for another service. Its later
     /// answers do not apply.
-    pub(super) fn excuse_kept_image(&self, message: &str, mismatches: &[Mismatch]) -> Option<&'static str> {
+    pub(super) fn excuse_kept_image(
+        &self,
+        message: &str,
+        mismatches: &[Mismatch],
+        found: &Observation,
+    ) -> Option<&'static str> {
         const IMAGE: &str = "variable IMAGE";
         let is_kept = |mismatch: &Mismatch| {
-            let mut earlier = self
+            let mut shown = self
                 .seen
                 .iter()
+                .chain([found])
                 .flat_map(|seen| seen.0.values())
                 .filter_map(|aspects| aspects.get(IMAGE));
             mismatch.aspect == IMAGE
                 && has_all_values(mismatch)
-                && earlier.any(|images| images.first() == mismatch.expected.first())
+                && shown.any(|images| images.first() == mismatch.expected.first())
         };
         let mut verbs = self.steps().iter().rev().map(|step| step.line().verb);
         let holds = verbs.find(|verb| matches!(*verb, "pull" | "new-image")) == Some("new-image")
@@ -482,6 +489,20 @@ impl History<'_> {
                 .aspects(subject)
                 .filter(|aspect| is_copied(aspect))
                 .any(is_renewed)
+    }
+
+    /// Whether a tmpfs lacks exactly what was written before a start that Compose has not made. That start needs its own excuse.
+    fn has_a_newer_tmpfs(&self, mismatch: &Mismatch, found: &Observation) -> bool {
+        let service = mismatch.subject.trim_end_matches("-exec");
+        let is_kept = |seen: &Observation| seen.values(service, FATE).iter().any(|fate| fate == KEPT);
+        let start = (0..=self.seen.len()).rfind(|&step| {
+            is_kept(&self.record.answers[step].seen) && !is_kept(self.seen.get(step).unwrap_or(found))
+        });
+        let since_start =
+            |marks: &String| Vec::from_iter(marks.split(' ').filter(|mark| step_of(mark) >= start)).join(" ");
+        let mut expected = Vec::from_iter(mismatch.expected.iter().map(since_start));
+        expected.sort();
+        start.is_some() && expected == mismatch.found
     }
 
     /// Whether a service has restarted, as it asks to, with a dependency that was replaced for a copy.
@@ -737,11 +758,10 @@ mod tests {
             has_other_origin: true,
         };
         for (found, is_excused) in [(new.replace("new", "old"), true), ("{db: {}}".into(), false)] {
-            let mismatches = history
-                .expected()
-                .mismatches(&serde_yaml::from_str(&found).unwrap());
+            let seen = serde_yaml::from_str(&found).unwrap();
+            let mismatches = history.expected().mismatches(&seen);
             let copy = history.excuse_foreign_copy("`rswarm up`", &mismatches);
-            let image = history.excuse_kept_image("--pull always", &mismatches);
+            let image = history.excuse_kept_image("--pull always", &mismatches, &seen);
             assert_eq!([copy.is_some(), image.is_some()], [is_excused; 2], "{found}");
         }
     }
@@ -760,6 +780,28 @@ mod tests {
                 has_other_origin: false,
             };
             let left = history.unexcused(&seen(db, "edited", RESTARTED));
+            assert_eq!(left.is_empty(), is_excused, "{row:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_new_container_may_have_an_empty_tmpfs() {
+        let text = |fate, content, marks| {
+            format!("{{db: {{fate: [{fate}], file /in/ro-file: [{content}], data tmp: ['{marks}']}}}}")
+        };
+        let seen = |fate, content, marks| serde_yaml::from_str(&text(fate, content, marks)).unwrap();
+        for row @ (fate, marks, is_excused) in [(NEW, "", true), (KEPT, "", false), (NEW, "1.db.tmp", false)]
+        {
+            let history = History {
+                record: &record(
+                    "edit: app.conf, to: edited",
+                    "up",
+                    &text(KEPT, "edited", "0.db.tmp 1.db.tmp"),
+                ),
+                seen: &[seen(NEW, "old", ""), seen(KEPT, "old", "0.db.tmp")],
+                has_other_origin: false,
+            };
+            let left = history.unexcused(&seen(fate, "edited", marks));
             assert_eq!(left.is_empty(), is_excused, "{row:?}");
         }
     }

@@ -119,7 +119,7 @@ impl Replay<'_> {
             let found = self.player.observe();
             let mismatches = history.unexcused(&found);
             let last_excuse = match output.code {
-                Some(0) if deploys => history.excuse_kept_image(&output.err, &mismatches),
+                Some(0) if deploys => history.excuse_kept_image(&output.err, &mismatches, &found),
                 Some(0) => history
                     .excuse_leftovers(&mismatches)
                     .or_else(|| history.excuse_foreign_copy(&output.err, &mismatches)),
