@@ -40,14 +40,14 @@ fn reuse_after(state: &State) -> Duration {
 /// The order in which the addresses of a subnet are tried. The number is a seed, which chooses the first one.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Search {
-    /// Begins away from both ends, where people choose fixed addresses: from .128 to .191 of a /24. The lowest address is the last.
+    /// Begins between .128 and .191 of a /24, because people choose fixed addresses near the ends. The lowest address is the last.
     Inner(u128),
     /// Begins at any address, and wraps around.
     Anywhere(u128),
 }
 
 impl Search {
-    /// The place among `count` addresses that a step tries. Both are less than `count`.
+    /// The place among `count` addresses that a step tries. `step` and the result are less than `count`.
     fn place(self, step: u128, count: u128) -> u128 {
         match self {
             Self::Anywhere(seed) => (seed % count + step) % count,
