@@ -146,7 +146,7 @@ impl Level {
     /// Lowest level at which a promotion can skip the proof of its copy. An older agent would read the copy all the same.
     pub const UNVERIFIED_PROMOTIONS: Self = Self(7);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
-    pub const OURS: Self = Self(7);
+    pub const OURS: Self = Self(8);
 
     /// Creates a level from its number. The number 0 means that a message contained no level, and gives the lowest
     /// level.
