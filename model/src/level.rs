@@ -125,6 +125,8 @@ impl Level {
     pub const HEALTH_NOTICE: Self = Self(7);
     /// Lowest level at which a task names its companions that have not started.
     pub const UNSTARTED_COMPANIONS: Self = Self(7);
+    /// Lowest level at which a task names the ports on which it listens. An older manager would lose them.
+    pub const LISTENING: Self = Self(8);
     /// Lowest level at which a stack remembers its manifests and the values of its charts. An older manager would lose them.
     pub const RELEASES: Self = Self(7);
     /// Lowest level at which the scheduler keeps the services of tokens off managers. An older leader would place them there.

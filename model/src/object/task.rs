@@ -1,6 +1,6 @@
 //! Tasks: what each task runs, on which node, and its state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -465,6 +465,25 @@ pub struct ContainerStatus {
     pub ended_companions: Vec<String>,
     /// Names of the independent companions whose programs have never started. Empty below [`crate::Level::UNSTARTED_COMPANIONS`].
     pub unstarted_companions: Vec<String>,
+    /// The ports on which the task has listened. Absent until the task runs, in the host's network, and below
+    /// [`crate::Level::LISTENING`].
+    pub listening: Option<Listening>,
+}
+
+/// The ports on which a task has listened, apart from those on loopback. It only grows, and stays after the task's end.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Listening {
+    /// The published, exposed or routed TCP ports among them. It may be incomplete if the task has a check.
+    pub declared: BTreeSet<u16>,
+    /// Whether there is any, declared or not: TCP, or UDP outside the ephemeral range.
+    pub has_any_port: bool,
+    /// Whether a health check or a readiness check says when the task serves. A check of the image counts.
+    pub has_check: bool,
+}
+
+impl Listening {
+    /// Highest number of declared ports that are watched in one task.
+    pub const PORTS_MAX: usize = 64;
 }
 
 /// What is known about the health check of a task of a Compose project. It only grows.

@@ -145,11 +145,34 @@ messages! {
     t: m::StopTimeout, w::StopTimeout { spec_version; grace: grace_ns };
     s: m::Scaled, w::Scaled { from, to, why; at: at_ms };
     c: m::ContainerStatus, w::ContainerStatus { id, pid, exit_code, oom_killed, check, has_earlier_files, crashes, crashed_container, failed_companion, broken_companion, ended_companions, unstarted_companions }
-    write { exposed_port: c.exposed_port.map_or(0, u32::from), route_ports: c.route_ports.as_ref().map(write_route_ports) }
+    write {
+        exposed_port: c.exposed_port.map_or(0, u32::from),
+        route_ports: c.route_ports.as_ref().map(write_route_ports),
+        listening: c.listening.as_ref().map(write_listening)
+    }
     read {
         exposed_port: u16::try_from(c.exposed_port).ok().filter(|port| *port != 0),
-        route_ports: c.route_ports.map(read_route_ports)
+        route_ports: c.route_ports.map(read_route_ports),
+        listening: c.listening.map(read_listening)
     };
+}
+
+fn write_listening(listening: &m::Listening) -> w::Listening {
+    w::Listening {
+        declared: listening.declared.iter().copied().map(u32::from).collect(),
+        has_any_port: listening.has_any_port,
+        has_check: listening.has_check,
+    }
+}
+
+fn read_listening(listening: w::Listening) -> m::Listening {
+    let ports = listening.declared.into_iter();
+    let valid = ports.filter_map(|port| u16::try_from(port).ok());
+    m::Listening {
+        declared: valid.take(m::Listening::PORTS_MAX).collect(),
+        has_any_port: listening.has_any_port,
+        has_check: listening.has_check,
+    }
 }
 
 fn write_route_ports(found: &BTreeMap<TaskPort, bool>) -> w::RoutePorts {

@@ -77,6 +77,11 @@ impl TaskReports {
             {
                 container.unstarted_companions.clear();
             }
+            if let Some(container) = &mut status.container
+                && state.level() < Level::LISTENING
+            {
+                container.listening = None;
+            }
             changes_state(&state, node, task, &status).then_some(Action::TaskStatus { node, task, status })
         });
         let changes: Vec<Action> = changes.collect();
