@@ -147,6 +147,8 @@ impl Level {
     pub const KEPT_LOGINS: Self = Self(7);
     /// Lowest level at which a promotion can skip the proof of its copy. An older agent would read the copy all the same.
     pub const UNVERIFIED_PROMOTIONS: Self = Self(7);
+    /// Lowest level at which a stack follows its repository in Swarm's dialect. An older leader would read the files as Compose does.
+    pub const FOLLOWED_DIALECT: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

@@ -10,7 +10,7 @@ use client::stack::{
 };
 use deploy::{Converted, ProjectNode, PullPolicy, ReadError};
 use model::object::{Follow, FollowedRepository};
-use model::spec::{Labels, Reading, SecretWish, StackOrigin, StackSpec};
+use model::spec::{Labels, SecretWish, StackOrigin, StackSpec};
 use prost::Message;
 use ring::digest;
 
@@ -53,7 +53,7 @@ fn check_env_files(machine: &Machine, names: &[String]) -> Result<(), Setback> {
 
 fn project_options(name: &str, repository: &FollowedRepository) -> ProjectOptions {
     ProjectOptions {
-        reading: Reading::Compose,
+        reading: repository.reading(),
         name: Some(name.to_owned()),
         files: repository.files.clone(),
         env_files: repository.env_files.clone(),

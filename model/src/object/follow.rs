@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::Timestamp;
 use crate::audit::Actor;
-use crate::spec::Labels;
+use crate::spec::{Labels, Reading};
 
 /// Label of a service that follows the tag of its image. Its value is the time between two polls. As a label, the setting
 /// survives the updates of every client.
@@ -104,6 +104,19 @@ pub struct FollowedRepository {
     pub keeps_secrets: bool,
     /// As `up --new-secrets`.
     pub new_secrets: Vec<String>,
+    /// Whether the files are read as `stack deploy` reads them.
+    pub has_swarm_dialect: bool,
+}
+
+impl FollowedRepository {
+    /// The rules by which the files are read.
+    pub const fn reading(&self) -> Reading {
+        if self.has_swarm_dialect {
+            Reading::Swarm
+        } else {
+            Reading::Compose
+        }
+    }
 }
 
 /// A version that could not be deployed. The stack or service has stayed as it was.

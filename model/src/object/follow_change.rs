@@ -28,6 +28,7 @@ pub enum FollowOption {
     Reach,
     KeepSecrets,
     NewSecrets,
+    Dialect,
 }
 
 impl FollowOption {
@@ -52,6 +53,7 @@ impl FollowOption {
         ("reach", Self::Reach),
         ("keep-secrets", Self::KeepSecrets),
         ("new-secrets", Self::NewSecrets),
+        ("dialect", Self::Dialect),
     ];
 
     /// Finds an option by its name.
@@ -83,11 +85,13 @@ pub struct FollowChange {
 }
 
 impl FollowChange {
-    /// Replaces all options but the pinned keys of the server.
+    /// Replaces all options but the pinned keys of the server, and the dialect.
     pub fn everything() -> Self {
         let all = FollowOption::ALL.iter().map(|(_, option)| *option);
         Self {
-            replaced: all.filter(|option| *option != FollowOption::KnownHosts).collect(),
+            replaced: all
+                .filter(|option| !matches!(option, FollowOption::KnownHosts | FollowOption::Dialect))
+                .collect(),
             ..Self::default()
         }
     }
@@ -131,6 +135,7 @@ impl FollowChange {
             O::Reach => keep(&mut new.reach, &was.reach),
             O::KeepSecrets => keep(&mut new.keeps_secrets, &was.keeps_secrets),
             O::NewSecrets => keep(&mut new.new_secrets, &was.new_secrets),
+            O::Dialect => keep(&mut new.has_swarm_dialect, &was.has_swarm_dialect),
         });
         kept.collect()
     }

@@ -349,6 +349,10 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
     if !repository.reach.is_empty() {
         level::require(state, Level::REACH, &format!("stack {name}: --reach"), "lose it")?;
     }
+    if repository.has_swarm_dialect {
+        let what = format!("stack {name}: --dialect swarm");
+        level::require(state, Level::FOLLOWED_DIALECT, &what, "lose it")?;
+    }
     secret(sight, &name, &repository.secret)?;
     secret(sight, &name, &repository.webhook_secret)?;
     let old = state.follow(false, &name);

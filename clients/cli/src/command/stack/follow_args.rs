@@ -43,6 +43,9 @@ pub(crate) struct FollowArgs {
     /// Compose file, manifests, chart or kustomization in the folder of the project (repeatable) [default: compose.yaml and its override file]
     #[arg(long, short, value_name = "FILE")]
     file: Vec<String>,
+    /// Read the files as `rswarm up` does, or as `rswarm stack deploy` does [default: compose]
+    #[arg(long, value_name = "NAME", value_parser = ["compose", "swarm"])]
+    dialect: Option<String>,
     /// Read variables from this file in the folder of the project, in place of .env (repeatable)
     #[arg(long, value_name = "FILE")]
     env_file: Vec<String>,
@@ -67,7 +70,7 @@ pub(crate) struct FollowArgs {
     /// Deploy a branch also after its history was rewritten
     #[arg(long)]
     allow_force_push: bool,
-    /// Remove a stored option; `all` keeps only the keys of the ssh server (repeatable)
+    /// Remove a stored option; `all` keeps only the dialect and the keys of the ssh server (repeatable)
     #[arg(long, value_name = "OPTION", value_delimiter = ',', value_parser = removable_options())]
     unset: Vec<String>,
     /// Remove a stored variable (repeatable)
@@ -118,6 +121,7 @@ impl FollowArgs {
             reach: choices.reach,
             keeps_secrets: choices.keeps_secrets,
             new_secrets: choices.new_secrets,
+            has_swarm_dialect: self.dialect.as_deref() == Some("swarm"),
         };
         let mut host_keys = String::new();
         if let Some(file) = &self.known_hosts {
@@ -161,11 +165,12 @@ impl FollowArgs {
             O::Reach => !given.reach.is_empty(),
             O::KeepSecrets => given.keeps_secrets,
             O::NewSecrets => !given.new_secrets.is_empty(),
+            O::Dialect => self.dialect.is_some(),
             // These join the stored ones.
             O::Env | O::Set => false,
         };
         let is_unset = |option: O| {
-            let is_of_all = !matches!(option, O::Source | O::KnownHosts);
+            let is_of_all = !matches!(option, O::Source | O::KnownHosts | O::Dialect);
             self.unset
                 .iter()
                 .any(|name| name == option.name() || (name == "all" && is_of_all))
