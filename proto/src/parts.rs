@@ -42,7 +42,10 @@ fn access_of(service: &ServiceEndpoints, task: TaskId) -> Option<w::ServiceAcces
     let is_canary = service.access.canaries.contains(&task);
     let moved_ports = w::MovedPort::of(&service.access, task);
     let unfit = w::UnfitPorts::of(&service.access, task);
-    (is_canary || port.is_some() || unfit.is_some() || !moved_ports.is_empty()).then(|| w::ServiceAccess {
+    let closed = w::ClosedPorts::of(&service.access, task);
+    let has_ports = port.is_some() || unfit.is_some() || closed.is_some() || !moved_ports.is_empty();
+    (is_canary || has_ports).then(|| w::ServiceAccess {
+        closed_ports: Vec::from_iter(closed),
         moved_ports,
         unfit_ports: Vec::from_iter(unfit),
         canaries: Vec::from_iter(is_canary.then(|| task.to_string())),
@@ -87,6 +90,7 @@ impl CutList {
         let routes = head.access.as_mut().map(|access| {
             (access.canaries, access.exposed_ports, access.moved_ports) = Default::default();
             access.unfit_ports.clear();
+            access.closed_ports.clear();
             std::mem::take(&mut access.routes)
         });
         let routes = routes.into_iter().flatten().map(|route| {

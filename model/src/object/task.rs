@@ -484,6 +484,19 @@ pub struct Listening {
 impl Listening {
     /// Highest number of declared ports that are watched in one task.
     pub const PORTS_MAX: usize = 64;
+
+    /// The last report of a task.
+    pub fn of(task: &Task) -> Option<&Self> {
+        task.status.container.as_ref()?.listening.as_ref()
+    }
+
+    /// The ports among `declared` whose clients should go to other tasks. A full list may lack open ports, so it gives none.
+    pub fn closed_among(&self, declared: &BTreeSet<u16>) -> BTreeSet<u16> {
+        if self.has_check || self.declared.len() >= Self::PORTS_MAX {
+            return BTreeSet::new();
+        }
+        declared - &self.declared
+    }
 }
 
 /// What is known about the health check of a task of a Compose project. It only grows.

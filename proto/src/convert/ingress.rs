@@ -22,6 +22,8 @@ checked_messages! {
         authorities: a.authorities.clone(),
         new_authorities: a.new_authorities.clone(),
         unfit_ports: a.unfit_ports.keys().filter_map(|task| w::UnfitPorts::of(a, *task)).collect(),
+        declared_ports: a.declared_ports.iter().copied().map(u32::from).collect(),
+        closed_ports: a.closed_ports.keys().filter_map(|task| w::ClosedPorts::of(a, *task)).collect(),
         allow_from: a.allow_from.as_ref().map(|ids| crate::types::AllowFrom { services: ids.to_wire() }),
         canaries: a.canaries.iter().map(ToString::to_string).collect(),
         exposed_ports: a.exposed_ports.iter().map(|(task, port)| (task.to_string(), (*port).into())).collect()
@@ -33,6 +35,8 @@ checked_messages! {
         authorities: a.authorities,
         new_authorities: a.new_authorities,
         unfit_ports: a.unfit_ports.into_iter().map(unfit_ports).collect::<Result<_, _>>()?,
+        declared_ports: port_numbers(&a.declared_ports, "services.access.declared_ports")?,
+        closed_ports: a.closed_ports.iter().map(closed_ports).collect::<Result<_, _>>()?,
         allow_from: a.allow_from.map(|ids| Field::from_wire(ids.services, "services.access.allow_from")).transpose()?,
         canaries: a.canaries.iter().map(|task| parse(task, "services.access.canaries")).collect::<Result<_, _>>()?,
         exposed_ports: a.exposed_ports.into_iter().map(exposed_port).collect::<Result<_, _>>()?
@@ -82,6 +86,25 @@ impl w::UnfitPorts {
             ports: ports.iter().map(Into::into).collect(),
         })
     }
+}
+
+impl w::ClosedPorts {
+    /// The entry of one task, if it has one.
+    pub(crate) fn of(access: &m::ServiceAccess, task: model::TaskId) -> Option<Self> {
+        access.closed_ports.get(&task).map(|ports| Self {
+            task: task.to_string(),
+            ports: ports.iter().copied().map(u32::from).collect(),
+        })
+    }
+}
+
+fn closed_ports(closed: &w::ClosedPorts) -> Result<(model::TaskId, BTreeSet<u16>), WireError> {
+    let field = "services.access.closed_ports";
+    Ok((parse(&closed.task, field)?, port_numbers(&closed.ports, field)?))
+}
+
+fn port_numbers(ports: &[u32], field: &'static str) -> Result<BTreeSet<u16>, WireError> {
+    ports.iter().map(|port| small(*port, field)).collect()
 }
 
 fn unfit_ports(unfit: w::UnfitPorts) -> Result<(model::TaskId, BTreeSet<TaskPort>), WireError> {
