@@ -493,6 +493,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         releases::from_level_6,
     ),
     (
+        releases::LEVEL_7.scenario,
+        Start::Hosts(4),
+        releases::from_level_7,
+    ),
+    (
         releases::PASSWORDS.scenario,
         Start::Hosts(1),
         releases::keeps_passwords,
@@ -850,6 +855,7 @@ const BEFORE_A_RELEASE: &[&str] = &[
     "copies of hosts are refused",
     // Each takes about a minute. The upgrades from the last two releases run with every change.
     releases::LEVEL_4.scenario,
+    releases::LEVEL_5.scenario,
     "two hosts are upgraded over ssh",
     // It copies the program seven times, and waits for a daemon that does not come.
     "four hosts are upgraded over ssh, after failures",

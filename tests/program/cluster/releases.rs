@@ -31,6 +31,10 @@ pub(crate) const LEVEL_6: Release = Release {
     level: 6,
     scenario: "a cluster of the real release of level 6 is upgraded",
 };
+pub(crate) const LEVEL_7: Release = Release {
+    level: 7,
+    scenario: "a cluster of the real release of level 7 is upgraded",
+};
 
 pub(crate) const PASSWORDS: Release = Release {
     level: 6,
@@ -49,7 +53,7 @@ impl Release {
 
 /// Whether a scenario needs a program that is not at hand.
 pub(crate) fn lacks_program(scenario: &str) -> bool {
-    ([LEVEL_4, LEVEL_5, LEVEL_6, PASSWORDS].iter())
+    ([LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, PASSWORDS].iter())
         .any(|release| release.scenario == scenario && release.program().is_none())
 }
 
@@ -231,6 +235,11 @@ impl Upgrade<'_> {
             if self.level < model::Level::OURS.number() {
                 bed.refused(number, "swarm update --level newest", "does not know")?;
             }
+            bed.refused(
+                number,
+                "stack follow --dialect swarm http://localhost:1/shop.git other",
+                "E_LEVEL",
+            )?;
             if self.level < 6 {
                 bed.refused(number, "notify create chat http://192.0.2.100", "E_LEVEL")?;
             }
@@ -339,7 +348,7 @@ fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
     bed.runs(1, "shop_db", 1)?;
     prints(bed, 1, "exec shop_db.1 cat /data/rows", "fresh")?;
     bed.ok(1, "exec shop_db.1 sh -c 'echo precious >/data/rows'")?;
-    if release.level == 6 {
+    if release.level >= 6 {
         fs::write(bed.host(1).dir().join("blog.yml"), BLOG)?;
         for name in ["blog", "wiki"] {
             bed.ok(1, &format!("up -d -f blog.yml -p {name}"))?;
@@ -356,12 +365,12 @@ fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
     upgrade.install(&[3, 2], new)?;
     upgrade.works("mixed")?;
     upgrade.tells_what_is_too_new()?;
-    if release.level == 6 {
+    if release.level >= 6 {
         upgrade.up_restarts_nothing(new)?;
     }
     upgrade.install(&[1], new)?;
     upgrade.works("upgraded")?;
-    if release.level == 6 {
+    if release.level >= 6 {
         upgrade.up_restarts_nothing(new)?;
     }
     if release.level < 5 {
@@ -369,7 +378,7 @@ fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
     }
     upgrade.install(&[3, 2, 1], old)?;
     upgrade.works("back")?;
-    if release.level == 6 {
+    if release.level >= 6 {
         upgrade.up_restarts_nothing(old)?;
         bed.ok(1, "stack rm blog")?;
     }
@@ -381,7 +390,7 @@ fn upgrade_from(bed: &Bed, release: &Release) -> Outcome {
     let newest = format!("level {} now", model::Level::OURS);
     contains(&bed.ok(2, "swarm update --level newest")?, &newest)?;
     upgrade.works("raised")?;
-    if release.level == 6 {
+    if release.level >= 6 {
         upgrade.project_gets_the_life_of_compose("wiki")?;
     }
     upgrade.old_command_loses_nothing()?;
@@ -401,6 +410,10 @@ pub(crate) fn from_level_5(bed: &Bed) -> Outcome {
 
 pub(crate) fn from_level_6(bed: &Bed) -> Outcome {
     upgrade_from(bed, &LEVEL_6)
+}
+
+pub(crate) fn from_level_7(bed: &Bed) -> Outcome {
+    upgrade_from(bed, &LEVEL_7)
 }
 
 /// Its database remembers the first password.
