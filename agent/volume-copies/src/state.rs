@@ -89,7 +89,10 @@ pub(crate) fn checksums(manifest: &FolderManifest) -> [String; 2] {
 
 /// Makes the next pull or renewal read all bytes of a replica, and replace those that differ.
 pub(crate) fn mark_damaged(folder: &Path) -> Result<()> {
-    fs::write(folder.join(DAMAGE_MARK), "").at("create", folder, DAMAGE_MARK.as_bytes())
+    let mark = folder.join(DAMAGE_MARK);
+    fs::write(&mark, "")
+        .and_then(|()| files::sync_parent(&mark))
+        .at("create", folder, DAMAGE_MARK.as_bytes())
 }
 
 pub(crate) fn remove_file(folder: &Path, name: &str) -> Result<()> {

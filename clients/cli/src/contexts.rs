@@ -102,7 +102,7 @@ impl Contexts {
             aside,
             files::PRIVATE,
             text.as_bytes(),
-            files::AfterPowerCut::Anything,
+            files::AfterPowerCut::New,
         )
         .map_err(failed)
     }

@@ -148,6 +148,8 @@ impl AuditLog {
                         let to = former.join(path.file_name().unwrap_or_default());
                         std::fs::rename(&path, &to).or_else(|_| {
                             std::fs::copy(&path, &to)?;
+                            std::fs::File::open(&to)?.sync_all()?;
+                            files::sync_parent(&to)?;
                             std::fs::remove_file(&path)
                         })?;
                     }

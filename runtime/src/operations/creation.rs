@@ -217,6 +217,8 @@ impl Runtime {
         if fs::symlink_metadata(&link).is_err() {
             symlink(CHANGES, link).map_err(failed(&dir))?;
         }
+        // The identity of a renewed container may be on the disk, and an empty file must not take its place.
+        let is_renewed = old.is_some();
         let created_ms = old.as_ref().map_or_else(state_dir::now_ms, |old| old.created_ms);
         let mut mount_points = old.map(|old| old.mount_points).unwrap_or_default();
         let mounts = config.mounts.iter().map(|mount| &mount.target);
@@ -245,10 +247,34 @@ impl Runtime {
             },
             process: plan.process,
         };
-        state_dir::write(&dir, IDENTITY, &identity, false).map_err(failed(&dir))?;
+        state_dir::write(&dir, IDENTITY, &identity, is_renewed).map_err(failed(&dir))?;
         if let Some(layout) = self.docker_layout().filter(|_| !config.docker_id.is_empty()) {
             // Only programs such as cAdvisor need this.
             let _ = layout.add(&config.id, &config.docker_id);
+        }
+        Ok(())
+    }
+
+    /// Puts the folder and the identity of a container on the disk. A container needs this if it starts again after a boot, or passes
+    /// its files on. The others start faster without it.
+    ///
+    /// # Errors
+    /// [`CreateError::Folder`].
+    pub fn make_durable(&self, id: &str) -> Result<(), CreateError> {
+        let dir = self.dir(id);
+        for path in [
+            dir.join(IDENTITY),
+            state_dir::changes_folder(&dir),
+            dir,
+            self.root().to_owned(),
+        ] {
+            if let Err(source) = fs::File::open(&path).and_then(|file| file.sync_all()) {
+                return Err(CreateError::Folder {
+                    id: id.into(),
+                    path,
+                    source,
+                });
+            }
         }
         Ok(())
     }
@@ -266,7 +292,8 @@ impl Runtime {
     }
 
     /// Moves the changed files of a container to one that has none, by one rename. Returns `false` if there are no such files, if a
-    /// container is missing, or if their images differ.
+    /// container is missing, or if their images differ. Without a readable identity, the image of `from` is unknown, so its files are
+    /// set aside in the folder `FROM.damaged`.
     ///
     /// # Errors
     /// A container is running or in use, or `to` has changed files. The files then stay where they are.
@@ -281,11 +308,9 @@ impl Runtime {
         if files::entries_in(&source)?.is_empty() {
             return Ok(false);
         }
-        let identity = |id: &str| state_dir::identity(&self.dir(id)).map_err(io::Error::other);
-        if identity(from)?
-            .zip(identity(to)?)
-            .is_none_or(|(old, new)| old.layers != new.layers)
-        {
+        let old = state_dir::identity(&self.dir(from)).ok().flatten();
+        let new = state_dir::identity(&self.dir(to)).map_err(io::Error::other)?;
+        if new.is_none_or(|new| old.as_ref().is_some_and(|old| old.layers != new.layers)) {
             return Ok(false);
         }
         for id in [from, to] {
@@ -294,7 +319,24 @@ impl Runtime {
                 return Err(io::Error::other(format!("container {id} is still running")));
             }
         }
-        fs::rename(source, target)?;
+        if old.is_none() {
+            // This folder has no identity, so no list shows it and no cleanup removes it.
+            let aside = self.dir(&format!("{from}.damaged"));
+            make_folder(&aside, false)?;
+            fs::rename(source, aside.join(CHANGES))?;
+            tracing::error!(
+                "the file {} cannot be read, so container {to} starts without the files that {from} wrote outside its volumes: take what you need from {}, and delete that folder",
+                self.identity_path(from).display(),
+                aside.display()
+            );
+            return Ok(false);
+        }
+        fs::rename(&source, &target)?;
+        // The caller tells the managers where the files are, so a power cut must not take the move back.
+        let sync = move || files::sync_parent(&target).and_then(|()| files::sync_parent(&source));
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(sync).await {
+            tracing::warn!(%error, container = to, "cannot sync the files that a container has taken over");
+        }
         Ok(true)
     }
 

@@ -73,7 +73,7 @@ impl Runtime {
         if !missing.is_empty() {
             // Processes that `exec` starts later join all folders in this file.
             identity.cgroups.folders.extend(missing);
-            state_dir::write(&dir, IDENTITY, &identity, false)
+            state_dir::write(&dir, IDENTITY, &identity, true)
                 .map_err(|e| UpdateError::Step(format!("write to {}", dir.display()), e))?;
         }
         Ok(())

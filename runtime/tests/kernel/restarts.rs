@@ -91,7 +91,17 @@ fn files_move(host: Host) -> Result<(), Failed> {
         }
         runtime.start("c").await.map_err(|e| e.to_string())?;
         runtime.wait("c").await?;
-        equal(log(runtime, "c").await, "2\n".to_owned())
+        equal(log(runtime, "c").await, "2\n".to_owned())?;
+
+        fs::write(runtime.identity_path("c"), "")?;
+        runtime.create(host.sh("d", "test ! -e /count"))?;
+        equal(runtime.move_changes("c", "d").await?, false)?;
+        runtime.start("d").await.map_err(|e| e.to_string())?;
+        equal(runtime.wait("d").await?.code, Some(0))?;
+        runtime.remove("c").await?;
+        let aside = runtime.identity_path("c.damaged").with_file_name("");
+        equal(fs::read_to_string(aside.join("diff/count"))?, "x\nx\n".to_owned())?;
+        Ok(fs::remove_dir_all(aside)?)
     })
 }
 

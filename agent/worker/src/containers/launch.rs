@@ -101,7 +101,8 @@ pub(super) async fn create(host: &Arc<HostContainers>, entry: &Arc<Entry>) -> Re
         let devices = &mut Arc::make_mut(&mut of.spec).container.options.devices;
         devices.retain(|device| !is_cdi_device(&device.host));
         let config = runtime_config(&host, &entry, &of, NetworkNamespace::New, Moment::Creation)?;
-        (host.tasks.runtime.create(config)).map_err(|e| ContainerError::Invalid(chain(e)))
+        (host.tasks.runtime.create(config)).map_err(|e| ContainerError::Invalid(chain(e)))?;
+        (host.tasks.runtime.make_durable(&entry.id)).map_err(|e| ContainerError::Internal(chain(e)))
     });
     made.await?
 }

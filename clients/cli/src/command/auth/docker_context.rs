@@ -42,7 +42,7 @@ async fn write_files(client: &Client, folder: &Path) -> Result<String, Fail> {
         ("key.pem", &key),
         ("cert.pem", &signed.certificate),
     ] {
-        let (path, kept) = (folder.join(name), files::AfterPowerCut::Anything);
+        let (path, kept) = (folder.join(name), files::AfterPowerCut::New);
         files::replace(
             &path,
             path.with_extension("new"),
