@@ -149,6 +149,10 @@ impl Level {
     pub const UNVERIFIED_PROMOTIONS: Self = Self(7);
     /// Lowest level at which a stack follows its repository in Swarm's dialect. An older leader would read the files as Compose does.
     pub const FOLLOWED_DIALECT: Self = Self(8);
+    /// Lowest level at which the log shows the times without a leader. An older leader would write no pulse.
+    pub const LEADER_PULSE: Self = Self(8);
+    /// Lowest level with the problem `members_share_node`. An older manager would lose its kind.
+    pub const CROWDED_MEMBERS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

@@ -36,7 +36,7 @@ pub struct AffectedObject {
     pub name: String,
     /// The stack to which the object belongs.
     pub stack: Option<String>,
-    /// How urgent the problem is for this object.
+    /// How urgent the problem is for this object. The failure of a node or a disk is critical for a service only if no other task serves.
     pub severity: Severity,
     /// The command that brings the object back while the problem lasts; empty: none.
     pub remedy: String,
@@ -69,7 +69,7 @@ impl ClusterProblem {
             kind: ProblemKind::NoLeader,
             subject: "cluster".into(),
             severity: Severity::Critical,
-            summary: "The cluster has no leader: tasks continue, but nothing replaces lost ones".into(),
+            summary: "The cluster has no leader: tasks with stop_after stop, the others run on, and nothing replaces lost ones".into(),
             cause,
             since,
             command: "rswarm doctor".into(),
@@ -109,13 +109,18 @@ impl ClusterProblem {
                 .map(|object| object.name.as_str()),
         );
         self.summary += &match down[..] {
-            [] => String::new(),
+            [] => (self.affected.iter())
+                .find(|object| object.kind == "service" && !object.remedy.is_empty())
+                .map(|object| format!(", so service {} lacks a member", object.name))
+                .unwrap_or_default(),
             [one] => format!(", so service {one} does not work"),
             [one, other] => format!(", so the services {one} and {other} do not work"),
             [one, ref rest @ ..] => format!(", so {one} and {} more services do not work", rest.len()),
         };
         let helped = self.affected.iter().filter(|object| !object.remedy.is_empty());
-        if let Some(object) = helped.min_by_key(|object| object.kind != "volume") {
+        if let Some(object) =
+            helped.min_by_key(|object| (object.severity != Severity::Critical, object.kind != "volume"))
+        {
             self.command.clone_from(&object.remedy);
         }
         self
@@ -226,6 +231,8 @@ kinds! {
     CopyDiverged = "copy_diverged", 600;
     /// A setting that should protect a volume has no effect.
     ProtectionIneffective = "protection_ineffective", 600;
+    /// One node runs most members of a service, although other nodes could take some.
+    MembersShareNode = "members_share_node", 600;
     /// A receiver of notifications accepts none.
     ReceiverFails = "receiver_fails", 300;
 }

@@ -47,7 +47,11 @@ pub struct VolumeReport {
     pub has_broken_disk: bool,
     /// Whether the disk of the folder is well, but that with the containers of the node takes no writes.
     pub is_on_broken_node: bool,
-    /// The epoch of that folder, if it is [`FolderState::Claimed`].
+    /// The place at which the home had a disk with that folder, and has none now; empty: it misses no disk.
+    pub missing_disk: String,
+    /// Whether the folders of the volume lie on btrfs; absent: unknown.
+    pub is_on_btrfs: Option<bool>,
+    /// The epoch of that folder, if it is [`FolderState::Claimed`], or if its broken disk can still be read.
     pub folder_epoch: u64,
     /// The number of the handover for which that folder is sealed; 0: it is not sealed.
     pub sealed_for: u64,

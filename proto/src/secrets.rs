@@ -313,7 +313,7 @@ classify! {
     control::VolumeDetails {
         now_ms, has_reports, epoch, used_bytes, settings, group, copies, copies_wanted, is_late, pause_ns, has_backups, last_backup_ms,
         next_backup_ms, backup_error, handover, orders, outcomes, progress, problems, diverged, is_taken, is_lost,
-        last_read_back_ms, next_read_back_ms, read_back_error, are_backups_off
+        last_read_back_ms, next_read_back_ms, read_back_error, are_backups_off, newer_than_backup, move_warning
     }
     control::VolumeCopy { node, node_id, is_standby, lag_ms, until_ms, proven_at_ms, damaged_at_ms }
     control::VolumeHistoryReply { saved, repository, problems }

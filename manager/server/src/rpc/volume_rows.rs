@@ -115,5 +115,7 @@ fn shown(sight: Sight<'_>, details: VolumeDetails, now: Timestamp) -> wire::Volu
         diverged: details.diverged,
         is_taken: details.is_taken,
         is_lost: details.is_lost,
+        newer_than_backup: Some(details.newer_than_backup),
+        move_warning: details.move_warning,
     }
 }

@@ -45,6 +45,10 @@ pub struct VolumeDetails {
     pub is_taken: bool,
     /// Whether the volume may have data, and its home is down, removed or without the folder.
     pub is_lost: bool,
+    /// Where a lost volume has newer data than in its backups, and how to use it; empty: nowhere.
+    pub newer_than_backup: String,
+    /// What the volume loses by its present or recent move; empty: nothing.
+    pub move_warning: String,
 }
 
 /// A copy of a volume on another node than its home.
@@ -397,6 +401,8 @@ impl Group<'_> {
             problems: self.problems(volume, has_reports),
             diverged: diverged.fold(0, u32::saturating_add),
             is_lost: volume.may_have_data && self.loss_of_home().is_some(),
+            newer_than_backup: String::new(),
+            move_warning: String::new(),
             is_taken: volume.home.is_some() && volume.role != VolumeRole::Take && upkeep.way_back.is_none(),
         }
     }
