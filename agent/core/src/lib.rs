@@ -14,6 +14,7 @@ pub mod grpc_probe;
 pub mod health;
 pub mod hooks;
 pub mod http_probe;
+pub mod listening;
 pub mod offline_restart;
 pub mod pod;
 pub mod port_plan;
@@ -35,6 +36,7 @@ pub mod fetch;
 pub mod floating;
 
 // All tasks of the host: their network, their statuses and their use of the host.
+pub mod closed_ports;
 pub mod kept_logs;
 pub mod network;
 pub mod network_access;

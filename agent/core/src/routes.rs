@@ -283,7 +283,9 @@ impl TableBuilder<'_> {
             || !access.handovers.is_empty()
             || !access.unfit_ports.is_empty();
         let is_between_tasks = expects_task && !access.is_stopped && ready().next().is_none();
-        let backends = ready().filter_map(backend).collect();
+        let has_listener = ready().any(|task| listens(service, task, port));
+        let chosen = ready().filter(|task| !has_listener || listens(service, task, port));
+        let backends = chosen.filter_map(backend).collect();
         let others = others.into_iter().map(|(own, backends)| OtherHandshake {
             backends,
             http2: own.protocol == RouteProtocol::Http2,
@@ -306,6 +308,12 @@ impl TableBuilder<'_> {
 fn is_unfit(service: &ServiceEndpoints, task: &Backend, port: &TaskPort) -> bool {
     let unfit = service.access.unfit_ports.get(&task.task);
     unfit.is_some_and(|ports| ports.contains(port))
+}
+
+/// Whether a task counts as listening for the routes with `port`.
+fn listens(service: &ServiceEndpoints, task: &Backend, port: &TaskPort) -> bool {
+    let closed = service.access.closed_ports.get(&task.task);
+    port_of(service, task, port).is_some_and(|own| closed.is_none_or(|closed| !closed.contains(&own.number)))
 }
 
 /// The port of a task for the routes with `port`.

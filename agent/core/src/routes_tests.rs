@@ -109,7 +109,20 @@ fn a_pool_has_the_ready_tasks_at_their_ports() {
         service.ports = targets.iter().copied().map(published).collect();
     }
     type Row = (&'static str, fn(&mut ServiceEndpoints), &'static str);
-    let rows: [Row; 15] = [
+    let rows: [Row; 17] = [
+        (
+            "no task listens",
+            |s| s.access.closed_ports = [(TaskId(1), [80].into())].into(),
+            "10.0.0.1:80",
+        ),
+        (
+            "one task listens",
+            |s| {
+                (s.access.routes[0].port, s.backends) = (80, vec![task(1), task(2)]);
+                s.access.closed_ports = [(TaskId(1), [80].into()), (TaskId(2), [81].into())].into();
+            },
+            "10.0.0.2:80",
+        ),
         ("the exposed port", |_| {}, "10.0.0.1:80"),
         (
             "the route's port",

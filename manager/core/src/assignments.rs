@@ -2,6 +2,7 @@
 
 mod audiences;
 mod authorities;
+mod closed_ports;
 mod ingress;
 mod task_ports;
 
@@ -13,7 +14,7 @@ use model::assignment::{
     AssignmentDiff, AssignmentSet, Backend, EarlierPort, Peer, ServiceAccess, ServiceEndpoints,
     ServiceNetwork,
 };
-use model::object::{AccessEntry, Key, Node, NodeState, Object, Service, Task};
+use model::object::{AccessEntry, Key, Listening, Node, NodeState, Object, Service, Task};
 use model::spec::{EndpointMode, NameMode, PortSpec, PublishMode, STACK_LABEL, ServiceMode, TaskPort};
 use model::task_state::TaskState;
 use model::{NetworkId, NodeId, ServiceId, Timestamp, template};
@@ -386,9 +387,11 @@ fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceE
         all.filter(|t| which(t)).map(told).collect()
     };
     let is_preferred = |t: &Task| serves(t) && !is_unwatched(state, t);
-    // Canaries alone must not get all clients.
-    let has_preferred =
-        (state.tasks_of_service(service.id)).any(|t| is_preferred(t) && !service.is_canary(t));
+    let serving = || state.tasks_of_service(service.id).filter(|t| serves(t));
+    let most_ports = serving().filter_map(|t| open_ports(t)).map(BTreeSet::len).max();
+    let listens = |t: &Task| open_ports(t).is_none_or(|ports| Some(ports.len()) == most_ports);
+    // Neither canaries nor tasks that do not listen yet may get all clients.
+    let has_preferred = serving().any(|t| is_preferred(t) && !service.is_canary(t) && listens(t));
     let gets_clients = |t: &Task| if has_preferred { is_preferred(t) } else { serves(t) };
     let (backends, others) = (tasks(&gets_clients), tasks(&|t| is_placed(t) && !gets_clients(t)));
     ServiceEndpoints {
@@ -435,6 +438,12 @@ fn endpoints_by(state: &State, service: &Service, routing: &Routing) -> ServiceE
 /// Whether a task accepts connections of clients.
 fn serves(task: &Task) -> bool {
     task.is_ready() && task.desired == model::task_state::DesiredState::Running
+}
+
+/// The declared ports on which a task has listened; `None` if it counts as listening on all.
+fn open_ports(task: &Task) -> Option<&BTreeSet<u16>> {
+    let unchecked = Listening::of(task).filter(|listening| !listening.has_check);
+    unchecked.map(|listening| &listening.declared)
 }
 
 /// Whether the daemon of a task has been away for [`UNWATCHED_AFTER`]. The task may have ended unseen, so others get new clients first.
@@ -625,7 +634,9 @@ pub fn affected(state: &State, changes: &Changes) -> Affected {
                         .service(after.service)
                         .is_some_and(|s| s.spec.discovery.has(NameMode::All))
                 };
-                seen(before) != seen(after) || (before.desired != after.desired && names_all())
+                seen(before) != seen(after)
+                    || open_ports(before) != open_ports(after)
+                    || (before.desired != after.desired && names_all())
             }
             (Some(Object::Node(before)), Some(Object::Node(after))) => {
                 // The node may begin or cease to satisfy the constraints for routes.

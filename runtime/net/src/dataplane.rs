@@ -24,10 +24,11 @@ use crate::host::firewall::TableMonitor;
 use crate::host::ipv6;
 use crate::host::uplink::Uplink;
 use crate::job_thread::JobThread;
-use crate::namespace::{self, tcp_socket_in};
+use crate::namespace::{self, make_socket, tcp_socket_in};
 use crate::overlay::fast_probes::FastProber;
 use crate::overlay::probes::{PeerProber, Probe};
 use crate::ports::host_ports::{Listener, ProgramNames};
+use crate::ports::open_ports::OpenPorts;
 use crate::wanted::{Key, Wanted};
 
 /// The dataplane of one daemon. All clones control the same dataplane.
@@ -218,6 +219,14 @@ impl Dataplane {
         let namespace = self.config.container_namespaces().join(id);
         let socket = tcp_socket_in(&namespace, address).await?;
         socket.connect(address).await
+    }
+
+    /// The ports on which the programs of a container listen.
+    ///
+    /// # Errors
+    /// The container has no namespace, or the kernel does not list sockets.
+    pub async fn open_ports(&self, id: &str) -> io::Result<OpenPorts> {
+        make_socket(&self.config.container_namespaces().join(id), OpenPorts::read).await
     }
 
     /// Replaces the name servers for names outside the cluster.

@@ -3,4 +3,5 @@
 
 pub(crate) mod host_ports;
 mod ipv6_relay;
+pub(crate) mod open_ports;
 pub(crate) mod proxy;

@@ -244,3 +244,32 @@ fn canaries_get_their_share_of_virtual_addresses_and_ports() {
     }
     bed.end();
 }
+
+#[test]
+fn a_narrowed_port_leads_only_to_its_listeners() {
+    let bed = Bed::new(1);
+    let client = bed.attach(1, "client", 2);
+    serve(&bed.attach(1, "old", 3), "old");
+    serve(&bed.attach(1, "new", 4), "new");
+    let mut wanted = wanted(1, 1, &[(1, 2, 1), (1, 3, 1), (1, 4, 1)]);
+    for (ip, _) in FAMILIES {
+        wanted.vips.insert(ip(100), (1, vec![ip(3), ip(4)]));
+        wanted.narrowed_ports = [
+            ((ip(100), PORT), vec![(ip(3), PORT)]),
+            ((ip(100), 88), vec![(ip(3), PORT), (ip(4), PORT)]),
+        ]
+        .into();
+        let new = |port| {
+            (0..40)
+                .filter(|_| ask(&client, ip(100), port).unwrap().starts_with("new"))
+                .count()
+        };
+        bed.apply(1, &wanted);
+        assert_eq!(new(PORT), 0);
+        assert!((1..40).contains(&new(88)));
+        wanted.narrowed_ports.clear();
+        bed.apply(1, &wanted);
+        assert!((1..40).contains(&new(PORT)));
+    }
+    bed.end();
+}

@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use agent_core::closed_ports::leave_out_closed;
 use agent_core::host_network::{HostContainer, TakenPorts, add_host_containers, add_names_of_attachments};
 use agent_core::network::{
     WantedNetwork, has_name_server, keep_removed, nodes_by_address, tasks_in_grown_networks, wanted_network,
@@ -19,12 +20,12 @@ use model::assignment::AssignmentSet;
 use model::object::Task;
 use model::spec::Protocol;
 use model::{NodeId, TaskId};
-use net::{Applied, Dataplane, EndpointConfig, NetError};
+use net::{Applied, Dataplane, EndpointConfig, NetError, OpenPorts};
 use parking_lot::Mutex;
 use proto::identity::Keychain;
 use runtime::NetworkNamespace;
 use tokio::net::TcpStream;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 use super::problem_log::ProblemLog;
 use super::translate::{endpoint, host_endpoint, translate};
@@ -46,6 +47,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(20);
 /// Number of waiting changes, or of tasks that start or stop, up to which the kernel is changed without a pause. A rollout
 /// has an old and a new task.
 const FEW_CHANGES: u8 = 2;
+/// Number of tasks whose sockets are read at the same time. Each takes a thread.
+const SOCKET_READS: usize = 4;
 
 /// Connects the tasks of this host with each other, with tasks on other hosts, and with clients.
 pub(crate) struct TaskNetwork {
@@ -62,6 +65,7 @@ pub(crate) struct TaskNetwork {
     balanced_paths: watch::Sender<BTreeSet<OverlayPath>>,
     /// The nodes with tasks behind routes that do not answer.
     avoided_nodes: watch::Sender<AvoidedNodes>,
+    socket_reads: Semaphore,
     log: ProblemLog,
 }
 
@@ -135,6 +139,7 @@ impl TaskNetwork {
             paths: Mutex::default(),
             balanced_paths: watch::Sender::default(),
             avoided_nodes: watch::Sender::default(),
+            socket_reads: Semaphore::new(SOCKET_READS),
             log: ProblemLog::default(),
         }
     }
@@ -357,6 +362,12 @@ impl TaskNetwork {
         self.plane.dial(&task.to_string(), address).await
     }
 
+    /// The ports on which a task with a network namespace of its own listens.
+    pub(crate) async fn open_ports(&self, task: TaskId) -> std::io::Result<OpenPorts> {
+        let _permit = self.socket_reads.acquire().await;
+        self.plane.open_ports(&task.to_string()).await
+    }
+
     /// Makes the addresses of a task that has no container of its own known to this host, or forgets them.
     pub(crate) async fn set_attached(&self, task: TaskId, is_attached: bool) -> Result<(), NetError> {
         self.change(|inputs| {
@@ -510,6 +521,7 @@ impl TaskNetwork {
             let mut wanted = inputs.wanted(node);
             self.note_paths(&wanted, &inputs);
             leave_out_avoided(&mut wanted, &inputs.avoided);
+            leave_out_closed(&mut wanted);
             (wanted, inputs.generation)
         };
         let isolated = isolated_hosts(&wanted);

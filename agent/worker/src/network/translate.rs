@@ -86,6 +86,7 @@ pub(super) fn translate(net: WantedNetwork) -> Wanted {
             })
             .collect(),
         vips: net.vips,
+        narrowed_ports: net.narrowed_ports,
         mapped_ports: net
             .mapped_ports
             .into_iter()

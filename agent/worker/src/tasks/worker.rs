@@ -14,6 +14,7 @@ mod pod;
 mod ports;
 mod secrets;
 mod slow_steps;
+mod sockets;
 mod volume_arrival;
 
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use agent_core::drain::{self, Clients, ConnectionDrain};
 use agent_core::health::Health;
 use agent_core::hooks::{is_restart_by_policy, needs_post_start, time_before_grace};
+use agent_core::listening::ports_of_service;
 use agent_core::offline_restart::{OFFLINE_AFTER, OfflineRestarts};
 use agent_core::outbox::{has_lost_changes, is_end_unconfirmed, status_time};
 use agent_core::port_plan::PortPlan;
@@ -79,7 +81,8 @@ impl TaskOrder {
         let ports = |order: &Self| {
             let task = order.task.as_ref()?;
             let exposed = task.status.container.as_ref().and_then(|c| c.exposed_port);
-            Some(PortPlan::of(task, &order.set, exposed))
+            let declared = ports_of_service(task, &order.set).cloned();
+            Some((PortPlan::of(task, &order.set, exposed), declared))
         };
         self.task != known.task || drain(self) != drain(known) || ports(self) != ports(known)
     }
@@ -119,6 +122,7 @@ pub(super) struct Worker {
     exposed_port: Option<u16>,
     checks: Checks,
     ports: ports::PortProbes,
+    sockets: sockets::TaskSockets,
     secrets: secrets::TaskSecrets,
     post_start: Option<tokio::task::AbortHandle>,
     /// Whether the container has had its post_start hooks. In Compose, a restart by the policy does not repeat them.
@@ -184,6 +188,7 @@ impl Worker {
             last_gap: None,
             error_output: String::new(),
             ports: ports::PortProbes::of(&task),
+            sockets: sockets::TaskSockets::of(&task),
             context,
             id,
             order,
@@ -224,6 +229,7 @@ impl Worker {
             self.note_absence();
             self.review_pod();
             self.review_ports();
+            let next_look = self.review_sockets().await;
             self.report();
             let step = match next_step(&self.local, boottime()) {
                 // Nothing is taken from a container that may still start.
@@ -232,7 +238,7 @@ impl Worker {
             };
             match step {
                 Step::Wait(until) => {
-                    if !self.wait(until).await {
+                    if !self.wait(until.into_iter().chain(next_look).min()).await {
                         return;
                     }
                 }
@@ -491,7 +497,7 @@ impl Worker {
             Ok(both) => both,
             Err(error) => return Preparation::Failed(error),
         };
-        self.exposed_port = clients::only_tcp_port(&exposed_ports(Some(&image), &[]));
+        self.note_exposed(&image);
         if self.seat.is_none()
             && let Some(error) = self.missing_port()
         {
@@ -560,6 +566,9 @@ impl Worker {
                 None => context.runtime.create(config),
             };
             created.map_err(chain)?;
+            if task.spec.life() == Life::Compose {
+                context.runtime.make_durable(&task.runtime_id()).map_err(chain)?;
+            }
             context.events.container(&task, "create", &[]);
             Ok(has_mounts)
         });

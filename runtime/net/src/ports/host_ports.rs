@@ -18,6 +18,7 @@ use rustix::net::sockopt::set_socket_reuseaddr;
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
 
 use super::ipv6_relay::Ipv6Relay;
+use super::open_ports::client_ports;
 use crate::error::{NetError, failed_to};
 use crate::family::Family;
 use crate::sys::diag::{self, ListeningSocket};
@@ -38,28 +39,6 @@ pub struct Listener {
     /// The name of the program. The name is empty if it is unknown, for example if the kernel itself listens.
     pub program: String,
 }
-
-/// The TCP ports at which other hosts can reach a program in the network namespace of a process; `None` if the kernel does not tell.
-pub fn tcp_ports_of(pid: u32) -> Option<BTreeSet<u16>> {
-    let list = || -> io::Result<BTreeSet<u16>> {
-        let (mut socket, mut ports) = (diag::open()?, BTreeSet::new());
-        for family in Family::ALL {
-            let found = diag::listening(&mut socket, *family, Protocol::Tcp)?.into_iter();
-            ports.extend(
-                found
-                    .filter(|(address, ..)| !address.to_canonical().is_loopback())
-                    .map(|(_, port, _)| port),
-            );
-        }
-        Ok(ports)
-    };
-    crate::namespace::inside(format!("/proc/{pid}/ns/net").as_ref(), list)
-        .ok()?
-        .ok()
-}
-
-/// The ports that the kernel uses for outgoing connections, unless the host has another setting.
-const CLIENT_PORTS: RangeInclusive<u16> = 32_768..=60_999;
 
 /// A published port, and the address on which the port is open. `None` means all addresses.
 type HeldPort = (PublishedPort, Option<IpAddr>);
@@ -92,16 +71,10 @@ pub(crate) struct HostPorts {
 impl HostPorts {
     /// Reads the port settings in the network namespace of the calling thread. No port is held yet.
     pub(crate) fn open(has_ipv6: bool) -> Result<Self, NetError> {
-        let range = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();
-        let mut ends = range.split_whitespace().map(str::parse);
-        let client_ports = match (ends.next(), ends.next()) {
-            (Some(Ok(first)), Some(Ok(last))) => first..=last,
-            _ => CLIENT_PORTS,
-        };
         let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         Ok(Self {
             socket: diag::open().ok(),
-            client_ports,
+            client_ports: client_ports(),
             since: BTreeMap::new(),
             held: BTreeMap::new(),
             held_max: files.map_or(usize::MAX, |files| {

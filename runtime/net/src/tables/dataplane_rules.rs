@@ -15,8 +15,8 @@ use super::expressions::{
 };
 use super::policy_rules;
 use super::sets::{
-    self, CHOSEN_PORT, ENDPOINTS, FACE, INTERNAL, MAPPED, MEMBERS, NETS, OPEN, PORTS, PROXY_HOSTS, PUBLISHED,
-    ROUTED, SECRET, SELVES, SUBNETS, UNMASQUERADED, VIPS,
+    self, CHOSEN_PORT, ENDPOINTS, FACE, INTERNAL, LISTENERS, MAPPED, MEMBERS, NARROWED, NETS, OPEN, PORTS,
+    PROXY_HOSTS, PUBLISHED, ROUTED, SECRET, SELVES, SUBNETS, UNMASQUERADED, VIPS,
 };
 use super::slots::{SINGLE_MAX, SLOTS_MAX};
 use crate::family::{Family, octets};
@@ -41,6 +41,8 @@ const CHOOSE_SLOT: &str = "slot";
 const TO_VIP: &str = "vip";
 /// Chain for those of them whose port changes too.
 const TO_MAPPED: &str = "vip-port";
+/// Chain for those of them whose port only some backends serve.
+const TO_NARROWED: &str = "vip-narrowed";
 /// Chain for new connections to published ports.
 const TO_PORT: &str = "published";
 /// Chain for packets of connections whose other end cannot be reached any more.
@@ -77,6 +79,7 @@ pub(crate) fn dataplane_rules(uplink: &str, addresses: DataplaneAddresses, block
     protect_proxies(&mut b, uplink, addresses.host);
     b.base_chain(FORWARDED, &filter_hook(libc::NF_INET_FORWARD, 0));
     choose_slot(&mut b);
+    balance_narrowed_ports(&mut b, family);
     balance_addresses(&mut b, family);
     balance_ports(&mut b, family, addresses.own);
     rewrite_sources(&mut b, family, uplink, addresses);
@@ -227,6 +230,32 @@ fn lead_to_slot(b: &mut Batch, chain: &'static str, slot: u32, to_backend: &[Exp
     let remove_mark = [load(&[0; 4], W0), Expression::SetMark { from: W0 }];
     b.rule(chain, &[&[mark(slot)][..], &remove_mark, to_backend].concat());
     b.rule(chain, &[&[load(&[0; 4], slot)][..], to_backend].concat());
+}
+
+/// Adds the rules for the TCP ports of virtual addresses that only some backends serve. If the slots of a port have just been
+/// removed, the packet goes on to the rules for the whole address.
+fn balance_narrowed_ports(b: &mut Batch, family: Family) {
+    let port = after_address(family, W0);
+    let key = [destination(family, W0), destination_port(port)];
+    let is_narrowed = [
+        look_up(NARROWED, W0, W0),
+        Expression::SetMark { from: W0 },
+        Expression::Jump(TO_NARROWED),
+    ];
+    b.chain(TO_NARROWED);
+    b.rule(
+        DESTINATION,
+        &[&has_protocol(TCP)[..], &key, &is_narrowed].concat(),
+    );
+    let to_backend = [
+        look_up(LISTENERS, W0, R1),
+        Expression::DestinationNat {
+            family,
+            address: W0,
+            port: Some(port),
+        },
+    ];
+    lead_to_slot(b, TO_NARROWED, port + 1, &[key, to_backend].concat());
 }
 
 /// Adds the rules that send new connections to virtual addresses to their backends.

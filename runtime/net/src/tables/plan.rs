@@ -7,8 +7,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::sets::{
     CHOSEN_PORT, ENDPOINTS, Elements, FACE, HOST_BOUND, HOST_GUARDED, HOST_INNER, HOST_PEERS, HOST_PORTS,
-    HOST_TARGETS, INTERNAL, MAPPED, MEMBERS, NETS, OPEN, PORTS, PUBLISHED, SECRET, SELVES, SETS, SUBNETS,
-    Set, SetElements, UNMASQUERADED, VIPS, address_of, host_sets, port_key, port_of, port_word, ranges, word,
+    HOST_TARGETS, INTERNAL, LISTENERS, MAPPED, MEMBERS, NARROWED, NETS, OPEN, PORTS, PUBLISHED, SECRET,
+    SELVES, SETS, SUBNETS, Set, SetElements, UNMASQUERADED, VIPS, address_of, host_sets, port_key, port_of,
+    port_word, ranges, word,
 };
 use super::{access, slots};
 use crate::family::{Family, octets};
@@ -87,8 +88,29 @@ pub(crate) fn wanted_elements(wanted: &Wanted, now: &Elements) -> Elements {
         put((Family::V4, FACE), key, Some(own.octets().to_vec()));
     }
     access::put_elements(&wanted.access, &mut put);
+    put_narrowed_ports(wanted, now, &mut put);
     put_ports(wanted, now, put);
     all
+}
+
+/// Gives `put` the elements for the ports of virtual addresses that only some backends serve.
+fn put_narrowed_ports(wanted: &Wanted, now: &Elements, mut put: impl FnMut(Set, Vec<u8>, Option<Vec<u8>>)) {
+    let empty = BTreeMap::new();
+    for ((vip, port), backends) in &wanted.narrowed_ports {
+        let (family, prefix) = (Family::of(*vip), with_port(*vip, *port));
+        let values = backends_of(backends, family).map(|(ip, port)| (*ip, with_port(*ip, *port)));
+        let current = now.get(&(family, LISTENERS)).unwrap_or(&empty);
+        let slots = assign_slots(&prefix, values, &wanted.canaries, current);
+        put((family, NARROWED), prefix, Some(word(slots.len()).to_vec()));
+        for (key, value) in slots {
+            put((family, LISTENERS), key, Some(value));
+        }
+    }
+}
+
+/// An address and a port as a key or a value.
+fn with_port(address: IpAddr, port: u16) -> Vec<u8> {
+    [octets(address), port_word(port).to_vec()].concat()
 }
 
 /// Gives `put` the elements for the published ports that the kernel balances.
@@ -100,8 +122,7 @@ fn put_ports(wanted: &Wanted, now: &Elements, mut put: impl FnMut(Set, Vec<u8>, 
         ports.filter(|((protocol, port), _)| !wanted.is_proxied(*protocol, *port))
     {
         for family in Family::ALL {
-            let values = backends_of(backends, *family)
-                .map(|(ip, port)| (*ip, [octets(*ip), port_word(*port).to_vec()].concat()));
+            let values = backends_of(backends, *family).map(|(ip, port)| (*ip, with_port(*ip, *port)));
             let prefix = port_key(*protocol, *port);
             let slots = assign_slots(&prefix, values, &wanted.canaries, current((*family, PORTS)));
             if !slots.is_empty() {
@@ -285,8 +306,10 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
     let mut ports: BTreeSet<PublishedPort> = differing_keys(&old.ports, &new.ports)
         .chain(proxied.map(|port| (Protocol::Tcp, port)))
         .collect();
+    let mut narrowed: BTreeSet<_> = differing_keys(&old.narrowed_ports, &new.narrowed_ports).collect();
     let reweighted: BTreeSet<IpAddr> = differing_keys(&old.canaries, &new.canaries).collect();
     if !reweighted.is_empty() {
+        narrowed.extend(new.narrowed_ports.keys());
         let of_vips =
             (new.vips.iter()).filter(|(_, (_, behind))| behind.iter().any(|b| reweighted.contains(b)));
         vips.extend(of_vips.map(|(vip, _)| *vip));
@@ -299,6 +322,7 @@ pub(crate) fn changes_between(old: &Wanted, new: &Wanted, now: &Elements) -> Cha
         endpoints: select(&of.endpoints, &addresses),
         vips: select(&of.vips, &vips),
         mapped_ports: select(&of.mapped_ports, &mapped),
+        narrowed_ports: select(&of.narrowed_ports, &narrowed),
         ports: select(&of.ports, &ports),
         published: of.published.difference(&other.published).copied().collect(),
         proxied: of.proxied.clone(),
@@ -669,7 +693,10 @@ mod tests {
             encrypted: false,
         };
         type Edit = fn(&mut Wanted, &dyn Fn(u8) -> IpAddr);
-        let edits: [(&str, Edit); 25] = [
+        let edits: [(&str, Edit); 26] = [
+            ("only some backends listen", |w, ip| {
+                w.narrowed_ports = [((ip(9), 80), vec![(ip(2), 80), (ip(3), 81)])].into()
+            }),
             ("a backend is a canary", |w, ip| w.canaries.extend([(ip(3), 10)])),
             ("canaries get another share", |w, ip| {
                 w.ports

@@ -31,6 +31,11 @@ pub(super) enum CheckVerdict {
 }
 
 impl Checks {
+    /// Whether a health check or a readiness check runs.
+    pub(super) fn has_probes(&self) -> bool {
+        self.health.is_some() || self.readiness.is_some()
+    }
+
     /// Waits for the next result of a check. Waits for ever if the container has no check.
     pub(super) async fn next(&mut self) -> CheckVerdict {
         tokio::select! {

@@ -74,6 +74,13 @@ impl Worker {
             .collect()
     }
 
+    /// Stores the ports that the image of a new container exposes.
+    pub(super) fn note_exposed(&mut self, image: &image::Image) {
+        let exposed = exposed_ports(Some(image), &[]);
+        self.exposed_port = only_tcp_port(&exposed);
+        self.sockets.exposed = Some(exposed);
+    }
+
     /// The only TCP port that the image of the task exposes.
     pub(super) async fn read_exposed_port(&self) -> Option<u16> {
         match self.look_for_image().await {
@@ -84,7 +91,7 @@ impl Worker {
     }
 }
 
-pub(super) fn only_tcp_port(exposed: &[(Protocol, u16)]) -> Option<u16> {
+fn only_tcp_port(exposed: &[(Protocol, u16)]) -> Option<u16> {
     let mut ports = exposed.iter().filter(|(protocol, _)| *protocol == Protocol::Tcp);
     let (_, port) = ports.next()?;
     ports.next().is_none().then_some(*port)

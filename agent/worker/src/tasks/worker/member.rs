@@ -31,6 +31,8 @@ pub(super) struct MemberReport {
     pub(super) container: Option<ContainerStatus>,
     /// Whether the container fails its health check, and goes on.
     pub(super) is_unhealthy: bool,
+    /// Whether a health check or a readiness check runs.
+    pub(super) has_check: bool,
     /// Whether no program runs, and the worker will start none.
     pub(super) is_over: bool,
 }
@@ -203,6 +205,7 @@ impl Worker {
             error_output: self.error_output.clone(),
             container: self.container.clone(),
             is_unhealthy: matches!(local.seen, Seen::Running(_)) && local.readiness.is_unhealthy(),
+            has_check: self.checks.has_probes(),
             is_over: seat.is_over,
         };
         let index = seat.index;

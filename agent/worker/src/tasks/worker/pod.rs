@@ -22,10 +22,9 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::member::{MemberReport, NamespaceHolder, PodBoard, PodSeat};
-use super::{Preparation, TaskOrder, Worker, clients};
+use super::{Preparation, TaskOrder, Worker};
 use crate::blocking::blocking;
 use crate::clock::boottime;
-use crate::exposed_ports::exposed_ports;
 
 /// The workers of the containers of one task. They end with this value, and their programs continue.
 pub(super) struct Pod {
@@ -66,6 +65,11 @@ fn trouble(report: &MemberReport) -> QuotedText {
 }
 
 impl Pod {
+    /// Whether a member has a health check or a readiness check.
+    pub(super) fn has_check(&self) -> bool {
+        self.board.borrow().reports.iter().any(|report| report.has_check)
+    }
+
     fn name(&self, index: usize) -> &str {
         self.members[index].0.spec.main_name()
     }
@@ -214,7 +218,7 @@ impl Worker {
         // An earlier agent may have left one.
         context.runtime.remove(&id).await.map_err(chain)?;
         let (image, network) = self.attach().await?;
-        self.exposed_port = clients::only_tcp_port(&exposed_ports(Some(&image), &[]));
+        self.note_exposed(&image);
         if let Some(error) = self.missing_port() {
             return Err(error);
         }

@@ -79,6 +79,11 @@ impl PortProbes {
         }
     }
 
+    /// The numbers of the ports at which routes reach the task.
+    pub(super) fn numbers(&self) -> impl Iterator<Item = u16> {
+        self.plan.probed.keys().map(|port| port.number)
+    }
+
     /// Why a port that accepts connections does not serve its routes.
     pub(super) fn mismatch(&self) -> Option<String> {
         self.mismatches.values().next().cloned()
@@ -259,6 +264,7 @@ impl Worker {
         Some(ContainerStatus {
             route_ports: self.local.served.then(|| self.ports.found.clone()),
             check: self.task.check_standing().max(self.container.as_ref()?.check),
+            listening: self.sockets.watch.found().cloned(),
             ..self.container.clone()?
         })
     }

@@ -1,0 +1,77 @@
+//! Reads the sockets of a running task from the kernel, to report the ports on which it listens.
+
+use std::collections::BTreeSet;
+
+use agent_core::Seen;
+use agent_core::listening::{SocketWatch, ports_of_service};
+use model::Timestamp;
+use model::object::{Listening, Task};
+use model::spec::Protocol;
+
+use super::Worker;
+use crate::clock::boottime;
+use crate::exposed_ports::exposed_ports;
+
+/// The search for the ports of one task.
+pub(super) struct TaskSockets {
+    pub(super) watch: SocketWatch,
+    /// The ports that the image exposes; `None`: it was not read yet.
+    pub(super) exposed: Option<Vec<(Protocol, u16)>>,
+    /// Whether the managers have declared ports, which shows that they store the report.
+    is_asked: bool,
+}
+
+impl TaskSockets {
+    pub(super) fn of(task: &Task) -> Self {
+        Self {
+            watch: SocketWatch::of(task),
+            exposed: None,
+            is_asked: false,
+        }
+    }
+}
+
+impl Worker {
+    /// Reads the sockets if that is due, which it is before the first report as Running. Returns the time of the next look.
+    pub(super) async fn review_sockets(&mut self) -> Option<Timestamp> {
+        let runs = self.local.served && matches!(self.local.seen, Seen::Running(_));
+        if !runs || self.seat.is_some() || self.task.spec.host_network {
+            return None;
+        }
+        if self.sockets.exposed.is_none() {
+            // The image may have been removed since the start of the task.
+            let image = self.look_for_image().await.ok().and_then(Result::ok);
+            self.sockets.exposed = Some(exposed_ports(image.as_ref(), &[]));
+        }
+        self.declare_ports();
+        let rest = self.context.statuses.pause_for_starts();
+        if self.sockets.watch.next_look(rest)? <= boottime() {
+            let has_check = self.checks.has_probes() || self.pod.as_ref().is_some_and(|pod| pod.has_check());
+            match self.context.network.open_ports(self.id).await {
+                Ok(open) => self.sockets.watch.add(&open.tcp, open.has_any, has_check),
+                Err(error) => tracing::debug!(%error, task = %self.id, "cannot read the sockets of a task"),
+            }
+            self.sockets.watch.looked(boottime());
+        }
+        self.sockets.watch.next_look(rest)
+    }
+
+    fn declare_ports(&mut self) {
+        let of_service = ports_of_service(&self.task, &self.order.borrow().set).cloned();
+        let was_asked = std::mem::replace(&mut self.sockets.is_asked, of_service.is_some());
+        // The managers dropped the earlier report if their feature level was too low.
+        if self.sockets.is_asked && !was_asked && Listening::of(&self.task).is_none() {
+            self.reported = None;
+        }
+        let published = self
+            .task
+            .host_ports
+            .iter()
+            .map(|port| (port.protocol, port.target));
+        let own = published.chain(self.sockets.exposed.iter().flatten().copied());
+        let mut ports: BTreeSet<u16> = of_service.unwrap_or_default();
+        ports.extend(own.filter_map(|(protocol, port)| (protocol == Protocol::Tcp).then_some(port)));
+        ports.extend(self.ports.numbers());
+        self.sockets.watch.declare(ports);
+    }
+}

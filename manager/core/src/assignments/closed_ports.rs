@@ -1,0 +1,47 @@
+//! Tells nodes the declared ports of a service, and which of its tasks do not listen on them.
+
+use std::sync::Arc;
+
+use model::assignment::ServiceAccess;
+use model::object::{Listening, Service, Task};
+use model::spec::{Protocol, ServiceSpec};
+
+/// Adds the ports of the `placed` tasks. A port that one revision declares counts for all, because clients do not know revisions.
+pub(super) fn add(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<Task>]) {
+    let reports = || {
+        placed
+            .iter()
+            .filter_map(|task| Some((task.id, Listening::of(task)?)))
+    };
+    let open = reports().flat_map(|(_, listening)| listening.declared.iter().copied());
+    let containers = placed.iter().filter_map(|task| task.status.container.as_ref());
+    let of_tasks = containers.flat_map(|container| {
+        let routed = container.route_ports.iter().flatten();
+        routed.map(|(port, _)| port.number).chain(container.exposed_port)
+    });
+    let previous = service
+        .previous_spec
+        .iter()
+        .filter(|_| service.is_between_specs());
+    let of_specs = targets(&service.spec).chain(previous.flat_map(|spec| targets(spec)));
+    for port in open.chain(of_tasks).chain(of_specs) {
+        if access.declared_ports.len() == Listening::PORTS_MAX {
+            break;
+        }
+        access.declared_ports.insert(port);
+    }
+    let closed = reports().map(|(task, listening)| (task, listening.closed_among(&access.declared_ports)));
+    access.closed_ports = closed.filter(|(_, ports)| !ports.is_empty()).collect();
+}
+
+/// The TCP ports of the tasks behind published ports and the ports of names.
+fn targets(spec: &ServiceSpec) -> impl Iterator<Item = u16> {
+    let published = spec
+        .endpoint
+        .ports
+        .iter()
+        .map(|port| (port.protocol, port.target));
+    let named = spec.discovery.names.iter().flat_map(|name| &name.ports);
+    let all = published.chain(named.map(|port| (port.protocol, port.target)));
+    all.filter_map(|(protocol, port)| (protocol == Protocol::Tcp).then_some(port))
+}
