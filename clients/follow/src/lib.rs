@@ -9,6 +9,7 @@ pub mod sops;
 
 // From the files of a commit to its deploy.
 mod builds;
+mod restarts;
 mod setback;
 mod up;
 

@@ -9,13 +9,15 @@ use client::stack::{
     NoMessages, ProjectOptions, StackError, Start, prepare,
 };
 use deploy::{Converted, ProjectNode, PullPolicy, ReadError};
+use model::Level;
 use model::object::{Follow, FollowedRepository};
-use model::spec::{Labels, SecretWish, StackOrigin, StackSpec};
+use model::spec::{Labels, STACK_LABEL, SecretWish, StackOrigin, StackSpec};
 use prost::Message;
 use ring::digest;
 
 use crate::builds::{CommitFrontend, folder_in_checkout};
 use crate::checkout::{Checkout, ROOT};
+use crate::restarts;
 use crate::setback::Setback;
 
 /// A machine that has only the files of the commit and the variables of the record.
@@ -125,6 +127,20 @@ async fn check_variables(
     }
 }
 
+/// Applies [`restarts::keep_or_warn`]. Below its level, the leader gives each service a restart policy.
+async fn settle_restarts(client: &Client<Setback>, stack: &mut StackSpec) -> Result<Vec<String>, Setback> {
+    if client.info().await?.level < Level::UNWRITTEN_RESTART.number() {
+        return Ok(Vec::new());
+    }
+    let deployed = client
+        .services(&[format!("label={STACK_LABEL}={}", stack.namespace)])
+        .await?;
+    Ok(restarts::keep_or_warn(&mut stack.services, |name| {
+        let (old, ..) = deployed.iter().find(|(old, ..)| old.spec.name == name)?;
+        Some(&old.spec.task.restart)
+    }))
+}
+
 /// Deploys a commit. It blocks while it reads files. `check_out` gets another commit of the repository.
 pub(crate) async fn deploy(
     client: &Client<Setback>,
@@ -161,8 +177,10 @@ pub(crate) async fn deploy(
         ..DeployOptions::default()
     };
     let request = prepare(client, frontend, &mut project, &options).await?;
-    let request = request.ok_or_else(|| Setback::passing("this node is in no cluster"))?;
-    let prepared = StackSpec::try_from(request.stack.clone().unwrap_or_default())?;
+    let mut request = request.ok_or_else(|| Setback::passing("this node is in no cluster"))?;
+    let mut prepared = StackSpec::try_from(request.stack.clone().unwrap_or_default())?;
+    let mut warnings = settle_restarts(client, &mut prepared).await?;
+    request.stack.get_or_insert_default().services = prepared.services.iter().map(Into::into).collect();
     let mounts = Vec::from_iter(
         prepared
             .services
@@ -185,12 +203,13 @@ pub(crate) async fn deploy(
         )));
     }
     let builds = frontend.built.take().by_inputs;
-    let warnings: Vec<String> = frontend
-        .warnings
-        .borrow()
-        .iter()
-        .map(|text| frontend.checkout.without_secrets(text))
-        .collect();
+    warnings.extend(
+        frontend
+            .warnings
+            .borrow()
+            .iter()
+            .map(|text| frontend.checkout.without_secrets(text)),
+    );
     let seen = Follow {
         specs: digest_of_specs(&converted, &builds, &prepared),
         builds,

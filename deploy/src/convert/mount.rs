@@ -1,13 +1,14 @@
 //! Converts the mounts of a service, and the volumes that they use.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use model::spec::{
     Mount, MountKind, Reading, TmpfsMount, VOLUME_SCOPE_LABEL, VOLUME_SIZE_LABEL, VolumeScope,
     is_local_driver, volume_mount,
 };
 
-use super::context::{StackContext, derived_name};
+use super::context::{ProjectNode, StackContext, derived_name};
 use super::mounted::{self, Mounted};
 use super::protection;
 use crate::compose::{ComposeMode, ComposeMountKind, ComposeService, ComposeVolume, ComposeVolumeOptions};
@@ -44,6 +45,16 @@ pub(super) fn mounts<'a>(service: &'a ComposeService, stack: &mut StackContext<'
                 subpath: subpath.clone(),
             },
         };
+        if stack.report.reading == Reading::Swarm
+            && stack.environment.node == ProjectNode::Repository
+            && matches!(&kind, MountKind::Bind { source, .. } if !mount.source.starts_with('/') || Path::new(source).starts_with(stack.environment.home))
+        {
+            let message = format!(
+                "{} is in the repository, which no node keeps: use a config, a named volume or an absolute path of the nodes",
+                mount.source
+            );
+            stack.report.problem(mount.at, &entry.path(), message);
+        }
         all.push(Mount {
             kind,
             target: mount.target.clone(),

@@ -31,6 +31,35 @@ fn answers(bed: &Bed, arguments: &str, part: &str) -> Outcome {
     asked.map(drop)
 }
 
+fn no_service_loses_its_restarts_in_silence(bed: &Bed, git: &HttpRepository) -> Outcome {
+    let follow = format!("stack follow '{}#main:plain' plain", git.url("shop"));
+    let inspect = "service inspect --format {{.Spec.TaskTemplate.RestartPolicy.Condition}} plain_web";
+    for (number, (key, options, said, condition)) in [
+        (
+            "",
+            "--interval 168h",
+            "not restarted after a crash: plain_web",
+            "none",
+        ),
+        ("restart: always", "", "Deployed", "any"),
+        ("", "", "keep their restart policy", "any"),
+        ("restart: 'no'", "", "Deployed", "none"),
+        ("", "--dialect swarm", "or add --change-origin", "none"),
+        ("", "--dialect swarm --change-origin", "Deployed", "any"),
+        ("", "--unset all", "keeps its --dialect", "any"),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let quick = "stop_grace_period: 0s, deploy: {update_config: {monitor: 1ms}}";
+        let file = format!("services: {{web: {{image: 'web:v1', {quick}, {key}}}}} # {number}");
+        git.push(&[("plain/compose.yaml", &file)])?;
+        contains(&bed.types(1, &format!("{follow} {options}"))?.all(), said)?;
+        equal(&file, bed.ok(1, inspect)?.trim(), condition)?;
+    }
+    bed.ok(1, "stack rm plain").map(drop)
+}
+
 pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
     let git = HttpRepository::start(&bed.hosts)?;
     let page = |text: &str| answers(bed, "http://HOST:8080/page", text);
@@ -105,6 +134,7 @@ pub(crate) fn a_stack_follows_its_repository(bed: &Bed) -> Outcome {
     page("three")?;
     contains(&bed.ok(1, "service inspect shop_web")?, "node.id==")?;
     bed.ok(1, "stack unfollow shop")?;
+    no_service_loses_its_restarts_in_silence(bed, &git)?;
     let checkouts = bed.host(1).data().join("checkouts");
     until("no checkout is left", PATIENCE, || {
         Ok(is(fs::read_dir(&checkouts)?.count(), 0))

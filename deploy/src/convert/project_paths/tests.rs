@@ -319,6 +319,8 @@ fn swarms_reading_leaves_all_paths_to_the_nodes() {
         "bind /p/data, bind /p/site.conf, volume , secret s 444 0"
     );
     assert!(warnings.is_empty());
+    let problems = convert(&text, Reading::Swarm, "/p", ProjectNode::Repository).unwrap_err();
+    assert!(problems.contains("./data is in the repository"), "{problems}");
 }
 
 #[test]

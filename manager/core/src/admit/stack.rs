@@ -149,6 +149,10 @@ pub fn deploy_stack_in_its_reading(
 ) -> Result<Admitted, Refusal> {
     let (name, asked) = (stack.namespace.clone(), stack.reading);
     let known = state.stack(&name).map(|s| s.reading());
+    let is_commit = stack
+        .source
+        .as_ref()
+        .is_some_and(|source| source.commit().is_some());
     let outcome = deploy_stack(state, stack, prune, now, ids);
     if known.unwrap_or_default() == asked || state.level() < Level::PROJECTS || !has_reading(state, &name) {
         return outcome;
@@ -167,14 +171,21 @@ pub fn deploy_stack_in_its_reading(
         Ok(admitted) => format!("would change {}", changed_objects(&admitted.changes)),
         Err(refusal) => format!("would be refused ({refusal})"),
     };
+    let change = if is_commit {
+        "--change-origin"
+    } else {
+        "--change-dialect"
+    };
     let (flag, keep) = match asked {
+        Reading::Compose if is_commit => (" --compose", "`rswarm stack follow --dialect swarm`"),
+        Reading::Swarm if is_commit => ("", "`rswarm stack follow --dialect compose`"),
         Reading::Compose => (" --compose", "`rswarm stack deploy` without --compose"),
         Reading::Swarm => ("", "`rswarm up`"),
     };
     Err(Refusal::new(
         RefusalKind::InUse,
         format!(
-            "stack {name} has the {was} dialect, and a deploy with the {is} dialect {effect}: `rswarm stack diff{flag}` shows each field. Deploy with {keep} to keep the dialect, or add --change-dialect"
+            "stack {name} has the {was} dialect, and a deploy with the {is} dialect {effect}: `rswarm stack diff{flag}` shows each field. Deploy with {keep} to keep the dialect, or add {change}"
         ),
     ))
 }

@@ -159,6 +159,15 @@ pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail
 /// Refuses a command whose stack would lose options, because a manager of an earlier release replaces them all.
 async fn check_leader_keeps(client: &Client, wanted: &Follow, change: &FollowChange) -> Result<(), Fail> {
     let managers = client.nodes(&["role=manager".into()]).await?;
+    if change.replaced.contains(&FollowOption::Dialect)
+        && managers
+            .iter()
+            .any(|(node, _)| node.description.level < Level::FOLLOWED_DIALECT)
+    {
+        return Err(Fail::new(
+            "E_LEVEL: a manager is too old for --dialect: upgrade all hosts, and run `rswarm swarm update --level newest`",
+        ));
+    }
     let Some((older, _)) = managers
         .iter()
         .find(|(node, _)| node.description.level == Level::FOLLOW)
@@ -263,7 +272,6 @@ async fn ask_and_wait(
         Before::read(client, &of.name).await?,
         client.services(&filter).await?,
     );
-    before.reading = Reading::Compose;
     let rollout = if of.service {
         let found = client.service(&of.name).await?;
         last_rollout(&found)
@@ -280,6 +288,10 @@ async fn ask_and_wait(
         return Ok(TIMED_OUT);
     };
     let record = record?;
+    before.reading = record
+        .repository
+        .as_ref()
+        .map_or(Reading::Compose, model::object::FollowedRepository::reading);
     if !record.rejected.is_empty() {
         return Err(Fail::new(format!(
             "{}: {}\nNothing was deployed, and the stack keeps {} with its earlier options",
@@ -419,6 +431,7 @@ fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
             "Secret": r.secret, "WebhookSecret": r.webhook_secret, "HostKeys": record.host_keys, "Files": r.files, "EnvFiles": r.env_files,
             "Profiles": r.profiles, "Variables": r.variables, "Prune": r.prune, "Build": r.build, "AllowForcePush": r.allow_force_push,
             "Values": r.values, "Set": r.set, "Skip": r.skip, "Host": r.host, "Reach": r.reach, "KeepSecrets": r.keeps_secrets, "NewSecrets": r.new_secrets,
+            "Dialect": r.reading().as_str(),
         })
     });
     let version = if is_whole {
