@@ -1,6 +1,6 @@
 //! Keeps the values of generated secrets across deploys and rollbacks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::object::{ObjectKind, Secret, Service};
@@ -17,7 +17,11 @@ use crate::network::routes::secret_named;
 use crate::stacks::{self, generated};
 use crate::state::State;
 
-const OUTDATED: &str = "may have other inputs now, but a database would refuse a new password. Keep their values with --keep-secrets, or replace them with --new-secrets=NAME, or set their random parts in the values of the chart. For a certificate, name its whole Secret. `stack follow` replaces only certificates and hashes of bcrypt";
+const OUTDATED: &str = "may have other inputs now, but a database would refuse a new password. Keep their values with --keep-secrets, or replace them with --new-secrets=NAME, or set their random parts in the values of the chart. A hash of a password from your values needs --new-secrets=NAME. For a certificate, name its whole Secret. `stack follow` replaces only certificates and hashes of bcrypt";
+const REMOVED_USERS: &str = "let users in that the files no longer have, so they cannot be kept. Replace them with --new-secrets=NAME";
+const OLD_HASHES: &str = "have hashes that were made from other values, so a changed password has no effect until you add --new-secrets=NAME";
+/// The beginning of a hash that Helm's `htpasswd` or `bcrypt` makes.
+const BCRYPT: &str = "$2a$";
 const IN_ROLLBACK: &str = "keep their present values, because a rollback does not change data (`rswarm stack passwords --earlier STACK NAME` shows the others, and `up --reuse-values --set KEY=VALUE --new-secrets=NAME` gives one back)";
 /// The lengths of a password that other secrets may contain. A shorter text occurs in them by chance.
 const PASSWORD_BYTES: std::ops::RangeInclusive<usize> = 6..=256;
@@ -67,6 +71,29 @@ fn has_other_inputs(last: &SecretSpec, data: &[u8], own: &Generated) -> bool {
     }
 }
 
+/// The names in the entries `USER:HASH` of a secret.
+fn users(spec: &SecretSpec) -> BTreeSet<String> {
+    let text = text(spec);
+    let before = text
+        .match_indices(BCRYPT)
+        .filter_map(|(at, _)| text[..at].strip_suffix(':'));
+    let names = before.filter_map(|part| {
+        part.rsplit(|sign: char| sign.is_whitespace() || ",;:\"'".contains(sign))
+            .next()
+    });
+    names.map(str::to_owned).collect()
+}
+
+/// Whether `last` has a user that `new` lacks. A name that is a generated secret differs in each rendering, and does not count.
+fn loses_user(last: &SecretSpec, new: &SecretSpec, present: &LastValues) -> bool {
+    let is_generated = |name: &String| {
+        present
+            .values()
+            .any(|s| s.spec.generated.is_some() && s.spec.data == name.as_bytes())
+    };
+    !users(last).difference(&users(new)).all(is_generated)
+}
+
 /// Gives the generated secrets of a request the values that the stack has. Returns warnings.
 pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<String>, Refusal> {
     let name = &stack.namespace;
@@ -85,6 +112,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         .filter_map(|s| Some((&s.name, s.generated.as_ref()?)));
     let renews = wishes.any(|(name, own)| own.wish == Renew && differs(&was(name).names, &own.names));
     let (sent, mut kept, mut new, mut outdated) = (stack.secrets.clone(), Vec::new(), Vec::new(), Vec::new());
+    let (mut with_removed_users, mut old_hashes) = (Vec::new(), Vec::new());
     for spec in &mut stack.secrets {
         let (last, was) = (present.get(&spec.name).map(|last| &*last.spec), was(&spec.name));
         let same = last.filter(|last| last.data == spec.data);
@@ -105,15 +133,22 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             }
             (None | Some(_), _) => continue,
         };
-        let has_changed = last.is_some_and(|last| has_other_inputs(last, &spec.data, &own));
+        let loses_user = last.is_some_and(|last| loses_user(last, spec, &present));
+        let has_changed = loses_user || last.is_some_and(|last| has_other_inputs(last, &spec.data, &own));
         let wish = std::mem::take(&mut own.wish);
         let replaces = wish == Replace || (wish == Renew && renews) || (wish == Rehash && has_changed);
         if own.random_words.take().is_some() || (own.inputs.is_empty() && !replaces) {
-            own.inputs = was.inputs;
+            own.inputs.clone_from(&was.inputs);
         }
         if let Some(last) = last.filter(|_| !replaces && same.is_none()) {
             outdated.extend((wish == Ask || (has_changed && wish != Retain)).then(|| spec.name.clone()));
             kept.push(spec.name.clone());
+            with_removed_users.extend(loses_user.then(|| spec.name.clone()));
+            if has_changed && text(last).contains(BCRYPT) {
+                // With the new inputs, no later deploy would see that the hash is outdated.
+                own.inputs = was.inputs;
+                old_hashes.push(spec.name.clone());
+            }
             (spec.data, own.names) = (last.data.clone(), was.names);
         } else if has_past && last.is_none() && matches!(wish, Keep | Retain | Ask) {
             new.push(spec.name.clone());
@@ -122,7 +157,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
         own.omits_labels = state.level() >= Level::RELEASES;
         spec.generated = Some(own);
     }
-    if let Some(why) = told(&outdated, OUTDATED) {
+    if let Some(why) = told(&with_removed_users, REMOVED_USERS).or_else(|| told(&outdated, OUTDATED)) {
         return Err(refuse(why));
     }
     align_passwords(&present, &sent, &mut stack.secrets).map_err(refuse)?;
@@ -137,7 +172,11 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
     }
     let kept = told(&kept, "keep their values (--new-secrets=NAME replaces one)");
     let new = told(&new, "are new, and may not fit the data that the stack has");
-    Ok(kept.into_iter().chain(new).collect())
+    Ok(kept
+        .into_iter()
+        .chain(told(&old_hashes, OLD_HASHES))
+        .chain(new)
+        .collect())
 }
 
 fn text(spec: &SecretSpec) -> String {

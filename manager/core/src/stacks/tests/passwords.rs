@@ -210,6 +210,37 @@ fn other_inputs_stop_a_deploy_until_the_user_chooses() {
 }
 
 #[test]
+fn a_kept_hash_stays_outdated_and_keeps_no_removed_user() {
+    let first = "ann:$2a$1\nbob:$2a$1";
+    let mut sim = Sim::new(2);
+    for (value, inputs, wish, wanted) in [
+        (first, "1", Keep, Ok(first)),
+        ("ann:$2a$2\nbob:$2a$2", "2", Retain, Ok(first)),
+        ("ann:$2a$3\nbob:$2a$3", "2", Keep, Err("other inputs")),
+        ("ann:$2a$4", "3", Retain, Err("let users in")),
+        ("ann:$2a$4,eve:$2a$4", "3", Retain, Err("let users in")),
+        // Release 0.7.0 has stored new inputs beside an old value.
+        ("ann:$2a$5", "1", Keep, Err("let users in")),
+        ("ann:$2a$6", "1", Rehash, Ok("ann:$2a$6")),
+    ] {
+        let mut stack = shop("one", value);
+        stack.secrets[0].generated = Some(Generated {
+            wish,
+            inputs: inputs.into(),
+            ..Generated::default()
+        });
+        let answer = sim.tries(stack, false);
+        match wanted {
+            Ok(kept) => {
+                sim.finishes(answer);
+                assert_eq!(sim.files_of("shop_db").1, kept);
+            }
+            Err(why) => assert!(refusal(answer).contains(why), "{value}"),
+        }
+    }
+}
+
+#[test]
 fn a_service_that_has_gone_back_gets_no_password_without_a_choice() {
     for (choice, wanted) in [("set:a", "a"), ("new:c", "c"), ("db-rm", "b")] {
         let mut sim = Sim::new(2);
