@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use hosts::{CommandOutput, Host, Hosts, Program};
 use parking_lot::Mutex;
-use rustix::mount::{MountFlags, MountPropagationFlags};
 use serde_json::Value;
 
+use crate::disks::{Disks, mount_tmpfs};
 use crate::programs::Programs;
 use crate::schedule::Schedule;
 use crate::violation::{Check, Outcome};
@@ -47,7 +47,7 @@ pub(crate) struct Cluster {
     pub(crate) hosts: Hosts,
     pub(crate) programs: Programs,
     managers: usize,
-    has_btrfs: bool,
+    disks: Disks,
     began: Instant,
     transcript: Mutex<Vec<String>>,
 }
@@ -64,16 +64,16 @@ impl Cluster {
             hosts,
             programs: programs.clone(),
             managers: schedule.managers.into(),
-            has_btrfs: schedule.has_btrfs,
+            disks: schedule.disks,
             began: Instant::now(),
             transcript: Mutex::default(),
         };
-        mount_disk(&cluster.lan())?;
+        mount_tmpfs(&cluster.lan())?;
         fs::create_dir(cluster.lan().join("share"))?;
         fs::create_dir(cluster.srv())?;
         let workload = Program::read(&programs.workload)?.content;
         for host in cluster.hosts.all() {
-            cluster.give_disk(host)?;
+            cluster.disks.give(host)?;
             let srv = host.dir().join("srv");
             for (name, text) in FILES {
                 fs::create_dir_all(srv.join(name).parent().unwrap_or(&srv))?;
@@ -220,25 +220,19 @@ impl Cluster {
         self.note(&format!("{} is switched off, and gets an empty disk", host.name));
         self.hosts.cut_power(host)?;
         rustix::mount::unmount(host.data(), rustix::mount::UnmountFlags::DETACH)?;
-        self.give_disk(host)?;
+        self.disks.give(host)?;
         Ok(self.hosts.restore_power(host)?)
     }
 
-    /// Mounts an empty disk at the data folder of a host.
-    fn give_disk(&self, host: &Host) -> Outcome {
-        if !self.has_btrfs {
-            return mount_disk(&host.data());
+    /// Switches a host off at once. Its disk loses what was not synced.
+    pub(crate) fn cut_power(&self, host: &Host) -> Outcome {
+        // No client may get an answer after the moment that the disk keeps.
+        self.hosts.cable(host, false)?;
+        if self.public_address(host) != host.address() {
+            self.hosts.public_cable(host, false)?;
         }
-        // The image is in memory and loses its name, so it ends with the mount.
-        let line = "mkdir -p $0 $0.disk && mount -t tmpfs disk $0.disk && truncate -s 600m $0.disk/image && mkfs.btrfs -q -m single $0.disk/image \
-                    && mount --make-shared -o loop $0.disk/image $0 && umount -l $0.disk";
-        let mut command = Command::new("sh");
-        command.args(["-c", line]).arg(host.data());
-        let output = hosts::run(command, None, READ_LIMIT)?;
-        if !output.ok() {
-            return Err(Check::TheTestWorks.broken("no-btrfs", &host.name, last_words(&output)));
-        }
-        Ok(())
+        host.kill();
+        self.disks.drop_unsynced(host, || Ok(self.hosts.cut_power(host)?))
     }
 }
 
@@ -249,22 +243,6 @@ pub(crate) fn install(host: &Host, program: &Path) -> Outcome {
     Ok(fs::rename(
         host.dir().join("bin/new"),
         host.dir().join("bin/rswarm"),
-    )?)
-}
-
-/// Mounts a small disk in memory. All hosts see what is mounted in it later.
-fn mount_disk(folder: &Path) -> Outcome {
-    fs::create_dir_all(folder)?;
-    rustix::mount::mount(
-        "disk",
-        folder,
-        "tmpfs",
-        MountFlags::empty(),
-        c"size=400m,mode=755",
-    )?;
-    Ok(rustix::mount::mount_change(
-        folder,
-        MountPropagationFlags::SHARED,
     )?)
 }
 

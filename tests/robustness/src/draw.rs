@@ -2,6 +2,7 @@
 
 use crate::action::{Action, Place};
 use crate::catalogue;
+use crate::disks::Disks;
 use crate::faults::network::LINK_DOWN;
 use crate::schedule::{Event, Schedule};
 use crate::steps::cluster::UPGRADE;
@@ -41,7 +42,7 @@ pub fn draw(seed: u64) -> Schedule {
         managers,
         workers,
         has_two_networks: dice.one_in(3),
-        has_btrfs: dice.one_in(3),
+        disks: dice.pick(&Disks::ALL).unwrap_or_default(),
         workloads: Workload::ALL.to_vec(),
         rounds: Vec::new(),
     };

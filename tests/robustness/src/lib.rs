@@ -27,6 +27,7 @@ mod steps;
 
 // From a seed to a short failure.
 mod campaign;
+mod disks;
 mod draw;
 mod known;
 mod run;

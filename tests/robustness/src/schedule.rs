@@ -15,6 +15,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::disks::Disks;
 use crate::workloads::Workload;
 
 /// Most hosts in a cluster. One more host is a spare.
@@ -27,8 +28,7 @@ pub struct Schedule {
     pub(crate) workers: u8,
     /// Whether the clients and the floating address have a network of their own.
     pub(crate) has_two_networks: bool,
-    /// Whether the hosts have btrfs, on which mirrors are snapshots.
-    pub(crate) has_btrfs: bool,
+    pub(crate) disks: Disks,
     pub(crate) workloads: Vec<Workload>,
     /// The events of a round overlap. After each round, the cluster must come to rest.
     pub(crate) rounds: Vec<Vec<Event>>,
@@ -76,8 +76,8 @@ impl fmt::Display for Schedule {
         if self.has_two_networks {
             writeln!(f, "networks 2")?;
         }
-        if self.has_btrfs {
-            writeln!(f, "disks btrfs")?;
+        if self.disks != Disks::default() {
+            writeln!(f, "disks {}", self.disks.name())?;
         }
         write!(f, "workloads")?;
         for workload in &self.workloads {
@@ -127,8 +127,10 @@ impl Schedule {
             ["workers", number] => self.workers = count(number)?,
             ["networks", number @ ("1" | "2")] => self.has_two_networks = number == "2",
             ["networks", _] => return Err("hosts have 1 or 2 networks".to_owned()),
-            ["disks", kind @ ("tmpfs" | "btrfs")] => self.has_btrfs = kind == "btrfs",
-            ["disks", _] => return Err("hosts have disks with tmpfs or btrfs".to_owned()),
+            ["disks", name] => {
+                let disks = Disks::ALL.into_iter().find(|disks| disks.name() == name);
+                self.disks = disks.ok_or("hosts have disks with tmpfs, ext4 or btrfs")?;
+            }
             ["workloads", ref names @ ..] => {
                 for name in names {
                     let workload = Workload::ALL

@@ -29,7 +29,7 @@ fn main() -> io::Result<()> {
             open_ledger(Path::new(folder))?;
             serve(Path::new(folder))
         }
-        ["copy", from, to] => fs::copy(from, to).map(drop),
+        ["copy", from, to] => fs::copy(from, to).and_then(|_| File::open(to)?.sync_all()),
         ["count", last] => {
             let last: u32 = last.parse().map_err(io::Error::other)?;
             (1..=last).try_for_each(|number| writeln!(io::stdout(), "{number}"))
@@ -49,7 +49,10 @@ fn open_ledger(folder: &Path) -> io::Result<()> {
     if !folder.join("log/rows").exists() {
         fs::write(folder.join("table"), "accounts")?;
         fs::write(folder.join("password"), variable("PASSWORD"))?;
+        let sync = |name: &str| File::open(folder.join(name))?.sync_all();
+        ["table", "password", "."].into_iter().try_for_each(sync)?;
         append(&folder.join("log/rows"), "")?;
+        sync("log")?;
     }
     if !variable("PASSWORD").is_empty()
         && fs::read_to_string(folder.join("password"))? != variable("PASSWORD")

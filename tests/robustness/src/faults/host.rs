@@ -6,6 +6,7 @@ use super::daemon;
 use crate::action::{Action, Harm, Place, Turn};
 use crate::checks::{absence, floating};
 use crate::cluster::last_words;
+use crate::disks::sync_another_file;
 use crate::violation::{Check, Outcome};
 use crate::workloads::{IMAGE, VOLUME, Workload};
 
@@ -32,6 +33,16 @@ pub(crate) const FAULTS: &[Action] = &[
         lasts: &[0, 1],
         is_solitary: true,
         run: reboot_often,
+        ..Action::USUAL
+    },
+    Action {
+        name: "power-cut-twice",
+        variants: &["plain", "other-file-synced"],
+        place: Place::Node,
+        harm: Harm::Host,
+        lasts: &[0, 1],
+        is_solitary: true,
+        run: cut_power_twice,
         ..Action::USUAL
     },
     Action {
@@ -75,7 +86,7 @@ fn power_cut(turn: &Turn) -> Outcome {
     let (world, host) = (turn.world, turn.host);
     let is_replaceable = is_replaceable(turn);
     turn.note(" loses its power");
-    world.cluster.hosts.cut_power(host)?;
+    world.cluster.cut_power(host)?;
     if turn.round.troubles() == 1 && world.cluster.nodes().len() > 1 {
         let moved = floating::fails_over(turn);
         turn.round.noticed.lock().extend(moved.err());
@@ -153,11 +164,60 @@ fn reboot_often(turn: &Turn) -> Outcome {
     let name = pin_service(turn, "--restart-max-attempts 1 --restart-delay 1s")?;
     for _ in 0..3 {
         turn.note(" loses its power, and boots");
-        world.cluster.hosts.cut_power(host)?;
+        world.cluster.cut_power(host)?;
         sleep(turn.time);
         world.cluster.hosts.restore_power(host)?;
         world.start(host)?;
         wait_for_pinned(turn, &name)?;
+    }
+    Ok(())
+}
+
+/// The power fails right after the start of a project and of a single container, and again when they are back.
+fn cut_power_twice(turn: &Turn) -> Outcome {
+    let (world, host) = (turn.world, turn.host);
+    let project = format!("{PINNED}{}", world.fresh());
+    let (service, single) = (format!("{project}_app"), format!("{project}-single"));
+    let file = format!(
+        "services: {{app: {{image: '{IMAGE}:1', command: [serve, {service}], restart: always, stop_grace_period: 0s, deploy: {{placement: {{constraints: [node.hostname=={}]}}}}}}}}",
+        host.name
+    );
+    std::fs::write(world.cluster.lan().join(format!("{project}.yml")), file)?;
+    world.insist(
+        world.manager(),
+        &format!("rswarm up -d -p {project} -f $LAN/{project}.yml"),
+    )?;
+    world
+        .expected
+        .lock()
+        .afterwards
+        .push(format!("rswarm stack rm {project}"));
+    world.insist(
+        host,
+        &format!("rswarm run -d --restart always --name {single} {IMAGE}:1 serve {single}"),
+    )?;
+    wait_for_pinned(turn, &service)?;
+    for _ in 0..2 {
+        if turn.variant == "other-file-synced" {
+            sync_another_file(host)?;
+        }
+        turn.note(" loses its power, and boots");
+        world.cluster.cut_power(host)?;
+        sleep(turn.time);
+        world.cluster.hosts.restore_power(host)?;
+        world.start(host)?;
+        wait_for_pinned(turn, &service)?;
+        world.patience.until(|| {
+            let found = world.cluster.server_on(host, &single);
+            found.ok_or_else(|| Check::ItHeals.broken("container-stays-down", PINNED, host.log()))
+        })?;
+    }
+    world.insist(host, &format!("rswarm rm -f {single}"))?;
+    for entry in std::fs::read_dir(host.data().join("containers"))? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|end| end == "damaged") {
+            return Err(Check::NothingIsLost.broken("files-set-aside", PINNED, path.display().to_string()));
+        }
     }
     Ok(())
 }
