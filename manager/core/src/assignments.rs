@@ -467,6 +467,11 @@ fn seen(task: &Task) -> Option<(Backend, bool, SeenPorts<'_>)> {
     is_placed(task).then(|| (backend(task), serves(task), seen_ports(task)))
 }
 
+/// The part of a task's report from which the declared and closed ports of its service follow.
+fn seen_listening(task: &Task) -> Option<(&BTreeSet<u16>, bool)> {
+    Listening::of(task).map(|listening| (&listening.declared, listening.has_check))
+}
+
 fn seen_ports(task: &Task) -> SeenPorts<'_> {
     let container = task.status.container.as_ref();
     (
@@ -635,7 +640,7 @@ pub fn affected(state: &State, changes: &Changes) -> Affected {
                         .is_some_and(|s| s.spec.discovery.has(NameMode::All))
                 };
                 seen(before) != seen(after)
-                    || open_ports(before) != open_ports(after)
+                    || seen_listening(before) != seen_listening(after)
                     || (before.desired != after.desired && names_all())
             }
             (Some(Object::Node(before)), Some(Object::Node(after))) => {
