@@ -82,6 +82,8 @@ mod options;
 mod order;
 #[path = "cluster/own_addresses.rs"]
 mod own_addresses;
+#[path = "cluster/pairs.rs"]
+mod pairs;
 #[path = "cluster/placement.rs"]
 mod placement;
 #[path = "cluster/pod.rs"]
@@ -668,6 +670,11 @@ const ALL: &[(&str, Start, Scenario)] = &[
         rolling::no_request_is_lost,
     ),
     (
+        "only tasks that listen get clients",
+        Start::Cluster(1, 2),
+        rolling::only_listeners_get_clients,
+    ),
+    (
         "readiness comes and goes",
         Start::Cluster(1, 2),
         health::readiness_comes_and_goes,
@@ -811,6 +818,7 @@ const ON_DATABASES: &[(&str, Start, Scenario)] = &[
         Start::Hosts(3),
         quickstart::works_as_written,
     ),
+    (pairs::SCENARIO, Start::Hosts(3), pairs::lose_nothing),
     (chart::SCENARIO, Start::Cluster(1, 2), chart::keeps_its_rows),
     (
         "databases move under load, and stay if a move fails",
@@ -872,6 +880,8 @@ const BEFORE_A_RELEASE: &[&str] = &[
     "the notes of the example project outlive changes",
     "daemons die at each step of the work on a database",
     "no snapshot of a database is unsound",
+    // Each of its 50 pairs waits for slow starts.
+    pairs::SCENARIO,
     // It waits for rounds, two moves and a restore.
     volume_disks::SCENARIO,
 ];

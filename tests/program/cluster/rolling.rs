@@ -1,5 +1,6 @@
 //! Clients do not notice that the tasks behind a service come and go.
 
+use std::collections::BTreeSet;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::PathBuf;
@@ -9,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use libtest_mimic::Failed;
 
-use crate::bed::{Bed, Outcome, equal, fail};
+use crate::bed::{Bed, Outcome, PATIENCE, equal, fail, is, until};
 
 /// Its process is killed at once when it is asked to stop (STOPSIGNAL of the image), so whatever reaches it then fails.
 const WEB: &str = "service create -q --name web --network back --replicas 4 --publish 8000:8080 --health-cmd 'wget -q -O \
@@ -99,7 +100,6 @@ fn ask(target: SocketAddr) -> std::io::Result<()> {
 }
 
 /// A client who knows at once what it wants.
-#[allow(dead_code, reason = "the bench has it")]
 pub(crate) fn ask_at_once(target: SocketAddr) -> std::io::Result<()> {
     ask_after(Duration::ZERO, target)
 }
@@ -139,6 +139,57 @@ pub(crate) fn no_request_is_lost(bed: &Bed) -> Outcome {
     none_failed(clients, took)
 }
 
+/// Tasks without a check get no clients before they listen, also after a restart of their daemon. Their names lead to them at once.
+pub(crate) fn only_listeners_get_clients(bed: &Bed) -> Outcome {
+    // A task listens as soon as this folder has a page for its slot.
+    let pages = bed.hosts.dir().join("pages");
+    std::fs::create_dir(&pages)?;
+    let open = |slot: u8| {
+        let new = pages.join("new");
+        std::fs::create_dir(&new)?;
+        std::fs::write(new.join("index.html"), format!("hello from {slot}\n"))?;
+        std::fs::rename(new, pages.join(slot.to_string()))
+    };
+    (1..=4).try_for_each(open)?;
+    let web = format!(
+        "service create -q --name web --network back --replicas 4 --publish 8000:8080 --update-monitor 0s \
+         --env SLOT={{{{.Task.Slot}}}} --mount type=bind,readonly,source={},target=/pages web:v1 \
+         sh -c 'until [ -e /pages/$SLOT ]; do sleep 0.2; done; exec httpd -f -p 8080 -h /pages/$SLOT'",
+        pages.display()
+    );
+    let (clients, began) = (begin_with(bed, "", &web)?, Instant::now());
+    bed.ok(1, "service scale -d web=7")?;
+    bed.runs(1, "web", 7)?;
+    bed.host(3).kill();
+    bed.host(3).start()?;
+    bed.settled(1, 2)?;
+    let asker = bed
+        .containers(3, "ask")?
+        .pop_first()
+        .ok_or("no container asks")?
+        .0;
+    until("the name leads to all tasks", PATIENCE, || {
+        let found = bed.types(3, &format!("exec {asker} nslookup -type=a tasks.web."))?;
+        Ok(is(found.out.matches("Address: 10.").count(), 7))
+    })?;
+    (5..=7).try_for_each(open)?;
+    for target in ["web:8080".to_owned(), format!("{}:8000", bed.host(1).address())] {
+        let line = format!(
+            "exec {asker} wget -q -O -{}",
+            format!(" http://{target}/").repeat(10)
+        );
+        let mut seen = BTreeSet::new();
+        until("each task gets clients", PATIENCE, || {
+            seen.extend(bed.ok(3, &line)?.lines().map(str::to_owned));
+            Ok(is(
+                (seen.len(), clients.sent.load(Ordering::Relaxed) > 100),
+                (7, true),
+            ))
+        })?;
+    }
+    none_failed(clients, began.elapsed())
+}
+
 /// Ends the clients, of whose requests none may have failed.
 pub(crate) fn none_failed(clients: Clients, took: Duration) -> Outcome {
     let (sent, failed) = clients.end();
@@ -170,8 +221,13 @@ pub(crate) fn updates(bed: &Bed, rounds: u32) -> Result<(usize, Vec<String>), Fa
 
 /// A service on three hosts, in a network with such options, and clients who ask it.
 pub(crate) fn begin(bed: &Bed, options: &str) -> Result<Clients, Failed> {
+    begin_with(bed, options, WEB)
+}
+
+/// The same, with the command that creates the service.
+fn begin_with(bed: &Bed, options: &str, web: &str) -> Result<Clients, Failed> {
     bed.ok(1, &format!("network create -d overlay {options} back"))?;
-    bed.ok(1, WEB)?;
+    bed.ok(1, web)?;
     bed.ok(
         1,
         "service create -q --name ask --mode global --network back web:v1 sleep 1000000",

@@ -54,7 +54,7 @@ pub(crate) fn are_installed() -> bool {
 }
 
 /// Makes the image `databases:1` on every host, and the folder for the acknowledgements.
-fn prepare(bed: &Bed) -> Outcome {
+pub(crate) fn prepare(bed: &Bed) -> Outcome {
     let acks = bed.hosts.dir().join("acks");
     fs::create_dir(&acks)?;
     fs::set_permissions(&acks, Permissions::from_mode(0o777))?;
