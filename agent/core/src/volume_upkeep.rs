@@ -60,6 +60,7 @@ fn choose(group: &VolumeGroup, now: Timestamp) -> (VolumeStep, String) {
             receiver::standby(&mut choice);
             proof.into_iter().for_each(|step| choice.want(step));
         }
+        (Err(why), _) if group.is_read_only() => home::on_read_only_disk(&mut choice, why),
         (Err(why), work) => {
             choice.complain(why.clone());
             // A restore is the way out, and fills only a folder of its own.
@@ -162,7 +163,9 @@ pub fn reports(group: &VolumeGroup, now: Timestamp) -> NodeVolumeReports {
             .map(|number| group.memory.transfer(number).received);
         let hindrance = match member.origin(group.me) {
             Some(_) => urgent.clone().err(),
-            None if group.is_home(*member) => handover.and_then(|_| member.hindrance()),
+            None if group.is_home(*member) && !member.local.has_broken_disk => {
+                handover.and_then(|_| member.hindrance())
+            }
             None => member.hindrance(),
         };
         let report = VolumeReport {
@@ -205,10 +208,13 @@ fn report_of_folders(local: &LocalVolume) -> VolumeReport {
         folder: match local.folder {
             DataFolder::Missing | DataFolder::Arriving => FolderState::Missing,
             DataFolder::Stray | DataFolder::Mounted => FolderState::Stray,
+            DataFolder::Claimed(_) if local.has_broken_disk => FolderState::Unreadable,
             DataFolder::Claimed(_) => FolderState::Claimed,
             DataFolder::Unreadable(_) => FolderState::Unreadable,
         },
         has_broken_disk: local.has_broken_disk,
+        missing_disk: local.missing_disk.clone().unwrap_or_default(),
+        is_on_btrfs: local.is_on_btrfs,
         is_on_broken_node: local.is_on_broken_node,
         folder_epoch: local.home().map_or(0, |home| home.epoch),
         sealed_for: local.seal().map_or(0, |seal| seal.number),

@@ -72,6 +72,12 @@ pub enum CopyError {
 }
 
 impl CopyError {
+    /// Whether a disk is full or read-only.
+    pub(crate) fn is_refused_write(&self) -> bool {
+        matches!(self, Self::DiskFull { .. })
+            || matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::ReadOnlyFilesystem)
+    }
+
     /// Whether the same call may succeed soon without the help of an operator.
     pub fn is_retryable(&self) -> bool {
         matches!(self, Self::Link(_) | Self::SourceChanged | Self::Damaged(_))

@@ -319,11 +319,11 @@ impl FolderScanner {
         }
     }
 
-    /// Repeats `work` with the manifests in memory, if the disk has no space for them.
+    /// Repeats `work` with the manifests in memory, if the disk does not take them.
     fn with_room(&mut self, work: impl Fn(&Self) -> Result<FolderManifest>) -> Result<FolderManifest> {
         let memory = Path::new(SCRATCH_IN_MEMORY);
         match work(self) {
-            Err(CopyError::DiskFull { .. }) if self.scratch != memory => {
+            Err(error) if error.is_refused_write() && self.scratch != memory => {
                 self.last = self
                     .last
                     .as_ref()

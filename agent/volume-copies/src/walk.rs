@@ -299,11 +299,19 @@ impl<'a> FolderWalk<'a> {
         }
         if stamp.size > 0 && stamp.changed_nanos >= self.clean_before {
             self.file_syncs += 1;
-            if self.file_syncs == FILE_SYNCS_MAX {
-                self.clean_before = young_from();
-                sys::syncfs(file)?;
+            let (began, is_whole) = (young_from(), self.file_syncs == FILE_SYNCS_MAX);
+            let synced = if is_whole {
+                sys::syncfs(file).map_err(io::Error::from)
             } else {
-                file.sync_data()?;
+                file.sync_data()
+            };
+            match synced {
+                // A file system that the kernel has closed can still be read.
+                Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => return Ok(false),
+                synced => synced?,
+            }
+            if is_whole {
+                self.clean_before = began;
             }
         }
         Ok(true)

@@ -8,8 +8,10 @@
 
 mod series;
 
+use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, ErrorKind, Read};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -76,6 +78,29 @@ pub(crate) fn write_sector(path: &Path, value: &impl Serialize) -> io::Result<()
         }
         written => written,
     }
+}
+
+/// As [`write_json`], for a record of less than 1 KiB. It is the target of a symbolic link, which btrfs stores even without space for data.
+pub(crate) fn write_link(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    let (content, new) = (seal_json(&serde_json::to_vec(value)?), path.with_extension("new"));
+    in_place(|| {
+        files::unless_missing(fs::remove_file(&new))?;
+        std::os::unix::fs::symlink(OsStr::from_bytes(&content), &new)?;
+        sync_parent(&new)?;
+        fs::rename(&new, path)?;
+        sync_parent(path)
+    })
+}
+
+/// Reads a record of [`write_link`].
+pub(crate) fn read_link<T: DeserializeOwned>(path: &Path) -> Stored<T> {
+    let found = files::unless_missing(fs::read_link(path)).map_err(|e| DamagedRecord::new(path, e))?;
+    let Some(target) = found else { return Ok(None) };
+    let bytes = target.as_os_str().as_bytes();
+    verify(JSON_MARK, bytes).map_err(|why| DamagedRecord::new(path, why))?;
+    serde_json::from_slice(bytes)
+        .map(Some)
+        .map_err(|e| DamagedRecord::new(path, e))
 }
 
 fn seal_json(object: &[u8]) -> Vec<u8> {

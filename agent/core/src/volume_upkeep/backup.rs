@@ -4,7 +4,8 @@
 
 use std::time::Duration;
 
-use model::object::WorkKind;
+use model::Timestamp;
+use model::object::{Moment, WorkKind};
 
 use super::choice::{Choice, REPAIR_ATTEMPTS};
 use super::group::{GroupMember, VolumeGroup, common_time, names};
@@ -25,6 +26,13 @@ pub fn next_backup(group: &VolumeGroup) -> Option<VolumeStep> {
         });
     }
     let moment = |member: GroupMember| {
+        // No mirror can be made, so the backup reads the folder itself. The number of an order is its time.
+        if group.is_read_only() {
+            return Some(Moment {
+                epoch: member.volume().epoch,
+                at: Timestamp(order.number),
+            });
+        }
         member
             .local
             .lent

@@ -112,6 +112,9 @@ impl<'a> GroupMember<'a> {
                 }
             ));
         }
+        if self.local.has_broken_disk {
+            return Some(format!("the disk of volume {name} takes no writes"));
+        }
         // A duty that was written after the copy is not just late: the cluster was restored, and has gone another way.
         let copy = self
             .local
@@ -188,9 +191,20 @@ impl<'a> VolumeGroup<'a> {
             .then_some((handover, members))
     }
 
+    /// Whether this node is the home and can read all folders, although a disk takes no writes. It then only moves them, or backs them up.
+    pub fn is_read_only(&self) -> bool {
+        self.members.iter().any(|member| member.local.has_broken_disk)
+            && self
+                .members
+                .iter()
+                .all(|member| self.is_home(*member) && member.has_folder())
+    }
+
     /// Whether this node is the target of a restore, and can read its folders.
     pub(super) fn restores_here(&self) -> bool {
-        let is_readable = |member: &GroupMember| !matches!(member.local.folder, DataFolder::Unreadable(_));
+        let is_readable = |member: &GroupMember| {
+            !member.local.has_broken_disk && !matches!(member.local.folder, DataFolder::Unreadable(_))
+        };
         self.members.iter().all(is_readable)
             && self
                 .handover()

@@ -9,7 +9,7 @@ use super::backup;
 use super::choice::Choice;
 use super::group::{GroupMember, VolumeGroup, common_time, names};
 use super::memory::passed;
-use super::orders::next_order;
+use super::orders::{next_order, open_order};
 use super::step::VolumeStep;
 
 /// Attempts to seal. They take three seconds, in which a `cp` or the end of a container may finish.
@@ -80,6 +80,23 @@ pub(super) fn seals(choice: &mut Choice) {
     } else if !is_restore && seals.any(|seal| seal.contents.checksum.is_empty()) {
         choice.attempt(VolumeStep::Checksum(names(&sealed)), number, 1);
     }
+}
+
+/// Does the part of the home in a move, and ends the work that needs a write. A restore on another node needs nothing from this one.
+pub(super) fn on_read_only_disk(choice: &mut Choice, why: String) {
+    let group = choice.group;
+    match group
+        .handover()
+        .filter(|(handover, _)| handover.kind == WorkKind::Restore)
+    {
+        Some((restore, _)) if restore.target == group.me => choice.give_up(restore.number, why.clone()),
+        Some(_) => {}
+        None => seals(choice),
+    }
+    if let Some((order, _)) = open_order(group, |order| !order.kind.uses_repository()) {
+        choice.give_up(order.number, why.clone());
+    }
+    choice.complain(why);
 }
 
 /// The round, unless the mirrors must stay as they are. A moment after a seal would not be an ancestor of the next epoch.

@@ -11,8 +11,12 @@ use model::volume_duty::Contents;
 pub struct LocalVolume {
     /// The folder that tasks use.
     pub folder: DataFolder,
-    /// Whether the folder is [`DataFolder::Unreadable`], because its disk takes no writes.
+    /// Whether the disk takes no writes. The folder is [`DataFolder::Unreadable`] then, unless the home can still read it.
     pub has_broken_disk: bool,
+    /// The place at which the home had a disk with the folder, and has none now.
+    pub missing_disk: Option<String>,
+    /// Whether the folders lie on btrfs; absent: unknown.
+    pub is_on_btrfs: Option<bool>,
     /// Whether only the disk with the containers of this node takes no writes.
     pub is_on_broken_node: bool,
     /// The path of a disk that an operator has mounted at that folder or in it. The folder can neither leave nor be replaced then.

@@ -912,3 +912,22 @@ fn a_standby_stores_gaps_only_after_a_break_or_a_delay() {
         }
     }
 }
+
+#[test]
+fn a_home_on_a_read_only_disk_only_seals_and_backs_up() {
+    let broken = || home().standby(PEER).disk(|local| local.has_broken_disk = true);
+    let step = |node: Node| next(&node.group(), NOW);
+    assert_eq!(step(broken()), VolumeStep::Wait(None));
+    assert!(matches!(
+        step(broken().moves(PEER, Finishing)),
+        VolumeStep::Seal { .. }
+    ));
+    assert!(matches!(step(broken().sealed(2, 95)), VolumeStep::Unseal(_)));
+    assert!(matches!(
+        step(broken().order(WorkKind::Snapshot)),
+        VolumeStep::Conclude(_)
+    ));
+    assert!(next_backup(&broken().order(WorkKind::Backup).group()).is_some());
+    let report = &reports(&broken().group(), NOW)["a"];
+    assert_eq!((report.folder, report.folder_epoch), (FolderState::Unreadable, 2));
+}

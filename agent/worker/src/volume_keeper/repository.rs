@@ -15,7 +15,7 @@ use volume_backup::{
     BackupAuthor, NewBackup, RepositoryAnswer, RepositoryOperation, RepositoryRequest, Retention,
     StackSecret, StoredBackup, ask_repository,
 };
-use volume_copies::Replica;
+use volume_copies::{FolderScanner, Replica};
 
 use super::running::{RunningStep, StepResult, copy_failure, lasting, proof_failure};
 
@@ -119,13 +119,32 @@ impl RunningStep {
         Ok((duty, spec))
     }
 
-    /// Backs up the mirror that is lent to the order `number`, and removes old backups.
+    /// Backs up the mirror that is lent to the order `number`, or the folder on a read-only disk, and removes old backups.
     pub(super) fn back_up(&self, name: &str, number: u64, id: &str) -> StepResult {
         self.begin("backing up");
         let (duty, spec) = self.backup_settings(name)?;
-        let mut mirror = Replica::open(&self.store().lent_folder(name, number)).map_err(copy_failure)?;
-        let whole = mirror.verify(&self.progress).map_err(proof_failure)?;
-        let totals = mirror.status().totals;
+        let is_read_only = self.view.group().is_read_only();
+        let (folder, at_ms, totals, _lock) = if is_read_only {
+            // The mount of a container can be writable although that of the daemon is not.
+            let gate = self.without_writers(&self.group.names())?;
+            let folder = self.store().path(name);
+            let scan = FolderScanner::new(&folder, &self.store().folder_of(name)).scan_sealed(&self.progress);
+            (
+                folder,
+                number,
+                scan.map_err(copy_failure)?.totals(),
+                (Some(gate), None),
+            )
+        } else {
+            let mut mirror = Replica::open(&self.store().lent_folder(name, number)).map_err(copy_failure)?;
+            let whole = mirror.verify(&self.progress).map_err(proof_failure)?;
+            (
+                mirror.files(),
+                whole.label.at_ms,
+                mirror.status().totals,
+                (None, Some(mirror)),
+            )
+        };
         let secrets = duty
             .generated_secrets
             .iter()
@@ -135,13 +154,15 @@ impl RunningStep {
                 name: secret.spec.name.clone(),
                 value: secret.spec.data.clone(),
             });
-        let keeps_all = (duty.volume.upkeep.orders.iter()).any(|own| own.number == number && own.keeps_all);
+        // The files on a broken disk may be damaged, so they replace no older backup.
+        let keeps_all = is_read_only
+            || (duty.volume.upkeep.orders.iter()).any(|own| own.number == number && own.keeps_all);
         let new = RepositoryOperation::BackUp(NewBackup {
             id: id.into(),
             volume: name.into(),
             author: author(duty),
-            folder: mirror.files(),
-            at_ms: whole.label.at_ms,
+            folder,
+            at_ms,
             has_repository: duty.volume.upkeep.has_repository(),
             expected: Some((totals.entries, totals.bytes)),
             secrets: secrets.collect(),

@@ -280,7 +280,7 @@ impl RunningStep {
     }
 
     /// Keeps containers and `cp` away from volumes that none of them uses.
-    fn without_writers(&self, volumes: &[String]) -> StepResult<WriterGate> {
+    pub(super) fn without_writers(&self, volumes: &[String]) -> StepResult<WriterGate> {
         let gate = self.keeper.tasks.hold_writers(volumes);
         match self
             .keeper

@@ -112,7 +112,7 @@ fn look(keeper: &VolumeKeeper, duty: &VolumeDuty) -> LocalVolume {
         let room = DiskRoom::of(&keeper.store().folder_of(&volume.name));
         local.is_disk_full = room.is_some_and(|room| room.is_full());
         local.hindrance = duty.tasks.iter().find_map(|task| tasks.check_start(task).err());
-    } else if is_copying && local.home().is_some() {
+    } else if is_copying && local.home().is_some() && local.hindrance.is_none() {
         let refused = tasks.check_only_tasks_use(&volume.name).err();
         local.hindrance = refused.map(|why| format!("cannot block writes to volume {}: {why}", volume.name));
     }

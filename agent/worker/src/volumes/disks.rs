@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -14,6 +15,7 @@ use runtime::boot_id;
 use rustix::mount::{OpenTreeFlags, open_tree};
 use serde::{Deserialize, Serialize};
 
+use super::loss::is_broken_link;
 use super::saved::{failed, names_in};
 use super::{DATA, RECORD, Volumes};
 use crate::disk_state::{BrokenDisks, HostDisks};
@@ -21,6 +23,8 @@ use crate::{mount_table, records};
 
 /// The note in the folder of a volume with the boot in which the agent has mounted `_data`. It is empty while the agent has no mount there.
 pub(super) const MOUNT_NOTE: &str = "mounted";
+/// The ending of the empty note which says that a volume lies on a disk at the folder of all volumes.
+const SHARED_DISK_NOTE: &str = "disk";
 
 /// Two threads must not write a [`DiskRecord`] at the same time.
 static WRITING: Mutex<()> = Mutex::new(());
@@ -177,6 +181,7 @@ impl Volumes {
 
     /// Remembers the disks of a volume that has data on this node, unless one hides that data.
     pub(super) fn remember_disks(&self, name: &str) -> Result<(), String> {
+        self.note_shared_disk(name);
         let mut mount_points = self.disks(name)?;
         if mount_points.is_empty() {
             return Ok(());
@@ -199,9 +204,46 @@ impl Volumes {
             .map_err(failed("write", &file))
     }
 
+    /// Whether the folder of all volumes is on another disk than the data folder.
+    fn has_shared_disk(&self) -> bool {
+        let device = |path: &Path| Some(path.metadata().ok()?.dev());
+        device(&self.root).is_some_and(|own| Some(own) != self.root.parent().and_then(device))
+    }
+
+    /// Notes whether a volume lies on such a disk. The note only improves advice, so its failure stops nothing.
+    fn note_shared_disk(&self, name: &str) {
+        let note = self.outer_file(name, SHARED_DISK_NOTE);
+        let noted = match (self.has_shared_disk(), note.exists()) {
+            (true, false) => {
+                records::create_folder(&note.with_file_name("")).and_then(|()| fs::write(&note, ""))
+            }
+            (false, true) => fs::remove_file(&note),
+            (true, true) | (false, false) => Ok(()),
+        };
+        if let Err(error) = noted {
+            tracing::debug!(%error, "cannot change {}", note.display());
+        }
+    }
+
+    /// The place at which a volume had a disk, and has none now: a disk of its own, that of all volumes, or one behind a link.
+    pub(super) fn missing_disk(&self, name: &str) -> Option<PathBuf> {
+        if let Some(link) = self.path(name).ancestors().find(|at| is_broken_link(at)) {
+            return fs::read_link(link).ok();
+        }
+        if self.outer_file(name, SHARED_DISK_NOTE).exists() && !self.has_shared_disk() {
+            return Some(self.root.clone());
+        }
+        let (needed, mounted) = (self.needed_disks(name).ok()?, self.disks(name).ok()?);
+        needed
+            .difference(&mounted)
+            .next()
+            .map(|at| self.full_path(name, at))
+    }
+
     /// Forgets the mounts of a volume that is removed.
     pub(super) fn forget_disks(&self, name: &str) -> io::Result<()> {
         unless_missing(fs::remove_file(self.folder_of(name).join(MOUNT_NOTE)))?;
+        unless_missing(fs::remove_file(self.outer_file(name, SHARED_DISK_NOTE)))?;
         unless_missing(fs::remove_dir_all(self.disk_folder(name))).map(drop)
     }
 

@@ -124,6 +124,8 @@ impl Volumes {
                 },
                 folder,
                 has_broken_disk: false,
+                missing_disk: None,
+                is_on_btrfs: self.is_on_btrfs(name),
                 is_on_broken_node: self.is_data_folder_broken(),
                 copy,
                 lent: self.lent_among(name, &names)?,
@@ -137,6 +139,25 @@ impl Volumes {
         };
         read().unwrap_or_else(|why| LocalVolume {
             folder: DataFolder::Unreadable(why),
+            ..LocalVolume::default()
+        })
+    }
+
+    /// What the home can still read on a disk that takes no writes; `None` unless that is the folder of this epoch.
+    pub(super) fn look_read_only(&self, name: &str, epoch: u64) -> Option<LocalVolume> {
+        self.check_disks(name).ok()?;
+        let is_lost = self.alone(name, || self.detect_loss(name, epoch)).ok()?;
+        let home = self
+            .claimed(name)
+            .ok()?
+            .filter(|home| home.epoch == epoch && !is_lost)?;
+        let no_seal = "its node has no disk on which it could note that the volume has left; `rswarm volume backup` still saves all writes";
+        Some(LocalVolume {
+            folder: DataFolder::Claimed(home.folder()),
+            has_broken_disk: true,
+            is_on_btrfs: self.is_on_btrfs(name),
+            disk: self.disk_in_data(name).ok()?,
+            hindrance: self.is_data_folder_broken().then(|| no_seal.into()),
             ..LocalVolume::default()
         })
     }
@@ -205,12 +226,17 @@ impl Volumes {
             let mut home = home.ok_or("its folder was removed or replaced in the meantime")?;
             let was_sealed = home.seal.is_some();
             change(&mut home);
-            if was_sealed != home.seal.is_some() {
-                return self.store_home(name, &home);
-            }
+            let is_sealed = home.seal.is_some();
+            let written = if was_sealed || is_sealed {
+                self.write_seal(name, &home)
+            } else {
+                self.write_home_file(name, &home)
+            };
             // Nobody waits for a moment or a checksum, and each round has one.
-            records::write_sector(&self.home_file(name), &home)
-                .map_err(failed("write", &self.home_file(name)))
+            if written.is_ok() && was_sealed != is_sealed {
+                self.changes.send_replace(());
+            }
+            written.map_err(failed("write", &self.home_file(name)))
         })
     }
 
@@ -574,6 +600,36 @@ mod tests {
         assert_eq!(fs::read(volumes.path("data").join("rows")).unwrap(), b"1");
         assert_eq!(volumes.get("data").unwrap().labels, record().labels);
         assert!(!volumes.has_copies("data"));
+    }
+
+    #[test]
+    fn a_seal_that_the_disk_refuses_holds_after_a_restart_and_a_repair() {
+        let dir = tempfile::tempdir().unwrap();
+        let restarted = || Volumes::new(dir.path().join("volumes"));
+        let volumes = restarted();
+        volumes
+            .claim(&record(), &claim(1, VolumeRole::Create), Timestamp(1))
+            .unwrap();
+        // A folder in the place of the temporary file fails each write of the record.
+        let obstacle = volumes.home_file("data").with_extension("new");
+        for is_repaired in [false, true] {
+            fs::create_dir_all(&obstacle).unwrap();
+            let contents = Contents {
+                moment: MOMENT,
+                checksum: "ab".into(),
+            };
+            volumes.seal("data", &FolderSeal { number: 5, contents }).unwrap();
+            if is_repaired {
+                fs::remove_dir(&obstacle).unwrap();
+            }
+            restarted()
+                .claim(&record(), &claim(1, VolumeRole::Home), Timestamp(1))
+                .unwrap_err();
+            volumes.unseal("data", 1).unwrap();
+            assert!(!restarted().is_sealed("data"));
+            assert_eq!(volumes.look("data").home().unwrap().last_moment, Some(MOMENT));
+            assert_eq!(volumes.outer_file("data", "home").is_symlink(), !is_repaired);
+        }
     }
 
     #[test]

@@ -248,6 +248,16 @@ impl Volumes {
                     if is_lost(folder, claim) {
                         self.note_loss(name, claim.epoch);
                     }
+                    if let Some(disk) = self.missing_disk(name) {
+                        let why = format!(
+                            "its disk is not mounted at {}, so mount it. Only if the disk is lost",
+                            disk.display()
+                        );
+                        return Err(ClaimError::Unreadable {
+                            name: name.clone(),
+                            why,
+                        });
+                    }
                     let (name, folder) = (name.clone(), self.path(name));
                     return Err(ClaimError::Lost { name, folder });
                 }
@@ -299,10 +309,16 @@ impl Volumes {
     /// Like [`Self::look`], on the home. There, the files in the place of a lost folder have no epoch. Blocks.
     pub(crate) fn look_as_home(&self, claim: &VolumeClaim) -> LocalVolume {
         let mut local = self.look(&claim.name);
+        if local.has_broken_disk {
+            return self.look_read_only(&claim.name, claim.epoch).unwrap_or(local);
+        }
         match self.record_if_lost(claim, |folder| is_lost(folder, claim)) {
             Ok(false) => {}
             Ok(true) => local.mark_as_lost(!is_empty(&self.path(&claim.name))),
             Err(why) => local.folder = DataFolder::Unreadable(why),
+        }
+        if local.home().is_none() && claim.role == VolumeRole::Home {
+            local.missing_disk = self.missing_disk(&claim.name).map(|at| at.display().to_string());
         }
         local
     }

@@ -42,7 +42,19 @@ pub(super) struct HomeRecord {
     pub(super) needs_labels: bool,
 }
 
+/// A later state of `home.json` that its disk has not taken. It lies in the data folder of the node.
+#[derive(Serialize, Deserialize)]
+struct SpareRecord {
+    /// The [`HomeRecord::version`] of the file that this record replaces. It says nothing about another one.
+    replaces: (u64, u64, Option<u64>),
+    home: HomeRecord,
+}
+
 impl HomeRecord {
+    fn version(&self) -> (u64, u64, Option<u64>) {
+        (self.epoch, self.since_ms, self.last_moment_ms)
+    }
+
     /// Records a moment, and the gap before it. Short and old gaps go first, because a disk that was put back leaves a long one.
     pub(super) fn give_out(&mut self, at_ms: u64) {
         if self.last_moment_ms >= Some(at_ms) {
@@ -98,6 +110,13 @@ impl Volumes {
     /// Reads what is at `_data`, and its record. A departure that has happened shows as [`FolderStage::Gone`].
     pub(super) fn read_home(&self, name: &str) -> Result<(DataPresence, Option<HomeRecord>), String> {
         let mut home = records::read_json::<HomeRecord>(&self.home_file(name)).map_err(|e| e.to_string())?;
+        if let Some(own) = &mut home
+            && let Some(spare) =
+                records::read_link::<SpareRecord>(&self.spare_file(name)).map_err(|e| e.to_string())?
+            && spare.replaces == own.version()
+        {
+            *own = spare.home;
+        }
         let presence = match fs::read_dir(self.path(name)).map(|mut entries| entries.next()) {
             Ok(Some(_)) => DataPresence::Files,
             Ok(None) => DataPresence::Empty,
@@ -170,8 +189,54 @@ impl Volumes {
 
     /// Stores the record, and wakes those who wait for a change.
     pub(super) fn write_home(&self, name: &str, home: &HomeRecord) -> io::Result<()> {
-        records::write_sector(&self.home_file(name), home)?;
+        self.write_home_file(name, home)?;
         self.changes.send_replace(());
+        Ok(())
+    }
+
+    pub(super) fn write_home_file(&self, name: &str, home: &HomeRecord) -> io::Result<()> {
+        records::write_sector(&self.home_file(name), home)?;
+        self.forget_spare(name)
+    }
+
+    /// A file about a volume outside of the folder of all volumes, which may be a disk of its own.
+    pub(super) fn outer_file(&self, name: &str, kind: &str) -> PathBuf {
+        self.root
+            .with_file_name("volume-notes")
+            .join(format!("{name}.{kind}"))
+    }
+
+    fn spare_file(&self, name: &str) -> PathBuf {
+        self.outer_file(name, "home")
+    }
+
+    /// Stores a record whose seal has changed: beside the folder, or else as a [`SpareRecord`].
+    pub(super) fn write_seal(&self, name: &str, home: &HomeRecord) -> io::Result<()> {
+        let stored = || {
+            Some(
+                records::read_json::<HomeRecord>(&self.home_file(name))
+                    .ok()??
+                    .version(),
+            )
+        };
+        let before = stored();
+        let Err(error) = self.write_home_file(name, home) else {
+            return Ok(());
+        };
+        // If only the sync has failed, a reboot may show either version.
+        let replaces = before.filter(|_| stored() == before).ok_or(error)?;
+        let (file, home) = (self.spare_file(name), home.clone());
+        records::create_folder(&file.with_file_name(""))?;
+        records::write_link(&file, &SpareRecord { replaces, home })
+    }
+
+    fn forget_spare(&self, name: &str) -> io::Result<()> {
+        let file = self.spare_file(name);
+        // A read-only disk refuses even the removal of a missing file.
+        if file.is_symlink() {
+            fs::remove_file(&file)?;
+            files::sync_parent(&file)?;
+        }
         Ok(())
     }
 }

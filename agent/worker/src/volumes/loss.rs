@@ -80,7 +80,7 @@ impl Volumes {
     }
 }
 
-fn is_broken_link(path: &Path) -> bool {
+pub(super) fn is_broken_link(path: &Path) -> bool {
     path.is_symlink() && !path.exists()
 }
 

@@ -32,6 +32,13 @@ impl Volumes {
         self.renew_witness(&record.name)
     }
 
+    /// Whether the folder of a volume lies on btrfs; `None` if it cannot be opened.
+    pub(super) fn is_on_btrfs(&self, name: &str) -> Option<bool> {
+        Some(btrfs::is_btrfs(
+            fs::File::open(self.folder_of(name)).ok()?.as_fd(),
+        ))
+    }
+
     /// Gives a volume a new witness if `_data` is a subvolume, and otherwise none.
     pub(super) fn renew_witness(&self, name: &str) -> io::Result<()> {
         let witness = self.folder_of(name).join(WITNESS);
