@@ -8,6 +8,7 @@ mod timing;
 
 // The rules.
 mod certificates;
+mod crowding;
 mod hosts;
 mod jobs;
 mod nodes;

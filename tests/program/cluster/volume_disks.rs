@@ -99,6 +99,19 @@ pub(crate) fn a_volume_lives_on_its_own_disks(bed: &Bed) -> Outcome {
     })?;
     equal("containers without the disk", bed.all_containers("db")?.len(), 0)?;
     equal("names below the mount point", fs::read_dir(&home)?.count(), 0)?;
+    bed.status_is(1, "", 2, "is not mounted")?;
     let _at_home = second.show_at(&home)?;
-    runs_with(bed, "h2", &second, "saved")
+    runs_with(bed, "h2", &second, "saved")?;
+    leaves_a_read_only_disk(bed, &second, &third)
+}
+
+fn leaves_a_read_only_disk(bed: &Bed, second: &DiskMount, third: &DiskMount) -> Outcome {
+    fs::write(second.0.join("_data/rows"), "newest")?;
+    // A round may have a file open for writing.
+    until("the disk is read-only", PATIENCE, || {
+        Ok(rustix::mount::mount_remount(&second.0, MountFlags::RDONLY, "").map_err(|e| e.to_string()))
+    })?;
+    bed.status_is(1, "", 2, "rswarm volume move data")?;
+    bed.ok(1, "volume move data")?;
+    runs_with(bed, "h3", third, "newest")
 }

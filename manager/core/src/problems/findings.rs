@@ -4,10 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use model::object::{Node, Service};
+use model::object::{Node, Service, Task};
 use model::problem::{AffectedObject, ClusterProblem, ProblemKind, Severity};
 use model::{NodeId, Timestamp};
 
+use crate::state::volumes::{tasks_on_node_with, uses};
 use crate::state::{State, stack_of_service};
 
 /// Number of objects in one problem beyond which it names only one for each stack.
@@ -62,6 +63,30 @@ pub(super) fn services_on(state: &State, node: &Node) -> Vec<AffectedObject> {
     ids.into_iter()
         .filter_map(|id| Some(service_object(state.service(id)?)))
         .collect()
+}
+
+/// The services with a task on a volume that has failed on a node. That is critical for those whose other tasks do not serve.
+pub(super) fn users_of_failed(state: &State, node: NodeId, volume: &str) -> Vec<AffectedObject> {
+    let ids = BTreeSet::from_iter(
+        tasks_on_node_with(state, node, volume)
+            .filter(|t| t.is_live())
+            .map(|t| t.service),
+    );
+    let serves = |t: &Task| {
+        let is_up = t
+            .node
+            .and_then(|id| state.node(id))
+            .is_some_and(|n| !n.status.is_silent());
+        is_up && t.is_live() && t.is_ready() && !(t.node == Some(node) && uses(t, volume))
+    };
+    let object = |id| {
+        let mut own = service_object(state.service(id)?);
+        if !state.tasks_of_service(id).any(|task| serves(task)) {
+            own.severity = Severity::Critical;
+        }
+        Some(own)
+    };
+    ids.into_iter().filter_map(object).collect()
 }
 
 /// A problem before folding.

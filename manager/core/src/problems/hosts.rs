@@ -5,7 +5,7 @@ use model::node_facts::{DiskFacts, HiddenFolder, NodeFacts};
 use model::object::Node;
 use model::problem::{AffectedObject, ProblemKind as K, Severity};
 
-use super::findings::{Findings, object, service_object, services_on};
+use super::findings::{Findings, object, service_object, services_on, users_of_failed};
 use crate::state::State;
 use crate::state::volumes::{owner, tasks_on_node_with};
 
@@ -43,7 +43,7 @@ pub(super) fn find(state: &State, facts: Option<&NodeFacts>, node: &Node, name: 
         raw.because(&facts.firewall);
     }
     for volume in &facts.deleted_folders {
-        let users = users_on(state, node, volume);
+        let users = users_of_failed(state, node.id, volume);
         if !users.is_empty() {
             let own = object("volume", volume, owner::of(state, volume).stack());
             let raw = out.add(
@@ -52,8 +52,8 @@ pub(super) fn find(state: &State, facts: Option<&NodeFacts>, node: &Node, name: 
                 format!("Volume {volume} cannot be used"),
                 format!("rswarm volume history {volume}"),
             );
-            raw.problem.affected.extend(users);
-            raw.because(&format!("its folder on {name} was deleted under a running task: put its files back and use `rswarm volume adopt`, restore a backup, or promote a standby")).critical_if(true);
+            raw.critical_if(true).problem.affected.extend(users);
+            raw.because(&format!("its folder on {name} was deleted under a running task: put its files back and use `rswarm volume adopt`, restore a backup, or promote a standby"));
         }
     }
     for hidden in &facts.hidden_folders {
@@ -135,9 +135,15 @@ fn of_disk(state: &State, disk: &DiskFacts, node: &Node, name: &str, out: &mut F
         );
     } else {
         let volume = object("volume", &disk.volume, owner::of(state, &disk.volume).stack());
-        let all = [volume].into_iter().chain(users_on(state, node, &disk.volume));
-        raw.problem
-            .affected
-            .extend(all.map(|own| AffectedObject { severity, ..own }));
+        let judged = |own| AffectedObject { severity, ..own };
+        raw.problem.affected.push(judged(volume));
+        raw.problem.affected.extend(if kind == K::DiskUnwritable {
+            users_of_failed(state, node.id, &disk.volume)
+        } else {
+            users_on(state, node, &disk.volume)
+                .into_iter()
+                .map(judged)
+                .collect()
+        });
     }
 }

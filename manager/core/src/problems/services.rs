@@ -16,7 +16,7 @@ use super::findings::{Findings, LISTED_MIN, is_near, limited, object, service_ob
 use super::jobs;
 use super::nodes::silent_since;
 use super::observed::Observed;
-use super::slots::{CRASH_WINDOW, CRASHES, SlotLoop, SlotSurvey};
+use super::slots::{CRASH_WINDOW, SlotLoop, SlotSurvey};
 use crate::certificates::is_dns_job;
 use crate::network::host_ports;
 use crate::nodes::node_health::DAEMON_PATIENCE;
@@ -85,6 +85,9 @@ pub(super) fn find(
         } else if survey.wanted > 0 {
             let is_listed = of_tasks(state, service, survey, now, out);
             of_ports(state, service, &used_ports, out);
+            if let Some(crowd) = &survey.crowd {
+                crowd.report(state, service, out);
+            }
             if !is_listed && deaf.contains(&service.id) {
                 let name = &spec.name;
                 let summary = format!("Nothing listens behind the published ports of {name}");
@@ -125,7 +128,7 @@ pub(super) fn find(
 /// A crash loop is over when all tasks run, and twice the usual time between its crashes has passed.
 fn present_loop(state: &State, survey: &SlotSurvey, now: Timestamp) -> Option<SlotLoop> {
     let crashes = survey.crash_loop?;
-    let usual = limited(state, crashes.last.since(crashes.first)).max(LISTED_MIN);
+    let usual = limited(state, crashes.two_periods()).max(LISTED_MIN);
     // A gap that begins after the loop, or lacks a node, has a cause of its own.
     let lasts = survey
         .gap
@@ -293,10 +296,10 @@ fn of_tasks(
             summary,
             failure_command(survey, service),
         )
-        .critical_if(ready == 0 || (survey.looping >= wanted && span < FAST_LOOP))
+        .critical_if(ready == 0 || (survey.looping >= wanted && crashes.two_periods() < FAST_LOOP))
         .because(&format!(
-            "{CRASHES} {word} within {time}; {}{advice}{no_restart}",
-            survey.last_failure
+            "{} {word} within {time}; {}{advice}{no_restart}",
+            crashes.count, survey.last_failure
         ))
         .since(crashes.first);
     } else if let Some((what, cause, since)) = rollout.filter(|_| ready > 0 || gap.is_none()) {

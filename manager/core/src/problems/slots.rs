@@ -8,6 +8,7 @@ use model::spec::ServiceMode;
 use model::task_state::{DesiredState, TaskState};
 use model::{NodeId, Timestamp};
 
+use super::crowding::MemberCrowd;
 use crate::orchestrate::{Restart, dependencies, ended_by_itself, restart_after};
 use crate::state::State;
 use crate::state::volumes::{is_shut_out, of_task, waits_for_move};
@@ -21,7 +22,9 @@ const REPLACEMENT_TIME: Duration = Duration::from_secs(30);
 /// Time for which a task may lack a node, as while other tasks make room.
 const PLACEMENT_TIME: Duration = Duration::from_secs(3);
 /// A slot is in a crash loop if this many of its tasks or their containers have ended within [`CRASH_WINDOW`].
-pub(super) const CRASHES: usize = 3;
+const CRASHES: usize = 3;
+/// So many suffice within that time after the start of a rollout, because its author still watches.
+const CRASHES_OF_NEW_VERSION: usize = 2;
 pub(super) const CRASH_WINDOW: Duration = Duration::from_secs(15 * 60);
 /// Maximum number of awaited volumes of one service. More of them have a common cause.
 const AWAITED_MAX: usize = 16;
@@ -48,6 +51,8 @@ pub(super) struct SlotSurvey {
     pub(super) lost_sidecar: Option<(String, Timestamp)>,
     /// The volumes of slots without a ready task.
     pub(super) awaited: BTreeSet<String>,
+    /// The node with most members of the service.
+    pub(super) crowd: Option<MemberCrowd>,
     /// The crash loop with the latest crash.
     pub(super) crash_loop: Option<SlotLoop>,
     /// Number of slots in a crash loop.
@@ -94,11 +99,19 @@ impl SlotGap {
     }
 }
 
-/// The first and the last of [`CRASHES`] crashes in one slot.
+/// The first and the last of the recent crashes in one slot, and their number.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct SlotLoop {
     pub(super) first: Timestamp,
     pub(super) last: Timestamp,
+    pub(super) count: u32,
+}
+
+impl SlotLoop {
+    /// Twice the usual time between two crashes.
+    pub(super) fn two_periods(self) -> Duration {
+        self.last.since(self.first) * 2 / (self.count - 1)
+    }
 }
 
 impl SlotSurvey {
@@ -153,6 +166,7 @@ impl SlotSurvey {
         if serving.clone().all(|node| silent.contains(&node)) {
             self.unwatched_on = serving.collect();
         }
+        self.crowd = MemberCrowd::of(service, &tasks);
         let (mut lacking, mut done) = (0, 0);
         for slot in tasks.chunk_by_mut(|a, b| a.slot == b.slot) {
             slot.sort_by_key(|t| (t.meta.created_at, t.is_live(), t.id));
@@ -168,14 +182,11 @@ impl SlotSurvey {
                 });
                 times.extend(crashed.map(|t| t.over_at()));
                 times.extend(newest.crashed_at);
-                self.note_crashes(newest.slot, times, now);
+                let is_looping = self.note_crashes(service, newest.slot, times, now);
                 if !slot.iter().any(|t| serves(t)) {
                     lacking += 1;
                     self.has_given_up |= has_failed(newest) && is_last_attempt(state, service, newest);
-                    self.has_gap_in_loop |= self
-                        .crashes
-                        .get(&newest.slot)
-                        .is_some_and(|all| all.len() == CRASHES);
+                    self.has_gap_in_loop |= is_looping;
                     self.note_gap(state, slot, silent);
                 } else if self.stuck.is_none() && service.is_current(newest) {
                     self.stuck = hindrance(state, newest);
@@ -214,20 +225,34 @@ impl SlotSurvey {
         }
     }
 
-    fn note_crashes(&mut self, slot: SlotKey, mut times: BTreeSet<Timestamp>, now: Timestamp) {
+    /// Returns whether the slot is in a crash loop.
+    fn note_crashes(
+        &mut self,
+        service: &Service,
+        slot: SlotKey,
+        mut times: BTreeSet<Timestamp>,
+        now: Timestamp,
+    ) -> bool {
         while times.len() > CRASHES || times.first().is_some_and(|at| now.since(*at) > CRASH_WINDOW) {
             times.pop_first();
         }
         let (Some(&first), Some(&last)) = (times.first(), times.last()) else {
-            return;
+            return false;
         };
-        if times.len() == CRASHES {
+        let is_new = service
+            .update
+            .as_ref()
+            .is_some_and(|update| update.started_at <= first && last.since(update.started_at) < CRASH_WINDOW);
+        let is_looping = times.len() >= if is_new { CRASHES_OF_NEW_VERSION } else { CRASHES };
+        if is_looping {
             self.looping += 1;
             if self.crash_loop.is_none_or(|known| known.last < last) {
-                self.crash_loop = Some(SlotLoop { first, last });
+                let count = u32::try_from(times.len()).unwrap_or(u32::MAX);
+                self.crash_loop = Some(SlotLoop { first, last, count });
             }
         }
         self.crashes.insert(slot, times);
+        is_looping
     }
 
     /// `slot` has at least one task, oldest first.

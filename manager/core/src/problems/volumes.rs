@@ -8,11 +8,13 @@ use model::object::{Cluster, Volume, WorkKind, WorkOutcome};
 use model::problem::ProblemKind as K;
 use model::units::format_duration;
 
-use super::findings::{Findings, LISTED_MIN, RawProblem, is_near, limited, object, service_object};
+use super::findings::{
+    Findings, LISTED_MIN, RawProblem, is_near, limited, object, service_object, users_of_failed,
+};
 use super::observed::Observed;
 use crate::network::routes::secret_named;
 use crate::state::State;
-use crate::state::volumes::{host_name, owner, tasks_on_node_with};
+use crate::state::volumes::{host_name, owner};
 use crate::volumes::replication::{VolumeCondition, conditions, in_seconds};
 
 /// Time that a backup may take before its due time counts as missed.
@@ -100,14 +102,14 @@ fn of_home(state: &State, condition: &VolumeCondition<'_>, awaited: &[&String], 
         }
         // A task that runs on a broken disk looks ready.
         let lost = volume.home.into_iter().filter(|_| details.is_lost);
-        let running = lost
-            .flat_map(|home| tasks_on_node_with(state, home, &volume.name))
-            .filter(|task| task.is_live());
-        let services = running.filter_map(|task| state.service(task.service));
         raw.problem
             .affected
-            .extend(services.map(|service| service_object(service)));
-        raw.critical_if(true);
+            .extend(lost.flat_map(|home| users_of_failed(state, home, &volume.name)));
+        if let Some(service) = condition.serving.and_then(|id| state.service(id)) {
+            let mut own = service_object(service);
+            own.remedy = format!("rswarm service why {}", own.name);
+            raw.problem.affected.push(own);
+        }
     }
     let is_over = volume.size.0 > 0 && details.used.0 > volume.size.0;
     if is_over && awaited.contains(&&volume.name) {
@@ -152,6 +154,16 @@ fn of_pause(state: &State, condition: &VolumeCondition<'_>, out: &mut Findings) 
             "the last pause took more than half of {}, and standbys and backups fail above that limit: raise max_pause, also on the other volumes of its service. Large files need no long pause in a subvolume of btrfs",
             format_duration(limit)
         ));
+    } else if !condition.details.move_warning.is_empty() {
+        add(
+            out,
+            state,
+            volume,
+            K::PauseNearLimit,
+            "needs longer pauses on its new node",
+            INSPECT,
+        )
+        .because(&condition.details.move_warning);
     }
 }
 

@@ -34,20 +34,22 @@ pub(super) async fn run(
         sessions.set_ready(term);
     };
     while_leading(&sessions.log, begin, || {
-        lead(&sessions, agent_is_starting.clone())
+        lead(&sessions, &volumes, agent_is_starting.clone())
     })
     .await;
 }
 
-async fn lead(sessions: &Sessions, mut agent_is_starting: watch::Receiver<bool>) {
+async fn lead(sessions: &Sessions, volumes: &ClusterVolumes, mut agent_is_starting: watch::Receiver<bool>) {
     let log = &sessions.log;
     // Directly after an election no manager has answered yet. This still belongs to the start of the leadership.
     let mut watch: fn(Timestamp) -> HeartbeatMonitor = HeartbeatMonitor::new;
     loop {
         if log.quorum_is_late() {
+            let lost_at = log.now();
             log.wait_for_quorum().await;
             // This manager refused the heartbeats meanwhile, so the silence says nothing about the nodes.
             sessions.resume(watch);
+            volumes.note_outage(lost_at);
         }
         if *agent_is_starting.borrow() {
             let _ = agent_is_starting.wait_for(|is_starting| !is_starting).await;

@@ -66,6 +66,17 @@ impl ClusterVolumes {
         *self.reports() = VolumeReports::new(self.sessions.log.now());
     }
 
+    /// Notes that the nodes without a session have been silent since this leader lost its quorum.
+    pub(super) fn note_outage(&self, lost_at: model::Timestamp) {
+        let heard_until = lost_at + manager_core::nodes::node_health::STALE_LEADER_MAX;
+        // The lock comes first, so that a session which begins meanwhile removes the note.
+        let (mut reports, state) = (self.reports(), self.sessions.log.read());
+        let (nodes, now) = (self.sessions.nodes(), self.sessions.uptime());
+        for node in state.nodes().filter(|node| !nodes.watch.is_heard(node.id, now)) {
+            reports.note_unheard(node.id, heard_until);
+        }
+    }
+
     /// Replaces the reports of a node.
     pub(crate) fn report(&self, node: NodeId, request: wire::ReportVolumesRequest) -> Result<(), Status> {
         let volumes = bounded(request.volumes.into_iter())?;
@@ -106,7 +117,11 @@ fn bounded(
         let texts = (report.results.iter_mut().map(|result| &mut result.error))
             .chain(report.progress.iter_mut().map(|progress| &mut progress.activity))
             .chain(checksums)
-            .chain([&mut report.problem, &mut report.hindrance]);
+            .chain([
+                &mut report.problem,
+                &mut report.hindrance,
+                &mut report.missing_disk,
+            ]);
         for text in texts.filter(|text| text.len() > TEXT_MAX) {
             *text = text[..text.floor_char_boundary(TEXT_MAX)].to_owned();
         }

@@ -11,10 +11,12 @@ use model::object::{Object, WorkKind};
 use crate::clock::sleep_until;
 use crate::dispatcher::{ClusterVolumes, Sessions, while_leading};
 use crate::leader::write_queue::WriteQueue;
-use crate::raft::{LogEvent, ProposeError};
+use crate::raft::{Log, LogEvent, ProposeError};
 
 /// Pause after the Raft log has refused a plan, or no quorum has confirmed the leader.
 const RETRY: Duration = Duration::from_millis(500);
+/// Longest time between two looks whether a pulse is due. No pulse is due sooner after a change of the settings.
+const PULSE_LOOK: Duration = Duration::from_secs(5);
 
 /// Plans the upkeep of volumes whenever this manager is the leader. Returns when the Raft log has stopped.
 pub(crate) async fn run(writer: Arc<WriteQueue>, sessions: Arc<Sessions>, volumes: Arc<ClusterVolumes>) {
@@ -29,6 +31,33 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, volumes: &ClusterVolumes
         tokio::time::sleep(RETRY).await;
     }
     sessions.wait_until_ready(term).await;
+    // After an entry of its own, even a leader that has restarted within its term has applied all earlier ones.
+    if replication::next_pulse(&log.read()).is_some()
+        && log.propose(Txn::default()).await.is_ok()
+        && let Some(end) = log.last_leadership()
+    {
+        end.apply(&log.read(), &mut volumes.reports());
+    }
+    tokio::select! {
+        () = write_plans(writer, volumes) => {}
+        () = write_pulses(log) => {}
+    }
+}
+
+/// Writes an empty entry whenever the log has been quiet for too long. It needs no turn, so no plan delays it. Never returns.
+async fn write_pulses(log: &Log) {
+    loop {
+        let wait = replication::next_pulse(&log.read()).map_or(PULSE_LOOK, |at| at.since(log.now()));
+        if !wait.is_zero() {
+            tokio::time::sleep(wait.min(PULSE_LOOK)).await;
+        } else if log.propose(Txn::default()).await.is_err() {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+}
+
+async fn write_plans(writer: &WriteQueue, volumes: &ClusterVolumes) {
+    let log = &writer.log;
     let mut subscription = log.subscribe();
     loop {
         // A plan reserves space on disks, so it needs the turn.

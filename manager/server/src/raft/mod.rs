@@ -128,7 +128,7 @@ pub enum ProposeError {
     #[error(
         "E_NO_LEADER: enough managers answer, but this manager found no leader for {} s. A change may have taken effect: \
          check that before you try again, or ask another manager. If this continues, check the network between the \
-         managers; running tasks continue",
+         managers; tasks without stop_after continue",
         waited.as_secs()
     )]
     NoLeader {
@@ -138,7 +138,7 @@ pub enum ProposeError {
     /// Too few managers answer to decide anything. Running tasks continue.
     #[error(
         "E_NO_QUORUM: {answered} of {voters} managers answer, which is no quorum: nothing can be changed or read \
-         reliably here until more managers answer; running tasks continue. Not answering: {silent}. Try the command on those \
+         reliably here until more managers answer; tasks without stop_after continue. Not answering: {silent}. Try the command on those \
          managers, because they may have a quorum without this one. Only if their hosts are lost for good: \
          rswarm swarm init --force-new-cluster"
     )]
@@ -467,6 +467,11 @@ impl Log {
     /// Returns the newest cluster state that this manager knows.
     pub(crate) fn read(&self) -> Arc<State> {
         self.published.state.load_full()
+    }
+
+    /// Returns the end of the leadership before the present one. It is right once this leader has written an entry.
+    pub(crate) fn last_leadership(&self) -> Option<manager_core::volumes::replication::LeadershipEnd> {
+        self.published.last_leadership()
     }
 
     /// Returns a watch channel with the role of this manager in the Raft protocol.

@@ -459,7 +459,14 @@ async fn history(client: &Client, name: String, place: PlaceArgs, list: &ListArg
 /// Why `restore --lost` leaves a volume alone; absent: it restores the volume.
 fn reason_to_skip(volume: &ClusterVolume) -> Option<String> {
     let (name, details) = (&volume.name, volume.details.as_ref());
-    if let Some(copy) = details.and_then(|details| {
+    let newer = details.and_then(|details| details.newer_than_backup.as_deref());
+    if let Some(offer) = newer.filter(|offer| !offer.is_empty()) {
+        return Some(format!(
+            "volume {name} is not restored, because no known backup has newer data than a node. {offer}"
+        ));
+    }
+    // A manager of an earlier release compares no ages.
+    if let Some(copy) = details.filter(|_| newer.is_none()).and_then(|details| {
         details
             .copies
             .iter()

@@ -75,6 +75,9 @@ impl DrainedVolumes {
                 steps.push(format!("{name}: waiting for {} to take over", volume.home));
             } else if has_left && self.told.insert(name.clone()) {
                 self.suspend(|| render::progress(&format!("{name}: moved to {}", volume.home)));
+                if !details.move_warning.is_empty() {
+                    self.suspend(|| render::warn(&details.move_warning));
+                }
             }
         }
         if !steps.is_empty() {

@@ -173,6 +173,41 @@ fn mounts(service: &mut Service) {
     Arc::make_mut(&mut service.spec).task.container.mounts.push(mount);
 }
 
+/// Adds a service whose three members run on these nodes, each with a volume that has a backup.
+fn members(watch: &mut Watch, nodes: [u128; 3]) {
+    watch.service(1, "shop", |service| {
+        mounts(service);
+        let spec = Arc::make_mut(&mut service.spec);
+        spec.mode = ServiceMode::Replicated { replicas: 3 };
+        if let MountKind::Volume { name, .. } = &mut spec.task.container.mounts[0].kind {
+            *name = "data-{{.Task.Slot}}".into();
+        }
+    });
+    for (slot, node) in (1..).zip(nodes.map(NodeId)) {
+        let mut volume = volumes::blank(&watch.state, format!("data-{slot}"));
+        (volume.home, volume.may_have_data) = (Some(node), true);
+        (volume.upkeep.last_work, volume.upkeep.last_backup) = (1, Some(Timestamp(1)));
+        watch.put(Object::Volume(volume.into()));
+        let mut task = Task {
+            id: model::TaskId(u128::from(slot)),
+            service: ServiceId(1),
+            slot: SlotKey::Replica(slot),
+            node: Some(node),
+            spec: watch
+                .state
+                .service(ServiceId(1))
+                .unwrap()
+                .spec
+                .task
+                .clone()
+                .into(),
+            ..Task::default()
+        };
+        task.status.state = Running;
+        watch.put(Object::Task(task.into()));
+    }
+}
+
 /// The secret of these backups is missing.
 fn backed_up(volume: &mut Volume) {
     volume.upkeep.protection.backup = Some(BackupSpec {
@@ -297,6 +332,7 @@ fn provoke(w: &mut Watch, kind: K) {
         K::PauseNearLimit => volume(w, |v, r| { backed_up(v); r.pause = std::time::Duration::from_millis(1100); }),
         K::CopyDiverged => volume(w, |_, r| r.diverged = 1),
         K::ProtectionIneffective => volume(w, |v, _| backed_up(v)),
+        K::MembersShareNode => members(w, [1, 2, 2]),
         K::ReceiverFails => {
             let receiver = Receiver { name: "ops".into(), failing_since: Some(Timestamp(1)), ..Receiver::default() };
             record(w, AccessEntry::Receiver(Box::new(receiver)));
@@ -335,6 +371,7 @@ fn each_kind_is_found_with_the_severity_and_the_command_of_the_manual() {
         let command = problem
             .command
             .replace(problem.affected[0].name.as_str(), "NAME")
+            .replace("data-3", "VOLUME")
             .replace("h2", "NODE");
         assert!(
             row.contains(&format!("`{command}`")) && row.contains(problem.severity.as_str()),
@@ -673,5 +710,60 @@ fn ordinary_work_is_no_problem() {
         watch.service(1, "shop", |_| ());
         work(&mut watch);
         assert_eq!(watch.after(seconds), [], "{name}");
+    }
+}
+
+#[test]
+fn a_service_works_while_other_members_serve_and_gets_no_advice_to_use_old_data() {
+    for (nodes, words, command) in [
+        (
+            [1, 2, 3],
+            "so service shop_web lacks a member",
+            "rswarm service why shop_web",
+        ),
+        (
+            [2, 2, 2],
+            "so service shop_web does not work",
+            "rswarm volume restore --lost",
+        ),
+    ] {
+        let mut watch = Watch::new(Level::OURS);
+        members(&mut watch, nodes);
+        watch.node(2, NodeState::Down);
+        assert_eq!(watch.after(5), [K::NodeDown]);
+        let seen = watch.list[0].seen_by(&|_| true).unwrap();
+        assert!(
+            seen.summary.ends_with(words) && seen.command == command,
+            "{seen:?}"
+        );
+    }
+}
+
+#[test]
+fn members_may_share_a_node_while_too_few_nodes_fit() {
+    let mut watch = Watch::new(Level::OURS);
+    members(&mut watch, [1, 1, 3]);
+    assert_eq!(watch.after(5), [K::MembersShareNode]);
+    node(&mut watch, |n| n.spec.availability = Availability::Drain);
+    assert_eq!(watch.after(5), []);
+}
+
+#[test]
+fn two_crashes_are_a_loop_only_soon_after_a_rollout() {
+    for (age, is_loop) in [(0, true), (1000, false)] {
+        let mut watch = Watch::new(Level::OURS);
+        watch.service(1, "shop", |service| {
+            paused(service);
+            let update = service.update.as_mut().unwrap();
+            (update.state, update.started_at) = (UpdateState::Completed, Timestamp(1_000_000));
+        });
+        for seconds in [age + 20, 25] {
+            watch.after(seconds);
+            watch.task(1, Failed, crashed);
+        }
+        watch.after(5);
+        watch.task(1, Running, |_| ());
+        assert_eq!(watch.after(25), Vec::from_iter(is_loop.then_some(K::CrashLoop)));
+        assert_eq!(watch.after(60), []);
     }
 }

@@ -180,12 +180,17 @@ pub fn promote_volume(
     let copy = group
         .best_copy(named_node(state, name, node)?)
         .map_err(Refusal::not_now)?;
+    if node.is_empty() {
+        group.check_no_newer_backup(&copy).map_err(Refusal::not_now)?;
+    }
+    let newer = group.newer_than_copy(&copy);
     if !risks.accept_loss && !copy.loss.is_zero() {
         let loss = in_seconds(copy.loss);
         return Err(Refusal::not_now(format!(
-            "volume {name}: the copy on {} is from {}, and lacks up to {loss} of writes: wait for the volume's node, or accept that with --accept-loss",
+            "volume {name}: the copy on {} is from {}, and lacks up to {loss} of writes: wait for the volume's node, or accept that with --accept-loss{}",
             host_name(state, copy.node),
-            copy.at.rfc3339()
+            copy.at.rfc3339(),
+            newer.map(|offer| format!(". {offer}")).unwrap_or_default()
         )));
     }
     if risks.no_verify {
@@ -202,7 +207,11 @@ pub fn promote_volume(
         )));
     }
     let number = group.promote(&copy, WorkKind::Promotion, risks.no_verify);
-    Ok(begun(group, name, work(number, String::new(), Some(copy.node))))
+    let (mut admitted, work) = begun(group, name, work(number, String::new(), Some(copy.node)));
+    admitted.warnings.extend(newer.map(|_| {
+    format!("volume {name} has newer data than this copy. It is kept: `rswarm volume history {name}` lists it as a backup, or as a diverged copy once its disk works")
+}));
+    Ok((admitted, work))
 }
 
 /// Orders a snapshot of a volume and its group. An empty `id` is made from the time. For another one, `on_home` is the history of all

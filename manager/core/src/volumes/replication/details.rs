@@ -6,15 +6,18 @@ use std::time::Duration;
 use model::object::{Availability, Task, Upkeep, Volume, VolumeOrder, VolumeRole, WorkKind};
 use model::spec::VolumeScope;
 use model::volume_duty::{FolderState, WorkProgress};
-use model::{Bytes, NodeId, Timestamp};
+use model::{Bytes, NodeId, ServiceId, Timestamp};
 
 use super::group::{Group, HomeFolder, HomeLoss};
-use super::promotion::in_seconds;
+use super::recovery::RecoverySource;
 use super::reports::VolumeReports;
 use crate::state::State;
 use crate::state::volumes::{is_unfilled, of_task};
 use crate::volumes::listing::{self, VolumeRow};
 use crate::volumes::users::Users;
+
+/// Time for which the warning about a move stays. It outlasts the wait of a notification.
+const MOVE_WARNING_TIME: Duration = Duration::from_secs(15 * 60);
 
 /// The copies of a volume with the scope `cluster`, and the work on it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -109,6 +112,8 @@ pub(crate) struct VolumeCondition<'a> {
     pub(crate) blockage: Option<String>,
     /// The command that gives the services the data of a lost home back.
     pub(crate) remedy: Option<String>,
+    /// The service whose other members serve without this volume.
+    pub(crate) serving: Option<ServiceId>,
     /// Why its settings do not protect it.
     pub(crate) ineffective: Vec<String>,
     /// Why standbys could not run the tasks.
@@ -146,6 +151,9 @@ pub(crate) fn conditions<'a>(
                 .filter(|_| !group.users.is_empty())
                 .map(|word| group.explain(word)),
             remedy: group.remedy(volume),
+            serving: blockage
+                .and_then(|_| group.serving_members())
+                .map(|service| service.id),
             ineffective: group.ineffective_settings(volume),
             unfit: group.unfit_standbys(volume),
             is_mounted: !group.users.is_empty(),
@@ -167,6 +175,9 @@ pub fn why(state: &State, reports: &VolumeReports, task: &Task, now: Timestamp) 
 impl Group<'_> {
     /// The state of a volume whose home is up, but lacks a usable folder.
     fn lost_folder(&self, volume: &Volume) -> Option<&'static str> {
+        if self.missing_disk().is_some() && volume.upkeep.handover.is_none() {
+            return Some("disk missing");
+        }
         match self.loss_of_home().filter(|_| volume.upkeep.handover.is_none())? {
             HomeLoss::Emptied if self.needs_adoption() => Some("needs adopt"),
             HomeLoss::Emptied => Some("data lost"),
@@ -180,28 +191,59 @@ impl Group<'_> {
         self.later_home().is_some() || self.refilled().is_some()
     }
 
-    /// Both commands name the loss, and change nothing until the operator accepts it.
+    /// The command for the newest data. It gives up no write until the operator accepts that.
     fn remedy(&self, volume: &Volume) -> Option<String> {
-        self.loss_of_home()
-            .filter(|_| !self.needs_adoption() && self.handover().is_none())?;
-        match self.best_copy(None) {
-            Ok(_) => Some(format!("rswarm volume promote {}", volume.name)),
-            Err(_) => (volume.upkeep.last_backup).map(|_| "rswarm volume restore --lost".into()),
+        if self.handover().is_some() || self.loss_of_home().is_none() && self.missing_disk().is_none() {
+            return None;
         }
+        match self.recovery_sources().first().copied() {
+            Some(
+                source @ (RecoverySource::Unmounted(_) | RecoverySource::ReadOnly | RecoverySource::Unsaved),
+            ) => Some(self.command_for(source)),
+            // Only an operator knows whether such files are complete.
+            Some(RecoverySource::Unadopted(..)) => None,
+            Some(_) | None if self.serving_members().is_some() => None,
+            Some(source @ RecoverySource::Copy(_)) => Some(self.command_for(source)),
+            Some(RecoverySource::Backup(_)) | None => {
+                (volume.upkeep.last_backup).map(|_| "rswarm volume restore --lost".into())
+            }
+        }
+    }
+
+    /// The warning about a protected volume that leaves btrfs, or has just left it.
+    fn move_warning(&self, volume: &Volume) -> Option<String> {
+        let upkeep = &volume.upkeep;
+        let last = upkeep
+            .outcomes
+            .iter()
+            .rfind(|o| matches!(o.kind, WorkKind::Move | WorkKind::Drain) && o.error.is_empty());
+        let reached = last.filter(|o| o.node == volume.home && self.now.since(o.at) < MOVE_WARNING_TIME);
+        let target = volume
+            .target()
+            .filter(|node| Some(*node) != volume.home)
+            .or_else(|| reached?.node)?;
+        let has_btrfs = |node| self.report(node, volume)?.is_on_btrfs;
+        let other = volume.nodes().find(|node| has_btrfs(*node) == Some(true))?;
+        let is_paused = upkeep.protection.copies() > 0 || volume.backup().is_some();
+        (is_paused && has_btrfs(target) == Some(false)).then(|| {
+        let (name, target, other) = (&volume.name, self.host(target), self.host(other));
+        format!("volume {name} has btrfs on {other}, but not on {target}: there, syncs and backups need twice the space and longer pauses, and fail above max_pause. Move a large database to a node with btrfs")
+    })
     }
 
     /// The cause behind the state of a blocked volume. It has no advice about copies, which a new leader does not know yet.
     fn explain(&self, word: &str) -> String {
         let home = self.home().and_then(|home| self.state.node(home));
         let lost = self.loss_of_home().map(|loss| self.lost_words(loss));
-        lost.unwrap_or_else(|| match home {
-            Some(node) if node.spec.availability == Availability::Drain => format!(
-                "its node {} is drained: make the node active, or move the volume",
-                self.host(node.id)
-            ),
-            Some(node) => format!("{word} ({})", self.host(node.id)),
-            None => word.to_owned(),
-        })
+        lost.or_else(|| self.unmounted_words())
+            .unwrap_or_else(|| match home {
+                Some(node) if node.spec.availability == Availability::Drain => format!(
+                    "its node {} is drained: make the node active, or move the volume",
+                    self.host(node.id)
+                ),
+                Some(node) => format!("{word} ({})", self.host(node.id)),
+                None => word.to_owned(),
+            })
     }
 
     fn unfit_standbys(&self, volume: &Volume) -> Vec<String> {
@@ -216,7 +258,7 @@ impl Group<'_> {
 
     /// What has happened to a lost home, and the way out.
     fn advice(&self) -> Option<String> {
-        let (lost, name) = (self.lost_words(self.loss_of_home()?), self.name());
+        let lost = self.lost_words(self.loss_of_home()?);
         if let Some((name, node)) = self.later_home() {
             let host = self.host(node);
             return Some(format!(
@@ -230,32 +272,21 @@ impl Group<'_> {
         {
             return Some(format!("{lost}. {doubt}"));
         }
-        let way_out = match self.best_copy(None) {
-            Ok(copy) => format!(
-                "The {} on {} lacks up to {} of writes{}. To use it: rswarm volume promote {name} --accept-loss",
-                if self.first().upkeep.standbys.contains(&copy.node) {
-                    "standby"
-                } else {
-                    "copy"
-                },
-                self.host(copy.node),
-                in_seconds(copy.loss),
-                if copy.lag < copy.loss && self.home().is_some_and(|home| !self.is_away(home)) {
-                    format!(
-                        ", or {} if nothing was written after the fault",
-                        in_seconds(copy.lag)
-                    )
-                } else if copy.lag < copy.loss {
-                    format!(
-                        ", or {} if the volume's node has been off since its last heartbeat",
-                        in_seconds(copy.lag)
-                    )
-                } else {
-                    String::new()
-                }
-            ),
-            Err(_) => format!("No node that is up has a consistent copy: {}", self.last_resort()),
-        };
+        let mut sources = self.recovery_sources();
+        sources.dedup_by_key(|source| std::mem::discriminant(source));
+        let mut ways = Vec::from_iter(self.serving_members().map(|service| {
+let service = &service.spec.name;
+    format!("Other members of {service} serve, and older data can harm their quorum: bring this member back, or replace it as the manual of its program says")
+}));
+        if matches!(sources[..], [] | [RecoverySource::Backup(_)]) {
+            ways.push(format!(
+                "No node that is up has a consistent copy: {}",
+                self.last_resort()
+            ));
+        } else {
+            ways.extend(sources.into_iter().map(|source| self.offer(source)));
+        }
+        let way_out = ways.join(". ");
         let failover = self.failover().and_then(Result::err);
         let failover = failover.map(|why| format!("The managers do not fail over now: {why}. "));
         Some(format!("{lost}. {}{way_out}", failover.unwrap_or_default()))
@@ -310,6 +341,7 @@ impl Group<'_> {
             ));
         }
         all.extend(self.unfit_standbys(volume));
+        all.extend(self.move_warning(volume));
         let away = upkeep
             .standbys
             .iter()
@@ -401,8 +433,8 @@ impl Group<'_> {
             problems: self.problems(volume, has_reports),
             diverged: diverged.fold(0, u32::saturating_add),
             is_lost: volume.may_have_data && self.loss_of_home().is_some(),
-            newer_than_backup: String::new(),
-            move_warning: String::new(),
+            newer_than_backup: self.newer_than_backup().unwrap_or_default(),
+            move_warning: self.move_warning(volume).unwrap_or_default(),
             is_taken: volume.home.is_some() && volume.role != VolumeRole::Take && upkeep.way_back.is_none(),
         }
     }

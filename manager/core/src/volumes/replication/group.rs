@@ -212,6 +212,10 @@ impl<'a> Group<'a> {
         host_name(self.state, node)
     }
 
+    pub(super) fn home_name(&self) -> String {
+        self.home().map(|home| self.host(home)).unwrap_or_default()
+    }
+
     /// Whether the daemon of a node runs, or has only just stopped.
     pub(super) fn is_ready(&self, node: NodeId) -> bool {
         (self.state.node(node)).is_some_and(|n| n.status.state != NodeState::Unknown && !n.status.is_away())
@@ -311,6 +315,37 @@ impl<'a> Group<'a> {
         (self.volumes.iter()).find(|v| self.home_report(v).is_some_and(|report| report.has_broken_disk))
     }
 
+    /// Whether a disk of the home takes no writes, but the home can read all folders.
+    pub(super) fn is_read_only(&self) -> bool {
+        let is_readable = |v: &Volume| self.home_report(v).is_some_and(|r| r.folder_epoch == v.epoch);
+        self.on_broken_disk().is_some() && self.volumes.iter().all(is_readable)
+    }
+
+    /// Whether the home can also seal these folders.
+    pub(super) fn can_leave_broken_disk(&self) -> bool {
+        let mut reports = self.volumes.iter().filter_map(|v| self.home_report(v));
+        self.is_read_only() && reports.all(|report| report.hindrance.is_empty())
+    }
+
+    /// The place at which the home misses the disk of a folder.
+    pub(super) fn missing_disk(&self) -> Option<&'a str> {
+        self.home().filter(|home| self.is_ready(*home))?;
+        let reports = self.volumes.iter().filter_map(|v| self.home_report(v));
+        reports
+            .map(|report| report.missing_disk.as_str())
+            .find(|path| !path.is_empty())
+    }
+
+    /// A sentence about that disk.
+    pub(super) fn unmounted_words(&self) -> Option<String> {
+        let path = self.missing_disk()?;
+        Some(format!(
+            "the disk of volume {} is not mounted at {path} on {}",
+            self.name(),
+            self.home_name()
+        ))
+    }
+
     /// Why the home cannot give the data any more; `None` if it can, or if there is no home.
     pub(crate) fn loss_of_home(&self) -> Option<HomeLoss> {
         let Some(home) = self.state.node(self.home()?) else {
@@ -328,7 +363,10 @@ impl<'a> Group<'a> {
 
     /// A sentence about a lost home, such as `volume data is on h3, which is down`.
     pub(super) fn lost_words(&self, loss: HomeLoss) -> String {
-        let host = self.home().map(|home| self.host(home)).unwrap_or_default();
+        if let Some(words) = self.unmounted_words() {
+            return words;
+        }
+        let host = self.home_name();
         let name = &(self.on_broken_disk().or(self.emptied()))
             .unwrap_or(self.first())
             .name;

@@ -113,10 +113,15 @@ impl Group<'_> {
                 "volume {name} has no data to move: its first task chooses the node"
             ));
         };
+        if self.can_leave_broken_disk() {
+            return Ok(());
+        }
         if let Some(loss) = self.loss_of_home() {
+            let why = self.hindrance(home).filter(|_| self.is_read_only());
             return Err(format!(
-                "{}, so it cannot move: use `rswarm volume promote {name}` or `rswarm volume restore {name} latest`",
-                self.lost_words(loss)
+                "{}, so it cannot move{}: use `rswarm volume promote {name}` or `rswarm volume restore {name} latest`",
+                self.lost_words(loss),
+                why.map(|why| format!(" ({why})")).unwrap_or_default()
             ));
         }
         let is_never_made = |v: &Volume| {

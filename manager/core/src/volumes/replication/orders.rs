@@ -118,7 +118,8 @@ impl Group<'_> {
                 self.host(node)
             ));
         }
-        let loss = self.loss_of_home().filter(|_| kind != WorkKind::Removal)?;
+        let is_possible = kind == WorkKind::Removal || kind == WorkKind::Backup && self.is_read_only();
+        let loss = self.loss_of_home().filter(|_| !is_possible)?;
         Some(format!(
             "{}: promote a standby, or restore the volume",
             self.lost_words(loss)

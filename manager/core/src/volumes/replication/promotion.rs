@@ -90,7 +90,7 @@ impl Group<'_> {
     }
 
     /// The last time at which a task may have written on the home. A task without a lease may still write.
-    fn written_until(&self) -> Timestamp {
+    pub(super) fn written_until(&self) -> Timestamp {
         match self.loss_of_home() {
             Some(HomeLoss::Down | HomeLoss::Removed) => {}
             // A deleted file stays open, and some of the files may lie on another disk.
@@ -132,11 +132,11 @@ impl Group<'_> {
     }
 
     /// The last contact with a lost home, plus the time by which the managers have extended its leases.
-    fn trusted_until(&self) -> Timestamp {
+    pub(super) fn trusted_until(&self) -> Timestamp {
         let until = self.home().and_then(|home| match self.loss_of_home()? {
             HomeLoss::Down | HomeLoss::Removed => {
                 let extension = self.state.node(home).map(|n| n.status.lease_extension);
-                let contact = self.reports.last_contact(self.state, home)?;
+                let contact = self.reports.last_heartbeat(self.state, home)?;
                 Some((contact + extension.unwrap_or_default()).min(self.now))
             }
             HomeLoss::Emptied => self.reports.unchanged_since(home, &self.emptied()?.name),
@@ -146,7 +146,7 @@ impl Group<'_> {
     }
 
     /// The copies that could become the home, the best first. A node that may be deleting or patching its copy has none.
-    fn usable_copies(&self) -> Vec<BestCopy> {
+    pub(super) fn usable_copies(&self) -> Vec<BestCopy> {
         let upkeep = &self.first().upkeep;
         let may_be_changed = |node| {
             let is_stale = !self.has_reported(node);
@@ -254,29 +254,52 @@ impl Group<'_> {
         })
     }
 
-    /// How to use the newest folder on a host that has joined again, unless a copy shows that the volume has left it.
+    /// How to use the result of [`Self::returned_home`].
     pub(super) fn returned_folder(&self) -> Option<String> {
+        let (name, node) = self.returned_home()?;
+        let host = self.host(node);
+        Some(format!(
+            "{host} still has the files of volume {name}: use them with `rswarm volume adopt {name} {host}`"
+        ))
+    }
+
+    /// A volume, and the host that has joined again with its newest folder, unless a copy shows that the volume has left it.
+    pub(super) fn returned_home(&self) -> Option<(&str, NodeId)> {
         self.volumes.iter().find_map(|volume| {
             let name = &volume.name;
-            let copies = (self.reports.nodes_with(name)).filter_map(|(node, _)| self.point_in_time_on(node, volume));
+            let copies =
+                (self.reports.nodes_with(name)).filter_map(|(node, _)| self.point_in_time_on(node, volume));
             let epoch = copies.map(|moment| moment.epoch).fold(volume.epoch, u64::max);
             let (node, _) = (self.reports.nodes_with(name))
-                .filter(|(node, r)| !self.is_away(*node) && r.folder == FolderState::Claimed && r.folder_epoch >= epoch)
+                .filter(|(node, r)| {
+                    !self.is_away(*node) && r.folder == FolderState::Claimed && r.folder_epoch >= epoch
+                })
                 .max_by_key(|(_, r)| r.folder_epoch)?;
-            let host = self.host(node);
-            Some(format!("{host} still has the files of volume {name}: use them with `rswarm volume adopt {name} {host}`"))
+            Some((name.as_str(), node))
         })
     }
 
     /// How to use the newest copy on a host that has joined again. The host is a new node, so no list shows it as a standby.
     fn returned_copy(&self) -> Option<String> {
         let is_unlisted = |copy: &BestCopy| self.first().upkeep.other_nodes().all(|node| node != copy.node);
-        let copy = self.usable_copies().into_iter().find(is_unlisted)?;
+        let copy = self
+            .usable_copies()
+            .into_iter()
+            .find(is_unlisted)
+            .filter(|copy| Some(copy.at) >= self.backed_up_at())?;
         let (name, host) = (self.name(), self.host(copy.node));
         Some(format!(
             "{host} has a copy of volume {name} that lacks up to {} of writes: use it with `rswarm volume promote {name} {host} --accept-loss`",
             in_seconds(copy.loss)
         ))
+    }
+
+    /// The time up to which backups have the writes to all volumes; `None` if one has no known backup.
+    pub(super) fn backed_up_at(&self) -> Option<Timestamp> {
+        self.volumes
+            .iter()
+            .map(|v| v.backup().and(v.upkeep.last_backup))
+            .min()?
     }
 
     /// What an operator can do about a lost home without a copy.
@@ -422,7 +445,7 @@ impl Group<'_> {
     /// Checks that the services of the group let it fail over, and that no other work or folder speaks against that.
     fn check_users(&self) -> Result<(), String> {
         if self.handover().is_some() {
-            return Err("a restore is in progress".into());
+            return Err("a move or a restore is in progress".into());
         }
         if let Some((_, node)) = self.later_home() {
             return Err(format!("{} has a newer folder", self.host(node)));

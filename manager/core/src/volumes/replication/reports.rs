@@ -1,6 +1,6 @@
 //! What the nodes have reported about volumes. Each leadership has its own reports.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::{Moment, Node};
 use model::volume_duty::{NodeVolumeReports, VolumeReport};
@@ -17,6 +17,10 @@ pub struct VolumeReports {
     contacts: BTreeMap<NodeId, Timestamp>,
     /// The time of the last report of each node, also from an earlier session.
     last_at: BTreeMap<NodeId, Timestamp>,
+    /// The nodes that have had a session with this leader.
+    registered: BTreeSet<NodeId>,
+    /// The nodes that have not come back after a time without a leader, with the beginning of that time.
+    unheard: BTreeMap<NodeId, Timestamp>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -36,6 +40,8 @@ impl VolumeReports {
             nodes: BTreeMap::new(),
             contacts: BTreeMap::new(),
             last_at: BTreeMap::new(),
+            registered: BTreeSet::new(),
+            unheard: BTreeMap::new(),
         }
     }
 
@@ -101,6 +107,24 @@ impl VolumeReports {
     pub fn forget(&mut self, node: NodeId) {
         self.nodes.remove(&node);
         self.contacts.remove(&node);
+        self.unheard.remove(&node);
+        self.registered.insert(node);
+    }
+
+    pub(super) fn has_registered(&self, node: NodeId) -> bool {
+        self.registered.contains(&node)
+    }
+
+    /// Notes that no leader has accepted a heartbeat of a node after `at`. This holds until its next session.
+    pub fn note_unheard(&mut self, node: NodeId, at: Timestamp) {
+        let known = self.unheard.entry(node).or_insert(at);
+        *known = at.min(*known);
+    }
+
+    /// Like [`Self::last_contact`], but without a time in which the cluster had no leader.
+    pub(super) fn last_heartbeat(&self, state: &State, node: NodeId) -> Option<Timestamp> {
+        let contact = self.last_contact(state, node)?;
+        Some(self.unheard.get(&node).map_or(contact, |at| contact.min(*at)))
     }
 
     /// What a node has last reported about a volume.
@@ -161,6 +185,8 @@ impl VolumeReports {
     pub(super) fn observe(&mut self, state: &State) {
         self.nodes.retain(|node, _| state.node(*node).is_some());
         self.last_at.retain(|node, _| state.node(*node).is_some());
+        self.registered.retain(|node| state.node(*node).is_some());
+        self.unheard.retain(|node, _| state.node(*node).is_some());
         self.contacts.retain(|node, _| {
             let is_away = state.node(*node).is_none_or(|n| n.status.is_silent());
             is_away && state.volumes_kept_by(*node).next().is_some()

@@ -4,6 +4,7 @@ mod commands;
 mod handovers;
 mod losses;
 mod protection;
+mod recovery;
 mod removals;
 mod verification;
 
@@ -164,7 +165,9 @@ impl Hosts {
         };
         let at_home = volume.home.filter(|home| !self.silent.contains(&home.0));
         let at_home = at_home.and_then(|home| self.reports.get(home, &volume.name));
-        let at_home = at_home.filter(|home| home.folder == FolderState::Claimed);
+        let at_home = at_home.filter(|home| {
+            home.folder == FolderState::Claimed || home.has_broken_disk && home.sealed.is_some()
+        });
         let mine =
             upkeep.orders.iter().filter(
                 |order| match order.kind == model::object::WorkKind::Verification {

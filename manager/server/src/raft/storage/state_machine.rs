@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use futures::{Stream, TryStreamExt};
+use manager_core::volumes::replication::LeadershipEnd;
 use manager_core::{Changes, Entry, State};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -43,6 +44,26 @@ pub(crate) struct PublishedState {
     pub(crate) events: broadcast::Sender<LogEvent>,
     pub(crate) clock: SystemLogClock,
     pub(crate) audit: Arc<AuditLog>,
+    handover: Mutex<LogHandover>,
+}
+
+/// Whether this process has continued the log that it found. A leader that restarts may keep its term, so terms do not tell.
+#[derive(Clone, Copy)]
+enum LogHandover {
+    /// The last entry is from another process, or begins a term.
+    Inherited,
+    /// Own entries follow the leadership with this end.
+    Continued(Option<LeadershipEnd>),
+}
+
+impl PublishedState {
+    /// The end of the leadership before that of this process.
+    pub(crate) fn last_leadership(&self) -> Option<LeadershipEnd> {
+        match *self.handover.lock() {
+            LogHandover::Inherited => LeadershipEnd::of(&self.state.load()),
+            LogHandover::Continued(end) => end,
+        }
+    }
 }
 
 /// Last log entry in the installed snapshot. This value is locked during an installation, so that a snapshot that took
@@ -98,6 +119,7 @@ impl StateMachine {
             events: broadcast::Sender::new(EVENTS_MAX),
             clock: SystemLogClock::new(),
             audit: Arc::new(AuditLog::open(dir, state.index())),
+            handover: Mutex::new(LogHandover::Inherited),
         });
         published.clock.applied(state.time());
         Ok((
@@ -170,6 +192,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
+            // Only the entries that this process has proposed have a responder.
+            let handover = if responder.is_some() {
+                LogHandover::Continued(self.published.last_leadership())
+            } else {
+                LogHandover::Inherited
+            };
+            *self.published.handover.lock() = handover;
             let outcome = match &entry.payload {
                 EntryPayload::Blank => EntryOutcome::Applied,
                 EntryPayload::Normal(proposal) => self.apply_one(entry.log_id.index, &proposal.0)?,

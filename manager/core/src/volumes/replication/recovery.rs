@@ -1,0 +1,170 @@
+//! Lists the data that can replace a lost home, newest first. All advice and all commands of a recovery follow this list.
+
+use std::cmp::Reverse;
+
+use model::object::Service;
+use model::{NodeId, Timestamp};
+
+use super::group::{Group, HomeLoss};
+use super::promotion::{BestCopy, in_seconds};
+use crate::state::volumes::node_argument;
+
+/// A place with the data of all volumes of a group.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RecoverySource<'a> {
+    /// The folders of the home, on a disk that is not mounted at this path.
+    Unmounted(&'a str),
+    /// The folders of the home, on a disk that takes no writes.
+    ReadOnly,
+    /// Such folders that cannot move, and have had no backup since the fault.
+    Unsaved,
+    /// The folder of this volume on a node, which an operator must adopt.
+    Unadopted(&'a str, NodeId),
+    /// A standby or a leftover.
+    Copy(BestCopy),
+    /// The last backups, with the time of their contents.
+    Backup(Timestamp),
+}
+
+impl Group<'_> {
+    /// All sources. A folder has all writes of its copies. A copy comes before a backup of the same time, because it starts sooner.
+    pub(super) fn recovery_sources(&self) -> Vec<RecoverySource<'_>> {
+        let is_removed = self.loss_of_home() == Some(HomeLoss::Removed);
+        let unadopted = (self.later_home())
+            .or_else(|| Some((self.refilled()?.name.as_str(), self.home()?)))
+            .or_else(|| self.returned_home().filter(|_| is_removed));
+        let mut all = Vec::from_iter(self.missing_disk().map(RecoverySource::Unmounted));
+        all.extend(unadopted.map(|(name, node)| RecoverySource::Unadopted(name, node)));
+        all.extend(self.can_leave_broken_disk().then_some(RecoverySource::ReadOnly));
+        all.extend(self.needs_last_backup().then_some(RecoverySource::Unsaved));
+        all.extend(self.usable_copies().into_iter().map(RecoverySource::Copy));
+        all.extend(self.backed_up_at().map(RecoverySource::Backup));
+        all.sort_by_key(|source| match source {
+            RecoverySource::Unmounted(_)
+            | RecoverySource::ReadOnly
+            | RecoverySource::Unsaved
+            | RecoverySource::Unadopted(..) => None,
+            RecoverySource::Copy(BestCopy { at, .. }) | RecoverySource::Backup(at) => Some(Reverse(*at)),
+        });
+        all
+    }
+
+    fn needs_last_backup(&self) -> bool {
+        let can_save = !self.state.is_drill() && self.volumes.iter().all(|v| v.backup().is_some());
+        can_save
+            && self.is_read_only()
+            && !self.can_leave_broken_disk()
+            && self.backed_up_at() < Some(self.trusted_until())
+    }
+
+    fn is_older_than_backup(&self, copy: &BestCopy) -> bool {
+        Some(copy.at) < self.backed_up_at()
+    }
+
+    /// The command that uses a source. A promotion only names its loss, until the operator adds `--accept-loss`.
+    pub(super) fn command_for(&self, source: RecoverySource<'_>) -> String {
+        let name = self.name();
+        match source {
+            RecoverySource::Unmounted(_) => format!("mount -a # on {}", self.home_name()),
+            RecoverySource::ReadOnly => format!("rswarm volume move {name}"),
+            RecoverySource::Unsaved => format!("rswarm volume backup {name}"),
+            RecoverySource::Unadopted(name, node) => {
+                format!("rswarm volume adopt {name} {}", node_argument(self.state, node))
+            }
+            RecoverySource::Copy(copy) if self.is_older_than_backup(&copy) => format!(
+                "rswarm volume promote {name} {}",
+                node_argument(self.state, copy.node)
+            ),
+            RecoverySource::Copy(_) => format!("rswarm volume promote {name}"),
+            RecoverySource::Backup(_) if self.volumes.len() > 1 => {
+                format!("rswarm volume restore {name} latest --group")
+            }
+            RecoverySource::Backup(_) => format!("rswarm volume restore {name} latest"),
+        }
+    }
+
+    /// Sentences that say what a source lacks, and how to use it.
+    pub(super) fn offer(&self, source: RecoverySource<'_>) -> String {
+        let (command, home) = (self.command_for(source), self.home_name());
+        match source {
+            RecoverySource::Unmounted(path) => {
+                format!("The disk on {home} has all writes. To use it, mount it at {path}")
+            }
+            RecoverySource::ReadOnly => {
+                format!("The folder on {home} can still be read, and has all writes. To use it: {command}")
+            }
+            RecoverySource::Unsaved => format!(
+                "The folder on {home} can still be read, and has all writes. To save them for a restore: {command}"
+            ),
+            RecoverySource::Unadopted(_, node) => format!(
+                "The folder on {} may have all writes. To use it: {command}",
+                self.host(node)
+            ),
+            RecoverySource::Copy(copy) => {
+                format!("{}. To use it: {command} --accept-loss", self.lack_of(&copy))
+            }
+            RecoverySource::Backup(at) => format!(
+                "The last backup lacks up to {} of writes. To use it: {command}",
+                in_seconds(self.written_until().since(at))
+            ),
+        }
+    }
+
+    fn lack_of(&self, copy: &BestCopy) -> String {
+        let is_standby = self.first().upkeep.standbys.contains(&copy.node);
+        let kind = if is_standby { "standby" } else { "copy" };
+        let (host, loss, lag) = (self.host(copy.node), in_seconds(copy.loss), in_seconds(copy.lag));
+        let most = format!("The {kind} on {host} lacks up to {loss} of writes");
+        if copy.lag >= copy.loss {
+            most
+        } else if self.home().is_some_and(|home| !self.is_away(home)) {
+            format!("{most}, or {lag} if nothing was written after the fault")
+        } else {
+            format!("{most}, or {lag} if the volume's node has been off since its last heartbeat")
+        }
+    }
+
+    /// Why a restore of a lost group would not give the newest data; `None` if it would.
+    pub(super) fn newer_than_backup(&self) -> Option<String> {
+        self.loss_of_home()?;
+        let newest = *self.recovery_sources().first()?;
+        (!matches!(newest, RecoverySource::Backup(_))).then(|| self.offer(newest))
+    }
+
+    /// Why the promotion of a copy would not give the newest data; `None` if it would.
+    pub(crate) fn newer_than_copy(&self, copy: &BestCopy) -> Option<String> {
+        let newest = *self.recovery_sources().first()?;
+        (!matches!(newest, RecoverySource::Copy(best) if best.at <= copy.at)).then(|| self.offer(newest))
+    }
+
+    /// Checks that the managers may choose a copy for an operator who has named none.
+    ///
+    /// # Errors
+    /// Both ways, if a backup is newer.
+    pub(crate) fn check_no_newer_backup(&self, copy: &BestCopy) -> Result<(), String> {
+        let Some(at) = self.backed_up_at().filter(|_| self.is_older_than_backup(copy)) else {
+            return Ok(());
+        };
+        Err(format!(
+            "volume {} has a backup that is newer than its copies. {}. {}",
+            self.name(),
+            self.offer(RecoverySource::Backup(at)),
+            self.offer(RecoverySource::Copy(*copy))
+        ))
+    }
+
+    /// A service, if the group has the data of one of its members, and others serve. Older data can harm their quorum.
+    pub(super) fn serving_members(&self) -> Option<&Service> {
+        let serves_on = self.users.iter().all(|user| {
+            let mut tasks = self.state.tasks_of_service(user.service.id);
+            user.slot.is_some()
+                && tasks.any(|t| {
+                    t.is_live()
+                        && t.is_ready()
+                        && t.node.is_some_and(|node| !self.is_away(node))
+                        && !self.is_used_by(t)
+                })
+        });
+        Some(&self.users.first().filter(|_| serves_on)?.service)
+    }
+}

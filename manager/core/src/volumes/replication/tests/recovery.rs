@@ -1,0 +1,141 @@
+//! Tests that a recovery takes the newest data.
+
+use super::super::{LeadershipEnd, conditions, next_pulse};
+use super::*;
+
+const BACKUPS: &str = "backup.to=/b,backup.secret=key";
+
+fn one_volume(settings: &str) -> Hosts {
+    let mut spec = database(settings);
+    spec.task.container.mounts.truncate(1);
+    Hosts::with(2, spec)
+}
+
+impl Hosts {
+    fn remedy(&self) -> String {
+        conditions(&self.state, Some(&self.reports), &[], self.now)
+            .remove(0)
+            .remedy
+            .unwrap()
+    }
+
+    fn back_up(&mut self) {
+        self.command(|group| Ok(group.order_backup_by_hand()?.0)).unwrap();
+        self.steps(4);
+        assert_eq!(self.outcome().error, "");
+    }
+}
+
+#[test]
+fn all_advice_and_commands_agree_whether_a_leftover_or_a_backup_is_newer() {
+    for (is_backup_newer, remedy, first) in [
+        (true, "restore --lost", "down. The last backup"),
+        (false, "promote data", "down. The copy on n1"),
+    ] {
+        let mut hosts = one_volume(BACKUPS);
+        hosts.back_up();
+        hosts.move_to(2).unwrap();
+        hosts.steps(30);
+        if is_backup_newer {
+            hosts.back_up();
+        }
+        hosts.lose(2, 13);
+        assert_has(&hosts.remedy(), remedy);
+        assert_has(&hosts.why(), first);
+        assert_eq!(hosts.described().1.newer_than_backup.is_empty(), is_backup_newer);
+        let promote = |node| {
+            admit::promote_volume(
+                &hosts.state,
+                &hosts.reports,
+                "data",
+                node,
+                admit::PromotionRisks::LOSS,
+                hosts.now,
+            )
+        };
+        assert_eq!(promote("").is_err(), is_backup_newer);
+        assert_eq!(
+            promote("n1").unwrap().0.warnings.len(),
+            usize::from(is_backup_newer)
+        );
+    }
+}
+
+#[test]
+fn a_time_without_a_leader_does_not_count_towards_max_loss() {
+    for (lag, has_returned, home) in [(5, false, 2), (60, false, 1), (5, true, 1)] {
+        let mut hosts = one_volume("standby.interval=10s,standby.max_loss=30s,standby.failover=auto");
+        hosts.silent.insert(1);
+        let cut_at = hosts.now + Duration::from_secs(lag);
+        while let Some(at) = next_pulse(&hosts.state).filter(|at| *at <= cut_at) {
+            hosts.now = hosts.now.max(at);
+            hosts.commit(Txn::default());
+        }
+        hosts.now = cut_at + Duration::from_secs(3600);
+        hosts.new_leader();
+        let sim = &mut hosts.sim;
+        LeadershipEnd::of(&sim.state)
+            .unwrap()
+            .apply(&sim.state, &mut sim.reports);
+        if has_returned {
+            hosts.reports.forget(NodeId(1));
+        }
+        hosts.lose(1, 13);
+        assert_eq!(hosts.home(), home, "{lag} {has_returned}");
+    }
+    assert_eq!(next_pulse(&one_volume("standby.copies=1").state), None);
+}
+
+#[test]
+fn a_readable_folder_on_a_broken_disk_is_backed_up_and_moves() {
+    let mut hosts = one_volume(BACKUPS);
+    hosts.fault = |node, r| {
+        if node == 1 {
+            (r.folder, r.has_broken_disk) = (FolderState::Unreadable, true);
+        }
+    };
+    hosts.steps(2);
+    hosts.back_up();
+    assert_eq!(hosts.remedy(), "rswarm volume move data");
+    hosts.move_to(2).unwrap();
+    hosts.steps(30);
+    hosts.assert_at(2, 2);
+}
+
+#[test]
+fn a_disk_that_is_not_mounted_is_no_lost_data() {
+    let mut hosts = one_volume(BACKUPS);
+    hosts.back_up();
+    hosts.fault = |_, r| (r.folder, r.missing_disk) = (FolderState::Missing, "/disk".into());
+    hosts.steps(2);
+    assert_eq!(
+        (hosts.described().0, &*hosts.remedy()),
+        ("disk missing", "mount -a # on n1")
+    );
+    assert_has(&hosts.described().1.newer_than_backup, "mount it at /disk");
+}
+
+#[test]
+fn a_drain_warns_when_a_protected_volume_leaves_btrfs() {
+    for (settings, warns) in [(BACKUPS, true), ("", false)] {
+        let mut hosts = one_volume(settings);
+        hosts.fault = |node, r| r.is_on_btrfs = Some(node == 1);
+        hosts.drain(1);
+        hosts.steps(30);
+        hosts.assert_at(2, 2);
+        assert_eq!(hosts.described().1.move_warning.contains("not on n2"), warns);
+    }
+}
+
+#[test]
+fn a_readable_folder_that_cannot_move_is_saved_before_a_restore() {
+    let mut hosts = one_volume(BACKUPS);
+    hosts.back_up();
+    hosts.fault =
+        |_, r| (r.folder, r.has_broken_disk, r.hindrance) = (FolderState::Unreadable, true, "no seal".into());
+    hosts.steps(2);
+    assert_has(&hosts.move_to(2).unwrap_err(), "no seal");
+    assert_eq!(hosts.remedy(), "rswarm volume backup data");
+    hosts.back_up();
+    assert_eq!(hosts.remedy(), "rswarm volume restore --lost");
+}
