@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::ServiceId;
 use model::object::{Endpoint, Key, Service};
-use model::spec::{Family, NameMode, PortSpec, PublishMode, ServiceSpec};
+use model::spec::{NameMode, PortSpec, PublishMode, ServiceSpec};
+use model::{ServiceId, check};
 
 use super::{Refusal, RefusalKind, owner};
 use crate::allocate::{self, EndpointError};
@@ -164,7 +164,7 @@ fn move_addresses(scratch: &mut Scratch, was: &[Arc<Service>], is: &[Arc<Service
             .find(|old| old.id == s.id)
             .zip(is.iter().find(|new| new.id == s.id));
         specs.is_some_and(|(old, new)| share_name(&old.spec, &new.spec))
-            || networks.any(|n| n.asked(Family::V4).or(n.asked(Family::V6)).is_some())
+            || networks.any(|n| check::fixed_addresses(n).next().is_some())
     };
     let networks = |s: &Service| Vec::from_iter(s.endpoint.vips.iter().map(|vip| vip.0));
     let mut heirs: BTreeMap<ServiceId, &Arc<Service>> = BTreeMap::new();
