@@ -208,10 +208,8 @@ pub(super) fn standby(choice: &mut Choice) {
             return;
         }
         Some(_) => {}
-        None => fetch(group, 0)
-            .filter(|_| is_whole)
-            .into_iter()
-            .for_each(|step| choice.want(step)),
+        // The images come first, because only the home may have them, and a whole copy looks ready for a failover.
+        None => fetch(group, 0).into_iter().for_each(|step| choice.want(step)),
     }
     verification::before_pull(choice);
     if members.iter().all(|member| !member.duty.home_address.is_empty()) {

@@ -417,6 +417,8 @@ fn the_copies_of_a_group_stay_at_one_moment() {
         ("one is staged", whole().second(|n| n.staged(95)), "DiscardStaged([b])"),
         ("one is applied", standby().copy(2, 95).second(|n| n.copy(2, 80).staged(95)), "RollForward([b])"),
         ("one is half applied", whole().second(|n| n.staged(95).disk(|l| l.copy.whole = None)), "RollForward([b])"),
+        ("images before the first copy", standby().images(), "FetchImages { images: [db], number: 0"),
+        ("unless they are slow", standby().images().fails(true), "Pull"),
         ("images after the first copy", whole().images(), "FetchImages { images: [db], number: 0"),
         ("once", whole().images().does(0), "Pull"),
         ("a missing image holds up nothing", whole().images().fails(false), "Pull"),
