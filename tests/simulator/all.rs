@@ -4,6 +4,7 @@ mod error_reference;
 mod imports;
 mod manual;
 mod members;
+mod pairs;
 mod planted;
 mod scenario;
 mod seeds;

@@ -11,7 +11,7 @@ use agent_core::readiness::Readiness;
 use agent_core::step::{LocalTask, RETRY, Seen, Step, is_unready, next_step, state_of};
 use agent_core::volume_home::HomeStep;
 use model::assignment::AssignmentSet;
-use model::object::{SlotKey, Task, TaskStatus, VolumeClaim};
+use model::object::{ContainerStatus, Listening, SlotKey, Task, TaskStatus, VolumeClaim};
 use model::spec::OnDisconnect;
 use model::task_state::DesiredState;
 use model::{ServiceId, TaskId, Timestamp};
@@ -19,6 +19,7 @@ use model::{ServiceId, TaskId, Timestamp};
 use super::manager::set;
 use super::rng::Rng;
 use super::session::Session;
+use super::timing::Timing;
 use super::volumes::disk::VolumeDisk;
 use super::volumes::keeper::SimKeeper;
 
@@ -90,6 +91,9 @@ pub struct Local {
     /// Whether the task writes to them.
     pub writes: bool,
     created_at: Timestamp,
+    timing: Timing,
+    started_at: Option<Timestamp>,
+    has_listened: bool,
 }
 
 impl Host {
@@ -238,6 +242,9 @@ impl Host {
                 claims: task.volumes.clone(),
                 writes: task.spec.mounts().any(|mount| !mount.read_only),
                 created_at: task.meta.created_at,
+                timing: Timing::of(&task.spec),
+                started_at: None,
+                has_listened: false,
             });
         }
         let mut forgotten = Vec::new();
@@ -310,6 +317,12 @@ impl Local {
         healthy.then(|| (self.task.in_net, self.task.readiness.is_ready(now)))
     }
 
+    /// Whether the program answers clients, and has no order to stop.
+    pub fn answers(&self, now: Timestamp) -> bool {
+        let listens = self.has_listened || self.timing.listens_after.is_none();
+        listens && self.serves(now).is_some() && !self.is_ending()
+    }
+
     /// What happens to the task when its host is cut off from the managers.
     pub fn on_disconnect(&self) -> OnDisconnect {
         self.task.on_disconnect
@@ -337,11 +350,25 @@ impl Local {
 fn report(local: &Local, task: &Task, now: Timestamp, wall: i64) -> Option<TaskStatus> {
     let (state, unready) = (state_of(&local.task), is_unready(&local.task, now));
     let known = &task.status;
-    let news = state > known.state || (state == known.state && unready != known.unready);
+    let container = local
+        .timing
+        .listens_after
+        .and(local.started_at)
+        .map(|_| ContainerStatus {
+            listening: Some(Listening {
+                declared: local.has_listened.then_some(80).into_iter().collect(),
+                has_any_port: local.has_listened,
+                ..Listening::default()
+            }),
+            ..ContainerStatus::default()
+        });
+    let has_changed = unready != known.unready || container != known.container;
+    let news = state > known.state || (state == known.state && has_changed);
     // Lost reports are repeated until they are acknowledged, as in the real agent.
     (news && !known.state.is_terminal()).then(|| TaskStatus {
         state,
         unready,
+        container,
         error: match &local.task.seen {
             Seen::Failed { error, .. } => error.clone(),
             _ => String::new(),
@@ -366,12 +393,16 @@ fn misfortune(local: &mut Local, image: &str, now: Timestamp, rng: &mut Rng, fau
     let Seen::Running(health) = &mut local.task.seen else {
         return;
     };
+    let age = now.since(local.started_at.unwrap_or(now));
+    if !local.has_listened && local.timing.listens_after.is_some_and(|time| age >= time) {
+        (local.has_listened, local.since) = (true, now);
+    }
     let ended = |code| Seen::Ended {
         code: Some(code),
         reason: None,
     };
     match health {
-        Health::Starting if rng.percent(60) => *health = Health::Healthy,
+        Health::Starting if age >= local.timing.healthy_after && rng.percent(60) => *health = Health::Healthy,
         _ if image == "crash" && rng.percent(40) => local.task.seen = ended(1),
         _ if image == "exit" && rng.percent(20) => local.task.seen = ended(0),
         _ if faults && rng.below(1_000) < 3 => local.task.seen = ended(137),
@@ -437,7 +468,12 @@ fn act(
             | Step::Forget => 50,
             Step::Wait(_) => 0,
         };
-        local.busy = Some((step, now + Duration::from_millis(rng.below(most.max(1)))));
+        let least = if step == Step::Stop {
+            local.timing.ends_after
+        } else {
+            Duration::ZERO
+        };
+        local.busy = Some((step, now + least + Duration::from_millis(rng.below(most.max(1)))));
     }
     None
 }
@@ -478,6 +514,7 @@ fn finish(local: &mut Local, step: &Step, image: &str, now: Timestamp, rng: &mut
             }
         }
         Step::Start => {
+            local.started_at = Some(now);
             task.seen = Seen::Running(Health::Starting);
             if local.asked {
                 task.readiness = Readiness::unproven();

@@ -128,7 +128,7 @@ fn request(cluster: &mut Cluster, node: NodeId) -> Result<(), String> {
 }
 
 /// The service, the nodes and the tasks, to explain a failure.
-fn describe(cluster: &Cluster) -> String {
+pub(super) fn describe(cluster: &Cluster) -> String {
     let state = &cluster.state;
     let services = state.services().map(|s| {
         format!(
