@@ -119,6 +119,9 @@ impl Level {
     pub const UNWRITTEN_RESTART: Self = Self(7);
     /// Lowest level at which a command gives its own grace period to the tasks that it stops. An older agent would ignore it.
     pub const STOP_TIMEOUTS: Self = Self(7);
+    /// Lowest level at which a rollout can ignore the budget for stops, and knows the replicas that came with it. An older manager
+    /// would lose both.
+    pub const STOP_BUDGET: Self = Self(8);
     /// Lowest level at which a service reaches the names of another stack. An older agent would not resolve them.
     pub const REACH: Self = Self(7);
     /// Lowest level at which a service records that its users know the rule for unhealthy containers.

@@ -304,6 +304,21 @@ pub(crate) fn with_task_fields(container: &ContainerSpec) -> Option<&str> {
     texts(container).find(|text| text.contains("{{") && fields.iter().any(|name| text.contains(name)))
 }
 
+/// Whether a template gives each slot its own text.
+pub fn names_slot(text: &str) -> bool {
+    DiskVolume {
+        name: text,
+        scope: None,
+        size: None,
+    }
+    .is_named_by_slot()
+}
+
+/// Whether a container spec has a template with the slot.
+pub fn uses_slot(container: &ContainerSpec) -> bool {
+    texts(container).any(names_slot)
+}
+
 /// Whether a container spec has a template with labels of the service.
 pub fn uses_labels(container: &ContainerSpec) -> bool {
     texts(container).any(|text| text.contains("{{") && text.contains(".Labels"))

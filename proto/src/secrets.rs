@@ -246,7 +246,7 @@ classify! {
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled,
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
-        restart_version, stop_timeout, is_health_rule_known
+        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas
     }
     types::StopTimeout { grace_ns, spec_version }
     types::NameVip { name, network, ip }
@@ -264,18 +264,18 @@ classify! {
     types::Address { network, ip }
     types::UpdateStatus {
         state, started_at_ms, completed_at_ms, message, failed_slots, total_slots, last_slot_at_ms, promoted, timed_out, waiting,
-        verdict, full_message: nothing
+        verdict, port_warning, full_message: nothing
     }
     types::Slot { slot }
     types::Task {
         id, meta, service, service_name, slot, spec, spec_version, node, desired, run_at_ms, status, addresses, host_ports,
         running_at_ms, ended_at_ms, fence, iteration, granted, moving, unready_at_ms, crashed_at_ms, service_labels, volumes, loss, spec_of,
-        was_lost, must_pass_check, keeps_files, files_from, stop_grace_ns
+        was_lost, must_pass_check, keeps_files, files_from, stop_grace_ns, missing_since_ms
     }
     types::TaskStatus { state, at_ms, message, error, container, unready, activity, preempted_by, message_output: nothing, error_output: nothing }
     types::ServiceSlot { service, slot }
     types::ContainerStatus { id, pid, exit_code, oom_killed, exposed_port, route_ports, check, has_earlier_files, crashes, crashed_container, failed_companion, broken_companion, ended_companions, unstarted_companions, listening }
-    types::Listening { declared, has_any_port, has_check }
+    types::Listening { declared, has_any_port, has_check, has_all_declared }
     types::RoutePorts { open, closed }
     types::TaskPort { number, http2, tcp, tls }
     types::Network { id, meta, spec, subnets, vni, owner }

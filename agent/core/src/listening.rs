@@ -80,6 +80,8 @@ fn names_check(task: &Task) -> bool {
 pub struct SocketWatch {
     found: Option<Listening>,
     declared: BTreeSet<u16>,
+    /// Whether `declared` has the ports of the service. A node may get a task before them.
+    pub knows_service: bool,
     /// Whether the task ran before this agent started.
     is_adopted: bool,
     first_look: Option<Timestamp>,
@@ -147,6 +149,7 @@ impl SocketWatch {
                 found.declared.insert(*port);
             }
         }
+        found.has_all_declared = self.knows_service && self.declared.is_subset(&found.declared);
     }
 }
 

@@ -287,6 +287,8 @@ mod tests {
             is_asleep: false,
             is_stopped: false,
             restart_version: None,
+            unbudgeted_version: None,
+            has_added_replicas: false,
             stop_timeout: None,
             is_health_rule_known: false,
             started_at: None,

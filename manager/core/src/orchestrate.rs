@@ -1,16 +1,19 @@
 //! Creates, replaces and ends the tasks of each service until they match its spec, and drives rollouts.
 
 mod begun;
+mod deadlines;
 pub mod dependencies;
+pub(crate) mod even_out;
 pub(crate) mod job;
 mod kept_files;
 mod leave;
 mod lost;
 mod moves;
+mod next_spec;
 mod node;
 mod pace;
+mod port_wait;
 mod reap;
-pub(crate) mod rebalance_on_join;
 pub(crate) mod restart;
 pub(crate) mod revision;
 mod rollout_failures;
@@ -21,8 +24,10 @@ pub(crate) mod sleep;
 mod slot_order;
 mod slots;
 mod start_rules;
+pub(crate) mod stop_budget;
 pub(crate) mod stop_timeout;
 mod update;
+pub mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,7 +36,7 @@ use model::ids::IdSource;
 use model::object::{Meta, Object, Service, SlotKey, Task, TaskLoss, TaskStatus};
 use model::spec::{Life, ServiceMode, ServiceSpec, SlotOrder, TaskSpec};
 use model::task_state::{DesiredState, TaskState};
-use model::{ServiceId, TaskId, Timestamp, template};
+use model::{Level, ServiceId, TaskId, Timestamp, template};
 
 pub(crate) use begun::has_reached_all_slots;
 pub(crate) use kept_files::only_restarts;
@@ -42,6 +47,7 @@ pub(crate) use route_handover::RouteTakers;
 pub(crate) use start_rules::{lost_restart, names_other_restart};
 pub(crate) use update::{drop_prepared, is_paused_by_failure};
 
+use self::next_spec::NextSpec;
 use crate::state::volumes;
 use crate::state::{Scratch, State, references};
 
@@ -96,35 +102,31 @@ fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp, ids: &mut dyn IdS
         reap::history(scratch, id);
         return wake.at;
     }
-    let wanted = wanted_slots(scratch, &service);
+    let mut wanted = wanted_slots(scratch, &service);
     let are_closed = close_slots(scratch, &service, &wanted);
     // The end of the handover changes the waiting tasks, so the service is reconciled again.
     if are_closed && !is_shut_out && scratch.has_room(id) {
-        update::drive(scratch, id, &wanted, now, ids, &mut wake);
-    }
-    // The rollout may have changed the spec back to the earlier one.
-    let service = scratch.service(id).cloned().unwrap_or(service);
-    let mut slots = by_slot(scratch, id);
-    let leaving = leaving(scratch, id);
-    for slot in wanted {
-        if !scratch.has_room(id) {
-            break;
+        open_slots_for_rollout(scratch, &service, &wanted, now, ids, &mut wake);
+        if scratch.has_room(id) {
+            update::drive(scratch, id, &wanted, now, ids, &mut wake);
         }
-        let tasks = slots.remove(&slot).unwrap_or_default();
-        fill_slot(
-            scratch,
-            &service,
-            slot,
-            (&tasks, leaving.contains(&slot)),
-            now,
-            ids,
-            &mut wake,
-        );
     }
+    // The rollout may have changed the spec back to the earlier one, and the replicas with it.
+    let replicas = service.spec.mode.replicas();
+    let service = scratch.service(id).cloned().unwrap_or(service);
+    if service.spec.mode.replicas() != replicas {
+        wanted = wanted_slots(scratch, &service);
+        close_slots(scratch, &service, &wanted);
+    }
+    let leaving = leaving(scratch, id);
+    fill_slots(scratch, &service, (&wanted, &leaving), now, ids, &mut wake);
     if scratch.has_room(id) {
         moves::drive(scratch, &service, &handing_over, now, ids, &mut wake);
     }
     let slots = by_slot(scratch, id);
+    for task in slots.values().flatten() {
+        wake.at_some(port_wait::ends_at(scratch, &service, task, now));
+    }
     start_prepared(scratch, &service, slots, &leaving, now, &mut wake);
     if let Some(at) = route_handover::drive(scratch, id, now) {
         wake.at(at);
@@ -153,6 +155,10 @@ pub(crate) struct Wake {
 impl Wake {
     pub(crate) fn at(&mut self, time: Timestamp) {
         self.at = Some(self.at.map_or(time, |t| t.min(time)));
+    }
+
+    fn at_some(&mut self, time: Option<Timestamp>) {
+        self.at = self.at.into_iter().chain(time).min();
     }
 }
 
@@ -213,6 +219,7 @@ pub(crate) fn wanted_slots(state: &State, service: &Service) -> Vec<SlotKey> {
 fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) -> bool {
     let replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
     let wanted: BTreeSet<SlotKey> = wanted.iter().copied().collect();
+    let mut closed = 0;
     for (slot, tasks) in by_slot(scratch, service.id).into_iter().rev() {
         if wanted.contains(&slot) || !scratch.has_room(service.id) {
             continue;
@@ -225,6 +232,7 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) -> 
         {
             return false;
         }
+        closed += 1;
         // A global service keeps its task on a paused node. Tasks that ended on a removed node are history.
         // While a slot keeps a live task, a rollout would create the waiting successor again.
         let is_open = tasks.iter().any(|t| t.is_live() && node::keeps(scratch, t));
@@ -241,13 +249,70 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) -> 
             }
         }
     }
+    if replicated && closed > 0 && scratch.has_room(service.id) {
+        even_out::after_scaling_down(scratch, service, closed);
+    }
     true
+}
+
+/// Fills the new slots before an active rollout takes its step. So they are its first group, and no task stops for an unproven spec.
+fn open_slots_for_rollout(
+    scratch: &mut Scratch,
+    service: &Service,
+    wanted: &[SlotKey],
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+    wake: &mut Wake,
+) {
+    if !service.update.as_ref().is_some_and(|u| u.state.is_active()) {
+        return;
+    }
+    let open = by_slot(scratch, service.id);
+    let new = Vec::from_iter(wanted.iter().copied().filter(|slot| !open.contains_key(slot)));
+    // A rollout that has nothing to replace ends at once.
+    if !new.is_empty() && new.len() < wanted.len() {
+        fill_slots(
+            scratch,
+            service,
+            (&new, &leaving(scratch, service.id)),
+            now,
+            ids,
+            wake,
+        );
+    }
+}
+
+fn fill_slots(
+    scratch: &mut Scratch,
+    service: &Service,
+    (wanted, leaving): (&[SlotKey], &BTreeSet<SlotKey>),
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+    wake: &mut Wake,
+) {
+    let mut slots = by_slot(scratch, service.id);
+    let mut specs = NextSpec::of(scratch, service);
+    for slot in wanted {
+        if !scratch.has_room(service.id) {
+            break;
+        }
+        let tasks = slots.remove(slot).unwrap_or_default();
+        fill_slot(
+            scratch,
+            (service, &mut specs),
+            *slot,
+            (&tasks, leaving.contains(slot)),
+            now,
+            ids,
+            wake,
+        );
+    }
 }
 
 /// Creates a task for a slot without a live task, if the restart policy allows it.
 fn fill_slot(
     scratch: &mut Scratch,
-    service: &Service,
+    (service, specs): (&Service, &mut NextSpec<'_>),
     slot: SlotKey,
     (tasks, leaving): (&SlotTasks, bool),
     now: Timestamp,
@@ -272,7 +337,9 @@ fn fill_slot(
         Restart::NotBefore(_) => now,
     };
     let last = update::task_to_continue(scratch, service, tasks);
-    let (spec, version) = update::spec_for_slot(scratch, service, last);
+    let Some((spec, version)) = specs.take(scratch, slot, last) else {
+        return;
+    };
     let busy = leaving || tasks.iter().any(|t| may_have_process(scratch, t));
     if run_at > now {
         wake.at(run_at);
@@ -283,7 +350,7 @@ fn fill_slot(
     } else {
         DesiredState::Running
     };
-    make_task(
+    let id = make_task(
         scratch,
         service,
         (slot, 0),
@@ -293,6 +360,9 @@ fn fill_slot(
         now,
         ids,
     );
+    if last.is_some_and(ended_by_itself) && scratch.level() >= Level::STOP_BUDGET {
+        scratch.edit_task(id, |t| t.missing_since = stop_budget::missing_since(tasks));
+    }
 }
 
 /// Changes the desired state of ended tasks to Shutdown. `service ps` uses this to tell them from the tasks that
@@ -426,7 +496,9 @@ fn start_prepared(
         } else {
             now
         };
+        let released_at = (scratch.level() >= Level::STOP_BUDGET).then_some(now);
         scratch.edit_task(waiting.id, |t| {
+            t.missing_since = t.missing_since.or(released_at);
             (t.desired, t.files_from, t.run_at) = (DesiredState::Running, files_from, run_at)
         });
     }

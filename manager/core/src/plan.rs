@@ -370,7 +370,7 @@ fn attempt(
             && unregistered.nodes.is_empty()
             && !scratch.unplaced().any(|t| t.spec.priority > 0)
         {
-            services.extend(orchestrate::rebalance_on_join::mark_moves(&mut scratch));
+            services.extend(orchestrate::even_out::mark_moves(&mut scratch));
         }
         if services.is_empty() {
             break;

@@ -13,6 +13,7 @@ pub(crate) mod rebalance;
 pub(crate) mod spread;
 mod succession;
 pub(crate) mod survey;
+pub(crate) mod writers;
 
 pub use model::constraint;
 
@@ -52,6 +53,7 @@ pub(crate) fn schedule(
     let mut room = preempt::Preemptions::default();
     let mut pending = pending(open);
     let mut held = quota::held_back(scratch, &pending);
+    held.append(&mut writers::held_back(scratch, &pending));
     pending.retain(|task| {
         let Some(why) = held.remove(&task.id) else {
             return true;

@@ -54,6 +54,10 @@ pub struct Service {
     pub started_at: Option<Timestamp>,
     /// Number of the spec that a user's last restart has made. Its first tasks take over the files of those that they replace.
     pub restart_version: Option<u64>,
+    /// Number of the spec whose rollout may stop tasks although others are missing.
+    pub unbudgeted_version: Option<u64>,
+    /// Whether the last update also raised the number of replicas, and no scaling has followed. See [`Service::is_growing`].
+    pub has_added_replicas: bool,
     /// The `-t` of the last command that has stopped the service or replaced its tasks.
     pub stop_timeout: Option<StopTimeout>,
     /// Whether no deploy needs to announce that unhealthy containers keep running. Releases before level 7 replaced them.
@@ -147,6 +151,8 @@ impl Service {
             is_stopped: false,
             started_at: None,
             restart_version: None,
+            unbudgeted_version: None,
+            has_added_replicas: false,
             stop_timeout: None,
             is_health_rule_known: false,
             route_handovers: Vec::new(),
@@ -239,6 +245,24 @@ impl Service {
     pub fn is_between_specs(&self) -> bool {
         (self.update.as_ref())
             .is_some_and(|u| !matches!(u.state, UpdateState::Completed | UpdateState::RollbackCompleted))
+    }
+
+    /// Whether the incomplete update has brought further replicas. They never run the earlier spec.
+    pub fn is_growing(&self) -> bool {
+        self.has_added_replicas && self.is_between_specs()
+    }
+
+    /// Whether a user lets the rollout of the present spec stop tasks although others are missing.
+    pub fn ignores_budget(&self) -> bool {
+        self.unbudgeted_version == Some(self.spec_version)
+    }
+
+    /// Whether an active rollback is taking back the spec of a task.
+    pub fn takes_back(&self, task: &Task) -> bool {
+        self.update
+            .as_ref()
+            .is_some_and(|u| u.state == UpdateState::RollbackStarted)
+            && !self.is_current(task)
     }
 
     /// Whether the rollout waits for a user. A new one would spread a spec that has failed, or that waits for a promotion.
@@ -437,13 +461,15 @@ pub struct UpdateStatus {
     pub last_slot_at: Option<Timestamp>,
     /// Whether an operator promoted the canaries, so that the other slots may change, too.
     pub promoted: bool,
-    /// Whether the rollout is paused because a new task did not run before its deadline.
+    /// Whether the rollout is paused because a new task did not run, or an old one could not stop, before the deadline.
     pub timed_out: bool,
-    /// Whether the rollout has not begun yet because it waits for a dependency of the service. Managers set this field
+    /// Whether the rollout waits for a dependency of the service, or for a missing task. Managers set this field
     /// only in responses to clients, and never store it.
     pub waiting: bool,
     /// The verdict of the cluster about the canaries, with its evidence; empty: there is none. The rollback after an abort has it, too.
     pub verdict: String,
+    /// Why the rollout waits no more for new tasks to listen on their ports; empty: it waits.
+    pub port_warning: String,
 }
 
 impl UpdateStatus {
@@ -468,6 +494,7 @@ impl UpdateStatus {
             timed_out: false,
             waiting: false,
             verdict: String::new(),
+            port_warning: String::new(),
         }
     }
 }

@@ -56,6 +56,9 @@ pub struct Task {
     pub crashed_at: Option<Timestamp>,
     /// Time when the managers learned that the task ended, by the clock of the log. The clock of the node may be wrong.
     pub ended_at: Option<Timestamp>,
+    /// The time from which the slot counts as missing: the end of this task's wait, or for a restart the first failure in a row. The
+    /// history is too short to tell.
+    pub missing_since: Option<Timestamp>,
     /// Index of the log entry that created the task. Each new task of a slot has a higher number, so that external
     /// storage can refuse writes of a replaced task. The container finds the number in `RSWARM_FENCE`.
     pub fence: u64,
@@ -119,6 +122,7 @@ impl Default for Task {
             unready_at: None,
             crashed_at: None,
             ended_at: None,
+            missing_since: None,
             fence: 0,
             addresses: Vec::new(),
             host_ports: Vec::new(),
@@ -266,6 +270,11 @@ impl Task {
     /// Whether the task is live and not lost with its node, so that its slot needs no other task.
     pub fn fills_slot(&self) -> bool {
         self.is_live() && self.loss == TaskLoss::None
+    }
+
+    /// Whether the scheduler has found no node for the task.
+    pub fn lacks_node(&self) -> bool {
+        self.node.is_none() && self.status.state == TaskState::Pending && !self.status.error.is_empty()
     }
 
     /// Whether the task has reached the state Running, and has not become unreachable with its node.
@@ -479,6 +488,8 @@ pub struct Listening {
     pub has_any_port: bool,
     /// Whether a health check or a readiness check says when the task serves. A check of the image counts.
     pub has_check: bool,
+    /// Whether no declared port was missing at the last look.
+    pub has_all_declared: bool,
 }
 
 impl Listening {

@@ -135,6 +135,14 @@ impl ServiceMode {
         matches!(self, Self::Global | Self::GlobalJob)
     }
 
+    /// The number of replicas; `None` for global services and jobs.
+    pub const fn replicas(&self) -> Option<u32> {
+        match *self {
+            Self::Replicated { replicas } => Some(replicas),
+            Self::Global | Self::ReplicatedJob { .. } | Self::GlobalJob => None,
+        }
+    }
+
     /// Name of the mode in flags and filters.
     pub const fn as_str(&self) -> &'static str {
         match self {

@@ -11,7 +11,7 @@ pub struct SlotRules {
     pub patient: bool,
     /// Additional tasks during a rollout, such as `2` or `25%`; empty: 0.
     pub max_surge: String,
-    /// Slots without a ready task during a rollout, such as `2` or `25%`; empty: 0.
+    /// Slots without a ready task during a rollout or a move, such as `2` or `25%`; empty: 0.
     pub max_unavailable: String,
     /// Time in which all slots of a run of a job must complete; zero: no limit.
     pub run_timeout: std::time::Duration,
@@ -43,6 +43,15 @@ impl SlotRules {
     /// Number of these slots that may lack a ready task, rounded down.
     pub fn unavailable(&self, slots: u64) -> u64 {
         Self::hundredths(&self.max_unavailable, slots).map_or(0, |n| n / 100)
+    }
+
+    /// Number of these slots that may be missing after a stop that the cluster chooses, at least 1.
+    pub fn missing_max(&self, config: &UpdateConfig, slots: u64) -> u64 {
+        match config.parallelism {
+            _ if !self.max_unavailable.is_empty() => self.unavailable(slots).max(1),
+            0 => u64::MAX,
+            some => some.into(),
+        }
     }
 
     /// The settings of a rollout of so many slots, with the order and the parallelism that these rules give.

@@ -140,6 +140,16 @@ impl Mount {
         matches!(&self.kind, MountKind::Volume { labels, .. } if labels.contains_key(IMAGE_VOLUME_LABEL))
     }
 
+    /// The name of the volume or the path of the node to which the container can write. It may contain templates.
+    pub fn written_source(&self) -> Option<&str> {
+        match &self.kind {
+            MountKind::Volume { name: source, .. } | MountKind::Bind { source, .. } => {
+                (!self.read_only && !source.is_empty()).then_some(source.as_str())
+            }
+            MountKind::Tmpfs(_) | MountKind::Scratch { .. } => None,
+        }
+    }
+
     /// Whether the container can write through this mount to files that another task may have, too.
     pub fn is_shared_and_writable(&self) -> bool {
         !self.read_only

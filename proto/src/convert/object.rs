@@ -29,7 +29,7 @@ checked_messages! {
 
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
-        is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known,
+        is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas,
         oldest_revision, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
@@ -55,7 +55,7 @@ checked_messages! {
     read { origin: need(r.made, "revision.made")?.into() };
 
     u: m::UpdateStatus, w::UpdateStatus {
-        state, message, full_message, failed_slots, total_slots, promoted, timed_out, waiting, verdict;
+        state, message, full_message, failed_slots, total_slots, promoted, timed_out, waiting, verdict, port_warning;
         started_at: started_at_ms, completed_at: completed_at_ms, last_slot_at: last_slot_at_ms
     };
 
@@ -63,7 +63,7 @@ checked_messages! {
         id, meta, service, service_name, service_labels, slot, spec, spec_version, node, desired, status, addresses,
         host_ports, fence, iteration, granted, volumes, moving, loss, was_lost, must_pass_check, keeps_files, files_from;
         run_at: run_at_ms, running_at: running_at_ms, unready_at: unready_at_ms, crashed_at: crashed_at_ms, ended_at: ended_at_ms,
-        stop_grace: stop_grace_ns
+        stop_grace: stop_grace_ns, missing_since: missing_since_ms
     }
     write { spec_of: String::new() };
 
@@ -162,6 +162,7 @@ fn write_listening(listening: &m::Listening) -> w::Listening {
         declared: listening.declared.iter().copied().map(u32::from).collect(),
         has_any_port: listening.has_any_port,
         has_check: listening.has_check,
+        has_all_declared: listening.has_all_declared,
     }
 }
 
@@ -172,6 +173,7 @@ fn read_listening(listening: w::Listening) -> m::Listening {
         declared: valid.take(m::Listening::PORTS_MAX).collect(),
         has_any_port: listening.has_any_port,
         has_check: listening.has_check,
+        has_all_declared: listening.has_all_declared,
     }
 }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use model::object::{Object, Service, SlotKey, Task, UpdateState};
+use model::task_state::DesiredState;
 
 use super::Seen;
 use crate::sim::log::Source;
@@ -33,10 +34,11 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
             .map(|t| t.slot)
             .collect();
         let spreads = !had.contains(&task.slot);
-        let stands = matches!(
-            update.state,
-            UpdateState::Paused | UpdateState::RollbackPaused | UpdateState::Canary
-        );
+        let is_new =
+            !(seen.before.tasks_of_slot(service.id, task.slot)).any(|t| t.desired != DesiredState::Remove);
+        // A new slot never gets the version that a rollback has taken back.
+        let stands = matches!(update.state, UpdateState::Paused | UpdateState::Canary)
+            || (update.state == UpdateState::RollbackPaused && !is_new);
         if stands && spreads && is_same_rollout(seen, service) {
             return Err(format!(
                 "task {} got the new spec, although the rollout is paused or waits for its promotion",
@@ -56,7 +58,6 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
                 .as_ref()
                 .is_some_and(|u| u.state == UpdateState::Completed)
         });
-        let is_new = !(seen.before.tasks_of_service(service.id)).any(|t| t.slot == task.slot);
         if asks && spreads && after.len() > most && is_same_rollout(seen, service) && !(is_over && is_new) {
             return Err(format!(
                 "{} slots of service {} have the new spec, but only {most} canaries are allowed",

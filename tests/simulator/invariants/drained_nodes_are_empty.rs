@@ -1,12 +1,12 @@
 //! When the leader has no more changes to plan, a connected node has no task that must leave the node. There is one
-//! exception: a task may stay until its replacement or the other ordered members are ready, or its volumes are copied,
+//! exception: a task may stay until its replacement or enough other tasks are ready, or its volumes are copied,
 //! as long as no deadline has passed (I27, D18).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use manager_core::State;
-use model::object::{Availability, Node, NodeState, SlotKey, Task};
+use model::object::{Availability, Listening, Node, NodeState, SlotKey, Task};
 use model::spec::{ServiceMode, UpdateOrder};
 use model::task_state::{DesiredState, TaskState};
 
@@ -45,7 +45,8 @@ fn hands_over(state: &State, node: &Node, task: &Task) -> bool {
     let has_data = |name: &str| state.volume(name).is_some_and(|volume| volume.may_have_data);
     let follows_data = task.volumes.iter().any(|claim| has_data(&claim.name))
         && node.spec.availability == Availability::Drain;
-    let is_needed = super::members_take_turns::needs_all_others(state, service);
+    let is_needed = crate::sim::operator::stops_first(&service.spec, &task.spec)
+        && super::members_take_turns::needs_all_others(state, service);
     may_wait && (follows_data || replicated && serves && (rolls || is_needed || is_busy(state, task)))
 }
 
@@ -62,11 +63,12 @@ fn is_busy(state: &State, task: &Task) -> bool {
             TaskState::Failed | TaskState::Rejected | TaskState::Complete
         )
     };
+    let is_deaf = |t: &Task| Listening::of(t).is_some_and(|ports| ports.declared.is_empty());
     slots.values().any(|tasks| {
         let live = tasks.iter().filter(|t| t.is_live()).count();
         let newest = tasks
             .iter()
             .max_by_key(|t| (t.meta.created_at, t.desired.is_live(), t.id));
-        newest.is_some_and(|t| (live > 1 && !t.is_ready()) || (live > 0 && failed(t)))
+        newest.is_some_and(|t| (live > 1 && (!t.is_ready() || is_deaf(t))) || (live > 0 && failed(t)))
     })
 }

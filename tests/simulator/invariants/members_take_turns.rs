@@ -65,9 +65,9 @@ pub(super) fn check_plan(state: &State, txn: &Txn) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether a service is ordered, and no further member may stop.
+/// Whether no further task of a service may stop.
 pub(super) fn needs_all_others(state: &State, service: &Service) -> bool {
-    service.spec.slots.is_ordered() && away(state, service).len() >= allowed(service)
+    (1..=away(state, service).len()).contains(&allowed(service))
 }
 
 /// Number of members that may be away. The simulation gives updates and rollbacks the same limit, and no percentage.

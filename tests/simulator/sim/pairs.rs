@@ -51,7 +51,7 @@ pub fn run(pair: Pair) -> (Report, u32) {
         run.user.create(&mut run.cluster, pair.speed)?;
         run.wait(u32::MAX)?;
         if [pair.first, pair.second].contains(&Operation::Rollback) {
-            run.user.begin(&mut run.cluster, Operation::Update)?;
+            run.user.prepare_rollback(&mut run.cluster)?;
             run.wait(u32::MAX)?;
         }
         run.user.begin(&mut run.cluster, pair.first)?;

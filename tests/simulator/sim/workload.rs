@@ -230,6 +230,7 @@ impl Cluster {
             Steer::Resume => "rollouts resumed",
             Steer::Promote => "rollouts promoted",
             Steer::Abort => "rollouts aborted",
+            Steer::IgnoreBudget => "budgets ignored",
         };
         let made = admit::steer_rollout(&self.state, &service.spec.name, None, steer, now);
         self.ask(kind, made)

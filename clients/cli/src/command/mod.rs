@@ -2,6 +2,7 @@
 
 pub(crate) mod audit;
 mod auth;
+mod budget;
 pub(crate) mod build;
 pub(crate) mod check_flags;
 mod compose;

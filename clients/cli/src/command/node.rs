@@ -25,6 +25,10 @@ use crate::pretty;
 use crate::progress::TIMED_OUT;
 use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
+/// Interval between the questions why tasks stay on a drained node.
+const WHY_INTERVAL: Duration = Duration::from_secs(5);
+/// Maximum number of services in one round of these questions.
+const WHY_SERVICES_MAX: usize = 10;
 /// Interval between checks of a drained node.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -86,8 +90,10 @@ pub(crate) enum Command {
     /// Move the tasks of a node to other nodes
     #[command(after_help = "\
 With start-first, a task that is ready keeps running until its replacement is ready on another node. The update parallelism of a service \
-limits how many of its tasks move at the same time. Tasks that are not ready are stopped at once, as are tasks of services with \
---on-disconnect stop-after, which must never run twice.
+limits how many of its tasks move at the same time. Tasks that are not ready are stopped at once.
+
+Some tasks must not run twice, and stop first: for example those with a writable mount or with --on-disconnect stop-after, and the only \
+task of a service without ports. They wait while too many other tasks of their service are missing.
 
 A volume of a service moves with its tasks. They run on while its files are copied, and stop for the last changes.
 
@@ -204,7 +210,7 @@ async fn drain(
 async fn wait_until_empty(client: &Client, node: &Node, timeout: Option<Duration>) -> Result<bool, Fail> {
     let began = Instant::now();
     let host = &node.description.hostname;
-    let mut last = String::new();
+    let (mut last, mut asked_at, mut told) = (String::new(), began, Vec::new());
     let mut moves = volume::drain::DrainedVolumes::new(node.id);
     loop {
         let tasks = client.list(Kind::Task, &[format!("node={}", node.id)]).await?;
@@ -218,6 +224,13 @@ async fn wait_until_empty(client: &Client, node: &Node, timeout: Option<Duration
             moves.suspend(|| render::progress(&format!("{host}: {text} left")));
             last.clone_from(&text);
         }
+        if asked_at.elapsed() >= WHY_INTERVAL {
+            let waits = waits_of(client, &left).await;
+            for why in waits.iter().filter(|why| !told.contains(*why)) {
+                moves.suspend(|| render::progress(why));
+            }
+            (asked_at, told) = (Instant::now(), waits);
+        }
         if let Some(limit) = timeout.filter(|limit| began.elapsed() > *limit) {
             let limit = format_duration(limit);
             drop(moves);
@@ -228,13 +241,28 @@ async fn wait_until_empty(client: &Client, node: &Node, timeout: Option<Duration
                 return Ok(false);
             }
             render::progress(&format!(
-                "{host} is drained, but {text} still run there after {limit}: rswarm service why SERVICE says what no other node can take, \
+                "{host} is drained, but {text} still run there after {limit}: rswarm service why SERVICE says why, \
                  and rswarm node drain --deadline ends the wait for it"
             ));
             return Ok(false);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// The lines of `service why` that concern whole services. A removed service has none.
+async fn waits_of(client: &Client, left: &BTreeMap<String, usize>) -> Vec<String> {
+    let mut waits = Vec::new();
+    for name in left.keys().take(WHY_SERVICES_MAX) {
+        let request = proto::control::GetRequest {
+            kind: Kind::Service.into(),
+            reference: name.clone(),
+        };
+        let reply = client.control().service_why(request).await;
+        let lines = reply.into_iter().flat_map(|reply| reply.into_inner().tasks);
+        waits.extend(lines.filter(|line| line.name == *name).map(|line| line.message));
+    }
+    waits
 }
 
 /// Returns the number of unfinished tasks of each service on a node.
@@ -268,15 +296,8 @@ async fn describe_left(client: &Client, left: &BTreeMap<String, usize>) -> Resul
             service.spec.name == name && active
         })
     };
-    let is_ordered = |name: &str| {
-        services.iter().any(
-            |object| matches!(object, Object::Service(s) if s.spec.name == name && s.spec.slots.is_ordered()),
-        )
-    };
     let each = left.iter().map(|(name, n)| {
-        if is_ordered(name) {
-            format!("{name} {n}, which moves only while its other members are ready: see `rswarm service why {name}`")
-        } else if is_updated(name) {
+        if is_updated(name) {
             format!("{name} {n}, which is being updated and moves with that")
         } else {
             format!("{name} {n}")

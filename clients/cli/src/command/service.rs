@@ -14,6 +14,7 @@ use proto::types::Kind;
 use serde_json::json;
 
 use crate::client::{Client, Fail};
+use crate::command::budget::BudgetFlag;
 use crate::command::remove::remove_each;
 use crate::command::service_changes::{UpdateArgs, from_update};
 use crate::command::service_flags::{CreateArgs, Wait, from_create};
@@ -65,6 +66,8 @@ pub(crate) enum Command {
         /// Return to this revision, by its number in `rswarm service history` [default: the previous one]
         #[arg(long, value_name = "REVISION")]
         to: Option<u64>,
+        #[command(flatten)]
+        budget: BudgetFlag,
         /// Service to roll back, by name or ID
         service: String,
     },
@@ -75,7 +78,7 @@ pub(crate) enum Command {
         /// Service whose rollout the command pauses, by name or ID
         service: String,
     },
-    /// Resume a rollout that was paused by an operator or by failures
+    /// Resume a rollout that was paused by an operator, by failures or by a missing task
     Resume(SteerArgs),
     /// Update the remaining tasks of a service after its canary tasks
     Promote(SteerArgs),
@@ -206,8 +209,9 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
         Command::Update(args) => {
             let old = get(client, &args.service).await?;
             if args.rollback {
-                return roll_back(client, &args.service, None, &args.spec.wait).await;
+                return roll_back(client, &args.service, None, args.budget, &args.spec.wait).await;
             }
+            args.budget.check(client).await?;
             let mut new = from_update(&args, &old.spec)?;
             client.check_managers_know(&new).await?;
             let resolve = !args.spec.no_resolve_image;
@@ -256,6 +260,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .warnings
                 .iter()
                 .for_each(|w| render::progress(&format!("Warning: {w}")));
+            args.budget.apply(client, &args.service).await?;
             render::line(&args.service);
             return wait_for_service(client, &args.service, last_rollout(&old), &args.spec.wait).await;
         }
@@ -307,22 +312,27 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             return Ok(worst);
         }
         Command::Why(args) => why(client, &args).await?,
-        Command::Rollback { wait, to, service } => return roll_back(client, &service, to, &wait).await,
+        Command::Rollback {
+            wait,
+            to,
+            budget,
+            service,
+        } => return roll_back(client, &service, to, budget, &wait).await,
         Command::History(args) => revisions::history(client, &args).await?,
         Command::Diff(args) => return revisions::diff(client, &args).await,
         Command::Pause { service } => {
-            steer(client, &service, Steer::Pause).await?;
+            steer(client, &service, Steer::Pause, BudgetFlag::default()).await?;
         }
         Command::Resume(args) => {
-            let known = steer(client, &args.service, Steer::Resume).await?;
+            let known = steer(client, &args.service, Steer::Resume, args.budget).await?;
             return wait_for_service(client, &args.service, known, &args.wait).await;
         }
         Command::Promote(args) => {
-            let known = steer(client, &args.service, Steer::Promote).await?;
+            let known = steer(client, &args.service, Steer::Promote, args.budget).await?;
             return wait_for_service(client, &args.service, known, &args.wait).await;
         }
         Command::Abort(args) => {
-            let known = steer(client, &args.service, Steer::Abort).await?;
+            let known = steer(client, &args.service, Steer::Abort, args.budget).await?;
             return rollback_exit_code(wait_for_service(client, &args.service, known, &args.wait).await?);
         }
         Command::Run { wait, service } => {
@@ -354,21 +364,34 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
 pub(crate) struct SteerArgs {
     #[command(flatten)]
     wait: Wait,
+    #[command(flatten)]
+    budget: BudgetFlag,
     /// Service whose rollout this is, by name or ID
     service: String,
 }
 
-async fn steer(client: &Client, service: &str, steer: Steer) -> Result<Option<Timestamp>, Fail> {
-    let known = last_rollout(&*get(client, service).await?);
-    let request = SteerRolloutRequest {
-        reference: service.into(),
-        version: 0,
-        steer: steer.into(),
-    };
-    let reply = client.control().steer_rollout(request).await?;
-    reply.get_ref().warnings.iter().for_each(|w| render::warn(w));
+async fn steer(
+    client: &Client,
+    service: &str,
+    steer: Steer,
+    budget: BudgetFlag,
+) -> Result<Option<Timestamp>, Fail> {
+    budget.check(client).await?;
+    let found = get(client, service).await?;
+    // A rollout that waits for the budget is not paused before its deadline.
+    let is_active = found.update.as_ref().is_some_and(|u| u.state.is_active());
+    if !(budget.ignore_budget && steer == Steer::Resume && is_active) {
+        let request = SteerRolloutRequest {
+            reference: service.into(),
+            version: 0,
+            steer: steer.into(),
+        };
+        let reply = client.control().steer_rollout(request).await?;
+        reply.get_ref().warnings.iter().for_each(|w| render::warn(w));
+    }
+    budget.apply(client, service).await?;
     render::line(service);
-    Ok(known)
+    Ok(last_rollout(&found))
 }
 
 /// Options of `service why`.
@@ -467,7 +490,14 @@ async fn rebalance(client: &Client, service: String, parallelism: u32, dry_run: 
     Ok(())
 }
 
-async fn roll_back(client: &Client, service: &str, to: Option<u64>, wait: &Wait) -> Result<u8, Fail> {
+async fn roll_back(
+    client: &Client,
+    service: &str,
+    to: Option<u64>,
+    budget: BudgetFlag,
+    wait: &Wait,
+) -> Result<u8, Fail> {
+    budget.check(client).await?;
     if to == Some(0) {
         return Err(Fail::new(format!(
             "there is no revision 0: `rswarm service history {service}` shows those there are"
@@ -483,6 +513,7 @@ async fn roll_back(client: &Client, service: &str, to: Option<u64>, wait: &Wait)
         })
         .await?;
     reply.get_ref().warnings.iter().for_each(|w| render::warn(w));
+    budget.apply(client, service).await?;
     render::line(service);
     rollback_exit_code(wait_for_service(client, service, known, wait).await?)
 }

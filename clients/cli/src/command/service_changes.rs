@@ -9,6 +9,7 @@ use model::spec::{
 
 use crate::caller::Caller;
 use crate::client::Fail;
+use crate::command::budget::BudgetFlag;
 use crate::command::given::set;
 use crate::command::network::pairs;
 use crate::command::service_access::AccessChanges;
@@ -176,6 +177,8 @@ pub(crate) struct UpdateArgs {
     /// Return to the configuration before the last update; other options are ignored
     #[arg(long)]
     pub(super) rollback: bool,
+    #[command(flatten)]
+    pub(crate) budget: BudgetFlag,
     #[command(flatten)]
     pub(super) spec: SpecArgs,
     /// Service to update, by name or ID

@@ -86,7 +86,8 @@ impl Followed {
 
     pub(super) fn put_service(&mut self, mut service: Service, target: &Target<'_>) {
         let state = service.update.as_ref().map(|u| u.state);
-        let is_on_trial = state == Some(UpdateState::Canary) && service.is_judged();
+        // Added replicas wait for the promotion, so the command cannot wait for them.
+        let is_on_trial = state == Some(UpdateState::Canary) && (service.is_judged() || service.is_growing());
         self.follows |= state.is_some_and(UpdateState::is_active)
             || is_on_trial
             || last_rollout(&service) != target.known;
@@ -174,6 +175,13 @@ impl Followed {
         let address = LoginAddress::parse(&self.service.login_moves.first()?.url)?;
         let (running, wanted) = self.count();
         (running == wanted && !self.service.is_between_specs()).then_some(address.service)
+    }
+
+    /// Whether the command's rollout has ended without the replicas that fit on no node.
+    pub(super) fn lacks_node_after_rollout(&self) -> bool {
+        self.service.update.is_some()
+            && !self.service.is_between_specs()
+            && self.tasks.values().any(|t| t.is_live() && t.lacks_node())
     }
 
     /// Counts failures from zero again, because their cause may have gone.
@@ -379,6 +387,9 @@ impl Followed {
         if running != wanted {
             return self.busy_or_unhealthy();
         }
+        if self.has_begun_move() {
+            return Standing::Busy;
+        }
         if let Some(standing) = self.standing_of_routes() {
             return standing;
         }
@@ -407,6 +418,13 @@ impl Followed {
             return Standing::Ended(self.converged());
         }
         Standing::Running
+    }
+
+    /// Whether a task is being evened out, and its successor has a node.
+    fn has_begun_move(&self) -> bool {
+        let placed = || self.tasks.values().filter(|t| t.is_live() && t.node.is_some());
+        let moving = BTreeSet::from_iter(placed().filter(|t| t.moving > 0).map(|t| t.slot));
+        placed().any(|t| t.moving == 0 && moving.contains(&t.slot))
     }
 
     /// The standing of a service that lacks ready tasks. Nothing replaces an unhealthy task of Compose, so the wait ends with it.

@@ -52,6 +52,7 @@ struct Entry<'a> {
     /// The exit code, once the service has a result.
     code: Option<u8>,
     has_warned_of_check: bool,
+    has_warned_of_ports: bool,
 }
 
 /// The services of one command.
@@ -169,6 +170,7 @@ impl<'a> Waiting<'a> {
                     stable_at: None,
                     code: None,
                     has_warned_of_check: false,
+                    has_warned_of_ports: false,
                 });
                 entry.followed.put_service((*service).clone(), target);
                 Some(id)
@@ -213,6 +215,12 @@ impl<'a> Waiting<'a> {
             entry.has_warned_of_check = true;
             self.output
                 .warn(&client::status::missing_check(entry.followed.name()));
+        }
+        if let Some(update) = &entry.followed.service.update
+            && !update.port_warning.is_empty()
+            && !std::mem::replace(&mut entry.has_warned_of_ports, true)
+        {
+            self.output.warn(&format!("Warning: {}", update.port_warning));
         }
         // A task that fails later than its monitoring period has converged once. Other services may still wait for its end.
         if entry.code == Some(0) && self.on_crashes != OnCrashes::KeepWaiting && entry.followed.is_crashing()
@@ -367,11 +375,12 @@ impl<'a> Waiting<'a> {
         followed.service.update.is_none() && (followed.takes_routes() || is_login())
     }
 
-    /// The longest progress deadline, if every open service takes over routes or waits for a login.
+    /// The longest progress deadline, if every open service takes over routes, waits for a login, or lacks a node after its rollout.
     pub(super) fn takeover_patience(&self) -> Option<Duration> {
         let deadlines = self.open().map(|f| {
             let deadline = f.service.spec.update.progress_deadline;
-            let has_no_rollout = self.takes_over(f) || f.awaited_login().is_some();
+            let has_no_rollout =
+                self.takes_over(f) || f.awaited_login().is_some() || f.lacks_node_after_rollout();
             (has_no_rollout && !f.waits() && !deadline.is_zero()).then_some(deadline)
         });
         deadlines.collect::<Option<Vec<_>>>()?.into_iter().max()

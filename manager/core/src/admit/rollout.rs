@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use model::Timestamp;
 use model::object::{Key, Service, UpdateState, UpdateStatus};
+use model::{Level, Timestamp};
 
 use super::service::{named, resolve};
-use super::{Admitted, Refusal, dependencies};
+use super::{Admitted, Refusal, dependencies, level};
 use crate::allocate;
 use crate::orchestrate::{drop_prepared, revision};
 use crate::state::{Scratch, State};
@@ -23,6 +23,8 @@ pub enum Steer {
     Promote,
     /// End the rollout, and return to the spec from before it.
     Abort,
+    /// Let the rollout stop tasks although others are missing. It goes on if such a wait has paused it.
+    IgnoreBudget,
 }
 
 impl Steer {
@@ -33,6 +35,7 @@ impl Steer {
             Self::Resume => "resume",
             Self::Promote => "promote",
             Self::Abort => "abort",
+            Self::IgnoreBudget => "resume --ignore-budget",
         }
     }
 }
@@ -130,9 +133,25 @@ pub fn steer_rollout(
         )))
     };
     let Some(status) = service.update.as_ref().filter(|_| service.is_between_specs()) else {
+        // The rollout may have ended since the deploy that asks for this.
+        if steer == Steer::IgnoreBudget {
+            return Ok(Admitted::new(Scratch::new(state), vec![Key::Service(service.id)]));
+        }
         return no("no rollout is in progress");
     };
+    let mut scratch = Scratch::new(state);
+    if steer == Steer::IgnoreBudget {
+        level::require(state, Level::STOP_BUDGET, "--ignore-budget", "lose it")?;
+        scratch.edit_service(service.id, |s| s.unbudgeted_version = Some(s.spec_version));
+    }
+    let was_held = status.timed_out && status.failed_slots.is_empty();
+    let steer = if steer == Steer::IgnoreBudget && was_held {
+        Steer::Resume
+    } else {
+        steer
+    };
     let changed = match (steer, status.state) {
+        (Steer::IgnoreBudget, _) => status.clone(),
         (Steer::Abort, UpdateState::RollbackStarted | UpdateState::RollbackPaused) => {
             return no("a rollback is in progress already");
         }
@@ -178,7 +197,6 @@ pub fn steer_rollout(
         }
         (Steer::Promote, _) => return no("no canaries wait for a promotion"),
     };
-    let mut scratch = Scratch::new(state);
     if steer == Steer::Pause {
         drop_prepared(&mut scratch, service);
     }

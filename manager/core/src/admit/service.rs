@@ -340,6 +340,7 @@ pub(super) fn change(
             ));
         }
         scratch.edit_service(id, |s| {
+            s.has_added_replicas &= s.spec.mode == spec.mode;
             s.spec = Arc::new(spec);
             s.repeated_version = 0;
         });
@@ -439,7 +440,7 @@ pub fn scale_services(state: &State, scales: &[(String, u32)]) -> Result<Admitte
         scratch.edit_service(id, |s| {
             s.spec = Arc::new(spec);
             s.repeated_version = 0;
-            s.is_asleep = false;
+            (s.is_asleep, s.has_added_replicas) = (false, false);
         });
         if let Some(scaled) = scratch.service(id).filter(|_| *replicas > 1) {
             mounts::warn(&scratch, &scaled.spec, &mut warnings);

@@ -206,6 +206,8 @@ pub(super) fn exact_command(path: &str, versions: &[Option<Object>; 2]) -> Optio
             let (was, is) = (old.update.as_ref()?, new.update.as_ref()?);
             Some(if old.spec_version != new.spec_version {
                 "service abort"
+            } else if old.unbudgeted_version != new.unbudgeted_version {
+                "service resume --ignore-budget"
             } else if matches!(is.state, UpdateState::Paused | UpdateState::RollbackPaused) {
                 "service pause"
             } else if is.promoted && !was.promoted {

@@ -1,5 +1,5 @@
 //! Handles tasks that must leave their nodes. A task that serves clients leaves when the task that replaces it is
-//! ready; any other task stops at once.
+//! ready; any other task stops as soon as the budget allows it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,10 +11,11 @@ use model::task_state::DesiredState;
 use model::{NodeId, TaskId, Timestamp};
 
 use super::node::waits_for_daemon;
+use super::stop_budget::StopBudget;
 use super::{Wake, lost, make_task};
 use crate::schedule::constraint;
 use crate::state::volumes;
-use crate::state::{Scratch, State, members};
+use crate::state::{Scratch, State};
 
 /// Stops the tasks of a service whose volumes are being handed over. Each slot gets a successor with the spec that it ran, whatever its
 /// restart policy and its history say, unless its task must not repeat. Returns whether any task has to wait for a handover.
@@ -58,7 +59,11 @@ pub(super) fn for_handover(
             .max_by_key(rank)
             .filter(|last| staying.is_empty() && !lost::must_not_repeat(last))
         {
-            let spec = (last.spec.clone(), last.spec_version);
+            let spec = if service.takes_back(last) {
+                (scratch.parts_of(&service.spec).0, service.spec_version)
+            } else {
+                (last.spec.clone(), last.spec_version)
+            };
             make_task(
                 scratch,
                 service,
@@ -83,11 +88,11 @@ pub(super) fn enforce(
     wake: &mut Wake,
 ) -> BTreeSet<TaskId> {
     let mut handing_over = BTreeSet::new();
-    let mut guard = members::MemberGuard::default();
+    let mut budget = StopBudget::for_move(service, now);
     for (task, reason, rule) in leaving(scratch, service) {
         let over = rule.deadline_at.is_some_and(|at| at <= now);
         let may_stay = rule.order == UpdateOrder::StartFirst && !over;
-        if may_stay && (leaves_with_its_data(scratch, &task) || guard.holds(scratch, &task)) {
+        if may_stay && leaves_with_its_data(scratch, &task) {
             rule.deadline_at.iter().for_each(|at| wake.at(*at));
             continue;
         }
@@ -108,6 +113,11 @@ pub(super) fn enforce(
         }
         if !scratch.has_room(service.id) {
             break;
+        }
+        if !budget.spend(scratch, &task) && may_stay {
+            wake.at_some(rule.deadline_at);
+            wake.at_some(budget.changes_at());
+            continue;
         }
         task.node
             .iter()

@@ -69,7 +69,7 @@ fn a_drain_is_stop_first_on_request() {
 
 #[test]
 fn a_task_that_must_not_run_twice_stops_before_its_successor_starts() {
-    for (order, fewest, most) in [(UpdateOrder::StopFirst, 4, 6), (UpdateOrder::StartFirst, 6, 7)] {
+    for (order, fewest, most) in [(UpdateOrder::StopFirst, 5, 6), (UpdateOrder::StartFirst, 6, 7)] {
         let mut sim = Sim::new(3);
         let mut web = spec("a", 6);
         web.task.on_disconnect = OnDisconnect::StopAfter(Duration::from_secs(30));
@@ -183,7 +183,7 @@ fn scaling_down_and_rollouts_end_moves() {
         (
             "scaled down",
             |s| s.update(|w| w.mode = ServiceMode::Replicated { replicas: 2 }),
-            vec![2, 2],
+            vec![2, 3],
         ),
         (
             "a new image",

@@ -1,5 +1,5 @@
 //! Moves tasks to other nodes. The old task stops when the task that replaces it is ready, unless the two could write
-//! to the same files. The number of parallel moves is limited.
+//! to the same files, or do the same work twice. The number of parallel moves is limited.
 //!
 //! The tasks and their nodes show which moves are in progress, so a new leader continues these moves.
 
@@ -7,13 +7,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{Key, Service, SlotKey, Task};
-use model::task_state::DesiredState;
+use model::object::{Key, Listening, Service, SlotKey, Task};
+use model::spec::UpdateOrder;
+use model::task_state::{DesiredState, TaskState};
 use model::{TaskId, Timestamp};
 
+use super::node::waits_for_daemon;
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
-use super::{SlotTasks, Wake, by_slot, dependencies, make_task};
-use crate::state::{Scratch, members};
+use super::stop_budget::StopBudget;
+use super::{SlotTasks, Wake, by_slot, dependencies, make_task, port_wait};
+use crate::state::Scratch;
 
 /// What happens in one slot of a service while tasks move to other nodes.
 enum SlotMove {
@@ -58,19 +61,21 @@ pub(super) fn drive(
             SlotMove::Moves => busy += 1,
         }
     }
-    let mut guard = members::MemberGuard::default();
+    let mut budget = StopBudget::for_move(service, now);
     for (slot, task, most) in waiting {
-        if busy >= most
-            || guard.holds(scratch, &task)
-            || dependencies::task_is_blocked(scratch, service.id, &task.spec)
-        {
+        if busy >= most || dependencies::task_is_blocked(scratch, service.id, &task.spec) {
+            continue;
+        }
+        let leaves_first = service.spec.leaves_first(&task.spec);
+        if leaves_first && !budget.spend(scratch, &task) {
+            wake.at_some(budget.changes_at());
             continue;
         }
         task.node
             .iter()
             .for_each(|id| scratch.require_unchanged(Key::Node(*id)));
         busy += 1;
-        if service.spec.leaves_first(&task.spec) {
+        if leaves_first {
             // The slot gets its next task as any slot without one, and that task waits for the end of this one.
             scratch.edit_task(task.id, |t| {
                 t.desired = DesiredState::Shutdown;
@@ -79,17 +84,23 @@ pub(super) fn drive(
             continue;
         }
         let spec = (task.spec.clone(), task.spec_version);
-        make_task(
-            scratch,
-            service,
-            (slot, 0),
-            spec,
-            DesiredState::Running,
-            now,
-            now,
-            ids,
-        );
+        let desired = if is_only_worker(service, &task) {
+            DesiredState::Ready
+        } else {
+            DesiredState::Running
+        };
+        make_task(scratch, service, (slot, 0), spec, desired, now, now, ids);
     }
+}
+
+/// Whether a task is the only one of its service, and has no clients. A second one would gain nothing, and might repeat its work.
+fn is_only_worker(service: &Service, task: &Task) -> bool {
+    let spec = &service.spec;
+    spec.mode.replicas() == Some(1)
+        && spec.slots.applied_to(&spec.update, 1).order == UpdateOrder::StopFirst
+        && spec.endpoint.ports.is_empty()
+        && !spec.has_routes()
+        && Listening::of(task).is_some_and(|ports| !ports.has_any_port)
 }
 
 /// The time at which a move is cancelled because the new task is not ready; `None`: never, because the old task must
@@ -101,7 +112,7 @@ fn given_up_at(
     handing_over: &BTreeSet<TaskId>,
 ) -> Option<Timestamp> {
     let bound = service.spec.update.progress_deadline;
-    let may_stay = !handing_over.contains(&old.id) && !bound.is_zero();
+    let may_stay = !handing_over.contains(&old.id) && !bound.is_zero() && !new.is_ready();
     may_stay.then(|| new.unready_at.unwrap_or(new.meta.created_at) + bound)
 }
 
@@ -120,7 +131,15 @@ fn step(
         return SlotMove::Stays;
     };
     if let Some(new) = new {
-        let (goes, stays, why) = match (new.is_ready(), many(old) > 0) {
+        let mut budget = StopBudget::for_move(service, now);
+        let takes_over = if new.desired == DesiredState::Ready {
+            let is_due = new.status.state == TaskState::Ready && many(old) > 0;
+            is_due && !waits_for_daemon(scratch, old) && budget.spend(scratch, old)
+        } else {
+            port_wait::is_up(scratch, service, new, now)
+        };
+        wake.at_some(budget.changes_at());
+        let (goes, stays, why) = match (takes_over, many(old) > 0) {
             (true, _) => (old, new, "moved to another node"),
             // A rollout has left this task, which takes over when it is healthy.
             (false, must_move) if new.awaits_first_health() && !service.is_current(old) => {

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use model::object::{RevisionOrigin, Service, UpdateState, UpdateStatus};
-use model::spec::{STACK_LABEL, ServiceSpec};
-use model::{ServiceId, Timestamp};
+use model::spec::{STACK_LABEL, ServiceMode, ServiceSpec};
+use model::{Level, ServiceId, Timestamp};
 
 use crate::allocate;
 use crate::network::routes;
+use crate::schedule::writers;
 use crate::state::{Scratch, State};
 
 pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
@@ -21,13 +22,16 @@ pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
 /// Starts the rollout of a new spec. A rollback returns to the last spec that was rolled out completely. So a second
 /// change during a bad rollout does not make the bad spec the target of a rollback.
 pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
+    let can_record = scratch.level() >= Level::STOP_BUDGET;
     scratch.edit_service(id, |s| {
+        let adds_replicas = s.is_growing() || spec.mode.replicas() > s.spec.mode.replicas();
         let forward = matches!(
             s.update.as_ref().map(|u| u.state),
             Some(UpdateState::Updating | UpdateState::Paused | UpdateState::Canary)
         );
         let stays = forward && s.previous_spec.is_some();
         supersede(s, spec, made("update", now), !stays);
+        s.has_added_replicas = adds_replicas && can_record;
         s.update = Some(UpdateStatus::begun(
             UpdateState::Updating,
             now,
@@ -65,6 +69,7 @@ fn supersede(s: &mut Service, spec: ServiceSpec, made: RevisionOrigin, goes_back
     s.origin = Some(made);
     s.spec = Arc::new(spec);
     s.spec_version += 1;
+    s.has_added_replicas = false;
     // A task must show that the new spec works, before a client waits for it.
     s.is_asleep = false;
 }
@@ -103,9 +108,20 @@ pub(crate) fn drop_moved_sidecars(
     told
 }
 
+/// Gives the `spec` of a rollback no more replicas than the `earlier` one had, if a volume would get writers that no revision asks for.
+fn take_back_replicas(service: &Service, earlier: &ServiceSpec, spec: &mut ServiceSpec) -> Option<String> {
+    let volume = writers::overused(service, earlier, spec)?;
+    let replicas = spec.mode.replicas()?.min(earlier.mode.replicas()?.max(1));
+    (spec.mode, spec.autoscale) = (ServiceMode::Replicated { replicas }, earlier.autoscale.clone());
+    Some(format!(
+        "the number of replicas of service {} goes back to {replicas} too, because all of them write to {volume} in that revision",
+        spec.name
+    ))
+}
+
 /// Makes an earlier spec of the service the current one: the revision `to`, or by default the target of a rollback. The
-/// number of replicas stays (trap D5). The spec gets a new revision number, so that the history stays complete. Returns
-/// warnings, which the status of the rollback has too.
+/// number of replicas stays (trap D5), unless they would share a volume. The spec gets a new revision number, so that the history stays
+/// complete. Returns warnings, which the status of the rollback has too.
 pub(crate) fn roll_back(
     scratch: &mut Scratch,
     id: ServiceId,
@@ -144,6 +160,7 @@ pub(crate) fn roll_back(
     super::route_ports::bind_to_revision(scratch, &service, &mut spec);
     let mut warnings = routes::openings::between(&[&service.spec], &[&spec]);
     warnings.extend(drop_moved_sidecars(scratch, &service.spec, &mut spec));
+    warnings.extend(take_back_replicas(&service, earlier, &mut spec));
     for why in &warnings {
         message = format!("{message}; {why}");
     }

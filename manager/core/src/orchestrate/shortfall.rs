@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use model::job::RunState;
-use model::object::{Availability, NodeState, QuotedText, Service, SlotKey, Task};
+use model::object::{NodeState, QuotedText, Service, Task};
 use model::spec::{DependencyCondition, RestartCondition, ServiceMode};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 
 use super::restart::{Restart, ended_by_itself, is_tried_again, restart_after};
-use super::{by_slot, leave, lost, node, slot_order};
+use super::{by_slot, lost, node, slot_order, waits};
 use crate::schedule::explain::TASKS_MAX;
+use crate::state::State;
 use crate::state::volumes::{host_name, node_argument};
-use crate::state::{State, members};
 
 /// The reasons for the first [`TASKS_MAX`] slots without a ready task, each with the name of the slot. Tasks that wait
 /// for a node are left out, because the scheduler explains them.
@@ -48,73 +48,8 @@ fn worded_reasons(state: &State, service: &Service, show: fn(QuotedText) -> Stri
     let slots = by_slot(state, service.id).into_values();
     let explained =
         slots.filter_map(|tasks| Some((tasks.last()?.name(), of_slot(state, service, &tasks, show)?)));
-    let held = held_member(state, service).map(|why| (service.spec.name.clone(), why));
-    held.into_iter().chain(explained).take(TASKS_MAX).collect()
-}
-
-/// The old tasks that the running rollout of an ordered service has yet to replace, from the lowest slot.
-fn old_members<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
-    if !service.spec.slots.is_ordered() || !service.update.as_ref().is_some_and(|u| u.state.is_active()) {
-        return Vec::new();
-    }
-    state
-        .tasks_of_service(service.id)
-        .filter(|t| t.is_live() && !service.is_current(t))
-        .collect()
-}
-
-/// Why the rollout of an ordered service stops no further member; `None` if it only waits for the start of its own new task.
-pub fn rollout_waits_for_member(state: &State, service: &Service) -> Option<String> {
-    let old = old_members(state, service);
-    let spared = old
-        .iter()
-        .find(|t| !t.is_ready() && slot_order::earlier_outage(service, std::slice::from_ref(**t)).is_some());
-    if let Some(task) = spared {
-        return Some(awaits_turn(task));
-    }
-    let next = old.into_iter().rfind(|t| t.is_ready())?;
-    let began = service.update.as_ref()?.started_at;
-    let slot = SlotKey::Replica(members::awaited(state, next)?);
-    let is_changing = state
-        .tasks_of_slot(service.id, slot)
-        .any(|t| t.fills_slot() && t.node.is_some() && t.meta.created_at >= began);
-    members::why_needed(state, next).filter(|_| !is_changing)
-}
-
-/// Why a rollout, a drain or a rebalance leaves a member of an ordered service as it is.
-fn held_member(state: &State, service: &Service) -> Option<String> {
-    if !service.spec.slots.is_ordered() {
-        return None;
-    }
-    let mut leaving = state
-        .tasks_of_service(service.id)
-        .filter(|t| t.moving > 0 || leave::must_leave(state, t));
-    let of_move = leaving.find_map(|task| {
-        let (why, node) = (members::why_needed(state, task)?, state.node(task.node?)?);
-        Some(if node.spec.availability == Availability::Drain {
-            format!(
-                "{why}, or run `rswarm node drain --order stop-first {}`",
-                node_argument(state, node.id)
-            )
-        } else {
-            why
-        })
-    });
-    of_move.or_else(|| {
-        let old = old_members(state, service);
-        let Some(unready) = old.iter().find(|t| !t.is_ready()) else {
-            return members::why_needed(state, old.last()?);
-        };
-        Some(awaits_turn(unready))
-    })
-}
-
-fn awaits_turn(task: &Task) -> String {
-    format!(
-        "{} is not ready, and keeps the old spec until its turn: if it cannot recover, `rswarm service update --force {}` replaces all members that are not ready",
-        task.name(),
-        task.service_name
-    )
+    let held = waits::all(state, service).map(|why| (service.spec.name.clone(), why));
+    held.chain(explained).take(TASKS_MAX).collect()
 }
 
 /// Whether a task of the current spec or the last run of a job has failed, and nothing will try again.

@@ -10,7 +10,6 @@ use model::task_state::TaskState;
 use super::begun::is_attempt;
 use super::pace::SlotProgress;
 use super::restart::ended_by_itself;
-use crate::state::{State, members};
 
 /// Whether a slot has a ready task that should go on.
 pub(super) fn is_available(tasks: &[Arc<Task>]) -> bool {
@@ -32,15 +31,6 @@ pub(super) fn awaited(slots: &BTreeMap<SlotKey, Vec<Arc<Task>>>) -> Option<SlotK
         let is_settled = is_available(tasks) || tasks.last().is_some_and(|t| t.is_done());
         (!is_settled).then_some(*slot)
     })
-}
-
-/// Puts ascending slots in the order of a rollout: the highest first. Slots without a ready task come before all others, because
-/// their change costs nothing, and higher slots may be waiting for them.
-pub(super) fn for_rollout(old: Vec<SlotKey>, slots: &BTreeMap<SlotKey, Vec<Arc<Task>>>) -> Vec<SlotKey> {
-    let (ready, mut next): (Vec<SlotKey>, Vec<SlotKey>) =
-        old.into_iter().partition(|slot| is_available(&slots[slot]));
-    next.extend(ready.into_iter().rev());
-    next
 }
 
 /// Whether a slot changes without waiting for its turn, because the new members may need it for their quorum. A member that is
@@ -77,17 +67,13 @@ pub(super) fn earlier_outage<'t>(service: &Service, tasks: &'t [Arc<Task>]) -> O
 
 /// The progress of an ordered slot, as it counts for the pace. A slot that waits for another one holds no turn, because that one may need it.
 pub(super) fn for_pace(
-    state: &State,
     service: &Service,
     (tasks, is_above_awaited): (&[Arc<Task>], bool),
     progress: SlotProgress,
 ) -> SlotProgress {
-    let is_held = |t: &Arc<Task>| {
-        !service.is_current(t) && state.task(t.id).is_some_and(|t| members::is_needed(state, t))
-    };
     let is_absent = matches!(progress, SlotProgress::NoPlace | SlotProgress::Empty);
-    let waits = (is_above_awaited && takes_turns(service, tasks)) || tasks.iter().any(is_held);
-    if is_absent && !tasks.last().is_some_and(|t| t.is_done()) {
+    let waits = is_above_awaited && takes_turns(service, tasks);
+    if is_absent && !service.ignores_budget() && !tasks.last().is_some_and(|t| t.is_done()) {
         // The new spec is unproven, so the slot keeps its turn.
         SlotProgress::Changing
     } else if progress == SlotProgress::Changing && waits {

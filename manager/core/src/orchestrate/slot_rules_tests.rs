@@ -148,7 +148,7 @@ fn only_a_forced_rollout_replaces_all_members_that_may_recover() {
     (1..=3).for_each(|slot| set_unready(&mut sim, slot));
     sim.update(image("fates:uaa"));
     sim.run(10);
-    let why = shortfall::rollout_waits_for_member(&sim.state, sim.web()).expect("it waits");
+    let why = super::waits::rollout_waits_for_task(&sim.state, sim.web()).expect("it waits");
     assert!(why.contains("web.2") && why.contains("--force"), "{why}");
     sim.update(|spec| spec.task.force_update += 1);
     sim.run(10);
@@ -177,7 +177,7 @@ fn an_update_stops_no_second_member_while_one_has_no_node() {
     sim.update(image("b"));
     sim.run(30);
     assert_eq!(sim.images(), ["a", "a"]);
-    let why = shortfall::rollout_waits_for_member(&sim.state, sim.web()).expect("it waits");
+    let why = super::waits::rollout_waits_for_task(&sim.state, sim.web()).expect("it waits");
     assert!(why.contains("web.3 is ready"), "{why}");
     sim.update(|spec| spec.slots.max_unavailable = "2".into());
     sim.run(30);

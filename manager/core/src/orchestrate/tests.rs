@@ -239,6 +239,13 @@ impl Sim {
     }
 
     pub(crate) fn agents(&mut self) {
+        self.commit(Txn {
+            expect: Vec::new(),
+            actions: self.next_reports(),
+        });
+    }
+
+    pub(crate) fn next_reports(&self) -> Vec<Action> {
         let mut actions = Vec::new();
         for task in self.state.tasks().filter(|t| !t.status.state.is_terminal()) {
             let Some(node) = task.node.filter(|n| !self.dead.contains(n)) else {
@@ -263,10 +270,7 @@ impl Sim {
                 });
             }
         }
-        self.commit(Txn {
-            expect: Vec::new(),
-            actions,
-        });
+        actions
     }
 
     fn step(&self, task: &Task) -> Option<TaskState> {
@@ -384,7 +388,7 @@ impl Sim {
         slots
     }
 
-    fn nodes(&self) -> Vec<u128> {
+    pub(super) fn nodes(&self) -> Vec<u128> {
         let mut nodes: Vec<u128> = self
             .running()
             .iter()

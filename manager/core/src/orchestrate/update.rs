@@ -2,33 +2,32 @@
 //!
 //! All information comes from the tasks and the service, so a new leader continues where the old one stopped.
 
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::ids::IdSource;
-use model::object::{
-    Activity, CheckStanding, Key, QuotedText, Service, SlotKey, Task, UpdateState, UpdateStatus,
-};
-use model::spec::{FailureAction, PortSpec, TaskSpec, UpdateConfig, UpdateOrder};
+use model::object::{CheckStanding, Key, QuotedText, Service, SlotKey, Task, UpdateState, UpdateStatus};
+use model::spec::{FailureAction, PortSpec, UpdateConfig, UpdateOrder};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
-use super::begun::{begun, is_attempt, of_rollout, start_of_deadlines};
+use super::begun::{begun, of_rollout, start_of_deadlines};
+use super::deadlines::{deadline_failure, deadline_of, end_of_hold, is_given_up, is_late, is_overdue};
 use super::kept_files::{only_restarts, unreplaced};
 use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::revision::{resumed, roll_back};
 use super::rollout_failures::{
-    canaries, counts_unhealthy, crashed_inside, ended_in_rollout, failed_in_rollout, failure_window,
-    has_recovered, is_patient, last_error, monitor_now, watched_since,
+    canaries, counts_unhealthy, crashed_inside, ended_in_rollout, failed_in_rollout, has_recovered,
+    is_patient, last_error, monitor_now, watched_since,
 };
 use super::route_handover::keeps_only_task;
 use super::slot_order::{self, is_available};
-use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process};
-use crate::state::{Scratch, State, members};
+use super::stop_budget::StopBudget;
+use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, port_wait};
+use crate::state::{Scratch, State};
 
 /// Drives a rollout by one step: counts failed slots, pauses or rolls back if too many failed, replaces the tasks of
 /// the next slots, and detects the end of the rollout.
@@ -41,6 +40,9 @@ pub(super) fn drive(
     wake: &mut Wake,
 ) {
     resume_if_recovered(scratch, id, now);
+    if let Some(service) = scratch.service(id).cloned() {
+        port_wait::give_up_if_late(scratch, &service, now);
+    }
     let Some(service) = scratch.service(id).cloned() else {
         return;
     };
@@ -60,6 +62,7 @@ pub(super) fn drive(
     if service.update.as_ref() != Some(&status) {
         scratch.edit_service(id, |s| s.update = Some(status.clone()));
     }
+    let service = scratch.service(id).cloned().unwrap_or(service);
     if too_many_failed(&status, &config) && act_on_failure(scratch, &service, &status, &config, now) {
         // A rollback begins when the service is reconciled again. Its own change triggers that.
         return;
@@ -67,7 +70,7 @@ pub(super) fn drive(
     if status.state == UpdateState::Canary {
         return;
     }
-    if retire_superseded(scratch, &service, &slots) {
+    if retire_superseded(scratch, &service, &slots, now) {
         slots = slots_of(scratch, id, wanted);
     }
     let progress: BTreeMap<SlotKey, SlotProgress> = slots
@@ -79,7 +82,7 @@ pub(super) fn drive(
             if is_given_up(&service, &status, deadlines_from, &config, *slot, tasks, now) {
                 return (*slot, SlotProgress::GivenUp);
             }
-            let progress = progress_of(&service, tasks, &config, now);
+            let progress = progress_of(scratch, &service, tasks, &config, now);
             let has_crashed = || {
                 tasks
                     .last()
@@ -96,26 +99,37 @@ pub(super) fn drive(
         // A new task that becomes ready after the deadline would exceed the allowed parallelism.
         drop_prepared_of(scratch, &service, &slots[slot]);
     }
-    hand_over(scratch, &service, &slots, &config, now, wake);
-    make_room(scratch, &service, &slots, &config);
+    let mut budget = StopBudget::for_rollout(&service, now);
+    hand_over(scratch, &service, &slots, &config, &mut budget, now, wake);
+    make_room(scratch, &service, &slots, &config, &mut budget);
     let begun = begun(&service, &slots);
     if canaries_are_waiting(&status, &config, begun, &progress) {
         wait_for_promotion(scratch, id, &status, &config);
         return;
     }
     let begins = progress.values().any(|p| *p == SlotProgress::Old);
-    if begins && !dependencies::rollout_is_blocked(scratch, &service, &status, begun) {
+    let is_blocked = begins && dependencies::rollout_is_blocked(scratch, &service, &status, begun);
+    let hold = held_task(scratch, &service, &slots, &config, &mut budget).filter(|_| !is_blocked);
+    if let Some((why, end)) = hold.zip(end_of_hold(&service, deadlines_from, &config, &slots, &budget)) {
+        if end <= now {
+            return pause_at_hold(scratch, &service, &config, &why);
+        }
+        wake.at(end);
+    }
+    if begins && !is_blocked {
         begin(
             scratch,
             &service,
             &slots,
             (&progress, begun),
             &config,
+            &mut budget,
             now,
             ids,
             wake,
         );
     }
+    wake.at_some(budget.changes_at());
     for p in progress.values() {
         match p {
             SlotProgress::Watched(until) => wake.at(*until),
@@ -137,6 +151,56 @@ pub(super) fn drive(
     let over = progress.values().all(is_over);
     if over {
         complete(scratch, &service, &status, now);
+    }
+}
+
+/// Why the budget lets the rollout stop no further task.
+fn held_task(
+    state: &State,
+    service: &Service,
+    slots: &BTreeMap<SlotKey, SlotTasks>,
+    config: &UpdateConfig,
+    budget: &mut StopBudget<'_>,
+) -> Option<String> {
+    slots
+        .values()
+        .filter(|tasks| order_of(service, config, tasks) == UpdateOrder::StopFirst)
+        .flatten()
+        .filter(|t| t.is_live() && !service.is_current(t))
+        .find_map(|task| budget.refusal_of_rollout(state, task))
+}
+
+/// Pauses a rollout that the budget has held until its deadline. The new spec has not failed, so `failure_action` does not apply.
+fn pause_at_hold(scratch: &mut Scratch, service: &Service, config: &UpdateConfig, why: &str) {
+    let (name, time) = (&service.spec.name, format_duration(config.progress_deadline));
+    scratch.edit_service(service.id, |s| {
+        if let Some(u) = &mut s.update {
+            let (state, what) = pause_of(u);
+            (u.state, u.timed_out) = (state, true);
+            u.set_message(format!(
+                "{what} paused after {time}, because {why}; after a repair, run `rswarm service resume {name}`"
+            ));
+        }
+    });
+    drop_prepared(scratch, service);
+}
+
+/// The state of a rollout after a pause, and the word for the rollout.
+fn pause_of(status: &UpdateStatus) -> (UpdateState, &'static str) {
+    if status.state == UpdateState::RollbackStarted {
+        (UpdateState::RollbackPaused, "rollback")
+    } else {
+        (UpdateState::Paused, "update")
+    }
+}
+
+/// The order in one slot. A prepared task starts only after the old one, even if the settings have changed since.
+fn order_of(service: &Service, config: &UpdateConfig, tasks: &SlotTasks) -> UpdateOrder {
+    let waits = |t: &Arc<Task>| t.desired == DesiredState::Ready && t.is_live() && service.is_current(t);
+    if tasks.iter().any(waits) {
+        UpdateOrder::StopFirst
+    } else {
+        config.order
     }
 }
 
@@ -207,30 +271,6 @@ fn wait_for_promotion(scratch: &mut Scratch, id: ServiceId, status: &UpdateStatu
     });
 }
 
-/// The spec for a new task of a slot. During a rollout or a pause, a slot keeps the spec of its last task, and a new
-/// slot gets the previous spec. So scaling does not spread a bad spec (trap D4).
-pub(super) fn spec_for_slot(
-    scratch: &mut Scratch,
-    service: &Service,
-    last: Option<&Task>,
-) -> (Arc<TaskSpec>, u64) {
-    if service.is_between_specs() {
-        if let Some(task) = last {
-            return (task.spec.clone(), task.spec_version);
-        }
-        // After an automatic rollback, only the history has the failed spec.
-        let number = service.previous_number();
-        if let Some(previous) = service
-            .previous_spec
-            .as_ref()
-            .or_else(|| service.revision(number))
-        {
-            return (scratch.parts_of(previous).0, number);
-        }
-    }
-    (scratch.parts_of(&service.spec).0, service.spec_version)
-}
-
 /// Whether an update replaces a task of this slot whose health check has passed. Failed attempts hand this on, because the history
 /// is short. A rollback may return to a check without its program.
 pub(super) fn replaces_healthy(state: &State, service: &Service, slot: SlotKey) -> bool {
@@ -245,7 +285,12 @@ pub(super) fn replaces_healthy(state: &State, service: &Service, slot: SlotKey) 
         .is_some_and(|t| t.running_at.is_none() || t.check_standing() == CheckStanding::Passed)
 }
 
-fn config_of(state: &State, service: &Service, status: &UpdateStatus, slots: usize) -> UpdateConfig {
+pub(super) fn config_of(
+    state: &State,
+    service: &Service,
+    status: &UpdateStatus,
+    slots: usize,
+) -> UpdateConfig {
     let mut config = match status.state {
         UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted => {
             service.spec.rollback.clone()
@@ -310,109 +355,18 @@ fn count_failures(
 /// Whether the scheduler found no node for any live task of a slot.
 fn has_no_place(tasks: &SlotTasks) -> bool {
     let mut live = tasks.iter().filter(|t| t.is_live()).peekable();
-    live.peek().is_some() && live.all(|t| lacks_node(t))
+    live.peek().is_some() && live.all(|t| t.lacks_node())
 }
 
-fn lacks_node(task: &Task) -> bool {
-    task.node.is_none() && task.status.state == TaskState::Pending && !task.status.error.is_empty()
-}
-
-/// Whether the scheduler found no node for the new task of a slot, and none for the old one either. Then the new spec
-/// is not the cause, and the rollout does not wait for this slot.
+/// Whether the scheduler found no node for the new task of a slot, and the slot had none before, or has run the new
+/// spec. Then that spec need not be the cause, and the rollout does not wait for this slot.
 fn had_no_place(service: &Service, tasks: &SlotTasks) -> bool {
     let old = tasks.iter().rev().find(|t| !service.is_current(t));
+    let has_run = |t: &Arc<Task>| service.is_current(t) && t.running_at.is_some();
     let is_replaced = tasks.iter().all(|t| service.is_current(t) || !t.is_live());
-    is_replaced && has_no_place(tasks) && old.is_some_and(|t| t.node.is_none())
-}
-
-/// Whether a task of the new spec has ever run in a slot.
-fn ran(service: &Service, tasks: &SlotTasks) -> bool {
-    (tasks.iter()).any(|t| of_rollout(service, t) && t.running_at.is_some())
-}
-
-/// The time at which the new task of a slot must run; `None` if the rollout has not begun to change the slot, or if no
-/// deadline is configured.
-fn deadline_of(
-    service: &Service,
-    deadlines_from: Timestamp,
-    config: &UpdateConfig,
-    tasks: &SlotTasks,
-) -> Option<Timestamp> {
-    let mut new = tasks.iter().filter(|t| is_attempt(service, deadlines_from, t));
-    let first = new.next().filter(|_| !config.progress_deadline.is_zero())?;
-    // When a ready task becomes unready, the deadline starts again.
-    let unready_at = (tasks.iter()).filter_map(|t| t.unready_at.filter(|_| is_unready(service, t)));
-    let since = first.meta.created_at.max(deadlines_from);
-    Some(unready_at.fold(since, Timestamp::max) + config.progress_deadline)
-}
-
-/// Whether the deadline of a slot has passed, and its new task is neither ready nor waiting for the old task.
-fn is_late(
-    service: &Service,
-    deadlines_from: Timestamp,
-    config: &UpdateConfig,
-    tasks: &SlotTasks,
-    now: Timestamp,
-) -> bool {
-    // A task that waits for its restart delay does not count as waiting for another task.
-    let stands = |t: &Arc<Task>| (t.status.state == TaskState::Ready && t.run_at <= now) || t.is_ready();
-    let waits = (tasks.iter()).any(|t| t.is_live() && service.is_current(t) && stands(t));
-    let is_done = tasks.last().is_some_and(|t| service.is_current(t) && t.is_done());
-    !waits && !is_done && deadline_of(service, deadlines_from, config, tasks).is_some_and(|at| at <= now)
-}
-
-/// Whether the new task of a slot runs, but is not ready.
-fn is_unready(service: &Service, task: &Task) -> bool {
-    task.is_live() && service.is_current(task) && task.status.state == TaskState::Running && !task.is_ready()
-}
-
-/// Number of ended new tasks after which a slot without a running task counts as failed at its deadline.
-const UNSTABLE_ENDS: usize = 2;
-
-/// Whether a slot failed at its deadline. There are three cases: no new task ever ran (trap D3), the new task was ready
-/// and is not any more, or the new tasks ended several times.
-fn is_overdue(
-    service: &Service,
-    deadlines_from: Timestamp,
-    config: &UpdateConfig,
-    tasks: &SlotTasks,
-    now: Timestamp,
-) -> bool {
-    let ends = || {
-        tasks
-            .iter()
-            .filter(|t| ended_in_rollout(service, deadlines_from, t))
-            .count()
-    };
-    let unready = || tasks.iter().any(|t| is_unready(service, t));
-    let late = is_late(service, deadlines_from, config, tasks, now);
-    late && (!ran(service, tasks) || unready() || ends() >= UNSTABLE_ENDS)
-}
-
-/// Whether the rollout gives up on a slot: the deadline has passed, and its new tasks failed, or ended although they
-/// had run long enough. The restart policy then decides about the slot. The rollout never gives up on a slot while its
-/// new task is replacing the old one.
-fn is_given_up(
-    service: &Service,
-    status: &UpdateStatus,
-    deadlines_from: Timestamp,
-    config: &UpdateConfig,
-    slot: SlotKey,
-    tasks: &SlotTasks,
-    now: Timestamp,
-) -> bool {
-    let live = || tasks.iter().filter(|t| t.is_live());
-    let stands = |t: &Arc<Task>| t.status.state == TaskState::Ready || t.is_ready();
-    let hands_over =
-        live().any(|t| !service.is_current(t)) && live().any(|t| service.is_current(t) && stands(t));
-    let was_good = |t: &Arc<Task>| {
-        let ran = t
-            .running_at
-            .filter(|_| of_rollout(service, t) && ended_by_itself(t));
-        ran.is_some_and(|ran| t.over_at().since(ran) > failure_window(config))
-    };
-    let over = deadline_of(service, deadlines_from, config, tasks).is_some_and(|at| at <= now);
-    over && !hands_over && (status.failed_slots.contains(&slot) || tasks.iter().any(was_good))
+    is_replaced
+        && has_no_place(tasks)
+        && (old.or(tasks.first()).is_some_and(|t| t.node.is_none()) || tasks.iter().any(has_run))
 }
 
 fn too_many_failed(status: &UpdateStatus, config: &UpdateConfig) -> bool {
@@ -460,11 +414,7 @@ fn act_on_failure(
             true
         }
         FailureAction::Pause | FailureAction::Rollback => {
-            let (state, what) = if back {
-                (UpdateState::RollbackPaused, "rollback")
-            } else {
-                (UpdateState::Paused, "update")
-            };
+            let (state, what) = pause_of(status);
             let message = format!("{what} paused {}", why.text);
             let outage = outage(scratch, service, back).unwrap_or_default();
             scratch.edit_service(service.id, |s| {
@@ -523,39 +473,6 @@ fn outage(state: &State, service: &Service, is_rollback: bool) -> Option<String>
     ))
 }
 
-/// The text about a task that missed its deadline; `None` if the failure has another cause.
-fn deadline_failure(
-    scratch: &Scratch,
-    service: &Service,
-    status: &UpdateStatus,
-    config: &UpdateConfig,
-    now: Timestamp,
-) -> Option<QuotedText> {
-    let slots = by_slot(scratch, service.id);
-    let deadlines_from = start_of_deadlines(scratch, service, status);
-    let tasks = (slots.values()).find(|tasks| is_overdue(service, deadlines_from, config, tasks, now))?;
-    let task = (tasks.iter().rev()).find(|t| of_rollout(service, t))?;
-    let within = format_duration(config.progress_deadline);
-    let (what, why) = if is_unready(service, task) {
-        ("was not ready for", task.status.quoted_message())
-    } else {
-        let new = tasks.iter().rev().filter(|t| of_rollout(service, t));
-        let error = new.map(|t| t.status.quoted_error()).find(|e| !e.text.is_empty());
-        let step = matches!(task.status.activity, Activity::NotReady | Activity::Hook)
-            .then(|| task.status.quoted_message());
-        let why = error
-            .or(step)
-            .unwrap_or_else(|| task.status.state.as_str().into());
-        let what = if ran(service, tasks) {
-            "does not stay up after"
-        } else {
-            "did not run within"
-        };
-        (what, why)
-    };
-    Some(why.about(&format!("because {} {what} {within}", task.name())))
-}
-
 /// Ends the new tasks of a rollout in all slots where the old task still runs. The old tasks continue, and so does a
 /// task that [awaits its first health](Task::awaits_first_health).
 pub(crate) fn drop_prepared(scratch: &mut Scratch, service: &Service) {
@@ -579,19 +496,23 @@ fn drop_prepared_of(scratch: &mut Scratch, service: &Service, tasks: &SlotTasks)
 }
 
 /// Ends tasks of earlier rollouts that this rollout replaces. If a slot has several old tasks, the one that serves
-/// clients stays. Returns whether any task was ended.
-fn retire_superseded(scratch: &mut Scratch, service: &Service, slots: &BTreeMap<SlotKey, SlotTasks>) -> bool {
+/// clients stays. A task that a rollback takes back does not start any more. Returns whether any task was ended.
+fn retire_superseded(
+    scratch: &mut Scratch,
+    service: &Service,
+    slots: &BTreeMap<SlotKey, SlotTasks>,
+    now: Timestamp,
+) -> bool {
     let mut any = false;
     for tasks in slots.values() {
         let old = || tasks.iter().filter(|t| t.is_live() && !service.is_current(t));
         let serves = |t: &&Arc<Task>| {
-            let running = t.is_ready() && t.desired == DesiredState::Running;
+            let running = port_wait::is_up(scratch, service, t, now) && t.desired == DesiredState::Running;
             (running, t.desired == DesiredState::Running, t.status.state)
         };
-        let Some(kept) = old().max_by_key(serves).map(|t| t.id) else {
-            continue;
-        };
-        for task in old().filter(|t| t.id != kept) {
+        let may_stay = |t: &&Arc<Task>| t.status.state > TaskState::Ready || !service.takes_back(t);
+        let kept = old().filter(may_stay).max_by_key(serves).map(|t| t.id);
+        for task in old().filter(|t| Some(t.id) != kept) {
             scratch.edit_task(task.id, |t| t.desired = DesiredState::Shutdown);
             any = true;
         }
@@ -599,7 +520,13 @@ fn retire_superseded(scratch: &mut Scratch, service: &Service, slots: &BTreeMap<
     any
 }
 
-fn progress_of(service: &Service, tasks: &SlotTasks, config: &UpdateConfig, now: Timestamp) -> SlotProgress {
+fn progress_of(
+    state: &State,
+    service: &Service,
+    tasks: &SlotTasks,
+    config: &UpdateConfig,
+    now: Timestamp,
+) -> SlotProgress {
     let live: Vec<&Arc<Task>> = tasks.iter().filter(|t| t.is_live()).collect();
     let old = live.iter().any(|t| !service.is_current(t));
     let Some(fresh) = live.iter().rev().find(|t| service.is_current(t)) else {
@@ -626,7 +553,7 @@ fn progress_of(service: &Service, tasks: &SlotTasks, config: &UpdateConfig, now:
         return SlotProgress::Done(Timestamp(0));
     }
     // A task that is not ready serves no clients. The next slots wait until it is ready again.
-    if !fresh.is_ready() {
+    if !port_wait::is_up(state, service, fresh, now) {
         return SlotProgress::Changing;
     }
     if good_at > now {
@@ -646,6 +573,7 @@ fn hand_over(
     service: &Service,
     slots: &BTreeMap<SlotKey, SlotTasks>,
     config: &UpdateConfig,
+    budget: &mut StopBudget<'_>,
     now: Timestamp,
     wake: &mut Wake,
 ) {
@@ -665,16 +593,17 @@ fn hand_over(
             wake.at(at);
             continue;
         }
-        let enough = match config.order {
+        let order = order_of(service, config, tasks);
+        let enough = match order {
             UpdateOrder::StopFirst => fresh.status.state >= TaskState::Ready,
-            UpdateOrder::StartFirst => fresh.is_ready() || fresh.is_done(),
+            UpdateOrder::StartFirst => port_wait::is_up(scratch, service, fresh, now) || fresh.is_done(),
         };
         if !enough || !scratch.has_room(service.id) {
             continue;
         }
         for old in tasks.iter().filter(|t| t.is_live() && !service.is_current(t)) {
-            if config.order == UpdateOrder::StopFirst
-                && (waits_for_daemon(scratch, old) || members::is_needed(scratch, old))
+            if order == UpdateOrder::StopFirst
+                && (waits_for_daemon(scratch, old) || !budget.spend(scratch, old))
             {
                 continue;
             }
@@ -683,12 +612,14 @@ fn hand_over(
     }
 }
 
-/// Stops old tasks whose successors find no node beside them, as far as `max_unavailable` allows it.
+/// Stops old tasks whose successors find no node beside them, as far as `max_unavailable` allows it. Unlike the budget, this also
+/// counts the slots without a node, because the new spec may fit nowhere.
 fn make_room(
     scratch: &mut Scratch,
     service: &Service,
     slots: &BTreeMap<SlotKey, SlotTasks>,
     config: &UpdateConfig,
+    budget: &mut StopBudget<'_>,
 ) {
     let allowed = service.spec.slots.unavailable(slots.len() as u64);
     if allowed == 0 || config.order == UpdateOrder::StopFirst {
@@ -699,14 +630,16 @@ fn make_room(
         let live = || tasks.iter().filter(|t| t.is_live());
         // The rollout may just have given up on the new task.
         let is_wanted = |t: &Task| scratch.task(t.id).is_some_and(|t| t.is_live());
-        let is_stuck = live().any(|t| service.is_current(t) && lacks_node(t) && is_wanted(t));
+        let is_stuck = live().any(|t| service.is_current(t) && t.lacks_node() && is_wanted(t));
         let costs = is_available(tasks);
         if !is_stuck || (costs && missing >= allowed) || !scratch.has_room(service.id) {
             continue;
         }
         missing += u64::from(costs);
         for old in live().filter(|t| !service.is_current(t)) {
-            scratch.edit_task(old.id, |t| t.desired = DesiredState::Shutdown);
+            if budget.spend(scratch, old) {
+                scratch.edit_task(old.id, |t| t.desired = DesiredState::Shutdown);
+            }
         }
     }
 }
@@ -719,6 +652,7 @@ fn begin(
     slots: &BTreeMap<SlotKey, SlotTasks>,
     (progress, begun): (&BTreeMap<SlotKey, SlotProgress>, usize),
     config: &UpdateConfig,
+    budget: &mut StopBudget<'_>,
     now: Timestamp,
     ids: &mut dyn IdSource,
     wake: &mut Wake,
@@ -735,7 +669,7 @@ fn begin(
             has_no_place(tasks)
         }
     };
-    let (at_once, mut waiting): (Vec<SlotKey>, Vec<SlotKey>) =
+    let (at_once, waiting): (Vec<SlotKey>, Vec<SlotKey>) =
         (old.map(|(slot, _)| *slot)).partition(|slot| canaries.is_none() && skips_turn(&slots[slot]));
     for slot in &at_once {
         if !scratch.has_room(service.id) {
@@ -743,18 +677,31 @@ fn begin(
         }
         change_slot(scratch, service, (*slot, &slots[slot]), config, now, ids);
     }
-    let mut progress = Cow::Borrowed(progress);
+    // Slots that do not serve come first, because their change costs nothing, and the budget may be waiting for them.
+    let (mut serving, idle): (Vec<SlotKey>, Vec<SlotKey>) = waiting
+        .into_iter()
+        .partition(|slot| slots[slot].iter().any(|t| budget.serves(scratch, t)));
     if is_ordered {
-        let awaited = slot_order::awaited(slots);
-        for (slot, own) in progress.to_mut() {
-            *own = if at_once.contains(slot) {
-                SlotProgress::Changing
-            } else {
-                let is_above = awaited.is_some_and(|lower| lower < *slot);
-                slot_order::for_pace(scratch, service, (&slots[slot], is_above), *own)
-            };
+        serving.reverse();
+    }
+    let mut waiting = [idle, serving].concat();
+    let mut is_held = |state: &State, tasks: &SlotTasks| {
+        order_of(service, config, tasks) == UpdateOrder::StopFirst
+            && tasks
+                .iter()
+                .any(|t| !service.is_current(t) && budget.awaited(state, t).is_some())
+    };
+    let (mut progress, awaited) = (progress.clone(), slot_order::awaited(slots));
+    for (slot, own) in &mut progress {
+        if *own == SlotProgress::Changing && is_held(scratch, &slots[slot]) {
+            // The slot for which this one waits may need its turn.
+            *own = SlotProgress::Old;
+        } else if is_ordered && at_once.contains(slot) {
+            *own = SlotProgress::Changing;
+        } else if is_ordered {
+            let is_above = awaited.is_some_and(|lower| lower < *slot);
+            *own = slot_order::for_pace(service, (&slots[slot], is_above), *own);
         }
-        waiting = slot_order::for_rollout(waiting, slots);
     }
     let failed = service
         .update
@@ -796,7 +743,7 @@ fn begin(
         if !scratch.has_room(service.id) {
             return;
         }
-        if !slots[&slot].iter().any(|t| members::is_needed(scratch, t)) {
+        if !is_held(scratch, &slots[&slot]) {
             change_slot(scratch, service, (slot, &slots[&slot]), config, now, ids);
         }
     }

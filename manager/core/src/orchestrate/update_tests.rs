@@ -46,6 +46,8 @@ struct Model {
     slots: usize,
     /// For each slot: the time when its first new task was created.
     first: BTreeMap<SlotKey, Timestamp>,
+    /// For each slot whose new task had to wait for the old one: the end of that.
+    freed: BTreeMap<SlotKey, Timestamp>,
     /// Slots that count as failed.
     failed: BTreeSet<SlotKey>,
     /// Slots in which a new task ever ran.
@@ -107,6 +109,13 @@ impl Model {
                 of.insert(task.slot);
             }
         }
+        if self.config.order == UpdateOrder::StopFirst {
+            let old = sim
+                .tasks("web")
+                .into_iter()
+                .filter(|t| t.spec_version != self.version);
+            self.freed.extend(old.filter_map(|t| Some((t.slot, t.ended_at?))));
+        }
         let view = self.view(sim);
         let late: Vec<SlotKey> = (self.first.keys().copied())
             .filter(|slot| self.is_late(*slot, sim.now))
@@ -121,7 +130,10 @@ impl Model {
     }
 
     fn is_late(&self, slot: SlotKey, now: Timestamp) -> bool {
-        (self.first.get(&slot)).is_some_and(|first| now >= *first + DEADLINE)
+        self.freed
+            .get(&slot)
+            .or(self.first.get(&slot))
+            .is_some_and(|first| now >= *first + DEADLINE)
     }
 
     fn exceeded(&self) -> bool {
@@ -240,7 +252,11 @@ impl Model {
             ));
         }
         // If a next slot may change, it does.
-        if !rest.is_empty() && next_at <= now && self.busy(after, now) < most {
+        let missing = after.iter().filter(|(slot, seen)| {
+            !seen.old && !matches!(seen.new, Some(New::Runs(_))) && !self.failed.contains(slot)
+        });
+        let has_budget = self.config.order == UpdateOrder::StartFirst || missing.count() < most;
+        if !rest.is_empty() && has_budget && next_at <= now && self.busy(after, now) < most {
             return Err(format!("{} slots wait for nothing", rest.len()));
         }
         for (slot, seen) in before.iter().filter(|(_, seen)| seen.old) {
@@ -293,6 +309,7 @@ fn rollout(seed: u64) -> (UpdateState, String) {
         version: sim.web().spec_version,
         slots: replicas as usize,
         first: BTreeMap::new(),
+        freed: BTreeMap::new(),
         failed: BTreeSet::new(),
         ran: BTreeSet::new(),
         fell: BTreeSet::new(),
@@ -377,7 +394,7 @@ fn a_slot_is_left_without_a_place_only_if_its_new_task_has_none() {
     };
     for (name, tasks, want) in [
         ("neither task fits", vec![(2, false), (3, true)], true),
-        ("the new task is the first one", vec![(3, true)], false),
+        ("an added replica does not fit", vec![(3, true)], true),
         (
             "an old task waits, and a later one has given up",
             vec![(1, true), (2, false)],
@@ -407,7 +424,13 @@ fn the_watch_of_a_task_from_before_a_pause_ends_at_its_time_even_if_the_task_is_
         (3_000, SlotProgress::Watched(Timestamp(6_000))),
         (6_000, SlotProgress::Done(Timestamp(0))),
     ] {
-        let got = progress_of(&service, &tasks, &service.spec.update, Timestamp(now));
+        let got = progress_of(
+            &State::new(),
+            &service,
+            &tasks,
+            &service.spec.update,
+            Timestamp(now),
+        );
         assert_eq!(got, want, "at {now}");
     }
 }

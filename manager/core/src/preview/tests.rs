@@ -282,7 +282,10 @@ fn the_reasons_of_tasks_without_a_node_have_a_bound() {
     let mut sim = Sim::new(1);
     let db = |replicas| with(service("db", replicas, 0), |s| volume(s, "data-{{.Task.Slot}}"));
     deploy(&mut sim, &stack("shop", vec![db(9)]), 2);
-    sim.node_spec(1, |node| node.availability = model::object::Availability::Drain);
+    // A stop-first drain asks no budget.
+    sim.node_spec(1, |node| {
+        (node.availability, node.drain) = (model::object::Availability::Drain, Some(Default::default()))
+    });
     sim.run(2);
     let reasons = &preview(&sim, &stack("shop", vec![db(8)]), true).tasks[0].unplaced;
     assert_eq!(

@@ -314,7 +314,9 @@ pub fn service_why(state: &State, id: ServiceId) -> (Vec<(Task, Vec<NodeReason>)
     let waits = |t: &Task| t.node.is_none() && t.status.state <= TaskState::Pending;
     let waiting: Vec<Task> = tasks().filter(|t| waits(t)).map(|t| (**t).clone()).collect();
     let count = waiting.len();
-    let held = super::quota::held_back(state, &Vec::from_iter(tasks().filter(|t| waits(t)).cloned()));
+    let pending = Vec::from_iter(tasks().filter(|t| waits(t)).cloned());
+    let mut held = super::quota::held_back(state, &pending);
+    held.append(&mut super::writers::held_back(state, &pending));
     let asked: Vec<Task> = if waiting.is_empty() {
         tasks().next().map(|t| one_more(state, t)).into_iter().collect()
     } else {

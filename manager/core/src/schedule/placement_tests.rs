@@ -11,7 +11,7 @@ use model::spec::{
 use model::task_state::{DesiredState, TaskState};
 use model::{Bytes, Level, NanoCpus, NodeId};
 
-use crate::orchestrate::rebalance_on_join::SERVICES_AT_ONCE;
+use crate::orchestrate::even_out::SERVICES_AT_ONCE;
 use crate::orchestrate::tests::{Sim, node, spec};
 use crate::txn::{Action, Txn};
 

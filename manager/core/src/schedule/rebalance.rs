@@ -19,12 +19,16 @@ use crate::state::volumes;
 /// The list is empty if the service is spread as evenly as its constraints allow, or while a task of the service is
 /// moving.
 pub(crate) fn moves(state: &State, service: ServiceId) -> Vec<Arc<Task>> {
+    first_moves(state, service, state.tasks_of_service(service).count())
+}
+
+/// The first `most` of [`moves`].
+pub(crate) fn first_moves(state: &State, service: ServiceId, most: usize) -> Vec<Arc<Task>> {
     let moves = |t: &Arc<Task>| t.moving > 0 && t.is_live();
     if state.tasks_of_service(service).any(moves) {
         return Vec::new();
     }
     let (mut trial, mut found) = (state.clone(), Vec::new());
-    let most = state.tasks_of_service(service).count();
     while found.len() < most
         && let Some((task, then)) = first(&trial, service)
     {

@@ -110,6 +110,7 @@ impl Scaler {
                 ..(*service.spec).clone()
             });
             next.history.clear();
+            next.has_added_replicas = false;
             next.scaled = Some(Scaled {
                 at,
                 from: *replicas,

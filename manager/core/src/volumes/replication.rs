@@ -24,6 +24,8 @@ mod way_back;
 
 // Which nodes can take a group.
 mod fit;
+// When its tasks may stop.
+mod stops;
 
 mod group;
 mod reports;
@@ -34,7 +36,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use model::object::{Activity, Availability, Object, Task, Volume};
+use model::object::{Activity, Availability, Listening, Object, Task, Volume};
 use model::{Level, NodeId, Timestamp, VolumeId};
 
 pub use assignments::{assignments, nodes_with_new_assignments};
@@ -189,17 +191,21 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
     let task_matters = |task: &Task| {
         on_disk(&task.spec).next().is_some()
             && (state.protects(task.service)
-                || state
-                    .service(task.service)
-                    .is_some_and(|s| s.spec.slots.is_ordered())
                 || task.node.is_some_and(|node| is_drained(state, node))
                 || state.has_replication()
                     && of_task(task).any(|(name, _)| state.volume(&name).is_some_and(|v| has_replication(v))))
     };
+    // The budget of a service may hold the move of another slot's volume.
+    let shares_budget = |task: &Task| {
+        state.service(task.service).is_some_and(|s| {
+            let mut specs = [&s.spec].into_iter().chain(&s.previous_spec);
+            s.spec.mode.replicas() > Some(1) && specs.any(|spec| on_disk(&spec.task).next().is_some())
+        })
+    };
     let matters = |object: &Object| {
         if let Object::Task(task) = object {
             // Any task on a node may make room for a stranded volume.
-            task_matters(task) || (task.node.is_some() && state.has_stranded_volumes())
+            task_matters(task) || shares_budget(task) || (task.node.is_some() && state.has_stranded_volumes())
         } else if let Object::Volume(volume) = object {
             is_tended(volume)
         } else if let Object::Service(service) = object {
@@ -217,6 +223,8 @@ pub fn concerns(state: &State, changes: &Changes) -> bool {
             t.is_ready(),
             is_unready,
             t.is_unhealthy(),
+            t.lacks_node(),
+            Listening::of(t).map(|ports| ports.declared.len()),
             t.status.state.is_terminal(),
         )
     };

@@ -189,6 +189,19 @@ impl User {
         cluster.ask("services created", made)
     }
 
+    /// Deploys a second version. It names volumes by slot, so that a rollback can return to a shared one.
+    pub(super) fn prepare_rollback(&self, cluster: &mut Cluster) -> Result<(), String> {
+        let mut spec = self.changed_spec(service(cluster), Operation::Update);
+        if self.shape.has_data() {
+            mount(&mut spec, FOR_EACH_SLOT);
+        }
+        let now = cluster.managers.log_now(cluster.now);
+        cluster.ask(
+            "requests",
+            admit::update_service(&cluster.state, NAME, None, spec, now),
+        )
+    }
+
     pub(super) fn begin(&mut self, cluster: &mut Cluster, operation: Operation) -> Result<(), String> {
         cluster.note("operations", format!("the user begins {operation:?}"));
         let now = cluster.managers.log_now(cluster.now);

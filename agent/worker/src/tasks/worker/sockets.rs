@@ -58,6 +58,7 @@ impl Worker {
 
     fn declare_ports(&mut self) {
         let of_service = ports_of_service(&self.task, &self.order.borrow().set).cloned();
+        self.sockets.watch.knows_service = self.order.borrow().set.services.contains_key(&self.task.service);
         let was_asked = std::mem::replace(&mut self.sockets.is_asked, of_service.is_some());
         // The managers dropped the earlier report if their feature level was too low.
         if self.sockets.is_asked && !was_asked && Listening::of(&self.task).is_none() {

@@ -10,6 +10,7 @@ use super::args::{ChangeArgs, DeployMode};
 use super::outcome::{self, Before};
 use super::preview::{self, Output, PreviewArgs};
 use crate::client::{Client, Fail};
+use crate::command::budget::BudgetFlag;
 use crate::command::service_flags::Wait;
 use crate::render;
 
@@ -25,6 +26,8 @@ pub(crate) struct DeployArgs {
     /// Wait until all services have converged, also with --detach
     #[arg(long)]
     wait: bool,
+    #[command(flatten)]
+    budget: BudgetFlag,
 }
 
 /// Returns the request of a deploy for a preview. Absent: there is no cluster, which the user has been told.
@@ -120,6 +123,7 @@ pub(crate) async fn deploy(
     if args.preview.dry_run {
         return preview(client, project, &args.change, args.preview.output()).await;
     }
+    args.budget.check(client).await?;
     args.waiting.detach &= !args.wait;
     let mode = DeployMode {
         is_dry_run: false,
@@ -147,6 +151,7 @@ pub(crate) async fn deploy(
         ControlFlow::Continue(reply) => reply,
         ControlFlow::Break(code) => return Ok(code),
     };
+    args.budget.apply_to_stack(client, &reply).await?;
     let code = outcome::follow(client, &before, &reply, &args.waiting).await?;
     if code == 0 && !args.waiting.quiet {
         if !notes.trim().is_empty() {

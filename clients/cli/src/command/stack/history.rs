@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 use super::outcome::{self, Before};
 use super::preview::{self, CHANGES, Output, PreviewArgs};
 use crate::client::{Client, Fail};
+use crate::command::budget::BudgetFlag;
 use crate::command::service_flags::Wait;
 use crate::render::{self, ListArgs};
 
@@ -56,6 +57,8 @@ pub(crate) struct RollbackArgs {
     preview: PreviewArgs,
     #[command(flatten)]
     wait: Wait,
+    #[command(flatten)]
+    budget: BudgetFlag,
     /// Stack to roll back
     stack: String,
 }
@@ -186,6 +189,7 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8,
     if args.preview.dry_run {
         return preview::rollback(client, request, &args.preview.output()).await;
     }
+    args.budget.check(client).await?;
     let mut before = Before::read(client, stack).await?;
     let reply = (client.control().rollback_stack(request).await.map_err(failed)?).into_inner();
     if let Some(target) = target {
@@ -203,6 +207,7 @@ pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8,
             ));
         }
     }
+    args.budget.apply_to_stack(client, &reply).await?;
     outcome::follow(client, &before, &reply, &args.wait).await
 }
 

@@ -46,6 +46,7 @@ fn two(service: &mut Service) {
 
 fn paused(service: &mut Service) {
     service.update = Some(UpdateStatus {
+        port_warning: String::new(),
         state: UpdateState::Paused,
         started_at: Timestamp(1),
         completed_at: None,

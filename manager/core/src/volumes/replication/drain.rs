@@ -8,7 +8,7 @@ use model::object::{HandoverPhase, Volume, WorkKind, WorkOutcome};
 use super::group::Group;
 use super::way_back::START_MAX;
 use crate::state::volumes::uses;
-use crate::state::{is_stranded, members, says_stranded};
+use crate::state::{is_stranded, says_stranded};
 
 /// Maximum number of volumes that leave one node at the same time. A group counts once.
 pub(super) const PARALLEL_MAX: usize = 4;
@@ -51,12 +51,7 @@ impl Group<'_> {
         let leaves =
             |v: &&Arc<Volume>| v.home == Some(home) && v.upkeep.handover.is_some() && v.group() == v.name;
         // A move that waits for another member must not take the turn of that member.
-        let goes_on = |v: &&Arc<Volume>| {
-            !self
-                .state
-                .tasks_of_node(home)
-                .any(|t| uses(t, &v.name) && members::is_needed(self.state, t))
-        };
+        let goes_on = |v: &&Arc<Volume>| self.refusal_to_stop(|task| uses(task, &v.name)).is_none();
         let has_turn = self
             .state
             .volumes_kept_by(home)
@@ -68,7 +63,7 @@ impl Group<'_> {
             return;
         }
         match self.check_source().and_then(|()| self.choose_node()) {
-            Ok(_) if self.awaited_member().is_some() => self.forget_stranding(),
+            Ok(_) if self.waits_for_budget() => self.forget_stranding(),
             Ok(target) => drop(self.begin(WorkKind::Drain, target, None)),
             Err(_) if self.volumes.iter().all(is_stranded) => self.wait_for_room(),
             Err(error) => {

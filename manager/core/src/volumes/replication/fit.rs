@@ -54,7 +54,7 @@ impl Group<'_> {
         ))
     }
 
-    /// All nodes but the home, the best first: a node that has not failed, has few other members of an ordered service, has a copy,
+    /// All nodes but the home, the best first: a node that has not failed, has few other members of the service, has a copy,
     /// and has few assignments and tasks.
     pub(super) fn ranked_nodes(&self) -> Vec<NodeId> {
         let upkeep = &self.first().upkeep;

@@ -12,8 +12,8 @@ use model::volume_duty::{FolderState, VolumeReport};
 use model::{Bytes, NodeId, Timestamp};
 
 use super::group::{Group, HomeFolder};
+use crate::state::State;
 use crate::state::volumes::{host_name, is_unfilled, next_epoch, uses};
-use crate::state::{State, members};
 
 /// Time in which the tasks must have ended, in addition to their grace periods.
 pub(super) const STOPPING_MAX: Duration = Duration::from_secs(120);
@@ -338,7 +338,7 @@ impl Group<'_> {
         let phase = match (handover.phase, self.blocking_task()) {
             (HandoverPhase::Copying, _) if !self.is_prepared(handover) => return Ok(()),
             (HandoverPhase::Copying, _) if self.awaited_home().is_some() => return Ok(()),
-            (HandoverPhase::Copying, _) if self.awaited_member().is_some() => return Ok(()),
+            (HandoverPhase::Copying, _) if self.waits_for_budget() => return Ok(()),
             (HandoverPhase::Copying, _) => {
                 if let Some(other) = self.outsider.as_ref().filter(|_| self.home() != Some(target)) {
                     return Err(format!(
@@ -374,18 +374,6 @@ impl Group<'_> {
         let handover = self.handover().filter(|h| h.phase == HandoverPhase::Copying)?;
         let needs_daemon = handover.kind != WorkKind::Restore || self.blocking_task().is_some();
         self.silent_home().filter(|_| needs_daemon)
-    }
-
-    /// Why a move must not stop the tasks now. A restore and the way back are repairs, so they do not wait.
-    pub(super) fn awaited_member(&self) -> Option<String> {
-        if self
-            .handover()
-            .is_some_and(|h| h.kind == WorkKind::Restore || self.goes_back(h))
-        {
-            return None;
-        }
-        self.tasks_on(self.home())
-            .find_map(|task| members::why_needed(self.state, task))
     }
 
     /// The name of a task that may still use one of the volumes in the handover.

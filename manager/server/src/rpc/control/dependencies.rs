@@ -1,7 +1,7 @@
 //! Finds the reasons why tasks and rollouts wait for other services. The reasons are computed for each answer and
 //! stored nowhere.
 
-use manager_core::orchestrate::{dependencies, shortfall};
+use manager_core::orchestrate::{dependencies, waits};
 use manager_core::{Changes, State};
 use model::ServiceId;
 use model::object::{Object, Service};
@@ -24,8 +24,7 @@ pub(super) fn add_reason(state: &State, shown: &mut types::Object) {
             let service = shown.id.parse().ok().and_then(|id| state.service(id));
             if let (Some(why), Some(update)) = (
                 service.and_then(|s| {
-                    dependencies::rollout_waits(state, s)
-                        .or_else(|| shortfall::rollout_waits_for_member(state, s))
+                    dependencies::rollout_waits(state, s).or_else(|| waits::rollout_waits_for_task(state, s))
                 }),
                 &mut shown.update,
             ) {
@@ -48,7 +47,7 @@ pub(super) fn reason(state: &State, service: &Service) -> Option<String> {
 
 /// Returns the objects of a watched service whose reason to wait may have changed, so that a client must get them again.
 pub(super) fn with_changed_reason(state: &State, changes: &Changes, id: ServiceId) -> Vec<Object> {
-    let has_changed_member = || {
+    let has_changed_task = || {
         changes
             .items
             .iter()
@@ -56,7 +55,7 @@ pub(super) fn with_changed_reason(state: &State, changes: &Changes, id: ServiceI
     };
     let rolled = state
         .service(id)
-        .filter(|s| s.spec.slots.is_ordered() && s.is_between_specs() && has_changed_member());
+        .filter(|s| s.is_between_specs() && has_changed_task());
     let mut all = with_changed_dependency(state, changes, id);
     all.extend(rolled.cloned().map(Object::Service));
     all

@@ -405,6 +405,7 @@ impl Control for ControlRpc {
             wire::Steer::Resume => admit::Steer::Resume,
             wire::Steer::Promote => admit::Steer::Promote,
             wire::Steer::Abort => admit::Steer::Abort,
+            wire::Steer::IgnoreBudget => admit::Steer::IgnoreBudget,
         };
         let written = self
             .write(id, move |state, now, _| {

@@ -275,11 +275,11 @@ fn a_move_neither_ends_nor_hurries_nor_fails_a_rollout() {
 }
 
 #[test]
-fn a_rollout_and_a_rollback_keep_their_start_and_their_delay_through_a_move() {
+fn a_move_keeps_the_delay_of_an_update_and_restarts_no_version_that_was_taken_back() {
     // The state of the rollout, whether the move is cancelled; the home and the images after it.
     let rows = [
-        (UpdateState::RollbackStarted, false, 2, ["db", "new"]),
-        (UpdateState::RollbackStarted, true, 1, ["db", "new"]),
+        (UpdateState::RollbackStarted, false, 2, ["db", "db"]),
+        (UpdateState::RollbackStarted, true, 1, ["db", "db"]),
         (UpdateState::Updating, false, 2, ["new", "db"]),
         (UpdateState::Updating, true, 1, ["new", "db"]),
     ];
@@ -319,6 +319,11 @@ fn a_rollout_and_a_rollback_keep_their_start_and_their_delay_through_a_move() {
         hosts.steps(10);
 
         let update = hosts.web().update.clone().unwrap();
+        let state = if state == UpdateState::RollbackStarted {
+            UpdateState::RollbackCompleted
+        } else {
+            state
+        };
         assert_eq!(
             (hosts.home(), update.state, update.started_at, hosts.images()),
             (home, state, started_at, images.to_vec())
@@ -418,7 +423,8 @@ fn a_drain_moves_few_groups_at_a_time_spreads_them_and_leaves_unused_ones() {
             .count(),
         PARALLEL_MAX
     );
-    hosts.steps(16);
+    // The members stop one after the other.
+    hosts.steps(40);
     let on = |node| {
         hosts
             .state

@@ -1,11 +1,11 @@
-//! Lets services with `rebalance: on-join` use nodes that joined or came back. One task at a time moves, after the task
-//! that replaces it runs.
+//! Spreads tasks again without a command: after a scaling down, and with `rebalance: on-join` when a node joins or comes back. One task
+//! at a time moves, after the task that replaces it runs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::Service;
-use model::spec::{PlacementStrategy, Rebalance, ServiceMode};
-use model::{NodeId, ServiceId};
+use model::spec::{Life, PlacementStrategy, Rebalance, RestartCondition, ServiceMode};
+use model::{NodeId, ServiceId, template};
 
 use crate::schedule::{self, filter};
 use crate::state::{Scratch, State};
@@ -13,6 +13,9 @@ use crate::state::{Scratch, State};
 /// Maximum number of services that move tasks to new nodes at the same time. Each of them has one extra task during a
 /// move.
 pub(crate) const SERVICES_AT_ONCE: usize = 4;
+
+/// Maximum number of moves after a scaling down. The choice of each one reads all tasks of the service.
+const EVENED_MAX: usize = 100;
 
 /// Finds services whose tasks should move to new nodes, marks these tasks, and returns the services. At most
 /// [`SERVICES_AT_ONCE`] services move tasks at the same time; the others get their turn when a task has moved.
@@ -34,6 +37,26 @@ pub(crate) fn mark_moves(scratch: &mut Scratch) -> BTreeSet<ServiceId> {
         }
     }
     begun
+}
+
+/// Evens out interchangeable tasks after `closed` slots were scaled away. At most so many move, which gives the result of removing
+/// tasks from the fullest nodes.
+pub(super) fn after_scaling_down(scratch: &mut Scratch, service: &Service, closed: usize) {
+    let task = &service.spec.task;
+    // A container of Compose keeps its files, and a task without restarts must not repeat its work.
+    let is_interchangeable = !service.spec.leaves_first(task)
+        && !task.containers().any(template::uses_slot)
+        && task.life() == Life::Swarm
+        && task.restart.condition != RestartCondition::None;
+    if is_interchangeable
+        && task.placement.strategy == PlacementStrategy::Spread
+        && !service.is_between_specs()
+        && is_uneven(scratch, service.id)
+    {
+        for task in schedule::rebalance::first_moves(scratch, service.id, closed.min(EVENED_MAX)) {
+            scratch.edit_task(task.id, |t| t.moving = 1);
+        }
+    }
 }
 
 fn asks(service: &Service) -> bool {

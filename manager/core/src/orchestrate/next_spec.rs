@@ -1,0 +1,69 @@
+//! Chooses the spec for the next task of an empty slot, while a service is between two specs.
+
+use std::sync::Arc;
+
+use model::object::{Service, SlotKey, Task, UpdateState};
+use model::spec::TaskSpec;
+
+use super::begun::begun;
+use super::rollout_failures::canaries;
+use super::{by_slot, dependencies};
+use crate::state::{Scratch, State};
+
+/// The specs for the empty slots of one service.
+pub(super) struct NextSpec<'a> {
+    service: &'a Service,
+    /// Number of new slots that may still get the present spec.
+    open: usize,
+}
+
+impl<'a> NextSpec<'a> {
+    pub(super) fn of(state: &State, service: &'a Service) -> Self {
+        let open = service
+            .update
+            .as_ref()
+            .map_or(usize::MAX, |status| match status.state {
+                UpdateState::Completed
+                | UpdateState::RollbackStarted
+                | UpdateState::RollbackPaused
+                | UpdateState::RollbackCompleted => usize::MAX,
+                UpdateState::Paused | UpdateState::Canary => 0,
+                UpdateState::Updating if dependencies::rollout_waits(state, service).is_some() => 0,
+                UpdateState::Updating => match canaries(status, &service.spec.update) {
+                    Some(most) if service.is_growing() => {
+                        most.saturating_sub(begun(service, &by_slot(state, service.id)))
+                    }
+                    Some(_) => 0,
+                    None => usize::MAX,
+                },
+            });
+        Self { service, open }
+    }
+
+    /// The spec and its number; `None` if the slot waits for the rollout.
+    ///
+    /// A slot keeps the spec of its `last` task, unless a rollback is taking that back. A new slot gets the present spec. While the
+    /// rollout stands, the slots that came with it wait, and those of a separate scaling get the spec that still serves (trap D4).
+    pub(super) fn take(
+        &mut self,
+        scratch: &mut Scratch,
+        slot: SlotKey,
+        last: Option<&Task>,
+    ) -> Option<(Arc<TaskSpec>, u64)> {
+        let service = self.service;
+        let present = |scratch: &mut Scratch| Some((scratch.parts_of(&service.spec).0, service.spec_version));
+        if let Some(task) = last {
+            if service.is_between_specs() && !service.takes_back(task) {
+                return Some((task.spec.clone(), task.spec_version));
+            }
+            return present(scratch);
+        }
+        let previous = service.previous_spec.as_ref().filter(|_| self.open == 0);
+        let Some(previous) = previous else {
+            self.open = self.open.saturating_sub(1);
+            return present(scratch);
+        };
+        let is_added = service.is_growing() && Some(slot) > previous.mode.replicas().map(SlotKey::Replica);
+        (!is_added).then(|| (scratch.parts_of(previous).0, service.previous_number()))
+    }
+}

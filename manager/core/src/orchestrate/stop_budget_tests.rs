@@ -1,0 +1,270 @@
+//! Tables of tests in which a stop or a new slot meets another operation, a missing task or a closed port.
+
+use std::time::Duration;
+
+use model::NodeId;
+use model::object::{Availability, Listening, NodeState, SlotKey, UpdateState};
+use model::spec::{FailureAction, ServiceMode, ServiceSpec, UpdateOrder};
+
+use crate::admit::{self, Steer};
+use crate::orchestrate::shortfall;
+use crate::orchestrate::tests::{Sim, image, spec};
+use crate::txn::{Action, Txn};
+use crate::volumes::tests::{service, volume};
+
+const OWN: &str = "db-{{.Task.Slot}}";
+
+fn with(nodes: u128, mut web: ServiceSpec) -> Sim {
+    let mut sim = Sim::new(nodes);
+    web.update.progress_deadline = Duration::from_secs(20);
+    sim.create(web);
+    sim.watch();
+    sim
+}
+
+fn steer(sim: &mut Sim, steer: Steer) {
+    let made = admit::steer_rollout(&sim.state, "web", None, steer, sim.now);
+    sim.admit(made);
+}
+
+fn why(sim: &Sim) -> String {
+    format!("{:?}", shortfall::reasons(&sim.state, sim.web()))
+}
+
+fn grow(sim: &mut Sim, to: &str, change: impl FnOnce(&mut ServiceSpec)) {
+    sim.update(|web| {
+        image(to)(web);
+        web.mode = ServiceMode::Replicated { replicas: 3 };
+        web.task.container.mounts = vec![volume(OWN, None)];
+        change(web);
+    });
+}
+
+/// Lets time pass, in which each running task reports the ports that `ports` gives for its image.
+fn run_listening(sim: &mut Sim, seconds: u64, ports: impl Fn(&str) -> Listening) {
+    for _ in 0..seconds * 4 {
+        sim.settle();
+        let before = sim.state.clone();
+        let mut actions = sim.next_reports();
+        actions.extend(before.tasks().filter(|t| t.is_live() && t.is_running()).map(|t| {
+            Action::TaskStatus {
+                node: t.node.expect("it runs"),
+                task: t.id,
+                status: t.status.clone(),
+            }
+        }));
+        for action in &mut actions {
+            if let Action::TaskStatus { task, status, .. } = action {
+                let image = &before.task(*task).expect("it reports").spec.container.image;
+                status.container.get_or_insert_default().listening = Some(ports(image));
+            }
+        }
+        sim.commit(Txn {
+            expect: Vec::new(),
+            actions,
+        });
+        sim.now = sim.now + Duration::from_millis(250);
+    }
+}
+
+#[test]
+fn a_rollout_pauses_for_a_member_whose_host_is_down_unless_the_user_lets_it_pass() {
+    let mut web = service("web", 3, &[OWN]);
+    web.update.failure_action = FailureAction::Rollback;
+    let mut sim = with(3, web);
+    sim.dead.insert(NodeId(3));
+    sim.node_seen(3, NodeState::Down);
+    sim.run(30);
+    sim.update(image("b"));
+    sim.run(15);
+    assert_eq!(sim.rollout(), Some(UpdateState::Updating));
+    assert!(why(&sim).contains("only when web.3 is ready"), "{}", why(&sim));
+    sim.run(10);
+    let status = sim.web().update.clone().expect("it has begun");
+    assert_eq!(
+        (status.state, status.timed_out, sim.fewest),
+        (UpdateState::Paused, true, 2)
+    );
+    assert!(
+        status.message.contains("resume --ignore-budget web"),
+        "{status:?}"
+    );
+    steer(&mut sim, Steer::IgnoreBudget);
+    sim.run(30);
+    assert_eq!(
+        (sim.images(), sim.rollout()),
+        (vec!["b", "b"], Some(UpdateState::Completed))
+    );
+    sim.update(image("c"));
+    sim.run(15);
+    assert_eq!(sim.images(), ["b", "b"], "the next update asks the budget again");
+}
+
+#[test]
+fn a_slot_without_data_holds_a_drain_until_the_deadline() {
+    for fate in ["fates:aau", "fates:aam"] {
+        let mut web = spec(fate, 3);
+        web.update.is_stop_first_explicit = true;
+        // The history then forgets the first failures.
+        web.task.restart.delay = Duration::ZERO;
+        let mut sim = with(3, web);
+        let stays = |sim: &Sim| sim.running().iter().any(|t| t.node == Some(NodeId(1)));
+        sim.node_spec(1, |n| n.availability = Availability::Drain);
+        sim.run(5);
+        assert!(stays(&sim), "{fate}");
+        assert!(
+            why(&sim).contains("node drain --order stop-first n1"),
+            "{}",
+            why(&sim)
+        );
+        sim.run(10);
+        assert!(!stays(&sim), "{fate}");
+    }
+}
+
+#[test]
+fn replicas_that_do_not_fit_hold_no_update() {
+    let mut web = spec("a", 2);
+    web.task.placement.max_replicas_per_node = 1;
+    let mut sim = with(2, web);
+    grow(&mut sim, "b", |_| {});
+    sim.run(18);
+    assert_eq!(
+        (sim.images(), sim.rollout()),
+        (vec!["b", "b"], Some(UpdateState::Completed))
+    );
+}
+
+#[test]
+fn added_replicas_beyond_the_canaries_wait_and_never_share_the_first_volume() {
+    let mut sim = with(3, service("web", 1, &["db-1"]));
+    grow(&mut sim, "b", |web| web.update.canary = 1);
+    sim.run(15);
+    assert_eq!(
+        (sim.images(), sim.rollout()),
+        (vec!["db", "b"], Some(UpdateState::Canary))
+    );
+    assert!(why(&sim).contains("service promote web"), "{}", why(&sim));
+    sim.scale(4);
+    sim.run(15);
+    assert_eq!(sim.images(), ["db", "b"]);
+    let held = sim
+        .tasks("web")
+        .into_iter()
+        .find(|t| t.slot == SlotKey::Replica(4));
+    assert!(
+        held.expect("it waits")
+            .status
+            .error
+            .starts_with("web.1 writes to db-1")
+    );
+    steer(&mut sim, Steer::Promote);
+    sim.run(30);
+    assert_eq!(sim.images(), ["b"; 4]);
+}
+
+#[test]
+fn a_rollback_takes_the_replicas_back_only_if_they_would_share_a_volume() {
+    for (first, replicas) in [("db-1", 1), (OWN, 3)] {
+        let mut sim = with(3, service("web", 1, &[first]));
+        grow(&mut sim, "crash", |web| {
+            web.update.failure_action = FailureAction::Rollback
+        });
+        sim.run(40);
+        assert_eq!(sim.rollout(), Some(UpdateState::RollbackCompleted), "{first}");
+        assert_eq!(
+            sim.web().spec.mode,
+            ServiceMode::Replicated { replicas },
+            "{first}"
+        );
+        assert_eq!(sim.images(), vec!["db"; replicas as usize], "{first}");
+    }
+}
+
+#[test]
+fn scaling_down_evens_out_only_interchangeable_tasks() {
+    for (hostname, want) in [("", [1, 2]), ("web-{{.Task.Slot}}", [1, 1])] {
+        let mut sim = Sim::new(2);
+        sim.node_spec(2, |n| n.availability = Availability::Pause);
+        let mut web = spec("a", 2);
+        web.task.container.hostname = hostname.into();
+        sim.create(web);
+        sim.node_spec(2, |n| n.availability = Availability::Active);
+        sim.watch();
+        for replicas in [4, 2] {
+            sim.scale(replicas);
+            sim.run(10);
+        }
+        assert_eq!((sim.nodes(), sim.fewest), (want.to_vec(), 2), "{hostname}");
+    }
+}
+
+#[test]
+fn the_only_task_stops_first_in_a_move_if_it_has_no_clients_and_a_prepared_successor() {
+    use UpdateOrder::{StartFirst, StopFirst};
+    for (name, nodes, has_any_port, order, want) in [
+        ("a scheduler", 2, false, StopFirst, (0, vec![2])),
+        ("a server", 2, true, StopFirst, (1, vec![2])),
+        ("a written order", 2, false, StartFirst, (1, vec![2])),
+        ("no other node", 1, false, StopFirst, (1, vec![1])),
+    ] {
+        let mut web = spec("a", 1);
+        web.update.order = order;
+        let mut sim = with(nodes, web);
+        run_listening(&mut sim, 1, |_| Listening {
+            has_any_port,
+            ..Listening::default()
+        });
+        sim.node_spec(1, |n| n.availability = Availability::Drain);
+        sim.run(10);
+        assert_eq!((sim.fewest, sim.nodes()), want, "{name}");
+    }
+}
+
+#[test]
+fn a_rollout_waits_one_minute_for_a_closed_port_and_then_warns() {
+    let closed = Listening::default;
+    let open = |port| Listening {
+        declared: [port].into(),
+        ..closed()
+    };
+    for (name, new, waits) in [
+        ("it does not listen", closed(), true),
+        ("another declared port", open(81), false),
+        (
+            "a check decides",
+            Listening {
+                has_check: true,
+                ..closed()
+            },
+            false,
+        ),
+        (
+            "no port is declared any more",
+            Listening {
+                has_all_declared: true,
+                ..closed()
+            },
+            false,
+        ),
+    ] {
+        let ports = |image: &str| if image == "a" { open(80) } else { new.clone() };
+        let mut sim = with(1, spec("a", 3));
+        run_listening(&mut sim, 1, ports);
+        sim.update(image("b"));
+        run_listening(&mut sim, 55, ports);
+        assert_eq!(
+            sim.images(),
+            if waits { ["b", "a", "a"] } else { ["b"; 3] },
+            "{name}"
+        );
+        assert_eq!(why(&sim).contains("web.1 does not listen"), waits, "{name}");
+        run_listening(&mut sim, 20, ports);
+        let status = sim.web().update.clone().expect("it has begun");
+        assert_eq!(
+            (status.state, status.port_warning.contains("web.1")),
+            (UpdateState::Completed, waits),
+            "{name}"
+        );
+    }
+}

@@ -1,0 +1,51 @@
+//! Asks the budgets of services whether a move may stop the tasks of a group. These tasks stop together, so they count as one stop.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::Timestamp;
+use model::object::{Task, WorkKind};
+
+use super::group::Group;
+use crate::orchestrate::stop_budget::StopBudget;
+
+impl Group<'_> {
+    /// Why the tasks on the home that are `concerned` must not stop now, and when that may change by itself.
+    pub(super) fn refusal_to_stop(
+        &self,
+        concerned: impl Fn(&Task) -> bool,
+    ) -> Option<(String, Option<Timestamp>)> {
+        let (state, mut budgets) = (self.state, BTreeMap::new());
+        let stops = |t: &&Arc<Task>| t.is_live() && concerned(t);
+        state.tasks_of_node(self.home()?).filter(stops).find_map(|task| {
+            let service = state.service(task.service)?;
+            let budget = budgets.entry(service.id).or_insert_with(|| {
+                let together = state.tasks_of_service(service.id).filter(stops).map(|t| t.slot);
+                StopBudget::for_move(service, self.now).apart_from(together.collect())
+            });
+            Some((budget.refusal(state, task)?, budget.changes_at()))
+        })
+    }
+
+    /// A restore and the way back are repairs, so they do not wait.
+    fn own_refusal(&self) -> Option<(String, Option<Timestamp>)> {
+        if self
+            .handover()
+            .is_some_and(|h| h.kind == WorkKind::Restore || self.goes_back(h))
+        {
+            return None;
+        }
+        self.refusal_to_stop(|task| self.is_used_by(task))
+    }
+
+    /// Why a move must not stop the tasks now, with the ways out.
+    pub(super) fn awaited_member(&self) -> Option<String> {
+        Some(format!("{}, or raise max_unavailable", self.own_refusal()?.0))
+    }
+
+    /// Whether a move must not stop the tasks now. The group is planned again when the wait ends.
+    pub(super) fn waits_for_budget(&mut self) -> bool {
+        self.own_refusal()
+            .is_some_and(|(_, until)| until.is_none_or(|at| !self.has_come(at)))
+    }
+}
