@@ -1,8 +1,8 @@
-//! Sees that no commit leaves a service without restarts in silence.
+//! Keeps the restart policies that a commit leaves out, and warns of containers that are not restarted.
 
 use std::collections::BTreeSet;
 
-use model::spec::{DependencyCondition, RestartCondition, RestartPolicy, ServiceSpec};
+use model::spec::{DependencyCondition, RestartCondition, RestartPolicy, ServiceSpec, TaskSpec};
 
 /// Most services in one warning. The record of a following cuts long warnings.
 const NAMES_MAX: usize = 8;
@@ -40,9 +40,56 @@ pub(crate) fn keep_or_warn<'a>(
     without.chain(kept).collect()
 }
 
+/// Names the sidecars that lose their `deployed` restarts. They cannot keep them, because their spec is the same for `restart: "no"`.
+pub(crate) fn warn_of_sidecars<'a>(
+    services: &[ServiceSpec],
+    deployed: impl Fn(&str) -> Option<&'a TaskSpec>,
+) -> Vec<String> {
+    let (never, mut losing) = (Some(RestartCondition::None), Vec::new());
+    for spec in services {
+        let Some(old) = deployed(&spec.name) else {
+            continue;
+        };
+        for own in spec.task.companions.iter().filter(|own| own.own_restart == never) {
+            if old
+                .companions
+                .iter()
+                .any(|was| was.name == own.name && was.own_restart != never)
+            {
+                losing.push(format!("{} of {}", own.name, spec.name));
+            }
+        }
+    }
+    let warnings = losing.chunks(NAMES_MAX).map(|names| format!(
+        "these sidecars are no longer restarted after a crash: {}. To restart them, write `restart: unless-stopped`",
+        names.join(", ")
+    ));
+    warnings.collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_sidecar_that_loses_its_restarts_is_named() {
+        let (any, never) = (RestartCondition::Any, RestartCondition::None);
+        let with = |condition| {
+            let mut spec = ServiceSpec::default();
+            spec.task.companions.push(model::spec::Companion {
+                own_restart: Some(condition),
+                ..model::spec::Companion::default()
+            });
+            spec
+        };
+        for (deployed, written, warnings) in [(any, never, 1), (any, any, 0), (never, never, 0)] {
+            let old = with(deployed);
+            assert_eq!(
+                warn_of_sidecars(&[with(written)], |_| Some(&old.task)).len(),
+                warnings
+            );
+        }
+    }
 
     #[test]
     fn a_service_without_a_written_policy_keeps_its_restarts_or_is_named() {

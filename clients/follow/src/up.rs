@@ -135,10 +135,13 @@ async fn settle_restarts(client: &Client<Setback>, stack: &mut StackSpec) -> Res
     let deployed = client
         .services(&[format!("label={STACK_LABEL}={}", stack.namespace)])
         .await?;
-    Ok(restarts::keep_or_warn(&mut stack.services, |name| {
+    let task_of = |name: &str| {
         let (old, ..) = deployed.iter().find(|(old, ..)| old.spec.name == name)?;
-        Some(&old.spec.task.restart)
-    }))
+        Some(&old.spec.task)
+    };
+    let mut warnings = restarts::keep_or_warn(&mut stack.services, |name| Some(&task_of(name)?.restart));
+    warnings.extend(restarts::warn_of_sidecars(&stack.services, task_of));
+    Ok(warnings)
 }
 
 /// Deploys a commit. It blocks while it reads files. `check_out` gets another commit of the repository.

@@ -151,6 +151,8 @@ const REPORTED_MAX: usize = 4_096;
 pub struct DamagedFile {
     path: PathBuf,
     why: String,
+    /// Whether the file was read, and does not parse. Otherwise its content may be intact.
+    pub(crate) is_malformed: bool,
 }
 
 impl DamagedFile {
@@ -176,16 +178,20 @@ pub(crate) fn load<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option
     let path = dir.join(name);
     let is_missing =
         |e: &io::Error| matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
-    let why = match fs::read(&path).map(|bytes| serde_json::from_slice(&bytes)) {
+    let (why, is_malformed) = match fs::read(&path).map(|bytes| serde_json::from_slice(&bytes)) {
         Ok(Ok(value)) => return Ok(Some(value)),
-        Ok(Err(e)) => e.to_string(),
+        Ok(Err(e)) => (e.to_string(), true),
         // A process without free descriptors gets another error for a missing file.
         Err(e) if is_missing(&e) || fs::symlink_metadata(&path).is_err_and(|e| is_missing(&e)) => {
             return Ok(None);
         }
-        Err(e) => e.to_string(),
+        Err(e) => (e.to_string(), false),
     };
-    Err(DamagedFile { path, why })
+    Err(DamagedFile {
+        path,
+        why,
+        is_malformed,
+    })
 }
 
 /// Reads the identity of a container. `None` if the container does not exist.

@@ -42,6 +42,8 @@ pub(crate) fn lose_nothing(bed: &Bed) -> Outcome {
     stacks::start(bed)?;
     let clients = PairClients::new(bed);
     come_to_rest(bed, &clients, false)?;
+    stacks::update(bed)?;
+    come_to_rest(bed, &clients, false)?;
     let mut broken = Vec::new();
     clients.during(|| {
         for index in 1..=count {
@@ -155,7 +157,7 @@ fn finish(
         let said = bed.host(pair.manager).run_within(&words, None, END_LIMIT)?;
         match said.code {
             Some(0) => {}
-            Some(code @ 1..=3) if pair.may_give_way(operation) => {
+            Some(code @ 1..=3) if pair.may_give_way(operation, code) => {
                 let last = said
                     .out
                     .lines()

@@ -18,7 +18,7 @@ use crate::stacks::{self, generated};
 use crate::state::State;
 
 const OUTDATED: &str = "may have other inputs now, but a database would refuse a new password. Keep their values with --keep-secrets, or replace them with --new-secrets=NAME, or set their random parts in the values of the chart. A hash of a password from your values needs --new-secrets=NAME. For a certificate, name its whole Secret. `stack follow` replaces only certificates and hashes of bcrypt";
-const REMOVED_USERS: &str = "let users in that the files no longer have, so they cannot be kept. Replace them with --new-secrets=NAME";
+const REMOVED_USERS: &str = "contain users that you have removed, so they cannot be kept. Replace them with --new-secrets=NAME. With `stack follow`, also set the other generated keys of their Secret in the values of the chart (`rswarm stack passwords STACK NAME` prints one)";
 const OLD_HASHES: &str = "have hashes that were made from other values, so a changed password has no effect until you add --new-secrets=NAME";
 /// The beginning of a hash that Helm's `htpasswd` or `bcrypt` makes.
 const BCRYPT: &str = "$2a$";
@@ -85,13 +85,28 @@ fn users(spec: &SecretSpec) -> BTreeSet<String> {
 }
 
 /// Whether `last` has a user that `new` lacks. A name that is a generated secret differs in each rendering, and does not count.
-fn loses_user(last: &SecretSpec, new: &SecretSpec, present: &LastValues) -> bool {
+fn loses_user(last: &SecretSpec, new: &SecretSpec, own: &Generated, present: &LastValues) -> bool {
+    // The same inputs give other names if the chart makes them up.
+    if !has_other_inputs(last, &new.data, own) {
+        return users(new).len() < users(last).len();
+    }
     let is_generated = |name: &String| {
         present
             .values()
             .any(|s| s.spec.generated.is_some() && s.spec.data == name.as_bytes())
     };
     !users(last).difference(&users(new)).all(is_generated)
+}
+
+/// Whether the Secret of the hash `SECRET.KEY` has a generated password. The two can only be replaced together.
+fn has_generated_password(hash: &str, present: &LastValues) -> bool {
+    let object = hash.split('.').next();
+    present.values().any(|other| {
+        other.spec.generated.is_some()
+            && other.spec.name.split('.').next() == object
+            && PASSWORD_BYTES.contains(&other.spec.data.len())
+            && !text(&other.spec).contains(BCRYPT)
+    })
 }
 
 /// Gives the generated secrets of a request the values that the stack has. Returns warnings.
@@ -133,7 +148,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             }
             (None | Some(_), _) => continue,
         };
-        let loses_user = last.is_some_and(|last| loses_user(last, spec, &present));
+        let loses_user = last.is_some_and(|last| loses_user(last, spec, &own, &present));
         let has_changed = loses_user || last.is_some_and(|last| has_other_inputs(last, &spec.data, &own));
         let wish = std::mem::take(&mut own.wish);
         let replaces = wish == Replace || (wish == Renew && renews) || (wish == Rehash && has_changed);
@@ -146,7 +161,9 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             with_removed_users.extend(loses_user.then(|| spec.name.clone()));
             if has_changed && text(last).contains(BCRYPT) {
                 // With the new inputs, no later deploy would see that the hash is outdated.
-                own.inputs = was.inputs;
+                if !has_generated_password(&spec.name, &present) {
+                    own.inputs = was.inputs;
+                }
                 old_hashes.push(spec.name.clone());
             }
             (spec.data, own.names) = (last.data.clone(), was.names);

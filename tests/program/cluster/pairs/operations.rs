@@ -74,8 +74,8 @@ impl Pair {
         self.operations.iter().any(|operation| operation.kind == kind)
     }
 
-    /// Whether the other operation is a reason to refuse this one, to take it back or to pause it.
-    pub(super) fn may_give_way(&self, operation: &Operation) -> bool {
+    /// Whether the other operation is a reason to refuse this one (exit code 1), to take it back (2) or to pause it (3).
+    pub(super) fn may_give_way(&self, operation: &Operation, code: i32) -> bool {
         let [first, second] = &self.operations;
         let other = if std::ptr::eq(first, operation) {
             second
@@ -84,7 +84,9 @@ impl Pair {
         };
         let has_same_app = first.app == second.app;
         match (operation.kind, other.kind) {
-            (_, Loss) | (Move, Drain) => true,
+            (Update | Resize | Rollback, Loss) => code != 1,
+            (Move | Drain, Loss) => code == 1,
+            (Canary | Rebalance, Loss) | (Move, Drain) => true,
             (Move, Move) => has_same_app,
             (Drain, _) => false,
             (Rebalance, other) => has_same_app && other.is_rollout(),
@@ -107,8 +109,6 @@ pub(super) struct PairDraws {
     kinds: Vec<OperationKind>,
     version: u32,
     web_replicas: usize,
-    /// The stacks with a version to return to.
-    updated: Vec<App>,
 }
 
 impl PairDraws {
@@ -126,9 +126,8 @@ impl PairDraws {
         Ok(Self {
             state: seed,
             kinds,
-            version: 0,
+            version: 1,
             web_replicas: 0,
-            updated: Vec::new(),
         })
     }
 
@@ -189,7 +188,6 @@ impl PairDraws {
 
     fn operation(&mut self, bed: &Bed, kind: OperationKind, app: App, host: u8) -> Result<Operation, Failed> {
         let kind = match kind {
-            Rollback if !self.updated.contains(&app) => Update,
             ScaleUp if self.web_replicas == WEB_MAX => ScaleDown,
             ScaleDown if self.web_replicas == WEB_MIN => ScaleUp,
             kind => kind,
@@ -207,7 +205,6 @@ impl PairDraws {
                 } else {
                     String::new()
                 };
-                self.updated.push(app);
                 (
                     format!("{name}{size} {{{rollout}}}"),
                     vec![app.deploy_line(bed, version, self.web_replicas, rollout)?],

@@ -144,6 +144,14 @@ pub(super) fn start(bed: &Bed) -> Outcome {
     Ok(())
 }
 
+/// Gives each stack a version to which a rollback can return.
+pub(super) fn update(bed: &Bed) -> Outcome {
+    for app in APPS {
+        bed.ok(1, &format!("{} -d", app.deploy_line(bed, 1, 3, QUICK)?))?;
+    }
+    Ok(())
+}
+
 /// The replicas in the result of [`App::inspect`].
 pub(super) fn replicas(service: &Value) -> Result<usize, Failed> {
     let replicas = service["Spec"]["Mode"]["Replicated"]["Replicas"].as_u64();

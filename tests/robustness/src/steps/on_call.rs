@@ -97,7 +97,12 @@ fn crash_loop(turn: &Turn) -> Outcome {
             }
             (world.patience).until_later(messages::DELAY_MAX, || messages::include(world, key))
         });
-    turn.insist(&format!("rswarm service update -d --env-add MOOD=well {name}"))?;
+    let repair = format!("-d --env-add MOOD=well {name}");
+    // No task of this service serves anyone. Below level 8 the option is refused, so the plain command follows.
+    if turn.host.number == 2 && matches!(world.knows("service update --ignore-budget"), Ok(true)) {
+        turn.attempt(&format!("rswarm service update --ignore-budget {repair}"))?;
+    }
+    turn.insist(&format!("rswarm service update {repair}"))?;
     reported?;
     turn.wait_until(|| problems::include(world, key, false))
 }

@@ -217,11 +217,18 @@ fn a_kept_hash_stays_outdated_and_keeps_no_removed_user() {
         (first, "1", Keep, Ok(first)),
         ("ann:$2a$2\nbob:$2a$2", "2", Retain, Ok(first)),
         ("ann:$2a$3\nbob:$2a$3", "2", Keep, Err("other inputs")),
-        ("ann:$2a$4", "3", Retain, Err("let users in")),
-        ("ann:$2a$4,eve:$2a$4", "3", Retain, Err("let users in")),
+        ("ann:$2a$4", "3", Retain, Err("you have removed")),
+        ("ann:$2a$4,eve:$2a$4", "3", Retain, Err("you have removed")),
         // Release 0.7.0 has stored new inputs beside an old value.
-        ("ann:$2a$5", "1", Keep, Err("let users in")),
+        ("ann:$2a$5", "1", Keep, Err("you have removed")),
+        (
+            "ann:$2a$5",
+            "3",
+            model::spec::SecretWish::Renew,
+            Err("also set the other"),
+        ),
         ("ann:$2a$6", "1", Rehash, Ok("ann:$2a$6")),
+        ("random:$2a$7", "1", Keep, Ok("ann:$2a$6")),
     ] {
         let mut stack = shop("one", value);
         stack.secrets[0].generated = Some(Generated {
@@ -237,6 +244,27 @@ fn a_kept_hash_stays_outdated_and_keeps_no_removed_user() {
             }
             Err(why) => assert!(refusal(answer).contains(why), "{value}"),
         }
+    }
+}
+
+#[test]
+fn one_choice_keeps_the_hash_of_a_generated_password() {
+    let mut sim = Sim::new(2);
+    for (salt, inputs, wish) in [(1, "1", Keep), (2, "2", Retain), (3, "2", Keep)] {
+        let mut stack = shop("one", &format!("ann:$2a${salt}"));
+        let mut password = stack.secrets[0].clone();
+        password.name.push_str(".plain");
+        password.data = format!("password{salt}").into();
+        password.generated = Some(Generated::default());
+        stack.secrets.push(password);
+        stack.secrets[0].generated = Some(Generated {
+            wish,
+            inputs: inputs.into(),
+            ..Generated::default()
+        });
+        let answer = sim.tries(stack, false);
+        sim.finishes(answer);
+        assert_eq!(sim.files_of("shop_db").1, "ann:$2a$1");
     }
 }
 
