@@ -109,7 +109,9 @@ impl TaskContext {
         let single = users.iter().find(|c| !c.labels.contains_key(SERVICE_ID_LABEL));
         single.map_or(Ok(()), |c| {
             let name = c.labels.get(NAME_LABEL).unwrap_or(&c.id);
-            Err(format!("it is still in use by {name}: stop that container"))
+            Err(format!(
+                "it is still in use by {name}: stop that container, or scale its service to 0"
+            ))
         })
     }
 

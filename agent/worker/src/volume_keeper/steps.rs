@@ -290,7 +290,7 @@ impl RunningStep {
             .first()
         {
             Some(user) => Err(lasting(format!(
-                "it is still in use by {user}: stop that container"
+                "it is still in use by {user}: stop that container, or scale its service to 0"
             ))),
             None => Ok(gate),
         }

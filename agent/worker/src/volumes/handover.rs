@@ -151,7 +151,7 @@ impl Volumes {
             .claimed(name)
             .ok()?
             .filter(|home| home.epoch == epoch && !is_lost)?;
-        let no_seal = "its node has no disk on which it could note that the volume has left; `rswarm volume backup` still saves all writes";
+        let no_seal = "its node has no disk on which it could note that the volume has left; with its services scaled to 0, `rswarm volume backup` still saves all writes";
         Some(LocalVolume {
             folder: DataFolder::Claimed(home.folder()),
             has_broken_disk: true,

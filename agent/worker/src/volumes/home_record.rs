@@ -45,7 +45,7 @@ pub(super) struct HomeRecord {
 /// A later state of `home.json` that its disk has not taken. It lies in the data folder of the node.
 #[derive(Serialize, Deserialize)]
 struct SpareRecord {
-    /// The [`HomeRecord::version`] of the file that this record replaces. It says nothing about another one.
+    /// The [`HomeRecord::version`] of the file that this record replaces. It says nothing about a later one.
     replaces: (u64, u64, Option<u64>),
     home: HomeRecord,
 }
@@ -53,6 +53,11 @@ struct SpareRecord {
 impl HomeRecord {
     fn version(&self) -> (u64, u64, Option<u64>) {
         (self.epoch, self.since_ms, self.last_moment_ms)
+    }
+
+    /// After a reboot, a broken disk may show an earlier version than its cache had.
+    fn is_at_or_before(&self, (epoch, since_ms, last_moment_ms): (u64, u64, Option<u64>)) -> bool {
+        (self.epoch, self.since_ms) == (epoch, since_ms) && self.last_moment_ms <= last_moment_ms
     }
 
     /// Records a moment, and the gap before it. Short and old gaps go first, because a disk that was put back leaves a long one.
@@ -113,7 +118,7 @@ impl Volumes {
         if let Some(own) = &mut home
             && let Some(spare) =
                 records::read_link::<SpareRecord>(&self.spare_file(name)).map_err(|e| e.to_string())?
-            && spare.replaces == own.version()
+            && own.is_at_or_before(spare.replaces)
         {
             *own = spare.home;
         }
@@ -266,6 +271,18 @@ mod tests {
         };
         (1..100).for_each(|round| home.give_out(home.since_ms + round * 60_000));
         assert!(home.gaps.contains(&(0, home.since_ms + 60_000)));
+    }
+
+    #[test]
+    fn a_spare_record_replaces_earlier_versions_of_its_folder() {
+        for (epoch, last, applies) in [(1, 4, true), (1, 5, true), (1, 6, false), (2, 4, false)] {
+            let own = HomeRecord {
+                epoch,
+                last_moment_ms: Some(last),
+                ..HomeRecord::default()
+            };
+            assert_eq!(own.is_at_or_before((1, 0, Some(5))), applies);
+        }
     }
 
     #[test]

@@ -32,11 +32,13 @@ async fn lead(writer: &WriteQueue, sessions: &Sessions, volumes: &ClusterVolumes
     }
     sessions.wait_until_ready(term).await;
     // After an entry of its own, even a leader that has restarted within its term has applied all earlier ones.
-    if replication::next_pulse(&log.read()).is_some()
-        && log.propose(Txn::default()).await.is_ok()
-        && let Some(end) = log.last_leadership()
-    {
-        end.apply(&log.read(), &mut volumes.reports());
+    if replication::next_pulse(&log.read()).is_some() {
+        while log.propose(Txn::default()).await.is_err() {
+            tokio::time::sleep(RETRY).await;
+        }
+        if let Some(end) = log.last_leadership() {
+            end.apply(&log.read(), &mut volumes.reports());
+        }
     }
     tokio::select! {
         () = write_plans(writer, volumes) => {}

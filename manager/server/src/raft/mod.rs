@@ -135,7 +135,7 @@ pub enum ProposeError {
         /// Time for which the call waited.
         waited: Duration,
     },
-    /// Too few managers answer to decide anything. Running tasks continue.
+    /// Too few managers answer to decide anything. Tasks without `stop_after` continue.
     #[error(
         "E_NO_QUORUM: {answered} of {voters} managers answer, which is no quorum: nothing can be changed or read \
          reliably here until more managers answer; tasks without stop_after continue. Not answering: {silent}. Try the command on those \

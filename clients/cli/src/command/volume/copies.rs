@@ -461,8 +461,13 @@ fn reason_to_skip(volume: &ClusterVolume) -> Option<String> {
     let (name, details) = (&volume.name, volume.details.as_ref());
     let newer = details.and_then(|details| details.newer_than_backup.as_deref());
     if let Some(offer) = newer.filter(|offer| !offer.is_empty()) {
+        let anyway = details.filter(|details| details.has_backups).map(|details| {
+            let group = if details.group.is_empty() { "" } else { " --group" };
+            format!(". To use the backup anyway: `rswarm volume restore {name} latest{group}`")
+        });
         return Some(format!(
-            "volume {name} is not restored, because no known backup has newer data than a node. {offer}"
+            "volume {name} is not restored. {offer}{}",
+            anyway.unwrap_or_default()
         ));
     }
     // A manager of an earlier release compares no ages.

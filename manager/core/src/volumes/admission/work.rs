@@ -208,9 +208,11 @@ pub fn promote_volume(
     }
     let number = group.promote(&copy, WorkKind::Promotion, risks.no_verify);
     let (mut admitted, work) = begun(group, name, work(number, String::new(), Some(copy.node)));
-    admitted.warnings.extend(newer.map(|_| {
-    format!("volume {name} has newer data than this copy. It is kept: `rswarm volume history {name}` lists it as a backup, or as a diverged copy once its disk works")
-}));
+    if newer.is_some() {
+        admitted.warnings.push(format!(
+            "volume {name} has newer data than this copy. It is kept: `rswarm volume history {name}` lists it as a backup, or as a diverged copy once its disk works"
+        ));
+    }
     Ok((admitted, work))
 }
 

@@ -48,7 +48,7 @@ pub struct VolumeDetails {
     pub is_taken: bool,
     /// Whether the volume may have data, and its home is down, removed or without the folder.
     pub is_lost: bool,
-    /// Where a lost volume has newer data than in its backups, and how to use it; empty: nowhere.
+    /// What speaks against a restore of a lost volume, such as newer data, and what to do; empty: nothing.
     pub newer_than_backup: String,
     /// What the volume loses by its present or recent move; empty: nothing.
     pub move_warning: String,
@@ -210,8 +210,25 @@ impl Group<'_> {
         }
     }
 
-    /// The warning about a protected volume that leaves btrfs, or has just left it.
     fn move_warning(&self, volume: &Volume) -> Option<String> {
+        self.overwrite_warning(volume)
+            .or_else(|| self.btrfs_warning(volume))
+    }
+
+    /// The warning about a move from a broken disk to a standby.
+    fn overwrite_warning(&self, volume: &Volume) -> Option<String> {
+        self.on_broken_disk()?;
+        let handover = self
+            .handover()
+            .filter(|h| h.kind != WorkKind::Restore && volume.upkeep.standbys.contains(&h.target))?;
+        let (name, host) = (&volume.name, self.host(handover.target));
+        Some(format!(
+            "volume {name} leaves a broken disk, and its files, which may be damaged, replace the standby on {host}: check the data after the move"
+        ))
+    }
+
+    /// The warning about a protected volume that leaves btrfs, or has just left it.
+    fn btrfs_warning(&self, volume: &Volume) -> Option<String> {
         let upkeep = &volume.upkeep;
         let last = upkeep
             .outcomes
@@ -223,12 +240,25 @@ impl Group<'_> {
             .filter(|node| Some(*node) != volume.home)
             .or_else(|| reached?.node)?;
         let has_btrfs = |node| self.report(node, volume)?.is_on_btrfs;
-        let other = volume.nodes().find(|node| has_btrfs(*node) == Some(true))?;
+        // The former home has the newest leftover, or has become one of the standbys.
+        let left = upkeep.leftovers.iter().max_by_key(|left| left.until);
+        let former = volume
+            .home
+            .filter(|home| *home != target)
+            .or(left.map(|left| left.node));
+        let former = former.map_or_else(
+            || Vec::from_iter(upkeep.standbys.iter().copied()),
+            |node| vec![node],
+        );
+        let had_btrfs = former.iter().all(|node| has_btrfs(*node) == Some(true));
         let is_paused = upkeep.protection.copies() > 0 || volume.backup().is_some();
-        (is_paused && has_btrfs(target) == Some(false)).then(|| {
-        let (name, target, other) = (&volume.name, self.host(target), self.host(other));
-        format!("volume {name} has btrfs on {other}, but not on {target}: there, syncs and backups need twice the space and longer pauses, and fail above max_pause. Move a large database to a node with btrfs")
-    })
+        if !is_paused || !had_btrfs || has_btrfs(target) != Some(false) {
+            return None;
+        }
+        let (name, target, other) = (&volume.name, self.host(target), self.host(*former.first()?));
+        Some(format!(
+            "volume {name} has btrfs on {other}, but not on {target}: there, syncs and backups need twice the space and longer pauses, and fail above max_pause. Move a large database to a node with btrfs"
+        ))
     }
 
     /// The cause behind the state of a blocked volume. It has no advice about copies, which a new leader does not know yet.
@@ -274,10 +304,7 @@ impl Group<'_> {
         }
         let mut sources = self.recovery_sources();
         sources.dedup_by_key(|source| std::mem::discriminant(source));
-        let mut ways = Vec::from_iter(self.serving_members().map(|service| {
-let service = &service.spec.name;
-    format!("Other members of {service} serve, and older data can harm their quorum: bring this member back, or replace it as the manual of its program says")
-}));
+        let mut ways = Vec::from_iter(self.quorum_warning());
         if matches!(sources[..], [] | [RecoverySource::Backup(_)]) {
             ways.push(format!(
                 "No node that is up has a consistent copy: {}",

@@ -68,6 +68,8 @@ impl Group<'_> {
                 ));
             }
         }
+        // The files on a broken disk may be damaged, and would overwrite a sound copy.
+        let spares_standbys = self.can_leave_broken_disk();
         let rank = |node: &Arc<Node>| {
             let last = upkeep
                 .outcomes
@@ -76,6 +78,7 @@ impl Group<'_> {
             let left = upkeep.leftovers.iter().find(|left| left.node == node.id);
             (
                 !filter::takes(node) || self.hindrance(node.id).is_some(),
+                spares_standbys && upkeep.standbys.contains(&node.id),
                 last.filter(|outcome| !outcome.error.is_empty())
                     .map(|outcome| outcome.at),
                 taken.iter().filter(|id| **id == node.id).count(),

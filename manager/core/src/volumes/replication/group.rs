@@ -315,10 +315,13 @@ impl<'a> Group<'a> {
         (self.volumes.iter()).find(|v| self.home_report(v).is_some_and(|report| report.has_broken_disk))
     }
 
-    /// Whether a disk of the home takes no writes, but the home can read all folders.
+    /// Whether a disk of the home takes no writes, but the home can read all folders, and may give them away.
+    /// Below level 8, it could go back to a release that does not read a seal in the data folder.
     pub(super) fn is_read_only(&self) -> bool {
         let is_readable = |v: &Volume| self.home_report(v).is_some_and(|r| r.folder_epoch == v.epoch);
-        self.on_broken_disk().is_some() && self.volumes.iter().all(is_readable)
+        self.state.level() >= Level::new(8)
+            && self.on_broken_disk().is_some()
+            && self.volumes.iter().all(is_readable)
     }
 
     /// Whether the home can also seal these folders.

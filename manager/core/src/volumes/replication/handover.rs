@@ -303,6 +303,9 @@ impl Group<'_> {
                 .map_err(|why| format!("{}: {why}", self.host(target)))?;
         }
         let is_restore = handover.kind == WorkKind::Restore;
+        if !is_restore && handover.phase == HandoverPhase::Copying && self.can_fail_over_from_broken_disk() {
+            return Err("the disk of the volume takes no writes, so a standby takes over".into());
+        }
         let is_current = self.home().is_none_or(|home| self.has_reported(home));
         if !is_restore && (self.loss_of_home().is_some() || is_current) {
             self.check_source()?;
@@ -323,14 +326,16 @@ impl Group<'_> {
     }
 
     /// Whether a restore waits for the seal of the home. It does not if the home is away, or has no folder.
+    /// With one broken disk, the home seals no volume of the group.
     fn must_seal(&self, volume: &Volume) -> bool {
         let has_none = |home| {
             matches!(self.home_folder(volume), HomeFolder::Gone | HomeFolder::Unmade)
                 && self.current_report(home, volume).is_some()
         };
-        volume.home.is_some_and(|home| {
-            !self.is_away(home) && !has_none(home) && !self.is_unreadable_and_idle(volume)
-        })
+        let worst = self.on_broken_disk().unwrap_or(volume);
+        volume
+            .home
+            .is_some_and(|home| !self.is_away(home) && !has_none(home) && !self.is_unreadable_and_idle(worst))
     }
 
     fn advance(&mut self, handover: &Handover) -> Result<(), String> {

@@ -294,11 +294,12 @@ impl Group<'_> {
         ))
     }
 
-    /// The time up to which backups have the writes to all volumes; `None` if one has no known backup.
+    /// The time up to which backups have the writes to all volumes that get backups; `None` if one of them has none yet.
     pub(super) fn backed_up_at(&self) -> Option<Timestamp> {
         self.volumes
             .iter()
-            .map(|v| v.backup().and(v.upkeep.last_backup))
+            .filter(|v| v.backup().is_some())
+            .map(|v| v.upkeep.last_backup)
             .min()?
     }
 
@@ -398,17 +399,20 @@ impl Group<'_> {
         }
     }
 
+    /// Whether only tasks or a handover are in the way of a failover from a broken disk.
+    pub(super) fn can_fail_over_from_broken_disk(&self) -> bool {
+        let protection = &self.first().upkeep.protection;
+        protection.fails_over()
+            && self.loss_of_home() == Some(HomeLoss::BrokenDisk)
+            && self.check_users().is_ok()
+            && protection
+                .standby
+                .is_some_and(|own| self.copy_within(own.max_loss).is_ok())
+    }
+
     /// Stops the tasks that run on a broken disk, if only they are in the way of a failover. No lease ends on a node that answers.
     fn stop_tasks_on_broken_disk(&mut self) {
-        let standby = self.first().upkeep.protection.standby;
-        let has_successor = |max_loss| {
-            self.check_users()
-                .and_then(|()| self.copy_within(max_loss))
-                .is_ok()
-        };
-        if self.loss_of_home() == Some(HomeLoss::BrokenDisk)
-            && standby.is_some_and(|own| has_successor(own.max_loss))
-        {
+        if self.handover().is_none() && self.can_fail_over_from_broken_disk() {
             let running =
                 (self.tasks_on(self.home())).filter(|t| t.is_live() && t.status.state >= TaskState::Starting);
             let running = Vec::from_iter(running.map(|t| t.id));
@@ -442,11 +446,8 @@ impl Group<'_> {
         }
     }
 
-    /// Checks that the services of the group let it fail over, and that no other work or folder speaks against that.
+    /// Checks that the services of the group let it fail over, and that no other folder speaks against that.
     fn check_users(&self) -> Result<(), String> {
-        if self.handover().is_some() {
-            return Err("a move or a restore is in progress".into());
-        }
         if let Some((_, node)) = self.later_home() {
             return Err(format!("{} has a newer folder", self.host(node)));
         }
@@ -469,6 +470,9 @@ impl Group<'_> {
         if self.refilled().is_some() {
             return Err("the files on the volume's node may be newer than all copies".into());
         }
+        if self.handover().is_some() {
+            return Err("a move or a restore is in progress".into());
+        }
         self.check_users()?;
         let last_start = self.tasks_on(self.home()).filter_map(|t| t.running_at).max();
         for task in self.tasks_on(self.home()) {
@@ -488,7 +492,8 @@ impl Group<'_> {
         Ok(())
     }
 
-    fn copy_within(&self, max_loss: Duration) -> Result<BestCopy, String> {
+    /// Checks that the copy of each standby that is up is known.
+    pub(super) fn check_standbys_reported(&self) -> Result<(), String> {
         let upkeep = &self.first().upkeep;
         if let Some(silent) = upkeep
             .standbys
@@ -500,6 +505,11 @@ impl Group<'_> {
                 self.host(*silent)
             ));
         }
+        Ok(())
+    }
+
+    fn copy_within(&self, max_loss: Duration) -> Result<BestCopy, String> {
+        self.check_standbys_reported()?;
         let mut first_reason = None;
         for copy in self
             .usable_copies()

@@ -77,6 +77,8 @@ impl Group<'_> {
             ),
             RecoverySource::Copy(_) => format!("rswarm volume promote {name}"),
             RecoverySource::Backup(_) if self.volumes.len() > 1 => {
+                let saved = self.volumes.iter().find(|v| v.backup().is_some());
+                let name = &saved.unwrap_or(self.first()).name;
                 format!("rswarm volume restore {name} latest --group")
             }
             RecoverySource::Backup(_) => format!("rswarm volume restore {name} latest"),
@@ -94,7 +96,7 @@ impl Group<'_> {
                 format!("The folder on {home} can still be read, and has all writes. To use it: {command}")
             }
             RecoverySource::Unsaved => format!(
-                "The folder on {home} can still be read, and has all writes. To save them for a restore: {command}"
+                "The folder on {home} can still be read, and has all writes. To save them for a restore, scale its services to 0, and run: {command}"
             ),
             RecoverySource::Unadopted(_, node) => format!(
                 "The folder on {} may have all writes. To use it: {command}",
@@ -104,8 +106,11 @@ impl Group<'_> {
                 format!("{}. To use it: {command} --accept-loss", self.lack_of(&copy))
             }
             RecoverySource::Backup(at) => format!(
-                "The last backup lacks up to {} of writes. To use it: {command}",
-                in_seconds(self.written_until().since(at))
+                "The last backup lacks up to {} of writes{}. To use it: {command}",
+                in_seconds(self.written_until().since(at)),
+                self.without_backups()
+                    .map(|name| format!(", and all of volume {name}"))
+                    .unwrap_or_default()
             ),
         }
     }
@@ -124,11 +129,40 @@ impl Group<'_> {
         }
     }
 
-    /// Why a restore of a lost group would not give the newest data; `None` if it would.
+    /// Why only an operator who names a lost group may restore it; `None` if its backup is the best choice.
     pub(super) fn newer_than_backup(&self) -> Option<String> {
         self.loss_of_home()?;
-        let newest = *self.recovery_sources().first()?;
-        (!matches!(newest, RecoverySource::Backup(_))).then(|| self.offer(newest))
+        let is_whole = self.without_backups().is_none();
+        let better = (self.recovery_sources().into_iter())
+            .take_while(|source| !(is_whole && matches!(source, RecoverySource::Backup(_))))
+            .find(|source| !matches!(source, RecoverySource::Backup(_)));
+        let better = better.map(|source| {
+            format!(
+                "A node has data that a restore would lack. {}",
+                self.offer(source)
+            )
+        });
+        let unknown = || {
+            let why = self.check_standbys_reported().err()?;
+            Some(format!("Try again in a moment: {why}"))
+        };
+        let mut reasons = Vec::from_iter(self.quorum_warning());
+        reasons.extend(better.or_else(unknown));
+        (!reasons.is_empty()).then(|| reasons.join(". "))
+    }
+
+    /// The name of a volume that the backups of the group leave out.
+    fn without_backups(&self) -> Option<&str> {
+        let volume = self.volumes.iter().find(|v| v.backup().is_none())?;
+        Some(volume.name.as_str())
+    }
+
+    /// A sentence about [`Self::serving_members`].
+    pub(super) fn quorum_warning(&self) -> Option<String> {
+        let service = &self.serving_members()?.spec.name;
+        Some(format!(
+            "Other members of {service} serve, and older data can harm their quorum: bring this member back, or replace it as the manual of its program says"
+        ))
     }
 
     /// Why the promotion of a copy would not give the newest data; `None` if it would.

@@ -27,11 +27,12 @@ impl Group<'_> {
         })
     }
 
-    /// A restore and the way back are repairs, so they do not wait.
+    /// A restore, the way back and a move off a broken disk are repairs, so they do not wait.
     fn own_refusal(&self) -> Option<(String, Option<Timestamp>)> {
-        if self
-            .handover()
-            .is_some_and(|h| h.kind == WorkKind::Restore || self.goes_back(h))
+        if self.on_broken_disk().is_some()
+            || self
+                .handover()
+                .is_some_and(|h| h.kind == WorkKind::Restore || self.goes_back(h))
         {
             return None;
         }
@@ -40,7 +41,7 @@ impl Group<'_> {
 
     /// Why a move must not stop the tasks now, with the ways out.
     pub(super) fn awaited_member(&self) -> Option<String> {
-        Some(format!("{}, or raise max_unavailable", self.own_refusal()?.0))
+        Some(self.own_refusal()?.0)
     }
 
     /// Whether a move must not stop the tasks now. The group is planned again when the wait ends.

@@ -102,6 +102,35 @@ fn a_readable_folder_on_a_broken_disk_is_backed_up_and_moves() {
     hosts.assert_at(2, 2);
 }
 
+fn break_first_disk(hosts: &mut Hosts) {
+    hosts.fault = |node, r| {
+        if node == 1 {
+            (r.folder, r.has_broken_disk) = (FolderState::Unreadable, true);
+        }
+    };
+    hosts.steps(2);
+}
+
+#[test]
+fn a_move_off_a_broken_disk_needs_level_8_and_warns_of_a_standby() {
+    let mut hosts = one_volume("standby.copies=1");
+    break_first_disk(&mut hosts);
+    hosts.write_at(model::Level::new(7));
+    assert_has(&hosts.move_to(2).unwrap_err(), "cannot move");
+    hosts.write_at(model::Level::OURS);
+    hosts.move_to(2).unwrap();
+    assert_has(&hosts.described().1.move_warning, "replace the standby on n2");
+}
+
+#[test]
+fn a_restore_of_lost_volumes_waits_for_the_report_of_a_standby() {
+    let mut hosts = one_volume(&format!("standby.copies=1,{BACKUPS}"));
+    hosts.back_up();
+    hosts.lose(1, 13);
+    hosts.reports.forget(NodeId(2));
+    assert_has(&hosts.described().1.newer_than_backup, "has not reported yet");
+}
+
 #[test]
 fn a_disk_that_is_not_mounted_is_no_lost_data() {
     let mut hosts = one_volume(BACKUPS);
