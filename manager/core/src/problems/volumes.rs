@@ -154,7 +154,7 @@ fn of_pause(state: &State, condition: &VolumeCondition<'_>, out: &mut Findings) 
             "the last pause took more than half of {}, and standbys and backups fail above that limit: raise max_pause, also on the other volumes of its service. Large files need no long pause in a subvolume of btrfs",
             format_duration(limit)
         ));
-    } else if !condition.details.move_warning.is_empty() {
+    } else if !condition.details.move_warning.is_empty() && !condition.details.is_lost {
         add(
             out,
             state,
