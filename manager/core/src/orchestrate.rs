@@ -45,7 +45,7 @@ pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use route_handover::RouteTakers;
 pub(crate) use start_rules::{lost_restart, names_other_restart};
-pub(crate) use update::{drop_prepared, is_paused_by_failure};
+pub(crate) use update::{drop_prepared, is_paused_by_budget, is_paused_by_failure};
 
 use self::next_spec::NextSpec;
 use crate::state::volumes;
@@ -255,7 +255,7 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) -> 
     true
 }
 
-/// Fills the new slots before an active rollout takes its step. So they are its first group, and no task stops for an unproven spec.
+/// Fills the new slots before an active rollout takes its step. So they are its first group.
 fn open_slots_for_rollout(
     scratch: &mut Scratch,
     service: &Service,

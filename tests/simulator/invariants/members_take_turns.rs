@@ -67,7 +67,21 @@ pub(super) fn check_plan(state: &State, txn: &Txn) -> Result<(), String> {
 
 /// Whether no further task of a service may stop.
 pub(super) fn needs_all_others(state: &State, service: &Service) -> bool {
-    (1..=away(state, service).len()).contains(&allowed(service))
+    let has_just_returned = |task: &Task| {
+        let node = task
+            .node
+            .filter(|_| task.was_lost && task.is_live())
+            .and_then(|id| state.node(id));
+        node.is_some_and(|n| state.time().since(n.meta.updated_at).as_secs() < 10)
+    };
+    let mut missing = away(state, service);
+    missing.extend(
+        state
+            .tasks_of_service(service.id)
+            .filter(|t| has_just_returned(t))
+            .map(|t| t.slot),
+    );
+    (1..=missing.len()).contains(&allowed(service))
 }
 
 /// Number of members that may be away. The simulation gives updates and rollbacks the same limit, and no percentage.

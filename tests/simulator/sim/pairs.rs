@@ -128,13 +128,6 @@ impl PairRun {
             return Err("no end: `service why` names no reason".into());
         }
         self.user.repair_hosts(&mut self.cluster);
-        self.wait(u32::MAX)?;
-        if matches!(
-            self.rollout(),
-            Some(UpdateState::Paused | UpdateState::RollbackPaused)
-        ) {
-            operations::steer(&mut self.cluster, Steer::Resume)?;
-        }
         self.wait_and_promote()?;
         if self.is_at_rest() {
             return Ok(());

@@ -8,7 +8,7 @@ use model::{Level, Timestamp};
 use super::service::{named, resolve};
 use super::{Admitted, Refusal, dependencies, level};
 use crate::allocate;
-use crate::orchestrate::{drop_prepared, revision};
+use crate::orchestrate::{drop_prepared, is_paused_by_budget, revision};
 use crate::state::{Scratch, State};
 use crate::traffic::judge::{Ruling, Verdict, judged_rollout};
 
@@ -144,13 +144,8 @@ pub fn steer_rollout(
         level::require(state, Level::STOP_BUDGET, "--ignore-budget", "lose it")?;
         scratch.edit_service(service.id, |s| s.unbudgeted_version = Some(s.spec_version));
     }
-    let was_held = status.timed_out && status.failed_slots.is_empty();
-    let steer = if steer == Steer::IgnoreBudget && was_held {
-        Steer::Resume
-    } else {
-        steer
-    };
     let changed = match (steer, status.state) {
+        (Steer::IgnoreBudget, _) if is_paused_by_budget(service) => revision::resumed(status, now),
         (Steer::IgnoreBudget, _) => status.clone(),
         (Steer::Abort, UpdateState::RollbackStarted | UpdateState::RollbackPaused) => {
             return no("a rollback is in progress already");
@@ -167,11 +162,9 @@ pub fn steer_rollout(
         }
         (Steer::Pause, UpdateState::Updating) => paused(status, UpdateState::Paused),
         (Steer::Pause, UpdateState::RollbackStarted) => paused(status, UpdateState::RollbackPaused),
+        (Steer::Pause, state) if is_paused_by_budget(service) => paused(status, state),
         (Steer::Pause, _) => return no("the rollout is paused already"),
-        (Steer::Resume, UpdateState::Paused) => revision::resumed(status, now),
-        (Steer::Resume, UpdateState::RollbackPaused) => {
-            UpdateStatus::begun(UpdateState::RollbackStarted, now, "rollback resumed")
-        }
+        (Steer::Resume, UpdateState::Paused | UpdateState::RollbackPaused) => revision::resumed(status, now),
         (Steer::Resume, UpdateState::Canary) => {
             return no("the canaries wait for your decision: promote or abort the rollout");
         }

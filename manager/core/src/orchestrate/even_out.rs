@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::Service;
-use model::spec::{Life, PlacementStrategy, Rebalance, RestartCondition, ServiceMode};
+use model::spec::{Life, MountKind, PlacementStrategy, Rebalance, RestartCondition, ServiceMode};
 use model::{NodeId, ServiceId, template};
 
 use crate::schedule::{self, filter};
@@ -45,6 +45,9 @@ pub(super) fn after_scaling_down(scratch: &mut Scratch, service: &Service, close
     let task = &service.spec.task;
     // A container of Compose keeps its files, and a task without restarts must not repeat its work.
     let is_interchangeable = !service.spec.leaves_first(task)
+        && task
+            .mounts()
+            .all(|mount| mount.read_only || matches!(mount.kind, MountKind::Tmpfs(_)))
         && !task.containers().any(template::uses_slot)
         && task.life() == Life::Swarm
         && task.restart.condition != RestartCondition::None;

@@ -40,8 +40,11 @@ pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now
     });
 }
 
-/// The status of a paused update that goes on. Its failures count no more, and undecided canaries get a new trial.
+/// The status of a paused rollout that goes on. Its failures count no more, and undecided canaries get a new trial.
 pub(crate) fn resumed(paused: &UpdateStatus, now: Timestamp) -> UpdateStatus {
+    if paused.state == UpdateState::RollbackPaused {
+        return UpdateStatus::begun(UpdateState::RollbackStarted, now, "rollback resumed");
+    }
     UpdateStatus {
         promoted: paused.promoted,
         ..UpdateStatus::begun(UpdateState::Updating, now, "update resumed")

@@ -22,7 +22,7 @@ pub(crate) struct StopBudget<'a> {
     service: &'a Service,
     config: &'a UpdateConfig,
     now: Timestamp,
-    is_ignored: bool,
+    is_of_rollout: bool,
     /// Slots whose failures the settings of the rollout accept. Members count all the same.
     accepted: &'a [SlotKey],
     /// Slots that cannot become ready before the stop.
@@ -31,6 +31,7 @@ pub(crate) struct StopBudget<'a> {
 }
 
 struct SlotCount {
+    allowed: u64,
     wanted: BTreeSet<SlotKey>,
     /// Each with the time from which a deadline counts; `None` while deadlines stand still.
     missing: BTreeMap<SlotKey, Option<Timestamp>>,
@@ -44,21 +45,24 @@ impl<'a> StopBudget<'a> {
             service,
             config: &service.spec.update,
             now,
-            is_ignored: false,
+            is_of_rollout: false,
             accepted: &[],
             dependent: BTreeSet::new(),
             count: None,
         }
     }
 
-    /// The budget for the active update or rollback.
+    /// The budget for the incomplete update or rollback.
     pub(super) fn for_rollout(service: &'a Service, now: Timestamp) -> Self {
         let mut budget = Self::for_move(service, now);
         if let Some(status) = &service.update {
-            if status.state == UpdateState::RollbackStarted {
+            if matches!(
+                status.state,
+                UpdateState::RollbackStarted | UpdateState::RollbackPaused
+            ) {
                 budget.config = &service.spec.rollback;
             }
-            (budget.is_ignored, budget.accepted) = (service.ignores_budget(), &status.failed_slots);
+            (budget.is_of_rollout, budget.accepted) = (true, &status.failed_slots);
         }
         budget
     }
@@ -70,24 +74,24 @@ impl<'a> StopBudget<'a> {
 
     /// The lowest of the slots for which the stop of a task must wait; `None` if the task may stop.
     pub(crate) fn awaited(&mut self, state: &State, task: &Task) -> Option<SlotKey> {
-        if self.is_ignored || !self.serves_alone(state, task) {
+        if (self.is_of_rollout && self.service.ignores_budget()) || !self.serves_alone(state, task) {
             return None;
         }
-        let count = self.count.take().unwrap_or_else(|| self.count_slots(state));
-        let count = self.count.insert(count);
-        let allowed = self
-            .service
-            .spec
-            .slots
-            .missing_max(self.config, count.wanted.len() as u64);
+        let count = self.counted(state);
         let others = count.missing.len() - usize::from(count.missing.contains_key(&task.slot));
-        let is_spent = count.wanted.contains(&task.slot) && others as u64 >= allowed;
+        let is_spent = count.wanted.contains(&task.slot) && others as u64 >= count.allowed;
         count
             .missing
             .keys()
             .copied()
             .find(|slot| *slot != task.slot)
             .filter(|_| is_spent)
+    }
+
+    /// Whether fewer slots are missing than the service allows.
+    pub(super) fn has_room(&mut self, state: &State) -> bool {
+        let count = self.counted(state);
+        (count.missing.len() as u64) < count.allowed
     }
 
     /// Whether a task may stop. If so, the caller stops it, and its slot counts from now on.
@@ -106,26 +110,26 @@ impl<'a> StopBudget<'a> {
         true
     }
 
-    /// Why a task must not stop now. The caller appends the way out that its operation has.
+    /// Why a task must not stop now, with the way out.
     pub(crate) fn refusal(&mut self, state: &State, task: &Task) -> Option<String> {
         let other = match self.awaited(state, task)? {
             SlotKey::Replica(number) => format!("{}.{number}", task.service_name),
             SlotKey::Node(node) => format!("the task on {}", volumes::host_name(state, node)),
         };
+        let way_out = if self.is_of_rollout && state.level() >= model::Level::STOP_BUDGET {
+            format!(
+                "run `rswarm service resume --ignore-budget {}`",
+                task.service_name
+            )
+        } else if self.service.spec.slots.max_unavailable.is_empty() {
+            "raise its parallelism".to_owned()
+        } else {
+            "raise max_unavailable".to_owned()
+        };
         Some(format!(
-            "{} stops only when {other} is ready: repair that task",
+            "{} stops only when {other} is ready: wait for that task, or repair it; if the service can do without both, {way_out}",
             task.name()
         ))
-    }
-
-    /// [`Self::refusal`] with the way out for a rollout.
-    pub(super) fn refusal_of_rollout(&mut self, state: &State, task: &Task) -> Option<String> {
-        let (why, name) = (self.refusal(state, task)?, &task.service_name);
-        Some(if state.level() >= model::Level::STOP_BUDGET {
-            format!("{why}, or go on without it: `rswarm service resume --ignore-budget {name}`")
-        } else {
-            format!("{why}, or raise max_unavailable")
-        })
     }
 
     /// The time at which an answer may change by itself.
@@ -164,6 +168,11 @@ impl<'a> StopBudget<'a> {
             .map(|n| n.meta.updated_at + RETURN_TIME)
             .filter(|at| *at > self.now);
         reported_by.or_else(|| port_wait::ends_at(state, self.service, task, self.now))
+    }
+
+    fn counted(&mut self, state: &State) -> &SlotCount {
+        let count = self.count.take().unwrap_or_else(|| self.count_slots(state));
+        self.count.insert(count)
     }
 
     fn count_slots(&self, state: &State) -> SlotCount {
@@ -205,6 +214,7 @@ impl<'a> StopBudget<'a> {
             missing.insert(*slot, since);
         }
         SlotCount {
+            allowed: service.spec.slots.missing_max(self.config, wanted.len() as u64),
             wanted: wanted.into_iter().collect(),
             missing,
             changes_at: times.into_iter().min(),

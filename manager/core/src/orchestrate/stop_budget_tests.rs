@@ -98,6 +98,12 @@ fn a_rollout_pauses_for_a_member_whose_host_is_down_unless_the_user_lets_it_pass
     sim.update(image("c"));
     sim.run(15);
     assert_eq!(sim.images(), ["b", "b"], "the next update asks the budget again");
+    sim.run(10);
+    assert_eq!(sim.rollout(), Some(UpdateState::Paused));
+    sim.dead.clear();
+    sim.node_seen(3, NodeState::Ready);
+    sim.run(30);
+    assert_eq!(sim.images(), ["c"; 3], "the update goes on with the member");
 }
 
 #[test]
@@ -133,6 +139,29 @@ fn replicas_that_do_not_fit_hold_no_update() {
         (sim.images(), sim.rollout()),
         (vec!["b", "b"], Some(UpdateState::Completed))
     );
+}
+
+#[test]
+fn a_canary_needs_a_node() {
+    for (replicas, want) in [(2, UpdateState::Paused), (3, UpdateState::Canary)] {
+        let mut web = spec("a", replicas);
+        web.task.placement.max_replicas_per_node = 1;
+        let mut sim = with(2, web);
+        grow(&mut sim, "b", |web| web.update.canary = 1);
+        sim.run(30);
+        assert_eq!(sim.rollout(), Some(want), "from {replicas} replicas");
+    }
+}
+
+#[test]
+fn added_replicas_that_need_the_update_hold_it_until_the_user_lets_it_pass() {
+    let mut sim = with(3, service("web", 1, &["db-1"]));
+    grow(&mut sim, "fates:auu", |_| {});
+    sim.run(8);
+    assert_eq!(sim.images(), ["db"]);
+    steer(&mut sim, Steer::IgnoreBudget);
+    sim.run(8);
+    assert_eq!(sim.images(), ["fates:auu"]);
 }
 
 #[test]
@@ -183,11 +212,22 @@ fn a_rollback_takes_the_replicas_back_only_if_they_would_share_a_volume() {
 
 #[test]
 fn scaling_down_evens_out_only_interchangeable_tasks() {
-    for (hostname, want) in [("", [1, 2]), ("web-{{.Task.Slot}}", [1, 1])] {
+    for (hostname, has_volume, want) in [
+        ("", false, [1, 2]),
+        ("web-{{.Task.Slot}}", false, [1, 1]),
+        ("", true, [1, 1]),
+    ] {
         let mut sim = Sim::new(2);
         sim.node_spec(2, |n| n.availability = Availability::Pause);
         let mut web = spec("a", 2);
         web.task.container.hostname = hostname.into();
+        web.task
+            .container
+            .mounts
+            .extend(has_volume.then(|| model::spec::Mount {
+                target: "/data".into(),
+                ..volume("", None)
+            }));
         sim.create(web);
         sim.node_spec(2, |n| n.availability = Availability::Active);
         sim.watch();

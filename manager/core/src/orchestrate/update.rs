@@ -39,7 +39,7 @@ pub(super) fn drive(
     ids: &mut dyn IdSource,
     wake: &mut Wake,
 ) {
-    resume_if_recovered(scratch, id, now);
+    resume_if_recovered(scratch, id, now, wake);
     if let Some(service) = scratch.service(id).cloned() {
         port_wait::give_up_if_late(scratch, &service, now);
     }
@@ -167,19 +167,17 @@ fn held_task(
         .filter(|tasks| order_of(service, config, tasks) == UpdateOrder::StopFirst)
         .flatten()
         .filter(|t| t.is_live() && !service.is_current(t))
-        .find_map(|task| budget.refusal_of_rollout(state, task))
+        .find_map(|task| budget.refusal(state, task))
 }
 
 /// Pauses a rollout that the budget has held until its deadline. The new spec has not failed, so `failure_action` does not apply.
 fn pause_at_hold(scratch: &mut Scratch, service: &Service, config: &UpdateConfig, why: &str) {
-    let (name, time) = (&service.spec.name, format_duration(config.progress_deadline));
+    let time = format_duration(config.progress_deadline);
     scratch.edit_service(service.id, |s| {
         if let Some(u) = &mut s.update {
             let (state, what) = pause_of(u);
             (u.state, u.timed_out) = (state, true);
-            u.set_message(format!(
-                "{what} paused after {time}, because {why}; after a repair, run `rswarm service resume {name}`"
-            ));
+            u.set_message(format!("{what} paused after {time}, because {why}"));
         }
     });
     drop_prepared(scratch, service);
@@ -204,12 +202,20 @@ fn order_of(service: &Service, config: &UpdateConfig, tasks: &SlotTasks) -> Upda
     }
 }
 
-fn resume_if_recovered(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
-    if let Some(service) = scratch.service(id).cloned()
-        && is_paused_by_failure(&service)
-        && let Some(status) = &service.update
-        && has_recovered(scratch, &service, status)
-    {
+fn resume_if_recovered(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wake: &mut Wake) {
+    let Some(service) = scratch.service(id).cloned() else {
+        return;
+    };
+    let Some(status) = &service.update else { return };
+    let may_go_on = if is_paused_by_budget(&service) {
+        let mut budget = StopBudget::for_rollout(&service, now);
+        let has_room = budget.has_room(scratch);
+        wake.at_some(budget.changes_at());
+        has_room
+    } else {
+        is_paused_by_failure(&service) && has_recovered(scratch, &service, status)
+    };
+    if may_go_on {
         scratch.edit_service(id, |s| s.update = Some(resumed(status, now)));
     }
 }
@@ -364,7 +370,9 @@ fn had_no_place(service: &Service, tasks: &SlotTasks) -> bool {
     let old = tasks.iter().rev().find(|t| !service.is_current(t));
     let has_run = |t: &Arc<Task>| service.is_current(t) && t.running_at.is_some();
     let is_replaced = tasks.iter().all(|t| service.is_current(t) || !t.is_live());
+    // A canary must run, or the promotion would spread an untried spec.
     is_replaced
+        && service.canary_split().is_none_or(|split| split.is_aborted)
         && has_no_place(tasks)
         && (old.or(tasks.first()).is_some_and(|t| t.node.is_none()) || tasks.iter().any(has_run))
 }
@@ -377,6 +385,14 @@ fn too_many_failed(status: &UpdateStatus, config: &UpdateConfig) -> bool {
     let total = f64::from(status.total_slots.max(1));
     let failed = f64::from(u32::try_from(failed).unwrap_or(u32::MAX));
     failed / total > config.max_failure_ratio
+}
+
+/// Whether a missing task has paused the update or the rollback.
+pub(crate) fn is_paused_by_budget(service: &Service) -> bool {
+    service
+        .update
+        .as_ref()
+        .is_some_and(|u| u.timed_out && u.failed_slots.is_empty())
 }
 
 /// Whether failed tasks have paused the update, rather than an operator or the judge of canaries.
@@ -678,12 +694,14 @@ fn begin(
         change_slot(scratch, service, (*slot, &slots[slot]), config, now, ids);
     }
     // Slots that do not serve come first, because their change costs nothing, and the budget may be waiting for them.
-    let (mut serving, idle): (Vec<SlotKey>, Vec<SlotKey>) = waiting
+    let (mut serving, mut idle): (Vec<SlotKey>, Vec<SlotKey>) = waiting
         .into_iter()
         .partition(|slot| slots[slot].iter().any(|t| budget.serves(scratch, t)));
     if is_ordered {
         serving.reverse();
     }
+    // A canary needs a node.
+    serving.extend(idle.extract_if(.., |slot| canaries.is_some() && has_no_place(&slots[slot])));
     let mut waiting = [idle, serving].concat();
     let mut is_held = |state: &State, tasks: &SlotTasks| {
         order_of(service, config, tasks) == UpdateOrder::StopFirst
@@ -693,7 +711,10 @@ fn begin(
     };
     let (mut progress, awaited) = (progress.clone(), slot_order::awaited(slots));
     for (slot, own) in &mut progress {
-        if *own == SlotProgress::Changing && is_held(scratch, &slots[slot]) {
+        let is_passed = service.ignores_budget()
+            && slots[slot].iter().all(|t| of_rollout(service, t))
+            && service.is_growing();
+        if *own == SlotProgress::Changing && (is_passed || is_held(scratch, &slots[slot])) {
             // The slot for which this one waits may need its turn.
             *own = SlotProgress::Old;
         } else if is_ordered && at_once.contains(slot) {

@@ -47,7 +47,7 @@ pub fn rollout_waits_for_task(state: &State, service: &Service) -> Option<String
     let is_changing = state
         .tasks_of_slot(service.id, budget.awaited(state, next)?)
         .any(|t| t.fills_slot() && t.node.is_some() && t.meta.created_at >= began);
-    budget.refusal_of_rollout(state, next).filter(|_| !is_changing)
+    budget.refusal(state, next).filter(|_| !is_changing)
 }
 
 /// The waits of all operations on a service.
@@ -65,7 +65,7 @@ fn of_move(state: &State, service: &Service) -> Option<String> {
     leaving.find_map(|task| {
         let node = state.node(task.node?)?;
         let why = if service.spec.leaves_first(&task.spec) {
-            format!("{}, or raise max_unavailable", budget.refusal(state, task)?)
+            budget.refusal(state, task)?
         } else if is_rolling(service) {
             format!(
                 "{} leaves its node with the rollout, or after it: wait for that",
@@ -90,7 +90,7 @@ fn of_rollout(state: &State, service: &Service) -> Option<String> {
     let unready = old.iter().find(|t| !t.is_ready());
     unready.and_then(|task| awaits_turn(service, task)).or_else(|| {
         let next = old.iter().rfind(|t| t.is_ready())?;
-        StopBudget::for_rollout(service, state.time()).refusal_of_rollout(state, next)
+        StopBudget::for_rollout(service, state.time()).refusal(state, next)
     })
 }
 

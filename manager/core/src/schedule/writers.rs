@@ -89,7 +89,7 @@ fn refusal(service: &Service, writers: &Writers<'_>, task: &Task, source: &str) 
         Some(asked(service.id, revision, &volume))
     };
     let most = asked_with(task)?.max(asked(service.id, &service.spec, &volume));
-    if slots.len() < most {
+    if most > 1 && slots.len() - usize::from(slots.contains_key(&task.slot)) < most {
         return None;
     }
     let revisions = BTreeMap::from_iter(

@@ -4,7 +4,7 @@
 use manager_core::orchestrate::{dependencies, waits};
 use manager_core::{Changes, State};
 use model::ServiceId;
-use model::object::{Object, Service};
+use model::object::{Object, Service, Task};
 use proto::types;
 
 /// Adds the reason to an object for a client if the task, or the rollout of the service, waits for another service.
@@ -47,15 +47,17 @@ pub(super) fn reason(state: &State, service: &Service) -> Option<String> {
 
 /// Returns the objects of a watched service whose reason to wait may have changed, so that a client must get them again.
 pub(super) fn with_changed_reason(state: &State, changes: &Changes, id: ServiceId) -> Vec<Object> {
+    // The reason reads all tasks, so the steps of a start do not count.
+    let stage = |t: &Task| (t.is_live(), t.is_ready(), t.node);
     let has_changed_task = || {
-        changes
-            .items
-            .iter()
-            .any(|c| matches!(&c.after, Some(Object::Task(task)) if task.service == id))
+        changes.items.iter().any(|c| match (&c.before, &c.after) {
+            (Some(Object::Task(was)), Some(Object::Task(is))) => is.service == id && stage(was) != stage(is),
+            (_, is) => matches!(is, Some(Object::Task(task)) if task.service == id),
+        })
     };
     let rolled = state
         .service(id)
-        .filter(|s| s.is_between_specs() && has_changed_task());
+        .filter(|s| s.update.as_ref().is_some_and(|u| u.state.is_active()) && has_changed_task());
     let mut all = with_changed_dependency(state, changes, id);
     all.extend(rolled.cloned().map(Object::Service));
     all
