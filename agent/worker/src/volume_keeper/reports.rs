@@ -89,7 +89,12 @@ impl ReportBoard {
 
 /// The report about a volume without a duty. Snapshots count, so that `volume history` asks this node.
 fn plain_report(store: &Volumes, name: String) -> Option<(String, VolumeReport)> {
-    let local = store.look(&name);
+    let mut local = store.look(&name);
+    if local.has_broken_disk
+        && let Some(start) = store.epoch_start(&name)
+    {
+        local = store.look_read_only(&name, start.epoch).unwrap_or(local);
+    }
     let has_snapshots = !local.snapshots.is_empty();
     let report = report_without_duty(&local).or_else(|| has_snapshots.then(VolumeReport::default))?;
     Some((

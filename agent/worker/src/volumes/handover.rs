@@ -144,7 +144,7 @@ impl Volumes {
     }
 
     /// What the home can still read on a disk that takes no writes; `None` unless that is the folder of this epoch.
-    pub(super) fn look_read_only(&self, name: &str, epoch: u64) -> Option<LocalVolume> {
+    pub(crate) fn look_read_only(&self, name: &str, epoch: u64) -> Option<LocalVolume> {
         self.check_disks(name).ok()?;
         let is_lost = self.alone(name, || self.detect_loss(name, epoch)).ok()?;
         let home = self
