@@ -103,7 +103,7 @@ fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp, ids: &mut dyn IdS
         return wake.at;
     }
     let mut wanted = wanted_slots(scratch, &service);
-    let are_closed = close_slots(scratch, &service, &wanted);
+    let are_closed = close_slots(scratch, &service, &wanted, now);
     // The end of the handover changes the waiting tasks, so the service is reconciled again.
     if are_closed && !is_shut_out && scratch.has_room(id) {
         open_slots_for_rollout(scratch, &service, &wanted, now, ids, &mut wake);
@@ -116,7 +116,7 @@ fn drive(scratch: &mut Scratch, id: ServiceId, now: Timestamp, ids: &mut dyn IdS
     let service = scratch.service(id).cloned().unwrap_or(service);
     if service.spec.mode.replicas() != replicas {
         wanted = wanted_slots(scratch, &service);
-        close_slots(scratch, &service, &wanted);
+        close_slots(scratch, &service, &wanted, now);
     }
     let leaving = leaving(scratch, id);
     fill_slots(scratch, &service, (&wanted, &leaving), now, ids, &mut wake);
@@ -216,9 +216,10 @@ pub(crate) fn wanted_slots(state: &State, service: &Service) -> Vec<SlotKey> {
 
 /// Ends the tasks of slots that the service does not need any more. For a replicated service, the history of these
 /// slots is deleted, too. Returns false while an ordered slot waits for the end of a higher one.
-fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) -> bool {
+fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey], now: Timestamp) -> bool {
     let replicated = matches!(service.spec.mode, ServiceMode::Replicated { .. });
-    let wanted: BTreeSet<SlotKey> = wanted.iter().copied().collect();
+    let mut wanted: BTreeSet<SlotKey> = wanted.iter().copied().collect();
+    wanted.extend(last_serving_slot(scratch, service, &wanted, now));
     let mut closed = 0;
     for (slot, tasks) in by_slot(scratch, service.id).into_iter().rev() {
         if wanted.contains(&slot) || !scratch.has_room(service.id) {
@@ -253,6 +254,25 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey]) -> 
         even_out::after_scaling_down(scratch, service, closed);
     }
     true
+}
+
+/// The lowest slot that serves, during a rollout. Rollouts begin at the slots that a scaling down keeps, so those may all be away. They
+/// get its room if they need it.
+fn last_serving_slot(
+    state: &State,
+    service: &Service,
+    wanted: &BTreeSet<SlotKey>,
+    now: Timestamp,
+) -> Option<SlotKey> {
+    if !service.is_between_specs() || service.spec.mode.is_global() || wanted.is_empty() {
+        return None;
+    }
+    let live = || state.tasks_of_service(service.id).filter(|t| t.fills_slot());
+    let task = live().find(|t| port_wait::is_up(state, service, t, now))?;
+    let stays = !wanted.contains(&task.slot)
+        && even_out::is_interchangeable(service, &task.spec)
+        && !live().any(|t| wanted.contains(&t.slot) && t.lacks_node());
+    stays.then_some(task.slot)
 }
 
 /// Fills the new slots before an active rollout takes its step. So they are its first group.

@@ -74,11 +74,18 @@ pub(super) fn needs_all_others(state: &State, service: &Service) -> bool {
             .and_then(|id| state.node(id));
         node.is_some_and(|n| state.time().since(n.meta.updated_at).as_secs() < 10)
     };
+    let is_unheard = |task: &Task| {
+        task.is_live()
+            && task
+                .node
+                .and_then(|id| state.node(id))
+                .is_some_and(|n| n.status.is_silent())
+    };
     let mut missing = away(state, service);
     missing.extend(
         state
             .tasks_of_service(service.id)
-            .filter(|t| has_just_returned(t))
+            .filter(|t| has_just_returned(t) || is_unheard(t))
             .map(|t| t.slot),
     );
     (1..=missing.len()).contains(&allowed(service))

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use manager_core::State;
+use model::object::{Listening, SlotKey, Task};
 use model::spec::{ServiceMode, SlotOrder};
 use model::task_state::DesiredState;
 
@@ -21,7 +22,14 @@ pub(super) fn check(state: &State) -> Result<(), String> {
             && state
                 .tasks_of_service(service.id)
                 .any(|t| t.desired == DesiredState::Remove && !t.status.state.is_terminal());
-        if slots.len() > replicas as usize && !waits {
+        // During a rollout, the last task that serves stays until a remaining slot is ready.
+        let listens = |t: &Task| Listening::of(t).is_none_or(|ports| !ports.declared.is_empty());
+        let serves =
+            |t: &Task| t.slot <= SlotKey::Replica(replicas) && t.fills_slot() && t.is_ready() && listens(t);
+        let is_bridged = replicas > 0
+            && service.is_between_specs()
+            && !state.tasks_of_service(service.id).any(|t| serves(t));
+        if slots.len() > replicas as usize + usize::from(is_bridged) && !waits {
             let name = &service.spec.name;
             return Err(format!(
                 "service {name} has tasks in {} slots, but only {replicas} replicas",

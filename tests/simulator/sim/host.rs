@@ -320,7 +320,7 @@ impl Local {
     /// Whether the program answers clients, and has no order to stop.
     pub fn answers(&self, now: Timestamp) -> bool {
         let listens = self.has_listened || self.timing.listens_after.is_none();
-        listens && self.serves(now).is_some() && !self.is_ending()
+        listens && self.serves(now) == Some((true, true)) && !self.is_ending()
     }
 
     /// What happens to the task when its host is cut off from the managers.

@@ -29,7 +29,17 @@ pub(super) fn deadline_of(
     config: &UpdateConfig,
     tasks: &SlotTasks,
 ) -> Option<Timestamp> {
-    let mut new = tasks.iter().filter(|t| is_attempt(service, deadlines_from, t));
+    let attempts = || tasks.iter().filter(|t| is_attempt(service, deadlines_from, t));
+    let is_listed = |t: &Task| {
+        service
+            .update
+            .as_ref()
+            .is_some_and(|u| u.failed_slots.contains(&t.slot))
+    };
+    // A drain or a lost host may take the new task away. The old one then serves until the next turn of its slot.
+    let is_unchanged = tasks.iter().any(|t| t.is_live() && !service.is_current(t))
+        && !attempts().any(|t| ended_by_itself(t) || is_listed(t));
+    let mut new = attempts().filter(|t| t.is_live() || !is_unchanged);
     let first = new.next().filter(|_| !config.progress_deadline.is_zero())?;
     // When a ready task becomes unready, the deadline starts again.
     let unready_at = (tasks.iter()).filter_map(|t| t.unready_at.filter(|_| is_unready(service, t)));

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::object::Service;
-use model::spec::{Life, MountKind, PlacementStrategy, Rebalance, RestartCondition, ServiceMode};
+use model::spec::{Life, MountKind, PlacementStrategy, Rebalance, RestartCondition, ServiceMode, TaskSpec};
 use model::{NodeId, ServiceId, template};
 
 use crate::schedule::{self, filter};
@@ -39,19 +39,23 @@ pub(crate) fn mark_moves(scratch: &mut Scratch) -> BTreeSet<ServiceId> {
     begun
 }
 
-/// Evens out interchangeable tasks after `closed` slots were scaled away. At most so many move, which gives the result of removing
-/// tasks from the fullest nodes.
-pub(super) fn after_scaling_down(scratch: &mut Scratch, service: &Service, closed: usize) {
-    let task = &service.spec.task;
+/// Whether a task with this spec can stand in for any other one of its service.
+pub(super) fn is_interchangeable(service: &Service, task: &TaskSpec) -> bool {
     // A container of Compose keeps its files, and a task without restarts must not repeat its work.
-    let is_interchangeable = !service.spec.leaves_first(task)
+    !service.spec.leaves_first(task)
         && task
             .mounts()
             .all(|mount| mount.read_only || matches!(mount.kind, MountKind::Tmpfs(_)))
         && !task.containers().any(template::uses_slot)
         && task.life() == Life::Swarm
-        && task.restart.condition != RestartCondition::None;
-    if is_interchangeable
+        && task.restart.condition != RestartCondition::None
+}
+
+/// Evens out interchangeable tasks after `closed` slots were scaled away. At most so many move, which gives the result of removing
+/// tasks from the fullest nodes.
+pub(super) fn after_scaling_down(scratch: &mut Scratch, service: &Service, closed: usize) {
+    let task = &service.spec.task;
+    if is_interchangeable(service, task)
         && task.placement.strategy == PlacementStrategy::Spread
         && !service.is_between_specs()
         && is_uneven(scratch, service.id)

@@ -3,18 +3,35 @@
 use std::sync::Arc;
 
 use model::object::{Service, SlotKey, Task, UpdateState};
-use model::spec::TaskSpec;
+use model::spec::{TaskSpec, UpdateOrder};
 
 use super::begun::begun;
 use super::rollout_failures::canaries;
-use super::{by_slot, dependencies};
+use super::{by_slot, dependencies, may_have_process, update};
 use crate::state::{Scratch, State};
+
+/// Whether an active rollout stops all replicas at once, and one of them may still run. Users choose that to keep two versions apart.
+pub(super) fn is_recreating(state: &State, service: &Service) -> bool {
+    let status = service.update.as_ref().filter(|u| u.state.is_active());
+    status
+        .zip(service.spec.mode.replicas())
+        .is_some_and(|(status, replicas)| {
+            let config = update::config_of(state, service, status, replicas as usize);
+            config.order == UpdateOrder::StopFirst
+                && !(1..replicas).contains(&config.parallelism)
+                && state
+                    .tasks_of_service(service.id)
+                    .any(|t| !service.is_current(t) && may_have_process(state, t))
+        })
+}
 
 /// The specs for the empty slots of one service.
 pub(super) struct NextSpec<'a> {
     service: &'a Service,
     /// Number of new slots that may still get the present spec.
     open: usize,
+    /// Whether new slots wait for the end of the old tasks.
+    is_recreating: bool,
 }
 
 impl<'a> NextSpec<'a> {
@@ -37,7 +54,11 @@ impl<'a> NextSpec<'a> {
                     None => usize::MAX,
                 },
             });
-        Self { service, open }
+        Self {
+            service,
+            open,
+            is_recreating: open == usize::MAX && is_recreating(state, service),
+        }
     }
 
     /// The spec and its number; `None` if the slot waits for the rollout.
@@ -57,6 +78,9 @@ impl<'a> NextSpec<'a> {
                 return Some((task.spec.clone(), task.spec_version));
             }
             return present(scratch);
+        }
+        if self.is_recreating {
+            return None;
         }
         let previous = service.previous_spec.as_ref().filter(|_| self.open == 0);
         let Some(previous) = previous else {

@@ -48,15 +48,24 @@ pub(super) fn give_up_if_late(scratch: &mut Scratch, service: &Service, now: Tim
     scratch.edit_service(service.id, |s| s.update = Some(status));
 }
 
-fn lacks_ports(state: &State, task: &Task) -> bool {
-    task.is_live()
-        && task.is_ready()
-        && Listening::of(task).is_some_and(|own| {
-            !own.has_check && !own.has_all_declared && own.declared.len() < expected(state, task)
-        })
+/// Whether a task has ended while its ports were awaited.
+pub(super) fn has_ended_in_wait(state: &State, task: &Task) -> bool {
+    let run = task.running_at.zip(task.ended_at);
+    run.is_some_and(|(from, to)| to < from + WAIT_MAX) && has_fewer_ports(state, task)
 }
 
-/// The number of declared ports of the last listener in the slot. A slot that is too new to have one follows the other slots.
+fn lacks_ports(state: &State, task: &Task) -> bool {
+    task.is_live() && task.is_ready() && has_fewer_ports(state, task)
+}
+
+fn has_fewer_ports(state: &State, task: &Task) -> bool {
+    Listening::of(task).is_some_and(|own| {
+        !own.has_check && !own.has_all_declared && own.declared.len() < expected(state, task)
+    })
+}
+
+/// The number of declared ports of the last listener in the slot. Without one, the slot follows the other slots, unless a task has
+/// run there for the whole wait.
 fn expected(state: &State, task: &Task) -> usize {
     let ports = |t: &Arc<Task>| {
         Listening::of(t)
@@ -73,7 +82,7 @@ fn expected(state: &State, task: &Task) -> usize {
     }
     if earlier().any(|t| {
         t.running_at
-            .is_some_and(|at| at + WAIT_MAX <= task.meta.created_at)
+            .is_some_and(|at| at + WAIT_MAX <= t.ended_at.unwrap_or(task.meta.created_at))
     }) {
         return 0;
     }

@@ -170,6 +170,12 @@ impl<'a> StopBudget<'a> {
         reported_by.or_else(|| port_wait::ends_at(state, self.service, task, self.now))
     }
 
+    /// The last change of the node, for a task that was ready when its daemon became silent.
+    fn unheard_since(&self, state: &State, task: &Task) -> Option<Timestamp> {
+        let node = state.node(task.node.filter(|_| task.is_live())?)?;
+        (node.status.is_silent() && self.serves(state, task)).then_some(node.meta.updated_at)
+    }
+
     fn counted(&mut self, state: &State) -> &SlotCount {
         let count = self.count.take().unwrap_or_else(|| self.count_slots(state));
         self.count.insert(count)
@@ -185,6 +191,13 @@ impl<'a> StopBudget<'a> {
                 Some(last) => last.is_done() && !tasks.iter().any(|t| t.is_live()),
                 None => service.is_growing(),
             };
+            // Nobody knows whether a task behind a silent daemon still runs, and a quorum must not depend on a guess.
+            if let Some(since) = tasks.iter().find_map(|t| self.unheard_since(state, t))
+                && members::is_member(state, service, tasks)
+            {
+                missing.insert(*slot, Some(since));
+                continue;
+            }
             if is_idle
                 || tasks
                     .iter()

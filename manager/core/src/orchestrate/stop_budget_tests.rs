@@ -142,6 +142,66 @@ fn replicas_that_do_not_fit_hold_no_update() {
 }
 
 #[test]
+fn added_replicas_wait_for_the_old_tasks_if_all_stop_at_once() {
+    let mut sim = with(2, spec("a", 1));
+    // The old task cannot end.
+    sim.dead.insert(NodeId(1));
+    grow(&mut sim, "b", |web| web.slots.max_unavailable = "100%".into());
+    sim.run(5);
+    assert!(!sim.images().contains(&"b"));
+    assert!(
+        why(&sim).contains("when the old tasks have ended"),
+        "{}",
+        why(&sim)
+    );
+    sim.dead.clear();
+    sim.run(10);
+    assert_eq!(sim.images(), ["b"; 3]);
+}
+
+#[test]
+fn scaling_down_in_a_rollout_keeps_one_task_that_serves() {
+    let mut sim = with(1, spec("a", 3));
+    sim.update(image("unready"));
+    sim.run(5);
+    sim.scale(1);
+    sim.run(5);
+    assert_eq!(sim.images(), ["a"]);
+    sim.update(image("b"));
+    sim.run(15);
+    assert_eq!((sim.images(), sim.fewest), (vec!["b"], 1));
+}
+
+#[test]
+fn a_task_that_ends_after_its_watch_but_before_it_listens_fails_the_rollout() {
+    let ports = |image: &str| Listening {
+        declared: (image == "a").then_some(80).into_iter().collect(),
+        ..Listening::default()
+    };
+    let mut sim = with(1, spec("a", 2));
+    run_listening(&mut sim, 1, ports);
+    sim.update(image("late"));
+    run_listening(&mut sim, 12, ports);
+    assert_eq!(
+        (sim.images(), sim.rollout()),
+        (vec!["a"], Some(UpdateState::Paused))
+    );
+}
+
+#[test]
+fn a_member_behind_a_silent_daemon_holds_the_others() {
+    let mut sim = with(3, service("web", 3, &[OWN]));
+    sim.dead.insert(NodeId(3));
+    sim.node_seen(3, NodeState::Disconnected);
+    sim.update(image("b"));
+    sim.run(25);
+    assert_eq!(
+        (sim.images(), sim.rollout()),
+        (vec!["db"; 3], Some(UpdateState::Paused))
+    );
+}
+
+#[test]
 fn a_canary_needs_a_node() {
     for (replicas, want) in [(2, UpdateState::Paused), (3, UpdateState::Canary)] {
         let mut web = spec("a", replicas);

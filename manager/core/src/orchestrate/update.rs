@@ -54,7 +54,7 @@ pub(super) fn drive(
     config.monitor = monitor_now(scratch, &service, &config, now);
     let mut slots = slots_of(scratch, id, wanted);
     let deadlines_from = start_of_deadlines(scratch, &service, &status);
-    let status = count_failures(&service, status, deadlines_from, &config, &slots, now);
+    let status = count_failures(scratch, &service, status, deadlines_from, &config, &slots, now);
     let deadlines = slots
         .values()
         .filter_map(|tasks| deadline_of(&service, deadlines_from, &config, tasks));
@@ -236,12 +236,14 @@ pub(super) fn task_to_continue<'t>(
         .map(|t| &**t)
 }
 
-/// The slots that a rollout must change: all wanted ones, and others that still have a task, for example on nodes
-/// without contact.
+/// The slots that a rollout must change: all wanted ones, and those of nodes that still have a task, for example without
+/// contact.
 fn slots_of(scratch: &Scratch, id: ServiceId, wanted: &[SlotKey]) -> BTreeMap<SlotKey, SlotTasks> {
     let wanted: BTreeSet<SlotKey> = wanted.iter().copied().collect();
     let mut slots = by_slot(scratch, id);
-    slots.retain(|slot, tasks| wanted.contains(slot) || tasks.iter().any(|t| t.is_live()));
+    slots.retain(|slot, tasks| {
+        wanted.contains(slot) || (matches!(slot, SlotKey::Node(_)) && tasks.iter().any(|t| t.is_live()))
+    });
     slots
 }
 
@@ -324,6 +326,7 @@ pub(super) fn config_of(
 /// Adds the slots that failed since the last check to the status of the rollout, each slot once. Also sets the number
 /// of slots to change.
 fn count_failures(
+    state: &State,
     service: &Service,
     mut status: UpdateStatus,
     deadlines_from: Timestamp,
@@ -340,9 +343,11 @@ fn count_failures(
         let crashes_count =
             !is_patient(service, &status, config) || is_late(service, deadlines_from, config, tasks, now);
         let failed = (crashes_count
-            && tasks
-                .iter()
-                .any(|t| failed_in_rollout(service, &status, deadlines_from, config, t)))
+            && tasks.iter().any(|t| {
+                failed_in_rollout(service, &status, deadlines_from, config, t)
+                    || (ended_in_rollout(service, deadlines_from, t)
+                        && port_wait::has_ended_in_wait(state, t))
+            }))
             || tasks
                 .iter()
                 .any(|t| crashed_inside(service, &status, deadlines_from, config, t))

@@ -6,7 +6,7 @@ use model::object::{Availability, Service, Task, UpdateState};
 use model::spec::UpdateOrder;
 
 use super::stop_budget::StopBudget;
-use super::{by_slot, leave, port_wait, slot_order, update};
+use super::{by_slot, leave, next_spec, port_wait, slot_order, update};
 use crate::state::State;
 use crate::state::volumes::node_argument;
 
@@ -104,10 +104,16 @@ fn of_ports(state: &State, service: &Service) -> Option<String> {
 }
 
 fn of_new_slots(state: &State, service: &Service) -> Option<String> {
-    let replicas = service.spec.mode.replicas().filter(|_| service.is_growing())?;
+    let is_recreating = next_spec::is_recreating(state, service);
+    let replicas = service
+        .spec
+        .mode
+        .replicas()
+        .filter(|_| is_recreating || service.is_growing())?;
     let waiting = (replicas as usize).saturating_sub(by_slot(state, service.id).len());
     let name = &service.spec.name;
     let when = match service.update.as_ref()?.state {
+        _ if is_recreating => "when the old tasks have ended".to_owned(),
         UpdateState::Canary => format!("after `rswarm service promote {name}`"),
         UpdateState::Paused => format!("after `rswarm service resume {name}`"),
         UpdateState::Updating
@@ -118,9 +124,7 @@ fn of_new_slots(state: &State, service: &Service) -> Option<String> {
             "after the dependencies and the canaries of the rollout".to_owned()
         }
     };
-    (waiting > 0).then(|| {
-        format!("{waiting} of the {replicas} replicas came with the new spec, and will start {when}")
-    })
+    (waiting > 0).then(|| format!("{waiting} of the {replicas} replicas are new, and will start {when}"))
 }
 
 fn awaits_turn(service: &Service, task: &Task) -> Option<String> {

@@ -104,7 +104,16 @@ impl Promises {
         for (node, host) in &cluster.hosts {
             for (id, local) in host.tasks.iter().filter(|(_, local)| local.answers(cluster.now)) {
                 self.answering.insert(*id, *node);
-                self.last_answers.insert(local.slot.1, (*id, *node));
+            }
+        }
+        // Of two tasks in a slot, the one that has begun to answer last stands for it.
+        for (id, node) in &self.answering {
+            let last = self
+                .last_answers
+                .entry(self.programs[id].slot)
+                .or_insert((*id, *node));
+            if !before.contains_key(id) || !self.answering.contains_key(&last.0) {
+                *last = (*id, *node);
             }
         }
         let wanted = wanted(cluster, user);

@@ -316,10 +316,11 @@ impl<'a> Group<'a> {
     }
 
     /// Whether a disk of the home takes no writes, but the home can read all folders, and may give them away.
-    /// Below level 8, it could go back to a release that does not read a seal in the data folder.
     pub(super) fn is_read_only(&self) -> bool {
+        /// Below this level, the home could go back to a release that does not read a seal in the data folder.
+        const SPARE_SEALS: Level = Level::new(8);
         let is_readable = |v: &Volume| self.home_report(v).is_some_and(|r| r.folder_epoch == v.epoch);
-        self.state.level() >= Level::new(8)
+        self.state.level() >= SPARE_SEALS
             && self.on_broken_disk().is_some()
             && self.volumes.iter().all(is_readable)
     }
