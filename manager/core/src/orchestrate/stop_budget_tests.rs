@@ -56,7 +56,9 @@ fn run_listening(sim: &mut Sim, seconds: u64, ports: impl Fn(&str) -> Listening)
         for action in &mut actions {
             if let Action::TaskStatus { task, status, .. } = action {
                 let image = &before.task(*task).expect("it reports").spec.container.image;
-                status.container.get_or_insert_default().listening = Some(ports(image));
+                let container = status.container.get_or_insert_default();
+                container.listening = Some(ports(image));
+                container.exit_code = status.state.is_terminal().then_some(1);
             }
         }
         sim.commit(Txn {

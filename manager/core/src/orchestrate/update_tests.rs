@@ -114,7 +114,9 @@ impl Model {
                 .tasks("web")
                 .into_iter()
                 .filter(|t| t.spec_version != self.version);
-            self.freed.extend(old.filter_map(|t| Some((t.slot, t.ended_at?))));
+            for task in old.filter(|t| t.ended_at.is_some()) {
+                self.freed.entry(task.slot).or_insert(sim.now);
+            }
         }
         let view = self.view(sim);
         let late: Vec<SlotKey> = (self.first.keys().copied())

@@ -102,7 +102,7 @@ impl Promises {
     fn check_stops(&mut self, cluster: &Cluster, user: &User) -> Result<(), String> {
         let before = std::mem::take(&mut self.answering);
         for (node, host) in &cluster.hosts {
-            for (id, local) in host.tasks.iter().filter(|(_, local)| local.answers(cluster.now)) {
+            for (id, _) in host.tasks.iter().filter(|(_, local)| local.answers(cluster.now)) {
                 self.answering.insert(*id, *node);
             }
         }
