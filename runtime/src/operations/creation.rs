@@ -292,11 +292,11 @@ impl Runtime {
     }
 
     /// Moves the changed files of a container to one that has none, by one rename. Returns `false` if there are no such files, if a
-    /// container is missing, or if their images differ. If the identity of `from` is missing or malformed, its files are
+    /// container is missing, or if their images differ. If the identity of `from` is missing or damaged, its files are
     /// set aside in the folder `FROM.damaged`.
     ///
     /// # Errors
-    /// A container is running or in use, reading an identity fails, or `to` has changed files. The files then stay where they are.
+    /// A container is running or in use, the host lacks descriptors or memory, or `to` has changed files. The files then stay where they are.
     pub async fn move_changes(&self, from: &str, to: &str) -> io::Result<bool> {
         let reserved = (self.wait_for_files(from).await, self.wait_for_files(to).await);
         if reserved.0.is_none() || reserved.1.is_none() {
@@ -309,7 +309,7 @@ impl Runtime {
             return Ok(false);
         }
         let old = match state_dir::identity(&self.dir(from)) {
-            Err(damage) if damage.is_malformed => None,
+            Err(damage) if damage.is_lasting => None,
             read => read.map_err(io::Error::other)?,
         };
         let new = state_dir::identity(&self.dir(to)).map_err(io::Error::other)?;

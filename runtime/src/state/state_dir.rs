@@ -151,8 +151,8 @@ const REPORTED_MAX: usize = 4_096;
 pub struct DamagedFile {
     path: PathBuf,
     why: String,
-    /// Whether the file was read, and does not parse. Otherwise its content may be intact.
-    pub(crate) is_malformed: bool,
+    /// Whether the file itself is at fault, and not a lack of descriptors or memory.
+    pub(crate) is_lasting: bool,
 }
 
 impl DamagedFile {
@@ -178,19 +178,22 @@ pub(crate) fn load<T: DeserializeOwned>(dir: &Path, name: &str) -> Result<Option
     let path = dir.join(name);
     let is_missing =
         |e: &io::Error| matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory);
-    let (why, is_malformed) = match fs::read(&path).map(|bytes| serde_json::from_slice(&bytes)) {
+    let (why, is_lasting) = match fs::read(&path).map(|bytes| serde_json::from_slice(&bytes)) {
         Ok(Ok(value)) => return Ok(Some(value)),
         Ok(Err(e)) => (e.to_string(), true),
         // A process without free descriptors gets another error for a missing file.
         Err(e) if is_missing(&e) || fs::symlink_metadata(&path).is_err_and(|e| is_missing(&e)) => {
             return Ok(None);
         }
-        Err(e) => (e.to_string(), false),
+        Err(e) => {
+            let is_passing = matches!(e.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOMEM));
+            (e.to_string(), !is_passing)
+        }
     };
     Err(DamagedFile {
         path,
         why,
-        is_malformed,
+        is_lasting,
     })
 }
 

@@ -94,11 +94,6 @@ fn files_move(host: Host) -> Result<(), Failed> {
         equal(log(runtime, "c").await, "2\n".to_owned())?;
 
         runtime.create(host.sh("d", "test ! -e /count"))?;
-        // A folder in place of the file makes the read itself fail.
-        fs::remove_file(runtime.identity_path("c"))?;
-        fs::create_dir(runtime.identity_path("c"))?;
-        equal(runtime.move_changes("c", "d").await.is_err(), true)?;
-        fs::remove_dir(runtime.identity_path("c"))?;
         fs::write(runtime.identity_path("c"), "")?;
         equal(runtime.move_changes("c", "d").await?, false)?;
         runtime.start("d").await.map_err(|e| e.to_string())?;
