@@ -98,17 +98,6 @@ fn loses_user(last: &SecretSpec, new: &SecretSpec, own: &Generated, present: &La
     !users(last).difference(&users(new)).all(is_generated)
 }
 
-/// Whether the Secret of the hash `SECRET.KEY` has a generated password. The two can only be replaced together.
-fn has_generated_password(hash: &str, present: &LastValues) -> bool {
-    let object = hash.split('.').next();
-    present.values().any(|other| {
-        other.spec.generated.is_some()
-            && other.spec.name.split('.').next() == object
-            && PASSWORD_BYTES.contains(&other.spec.data.len())
-            && !text(&other.spec).contains(BCRYPT)
-    })
-}
-
 /// Gives the generated secrets of a request the values that the stack has. Returns warnings.
 pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<String>, Refusal> {
     let name = &stack.namespace;
@@ -161,9 +150,7 @@ pub(super) fn keep_secrets(state: &State, stack: &mut StackSpec) -> Result<Vec<S
             with_removed_users.extend(loses_user.then(|| spec.name.clone()));
             if has_changed && text(last).contains(BCRYPT) {
                 // With the new inputs, no later deploy would see that the hash is outdated.
-                if !has_generated_password(&spec.name, &present) {
-                    own.inputs = was.inputs;
-                }
+                own.inputs = was.inputs;
                 old_hashes.push(spec.name.clone());
             }
             (spec.data, own.names) = (last.data.clone(), was.names);

@@ -248,27 +248,6 @@ fn a_kept_hash_stays_outdated_and_keeps_no_removed_user() {
 }
 
 #[test]
-fn one_choice_keeps_the_hash_of_a_generated_password() {
-    let mut sim = Sim::new(2);
-    for (salt, inputs, wish) in [(1, "1", Keep), (2, "2", Retain), (3, "2", Keep)] {
-        let mut stack = shop("one", &format!("ann:$2a${salt}"));
-        let mut password = stack.secrets[0].clone();
-        password.name.push_str(".plain");
-        password.data = format!("password{salt}").into();
-        password.generated = Some(Generated::default());
-        stack.secrets.push(password);
-        stack.secrets[0].generated = Some(Generated {
-            wish,
-            inputs: inputs.into(),
-            ..Generated::default()
-        });
-        let answer = sim.tries(stack, false);
-        sim.finishes(answer);
-        assert_eq!(sim.files_of("shop_db").1, "ann:$2a$1");
-    }
-}
-
-#[test]
 fn a_service_that_has_gone_back_gets_no_password_without_a_choice() {
     for (choice, wanted) in [("set:a", "a"), ("new:c", "c"), ("db-rm", "b")] {
         let mut sim = Sim::new(2);
