@@ -286,7 +286,7 @@ impl Group<'_> {
             .usable_copies()
             .into_iter()
             .find(is_unlisted)
-            .filter(|copy| Some(copy.at) >= self.backed_up_at())?;
+            .filter(|copy| Some(copy.at) >= self.whole_backup_at())?;
         let (name, host) = (self.name(), self.host(copy.node));
         Some(format!(
             "{host} has a copy of volume {name} that lacks up to {} of writes: use it with `rswarm volume promote {name} {host} --accept-loss`",

@@ -44,7 +44,8 @@ impl Group<'_> {
             | RecoverySource::ReadOnly
             | RecoverySource::Unsaved
             | RecoverySource::Unadopted(..) => None,
-            RecoverySource::Copy(BestCopy { at, .. }) | RecoverySource::Backup(at) => Some(Reverse(*at)),
+            RecoverySource::Copy(copy) => Some(Reverse(Some(copy.at))),
+            RecoverySource::Backup(_) => Some(Reverse(self.whole_backup_at())),
         });
         all
     }
@@ -57,8 +58,13 @@ impl Group<'_> {
             && self.backed_up_at() < Some(self.trusted_until())
     }
 
+    /// The time of the last backups, unless they leave out a volume. Then any copy is better.
+    pub(super) fn whole_backup_at(&self) -> Option<Timestamp> {
+        self.backed_up_at().filter(|_| self.without_backups().is_none())
+    }
+
     fn is_older_than_backup(&self, copy: &BestCopy) -> bool {
-        Some(copy.at) < self.backed_up_at()
+        Some(copy.at) < self.whole_backup_at()
     }
 
     /// The command that uses a source. A promotion only names its loss, until the operator adds `--accept-loss`.
@@ -132,10 +138,11 @@ impl Group<'_> {
     /// Why only an operator who names a lost group may restore it; `None` if its backup is the best choice.
     pub(super) fn newer_than_backup(&self) -> Option<String> {
         self.loss_of_home()?;
-        let is_whole = self.without_backups().is_none();
-        let better = (self.recovery_sources().into_iter())
-            .take_while(|source| !(is_whole && matches!(source, RecoverySource::Backup(_))))
-            .find(|source| !matches!(source, RecoverySource::Backup(_)));
+        let better = self
+            .recovery_sources()
+            .into_iter()
+            .next()
+            .filter(|source| !matches!(source, RecoverySource::Backup(_)));
         let better = better.map(|source| {
             format!(
                 "A node has data that a restore would lack. {}",
