@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::object::{Service, SlotKey, Task, UpdateState};
 use model::spec::{TaskSpec, UpdateOrder};
 
-use super::begun::begun;
+use super::begun::{begun, is_added};
 use super::rollout_failures::canaries;
 use super::{by_slot, dependencies, may_have_process, update};
 use crate::state::{Scratch, State};
@@ -87,7 +87,6 @@ impl<'a> NextSpec<'a> {
             self.open = self.open.saturating_sub(1);
             return present(scratch);
         };
-        let is_added = service.is_growing() && Some(slot) > previous.mode.replicas().map(SlotKey::Replica);
-        (!is_added).then(|| (scratch.parts_of(previous).0, service.previous_number()))
+        (!is_added(service, slot)).then(|| (scratch.parts_of(previous).0, service.previous_number()))
     }
 }

@@ -12,7 +12,7 @@ use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
 use model::{ServiceId, Timestamp};
 
-use super::begun::{begun, of_rollout, start_of_deadlines};
+use super::begun::{begun, is_added, of_rollout, start_of_deadlines};
 use super::deadlines::{deadline_failure, deadline_of, end_of_hold, is_given_up, is_late, is_overdue};
 use super::kept_files::{only_restarts, unreplaced};
 use super::node::waits_for_daemon;
@@ -394,10 +394,15 @@ fn too_many_failed(status: &UpdateStatus, config: &UpdateConfig) -> bool {
 
 /// Whether a missing task has paused the update or the rollback.
 pub(crate) fn is_paused_by_budget(service: &Service) -> bool {
-    service
-        .update
-        .as_ref()
-        .is_some_and(|u| u.timed_out && u.failed_slots.is_empty())
+    service.update.as_ref().is_some_and(|u| {
+        let is_rollback = u.state == UpdateState::RollbackPaused;
+        let config = if is_rollback {
+            &service.spec.rollback
+        } else {
+            &service.spec.update
+        };
+        u.timed_out && (config.failure_action == FailureAction::Continue || !too_many_failed(u, config))
+    })
 }
 
 /// Whether failed tasks have paused the update, rather than an operator or the judge of canaries.
@@ -716,9 +721,7 @@ fn begin(
     };
     let (mut progress, awaited) = (progress.clone(), slot_order::awaited(slots));
     for (slot, own) in &mut progress {
-        let is_passed = service.ignores_budget()
-            && slots[slot].iter().all(|t| of_rollout(service, t))
-            && service.is_growing();
+        let is_passed = service.ignores_budget() && is_added(service, *slot);
         if *own == SlotProgress::Changing && (is_passed || is_held(scratch, &slots[slot])) {
             // The slot for which this one waits may need its turn.
             *own = SlotProgress::Old;
