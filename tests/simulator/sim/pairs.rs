@@ -128,6 +128,15 @@ impl PairRun {
             return Err("no end: `service why` names no reason".into());
         }
         self.user.repair_hosts(&mut self.cluster);
+        // A new task that has missed its deadline needs the user, unlike a wait for the budget.
+        if service(&self.cluster)
+            .update
+            .as_ref()
+            .is_some_and(|u| !u.failed_slots.is_empty())
+        {
+            self.wait(u32::MAX)?;
+            operations::steer(&mut self.cluster, Steer::Resume)?;
+        }
         self.wait_and_promote()?;
         if self.is_at_rest() {
             return Ok(());

@@ -82,9 +82,9 @@ pub(super) fn is_late(
     !waits && !is_done && deadline_of(service, deadlines_from, config, tasks).is_some_and(|at| at <= now)
 }
 
-/// Whether the new task of a slot runs, but is not ready.
+/// Whether the new task of a slot runs, but is not ready. The loss of its host is no fault of the spec.
 fn is_unready(service: &Service, task: &Task) -> bool {
-    task.is_live() && service.is_current(task) && task.status.state == TaskState::Running && !task.is_ready()
+    task.is_live() && service.is_current(task) && task.is_running() && !task.is_ready()
 }
 
 /// Number of ended new tasks after which a slot without a running task counts as failed at its deadline.
