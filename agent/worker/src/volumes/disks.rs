@@ -311,8 +311,10 @@ mod tests {
             );
             assert!(at.join("rows").exists(), "{place}");
             assert_eq!(volumes.look("data").disk.is_some(), place != "data");
+            assert_eq!(volumes.missing_disk("data"), None);
 
             mount::unmount(&at).unwrap();
+            assert_eq!(volumes.missing_disk("data").as_ref(), Some(&at));
             assert!(
                 volumes
                     .why_not_ready(&claim, Timestamp(1))
@@ -328,6 +330,23 @@ mod tests {
             volumes.remove("data", false).unwrap();
             assert!(disk.join("rows").exists() && !volumes.remembers_disk("data"));
         }
+    }
+
+    #[test]
+    fn a_missing_disk_is_found_behind_a_link_and_at_the_folder_of_all_volumes() {
+        let dir = tempfile::tempdir().unwrap();
+        let (root, disk) = (dir.path().join("volumes"), dir.path().join("disk"));
+        let volumes = Volumes::new(root.clone());
+        volumes.ensure(&record()).unwrap();
+        assert_eq!(volumes.missing_disk("data"), None);
+
+        std::os::unix::fs::symlink(&disk, volumes.folder_of("linked")).unwrap();
+        assert_eq!(volumes.missing_disk("linked"), Some(disk));
+
+        let note = volumes.outer_file("data", SHARED_DISK_NOTE);
+        fs::create_dir_all(note.parent().unwrap()).unwrap();
+        fs::write(note, "").unwrap();
+        assert_eq!(volumes.missing_disk("data"), Some(root));
     }
 
     #[test]

@@ -224,10 +224,16 @@ pub fn rehome_volume(state: &State, name: &str, node: Option<&str>) -> Result<Ad
             );
             return Err(Refusal::not_now(why));
         }
+        let has_other_members = !members::nodes_of_others(state, task.service, task.slot).is_empty();
         return Err(Refusal::not_now(format!(
             "volume {name} is in use by task {}: stop it first ({})",
             task.name(),
             match task.slot {
+                SlotKey::Replica(_) if has_other_members => format!(
+                    "if its folder is lost, `rswarm kill {}` spares the other members; else rswarm service scale {}=0",
+                    task.name(),
+                    task.service_name
+                ),
                 SlotKey::Replica(_) => format!("rswarm service scale {}=0", task.service_name),
                 SlotKey::Node(_) => format!("rswarm service rm {}", task.service_name),
             }

@@ -180,13 +180,14 @@ pub fn promote_volume(
     let copy = group
         .best_copy(named_node(state, name, node)?)
         .map_err(Refusal::not_now)?;
+    let refuse = |why: String| Refusal::not_now(group.with_quorum_warning(why));
     if node.is_empty() {
-        group.check_no_newer_backup(&copy).map_err(Refusal::not_now)?;
+        group.check_no_newer_backup(&copy).map_err(refuse)?;
     }
     let newer = group.newer_than_copy(&copy);
     if !risks.accept_loss && !copy.loss.is_zero() {
         let loss = in_seconds(copy.loss);
-        return Err(Refusal::not_now(format!(
+        return Err(refuse(format!(
             "volume {name}: the copy on {} is from {}, and lacks up to {loss} of writes: wait for the volume's node, or accept that with --accept-loss{}",
             host_name(state, copy.node),
             copy.at.rfc3339(),
@@ -206,13 +207,20 @@ pub fn promote_volume(
             "volume {name}: {why}: try again when it has read all of them, or risk unnoticed damage with --no-verify"
         )));
     }
-    let number = group.promote(&copy, WorkKind::Promotion, risks.no_verify);
-    let (mut admitted, work) = begun(group, name, work(number, String::new(), Some(copy.node)));
-    if newer.is_some() {
-        admitted.warnings.push(format!(
-            "volume {name} has newer data than this copy. It is kept: `rswarm volume history {name}` lists it as a backup, or as a diverged copy once its disk works"
+    let mut warnings = Vec::from_iter(group.quorum_warning());
+    if group.is_older_than_backup(&copy) {
+        let saved = group.name_for_backups();
+        warnings.push(format!(
+            "volume {saved} has a backup that is newer than this copy, and backup.keep may remove it after the next backup. To keep its files, find its ID with `rswarm volume history {saved}`, and run `rswarm volume restore {saved} ID --to NEW` now"
+        ));
+    } else if newer.is_some() {
+        warnings.push(format!(
+            "a node has newer data of volume {name} than this copy: `rswarm volume history {name}` lists it as a diverged copy once its disk works"
         ));
     }
+    let number = group.promote(&copy, WorkKind::Promotion, risks.no_verify);
+    let (mut admitted, work) = begun(group, name, work(number, String::new(), Some(copy.node)));
+    admitted.warnings.extend(warnings);
     Ok((admitted, work))
 }
 

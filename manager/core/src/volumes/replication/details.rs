@@ -200,8 +200,8 @@ impl Group<'_> {
             Some(
                 source @ (RecoverySource::Unmounted(_) | RecoverySource::ReadOnly | RecoverySource::Unsaved),
             ) => Some(self.command_for(source)),
-            // Only an operator knows whether such files are complete.
-            Some(RecoverySource::Unadopted(..)) => None,
+            // Only an operator knows whether such files are complete, or whether a node comes back.
+            Some(RecoverySource::Unadopted(..) | RecoverySource::Away(_)) => None,
             Some(_) | None if self.serving_members().is_some() => None,
             Some(source @ RecoverySource::Copy(_)) => Some(self.command_for(source)),
             Some(RecoverySource::Backup(_)) | None => {

@@ -119,9 +119,10 @@ impl Group<'_> {
         if let Some(loss) = self.loss_of_home() {
             let why = self.hindrance(home).filter(|_| self.is_read_only());
             return Err(format!(
-                "{}, so it cannot move{}: use `rswarm volume promote {name}` or `rswarm volume restore {name} latest`",
+                "{}, so it cannot move{}. {}",
                 self.lost_words(loss),
-                why.map(|why| format!(" ({why})")).unwrap_or_default()
+                why.map(|why| format!(" ({why})")).unwrap_or_default(),
+                self.first_offer()
             ));
         }
         let is_never_made = |v: &Volume| {

@@ -120,10 +120,7 @@ impl Group<'_> {
         }
         let is_possible = kind == WorkKind::Removal || kind == WorkKind::Backup && self.is_read_only();
         let loss = self.loss_of_home().filter(|_| !is_possible)?;
-        Some(format!(
-            "{}: promote a standby, or restore the volume",
-            self.lost_words(loss)
-        ))
+        Some(format!("{}. {}", self.lost_words(loss), self.first_offer()))
     }
 
     /// Orders a snapshot, a backup or a removal from `node`, by default the home. An empty `id` is made from the time. Returns the

@@ -289,8 +289,9 @@ impl Group<'_> {
             .filter(|copy| Some(copy.at) >= self.whole_backup_at())?;
         let (name, host) = (self.name(), self.host(copy.node));
         Some(format!(
-            "{host} has a copy of volume {name} that lacks up to {} of writes: use it with `rswarm volume promote {name} {host} --accept-loss`",
-            in_seconds(copy.loss)
+            "{host} has a copy of volume {name} that lacks up to {} of writes{}: use it with `rswarm volume promote {name} {host} --accept-loss`",
+            in_seconds(copy.loss),
+            self.newer_backup_clause(&copy)
         ))
     }
 

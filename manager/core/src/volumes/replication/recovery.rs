@@ -22,6 +22,8 @@ pub(super) enum RecoverySource<'a> {
     Unadopted(&'a str, NodeId),
     /// A standby or a leftover.
     Copy(BestCopy),
+    /// A standby whose node is down too, as it has last reported to this leader.
+    Away(BestCopy),
     /// The last backups, with the time of their contents.
     Backup(Timestamp),
 }
@@ -38,42 +40,70 @@ impl Group<'_> {
         all.extend(self.can_leave_broken_disk().then_some(RecoverySource::ReadOnly));
         all.extend(self.needs_last_backup().then_some(RecoverySource::Unsaved));
         all.extend(self.usable_copies().into_iter().map(RecoverySource::Copy));
+        if all.is_empty() {
+            all.extend(self.away_standby().map(RecoverySource::Away));
+        }
         all.extend(self.backed_up_at().map(RecoverySource::Backup));
         all.sort_by_key(|source| match source {
             RecoverySource::Unmounted(_)
             | RecoverySource::ReadOnly
             | RecoverySource::Unsaved
             | RecoverySource::Unadopted(..) => None,
-            RecoverySource::Copy(copy) => Some(Reverse(Some(copy.at))),
+            RecoverySource::Copy(copy) | RecoverySource::Away(copy) => Some(Reverse(Some(copy.at))),
             RecoverySource::Backup(_) => Some(Reverse(self.whole_backup_at())),
         });
         all
     }
 
+    /// The best standby that is newer than the backups, on a node that may come back.
+    fn away_standby(&self) -> Option<BestCopy> {
+        let (backup, standbys) = (self.backed_up_at()?, self.first().upkeep.standbys.iter());
+        let away = standbys.filter(|id| self.state.node(**id).is_some_and(|n| n.status.is_away()));
+        away.filter_map(|id| self.copy_on(*id))
+            .filter(|copy| copy.at > backup)
+            .max_by_key(|copy| copy.at)
+    }
+
     fn needs_last_backup(&self) -> bool {
-        let can_save = !self.state.is_drill() && self.volumes.iter().all(|v| v.backup().is_some());
+        let can_save = !self.state.is_drill() && self.volumes.iter().any(|v| v.backup().is_some());
         can_save
             && self.is_read_only()
             && !self.can_leave_broken_disk()
             && self.backed_up_at() < Some(self.trusted_until())
     }
 
-    /// The time of the last backups, unless they leave out a volume. Then any copy is better.
+    /// The time of the last backups, unless they leave out a volume. Then any copy comes first, even an older one.
     pub(super) fn whole_backup_at(&self) -> Option<Timestamp> {
         self.backed_up_at().filter(|_| self.without_backups().is_none())
     }
 
-    fn is_older_than_backup(&self, copy: &BestCopy) -> bool {
-        Some(copy.at) < self.whole_backup_at()
+    /// Whether the last backups have writes that a copy lacks.
+    pub(crate) fn is_older_than_backup(&self, copy: &BestCopy) -> bool {
+        Some(copy.at) < self.backed_up_at()
+    }
+
+    /// The clause that each offer of a copy needs; empty if no backup is newer.
+    pub(super) fn newer_backup_clause(&self, copy: &BestCopy) -> &'static str {
+        if self.is_older_than_backup(copy) {
+            ", and is older than the last backup"
+        } else {
+            ""
+        }
+    }
+
+    /// The name for commands about backups: that of a volume which has them, if there is one.
+    pub(crate) fn name_for_backups(&self) -> &str {
+        let saved = self.volumes.iter().find(|v| v.backup().is_some());
+        &saved.unwrap_or(self.first()).name
     }
 
     /// The command that uses a source. A promotion only names its loss, until the operator adds `--accept-loss`.
     pub(super) fn command_for(&self, source: RecoverySource<'_>) -> String {
-        let name = self.name();
+        let (name, saved) = (self.name(), self.name_for_backups());
         match source {
             RecoverySource::Unmounted(_) => format!("mount -a # on {}", self.home_name()),
             RecoverySource::ReadOnly => format!("rswarm volume move {name}"),
-            RecoverySource::Unsaved => format!("rswarm volume backup {name}"),
+            RecoverySource::Unsaved => format!("rswarm volume backup {saved}"),
             RecoverySource::Unadopted(name, node) => {
                 format!("rswarm volume adopt {name} {}", node_argument(self.state, node))
             }
@@ -81,11 +111,9 @@ impl Group<'_> {
                 "rswarm volume promote {name} {}",
                 node_argument(self.state, copy.node)
             ),
-            RecoverySource::Copy(_) => format!("rswarm volume promote {name}"),
+            RecoverySource::Copy(_) | RecoverySource::Away(_) => format!("rswarm volume promote {name}"),
             RecoverySource::Backup(_) if self.volumes.len() > 1 => {
-                let saved = self.volumes.iter().find(|v| v.backup().is_some());
-                let name = &saved.unwrap_or(self.first()).name;
-                format!("rswarm volume restore {name} latest --group")
+                format!("rswarm volume restore {saved} latest --group")
             }
             RecoverySource::Backup(_) => format!("rswarm volume restore {name} latest"),
         }
@@ -102,15 +130,23 @@ impl Group<'_> {
                 format!("The folder on {home} can still be read, and has all writes. To use it: {command}")
             }
             RecoverySource::Unsaved => format!(
-                "The folder on {home} can still be read, and has all writes. To save them for a restore, scale its services to 0, and run: {command}"
+                "The folder on {home} can still be read, and has all writes. To save them for a restore{}, scale its services to 0, and run: {command}",
+                self.without_backups()
+                    .map(|name| format!(" (except volume {name}, which gets no backups)"))
+                    .unwrap_or_default()
             ),
             RecoverySource::Unadopted(_, node) => format!(
                 "The folder on {} may have all writes. To use it: {command}",
                 self.host(node)
             ),
             RecoverySource::Copy(copy) => {
-                format!("{}. To use it: {command} --accept-loss", self.lack_of(&copy))
+                let (lack, older) = (self.lack_of(&copy), self.newer_backup_clause(&copy));
+                format!("{lack}{older}. To use it: {command} --accept-loss")
             }
+            RecoverySource::Away(copy) => format!(
+                "{}, but that node is down too. To use it, bring the node back, and run: {command} --accept-loss",
+                self.lack_of(&copy)
+            ),
             RecoverySource::Backup(at) => format!(
                 "The last backup lacks up to {} of writes{}. To use it: {command}",
                 in_seconds(self.written_until().since(at)),
@@ -118,6 +154,22 @@ impl Group<'_> {
                     .map(|name| format!(", and all of volume {name}"))
                     .unwrap_or_default()
             ),
+        }
+    }
+
+    /// The way out for work that a lost home cannot do.
+    pub(super) fn first_offer(&self) -> String {
+        self.with_quorum_warning(self.recovery_sources().first().map_or_else(
+            || format!("No node that is up has a consistent copy: {}", self.last_resort()),
+            |source| self.offer(*source),
+        ))
+    }
+
+    /// Adds [`Self::quorum_warning`] to advice.
+    pub(crate) fn with_quorum_warning(&self, advice: String) -> String {
+        match self.quorum_warning() {
+            Some(warning) => format!("{advice}. {warning}"),
+            None => advice,
         }
     }
 
@@ -165,7 +217,7 @@ impl Group<'_> {
     }
 
     /// A sentence about [`Self::serving_members`].
-    pub(super) fn quorum_warning(&self) -> Option<String> {
+    pub(crate) fn quorum_warning(&self) -> Option<String> {
         let service = &self.serving_members()?.spec.name;
         Some(format!(
             "Other members of {service} serve, and older data can harm their quorum: bring this member back, or replace it as the manual of its program says"
@@ -174,8 +226,19 @@ impl Group<'_> {
 
     /// Why the promotion of a copy would not give the newest data; `None` if it would.
     pub(crate) fn newer_than_copy(&self, copy: &BestCopy) -> Option<String> {
-        let newest = *self.recovery_sources().first()?;
-        (!matches!(newest, RecoverySource::Copy(best) if best.at <= copy.at)).then(|| self.offer(newest))
+        let mut newer = self.recovery_sources();
+        newer.retain(|source| match source {
+            RecoverySource::Unmounted(_)
+            | RecoverySource::ReadOnly
+            | RecoverySource::Unsaved
+            | RecoverySource::Unadopted(..) => true,
+            RecoverySource::Copy(BestCopy { at, .. })
+            | RecoverySource::Away(BestCopy { at, .. })
+            | RecoverySource::Backup(at) => *at > copy.at,
+        });
+        newer.dedup_by_key(|source| std::mem::discriminant(source));
+        let offers = Vec::from_iter(newer.into_iter().map(|source| self.offer(source)));
+        (!offers.is_empty()).then(|| offers.join(". "))
     }
 
     /// Checks that the managers may choose a copy for an operator who has named none.

@@ -35,7 +35,7 @@ impl Hosts {
         });
     }
 
-    fn remove_node(&mut self, node: u128, force: bool) -> Result<(), String> {
+    pub(super) fn remove_node(&mut self, node: u128, force: bool) -> Result<(), String> {
         let removed =
             admit::remove_nodes(&self.state, &[format!("n{node}")], force).map_err(|e| e.to_string())?;
         self.commit(removed.txn);

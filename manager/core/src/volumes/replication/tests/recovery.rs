@@ -19,6 +19,17 @@ impl Hosts {
             .unwrap()
     }
 
+    /// The warnings of a promotion, or its refusal.
+    fn promotion_text(&self, name: &str, node: &str, accept_loss: bool) -> Result<String, String> {
+        let risks = admit::PromotionRisks {
+            accept_loss,
+            no_verify: false,
+        };
+        admit::promote_volume(&self.state, &self.reports, name, node, risks, self.now)
+            .map(|(admitted, _)| admitted.warnings.concat())
+            .map_err(|refusal| refusal.to_string())
+    }
+
     fn back_up(&mut self) {
         self.command(|group| Ok(group.order_backup_by_hand()?.0)).unwrap();
         self.steps(4);
@@ -167,4 +178,122 @@ fn a_readable_folder_that_cannot_move_is_saved_before_a_restore() {
     assert_eq!(hosts.remedy(), "rswarm volume backup data");
     hosts.back_up();
     assert_eq!(hosts.remedy(), "rswarm volume restore --lost");
+}
+
+#[test]
+fn a_newer_backup_that_lacks_a_volume_comes_last_but_all_advice_names_it() {
+    let mut hosts = Hosts::with(2, database(BACKUPS));
+    hosts.move_to(2).unwrap();
+    hosts.steps(30);
+    hosts.back_up();
+    hosts.lose(2, 13);
+    assert_eq!(hosts.remedy(), "rswarm volume promote data n1");
+    for advice in [
+        hosts.why(),
+        hosts.described().1.newer_than_backup,
+        hosts.move_to(1).unwrap_err(),
+    ] {
+        assert_has(&advice, "older than the last backup");
+    }
+    for (node, accept_loss) in [("", true), ("n1", false)] {
+        let refusal = hosts.promotion_text("data", node, accept_loss).unwrap_err();
+        assert_has(
+            &refusal,
+            "all of volume wal. To use it: rswarm volume restore data latest --group",
+        );
+    }
+    let warning = hosts.promotion_text("wal", "n1", true).unwrap();
+    assert_has(&warning, "backup.keep may remove it");
+    assert_has(&warning, "rswarm volume restore data ID --to NEW");
+}
+
+#[test]
+fn a_group_that_cannot_move_saves_the_volume_that_has_backups() {
+    let mut spec = database("");
+    spec.task.container.mounts.reverse();
+    protect(&mut spec, BACKUPS);
+    let mut hosts = Hosts::with(2, spec);
+    hosts.fault =
+        |_, r| (r.folder, r.has_broken_disk, r.hindrance) = (FolderState::Unreadable, true, "no seal".into());
+    hosts.steps(2);
+    assert_eq!(hosts.remedy(), "rswarm volume backup wal");
+    let refusal = hosts.move_to(2).unwrap_err();
+    assert_has(&refusal, "except volume data");
+    assert_has(&refusal, "rswarm volume backup wal");
+}
+
+#[test]
+fn a_refused_snapshot_names_the_way_without_a_loss() {
+    let mut hosts = one_volume(BACKUPS);
+    break_first_disk(&mut hosts);
+    let refused = hosts.command(|group| group.add_order(model::object::WorkKind::Snapshot, "", None));
+    assert_has(&refused.unwrap_err(), "rswarm volume move data");
+}
+
+#[test]
+fn a_failover_ends_a_move_that_is_copying() {
+    let mut hosts = one_volume("standby.interval=10s,standby.max_loss=30s,standby.failover=auto");
+    hosts.move_to(2).unwrap();
+    break_first_disk(&mut hosts);
+    hosts.steps(12);
+    let mut outcomes = hosts.upkeep().outcomes.iter();
+    assert!(outcomes.any(|o| o.error.contains("a standby takes over")));
+    assert_eq!(hosts.home(), 2);
+}
+
+#[test]
+fn a_volume_without_a_standby_or_backups_moves_off_a_read_only_disk() {
+    let mut hosts = one_volume("");
+    break_first_disk(&mut hosts);
+    hosts.move_to(2).unwrap();
+    hosts.steps(30);
+    hosts.assert_at(2, 2);
+}
+
+/// Three nodes with a member of the service `many` on each, and the volume of the member on node 1.
+fn three_members() -> (Hosts, String) {
+    let mut hosts = Hosts::with(3, database(""));
+    let mut spec = service("many", 3, &["own{{.Task.Slot}}"]);
+    spec.slots.ordered = model::spec::SlotOrder::Updates;
+    protect(&mut spec, "standby.copies=1");
+    hosts.add(spec);
+    hosts.steps(10);
+    let first = hosts.live("many").into_iter().find(|t| t.node == Some(NodeId(1)));
+    let name = first.unwrap().volumes[0].name.clone();
+    (hosts, name)
+}
+
+#[test]
+fn a_promotion_warns_while_other_members_serve() {
+    let (mut hosts, name) = three_members();
+    hosts.lose(1, 13);
+    let warning = "Other members of many serve";
+    assert_has(&hosts.promotion_text(&name, "", false).unwrap_err(), warning);
+    assert_has(&hosts.promotion_text(&name, "", true).unwrap(), warning);
+}
+
+#[test]
+fn a_move_off_a_read_only_disk_does_not_wait_for_the_budget() {
+    let (mut hosts, name) = three_members();
+    let waits = |hosts: &Hosts| {
+        let mut group = Group::of(&hosts.state, &hosts.reports, &name, hosts.now).unwrap();
+        group.waits_for_budget()
+    };
+    hosts.lose(3, 13);
+    assert!(waits(&hosts));
+    break_first_disk(&mut hosts);
+    assert!(!waits(&hosts));
+}
+
+#[test]
+fn a_newer_standby_comes_before_the_backup_until_its_lost_node_is_removed() {
+    let mut hosts = one_volume(&format!("{BACKUPS},standby.copies=1"));
+    hosts.back_up();
+    hosts.now = hosts.now + Duration::from_secs(120);
+    hosts.steps(8);
+    hosts.lose(2, 13);
+    hosts.lose(1, 13);
+    assert_has(&hosts.described().1.newer_than_backup, "that node is down too");
+    hosts.remove_node(2, true).unwrap();
+    assert_eq!(hosts.described().1.newer_than_backup, "");
 }
