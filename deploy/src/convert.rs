@@ -8,6 +8,7 @@ mod container;
 mod context;
 mod data;
 mod dependencies;
+mod expose;
 mod job;
 mod literal;
 mod mount;

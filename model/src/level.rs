@@ -128,7 +128,8 @@ impl Level {
     pub const HEALTH_NOTICE: Self = Self(7);
     /// Lowest level at which a task names its companions that have not started.
     pub const UNSTARTED_COMPANIONS: Self = Self(7);
-    /// Lowest level at which a task names the ports on which it listens. An older manager would lose them.
+    /// Lowest level at which a task names the ports on which it listens, and a service those of `expose`. An older manager
+    /// would lose them.
     pub const LISTENING: Self = Self(8);
     /// Lowest level at which a stack remembers its manifests and the values of its charts. An older manager would lose them.
     pub const RELEASES: Self = Self(7);
@@ -156,6 +157,8 @@ impl Level {
     pub const LEADER_PULSE: Self = Self(8);
     /// Lowest level with the problem `members_share_node`. An older manager would lose its kind.
     pub const CROWDED_MEMBERS: Self = Self(8);
+    /// Lowest level at which a seal can lie outside the disk of its volume. An older agent would not read it there.
+    pub const SPARE_SEALS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

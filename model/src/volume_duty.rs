@@ -31,6 +31,8 @@ pub struct VolumeDuty {
     pub life: String,
     /// Whether the cluster was never restored. Then the backups that name no life are its own too.
     pub is_first_life: bool,
+    /// Whether the cluster has [`crate::Level::SPARE_SEALS`].
+    pub allows_spare_seal: bool,
 }
 
 /// The reports of one node, by the name of the volume. Each message replaces the last one.

@@ -167,7 +167,7 @@ macro_rules! classify_oneof {
 }
 
 classify! {
-    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from, discovery, slots, is_confined }
+    types::ServiceSpec { name, labels, task, mode, update, rollback, endpoint, autoscale, rebalance_on_join, schedule, routes, logins, allow_from, discovery, slots, is_confined, exposed_ports }
     types::Discovery { namespace, names, reach, allow_stacks }
     types::DiscoveryName { name, mode, task_names, slot, own_address, ports }
     types::DiscoveryPort { name, protocol, port, target }
@@ -246,7 +246,7 @@ classify! {
     types::Service {
         id, meta, spec, spec_version, previous_spec, update, ports, vips, name_vips, status, previous_version, made, history, scaled,
         repeated_version, owner, job, tally, is_asleep, is_stopped, started_at_ms, oldest_revision, route_handovers, earlier_authorities, login_moves,
-        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas
+        restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, has_standby_task
     }
     types::StopTimeout { grace_ns, spec_version }
     types::NameVip { name, network, ip }
@@ -264,7 +264,7 @@ classify! {
     types::Address { network, ip }
     types::UpdateStatus {
         state, started_at_ms, completed_at_ms, message, failed_slots, total_slots, last_slot_at_ms, promoted, timed_out, waiting,
-        verdict, port_warning, full_message: nothing
+        is_held, verdict, port_warning, full_message: nothing
     }
     types::Slot { slot }
     types::Task {

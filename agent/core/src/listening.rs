@@ -188,10 +188,10 @@ mod tests {
     #[test]
     fn a_port_stays_in_the_report_of_the_next_agent() {
         let mut task = Task::default();
-        task.status.container.get_or_insert_default().listening = Some(Listening {
+        task.status.container.get_or_insert_default().listening = Some(Box::new(Listening {
             declared: [80].into(),
             ..Listening::default()
-        });
+        }));
         let mut watch = SocketWatch::of(&task);
         watch.declare([81].into());
         watch.add(&[81, 82].into(), true, false);

@@ -64,8 +64,8 @@ fn last_success(tasks: &[&Task]) -> BTreeMap<SlotKey, Timestamp> {
     since
 }
 
-/// Returns why a service has not converged: the newest relevant error of a task, or else the reason why the rollout waits or a task
-/// is not ready.
+/// Returns why a service has not converged: the newest relevant error of a task and the reason why the rollout waits, or else why a
+/// task is not ready.
 pub fn reason(update: Option<&UpdateStatus>, tasks: &[&Task]) -> Option<String> {
     let since = update.map_or(Timestamp(0), |u| u.started_at);
     let last_success = last_success(tasks);
@@ -98,10 +98,10 @@ pub fn reason(update: Option<&UpdateStatus>, tasks: &[&Task]) -> Option<String> 
             None => error,
         }
     };
-    failed
-        .copied()
-        .map(failure)
-        .or_else(|| Some(update.filter(|u| u.waiting)?.message.clone()))
+    let wait = update.filter(|u| u.waiting).map(|u| u.message.clone());
+    let causes = failed.copied().map(failure).into_iter().chain(wait);
+    causes
+        .reduce(|error, wait| format!("{error}; {wait}"))
         .or_else(unready)
 }
 

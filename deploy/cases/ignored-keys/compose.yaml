@@ -6,7 +6,6 @@ services:
     container_name: w
     devices: ["/dev/x"]
     domainname: d
-    expose: ["80"]
     external_links: [x]
     ipc: host
     links: [db]

@@ -96,6 +96,7 @@ pub(crate) struct ComposeService {
     /// They name secrets and services by their keys.
     pub routes: Vec<Positioned<Route>>,
     pub logins: Vec<Positioned<(String, RouteAuth)>>,
+    pub expose: Vec<String>,
     pub allow_from: Option<Vec<Positioned<String>>>,
     /// The keys `namespace`, `names`, `reach` and `allow_stacks`.
     pub discovery: model::spec::Discovery,
@@ -220,6 +221,7 @@ impl ComposeService {
             container_name: filled(SERVICE.container_name),
             links: positioned_texts(node, SERVICE.links),
             ports: items(node, SERVICE.ports, port),
+            expose: texts(node, SERVICE.expose),
             page_files: items(node, SERVICE.routes, read_page_files),
             routes: items(node, SERVICE.routes, read_route),
             logins: entries(node, SERVICE.logins, read_login),

@@ -6,7 +6,9 @@ use model::spec::{
 };
 
 use super::context::StackContext;
-use super::{build, container, dependencies, job, network, placement, ports, resources, routes, update};
+use super::{
+    build, container, dependencies, expose, job, network, placement, ports, resources, routes, update,
+};
 use crate::compose::{ComposeAutoscale, ComposeService, NetworkMode};
 
 /// Label with the image reference of the file.
@@ -86,6 +88,7 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
             mode: deploy.endpoint_mode,
             ports: ports::ports(service, stack),
         },
+        exposed_ports: expose::tcp_ports(service),
         autoscale: (deploy.autoscale.as_ref()).and_then(|rule| autoscale(rule, &path, stack)),
         rebalance: deploy.placement.rebalance.unwrap_or_default(),
         routes: routes::routes(service, stack),

@@ -27,6 +27,7 @@ pub(super) fn service(spec: &ServiceSpec, key: &str, declarations: &mut Declarat
     let domain = (!spec.discovery.namespace.is_empty()).then_some(container.options.domainname.as_str());
     process(container)
         .with("ports", spec.endpoint.ports.iter().map(port).collect::<Vec<_>>())
+        .with("expose", spec.exposed_ports.clone())
         .with("routes", routes::routes(&spec.routes, declarations))
         .with("logins", routes::logins(spec, declarations))
         .maybe("allow_from", spec.allow_from.clone())

@@ -21,7 +21,7 @@ pub(crate) const CONTAINER_KEYS: &str = "image build pull_policy command entrypo
     working_dir stop_signal stop_grace_period tty stdin_open read_only init sysctls cap_add cap_drop \
     security_opt ulimits oom_score_adj pre_start post_start pre_stop cpus cpu_quota cpu_period cpu_shares cpuset mem_limit \
     mem_reservation memswap_limit mem_swappiness oom_kill_disable pids_limit gpus blkio_config storage_opt device_cgroup_rules \
-    cgroup uts privileged devices shm_size cgroup_parent pid ipc deploy";
+    cgroup uts privileged devices shm_size cgroup_parent pid ipc expose deploy";
 
 /// Whether a key of a service has an effect on its whole task, so that a companion cannot have it.
 pub(crate) fn is_task_key(name: &str) -> bool {

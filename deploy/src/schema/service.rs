@@ -110,8 +110,7 @@ keys!(
             &["host", "private", "shareable", ANY_SERVICE],
             NOT_SHARED
         )),
-        _expose: unneeded(Shape::Texts, "services of one network reach every port")
-            .in_swarm(SwarmRule::Lenient),
+        expose: used(Shape::Texts).in_swarm(SwarmRule::Lenient),
         _attach: unneeded(
             Shape::Bool,
             "a deploy does not show the logs of services that run",

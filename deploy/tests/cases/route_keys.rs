@@ -171,3 +171,27 @@ fn an_exported_file_admits_the_same_services() {
         }
     }
 }
+
+#[test]
+fn the_tcp_ports_of_expose_are_read_and_exported() {
+    let case = Case::all_in(&root().join("keys")).remove(0);
+    let rows: [(&str, Vec<u16>); 5] = [
+        ("[90, 80/tcp, 80-82]", vec![80, 81, 82, 90]),
+        ("[53/udp, '80:80', junk, 0, 70000, 9-1]", vec![]),
+        ("80", vec![]),
+        ("[1-65535, 9000]", (1..=63).chain([9000]).collect()),
+        (
+            "[80], companions: [{name: b, image: x, expose: [81]}]",
+            vec![80, 81],
+        ),
+    ];
+    for (value, wanted) in rows {
+        let read = stack(
+            &case,
+            &"services: {a: {image: x, expose: VALUE}}".replace("VALUE", value),
+        );
+        let again = stack(&case, &deploy::export::stack_file(&read));
+        assert_eq!(read.services[0].exposed_ports, wanted, "{value}");
+        assert_eq!(again.services[0].exposed_ports, wanted, "{value}");
+    }
+}

@@ -14,8 +14,10 @@ mod node;
 mod pace;
 mod port_wait;
 mod reap;
+mod recreate;
 pub(crate) mod restart;
 pub(crate) mod revision;
+mod rollout_config;
 mod rollout_failures;
 mod route_handover;
 pub(crate) mod route_ports;
@@ -45,7 +47,7 @@ pub(crate) use node::enforce_node;
 pub use restart::{Restart, ended_by_itself, restart_after};
 pub(crate) use route_handover::RouteTakers;
 pub(crate) use start_rules::{lost_restart, names_other_restart};
-pub(crate) use update::{drop_prepared, is_paused_by_budget, is_paused_by_failure};
+pub(crate) use update::{drop_prepared, is_paused_by_failure};
 
 use self::next_spec::NextSpec;
 use crate::state::volumes;
@@ -289,8 +291,7 @@ fn open_slots_for_rollout(
     }
     let open = by_slot(scratch, service.id);
     let new = Vec::from_iter(wanted.iter().copied().filter(|slot| !open.contains_key(slot)));
-    // A rollout that has nothing to replace ends at once.
-    if !new.is_empty() && new.len() < wanted.len() {
+    if !new.is_empty() {
         fill_slots(
             scratch,
             service,
@@ -481,6 +482,7 @@ fn start_prepared(
     now: Timestamp,
     wake: &mut Wake,
 ) {
+    let is_recreating = recreate::reason(scratch, service).is_some();
     let awaited = slot_order::awaited(&slots);
     for (slot, tasks) in slots {
         let Some(waiting) = tasks
@@ -494,6 +496,10 @@ fn start_prepared(
             .iter()
             .any(|t| t.id != waiting.id && may_have_process(scratch, t));
         if others_live || others_hold || leaving.contains(&slot) {
+            continue;
+        }
+        let restarts = |t: &Arc<Task>| t.spec_version == waiting.spec_version && t.has_started();
+        if is_recreating && !tasks.iter().any(restarts) {
             continue;
         }
         if awaited.is_some_and(|lower| lower < slot) && slot_order::takes_turns(service, &tasks) {

@@ -15,6 +15,11 @@ const STACKS_MAX: usize = 32;
 
 pub(super) fn check(spec: &ServiceSpec, out: &mut Problems<'_>) {
     slots(spec, out);
+    let most = crate::object::Listening::PORTS_MAX;
+    if spec.exposed_ports.len() > most || spec.exposed_ports.contains(&0) {
+        let why = format!("expose: use at most {most} ports, each from 1 to 65535");
+        out.add(SpecPart::Names, why);
+    }
     out.note(
         SpecPart::Reach,
         stacks(spec, "reach", &spec.discovery.reach, None),
@@ -157,7 +162,7 @@ mod tests {
     #[test]
     fn contradictions_are_refused() {
         type Change = fn(&mut ServiceSpec);
-        let rows: [(Change, &str); 15] = [
+        let rows: [(Change, &str); 17] = [
             (|s| s.discovery.reach = vec!["a".into(); STACKS_MAX], ""),
             (
                 |s| s.discovery.reach = vec!["a".into(); STACKS_MAX + 1],
@@ -174,6 +179,8 @@ mod tests {
                 },
                 "only other stacks",
             ),
+            (|s| s.exposed_ports = (1..=64).collect(), ""),
+            (|s| s.exposed_ports = (1..=65).collect(), "expose: use at most"),
             (|s| s.discovery.names[0].slot = 1, "a slot needs"),
             (|s| s.discovery.names[0].own_address = true, "needs a slot"),
             (

@@ -250,4 +250,4 @@ macro_rules! word_lists {
         }
     )*};
 }
-word_lists!(Vec<String>, BTreeSet<String>, Vec<IpNet>, Vec<IpAddr>);
+word_lists!(Vec<String>, BTreeSet<String>, Vec<IpNet>, Vec<IpAddr>, Vec<u16>);

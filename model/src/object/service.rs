@@ -58,6 +58,8 @@ pub struct Service {
     pub unbudgeted_version: Option<u64>,
     /// Whether the last update also raised the number of replicas, and no scaling has followed. See [`Service::is_growing`].
     pub has_added_replicas: bool,
+    /// Whether one task listened on no declared port while another one did, when the service last left a complete revision.
+    pub has_standby_task: bool,
     /// The `-t` of the last command that has stopped the service or replaced its tasks.
     pub stop_timeout: Option<StopTimeout>,
     /// Whether no deploy needs to announce that unhealthy containers keep running. Releases before level 7 replaced them.
@@ -153,6 +155,7 @@ impl Service {
             restart_version: None,
             unbudgeted_version: None,
             has_added_replicas: false,
+            has_standby_task: false,
             stop_timeout: None,
             is_health_rule_known: false,
             route_handovers: Vec::new(),
@@ -255,6 +258,20 @@ impl Service {
     /// Whether a user lets the rollout of the present spec stop tasks although others are missing.
     pub fn ignores_budget(&self) -> bool {
         self.unbudgeted_version == Some(self.spec_version)
+    }
+
+    /// Whether a missing task has paused the update or the rollback.
+    pub fn is_paused_by_budget(&self) -> bool {
+        self.update.as_ref().is_some_and(|u| u.is_held)
+    }
+
+    /// The written settings of the last rollout: those for updates, or those for rollbacks.
+    pub fn rollout_config(&self) -> &crate::spec::UpdateConfig {
+        use UpdateState as S;
+        match self.update.as_ref().map(|u| u.state) {
+            Some(S::RollbackStarted | S::RollbackPaused | S::RollbackCompleted) => &self.spec.rollback,
+            Some(S::Updating | S::Paused | S::Completed | S::Canary) | None => &self.spec.update,
+        }
     }
 
     /// Whether an active rollback is taking back the spec of a task.
@@ -463,12 +480,14 @@ pub struct UpdateStatus {
     pub promoted: bool,
     /// Whether the rollout is paused because a new task did not run, or an old one could not stop, before the deadline.
     pub timed_out: bool,
+    /// Whether the budget for stops has paused the rollout. It then goes on when the missing task is ready.
+    pub is_held: bool,
     /// Whether the rollout waits for a dependency of the service, or for a missing task. Managers set this field
     /// only in responses to clients, and never store it.
     pub waiting: bool,
     /// The verdict of the cluster about the canaries, with its evidence; empty: there is none. The rollback after an abort has it, too.
     pub verdict: String,
-    /// Why the rollout waits no more for new tasks to listen on their ports; empty: it waits.
+    /// The warning about the first new task that has not listened on its ports within a minute; empty: there is none.
     pub port_warning: String,
 }
 
@@ -492,6 +511,7 @@ impl UpdateStatus {
             last_slot_at: None,
             promoted: false,
             timed_out: false,
+            is_held: false,
             waiting: false,
             verdict: String::new(),
             port_warning: String::new(),

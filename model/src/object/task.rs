@@ -476,7 +476,7 @@ pub struct ContainerStatus {
     pub unstarted_companions: Vec<String>,
     /// The ports on which the task has listened. Absent until the task runs, in the host's network, and below
     /// [`crate::Level::LISTENING`].
-    pub listening: Option<Listening>,
+    pub listening: Option<Box<Listening>>,
 }
 
 /// The ports on which a task has listened, apart from those on loopback. It only grows, and stays after the task's end.
@@ -498,7 +498,7 @@ impl Listening {
 
     /// The last report of a task.
     pub fn of(task: &Task) -> Option<&Self> {
-        task.status.container.as_ref()?.listening.as_ref()
+        task.status.container.as_ref()?.listening.as_deref()
     }
 
     /// The ports among `declared` whose clients should go to other tasks. A full list may lack open ports, so it gives none.

@@ -30,6 +30,9 @@ pub struct ServiceSpec {
     pub rollback: UpdateConfig,
     /// How clients reach the service: by its name and its published ports.
     pub endpoint: EndpointSpec,
+    /// The TCP ports of the key `expose`, for which updates without a health check wait. Empty below
+    /// [`crate::Level::LISTENING`]. A change restarts no task.
+    pub exposed_ports: Vec<u16>,
     /// The schedule of a job; absent: the job runs once when it is created, and again when its task spec changes.
     pub schedule: Option<Schedule>,
     /// The autoscale rule of the service; absent: the number of replicas is fixed.

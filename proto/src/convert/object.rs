@@ -29,7 +29,7 @@ checked_messages! {
 
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
-        is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas,
+        is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, has_standby_task,
         oldest_revision, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }
@@ -55,7 +55,7 @@ checked_messages! {
     read { origin: need(r.made, "revision.made")?.into() };
 
     u: m::UpdateStatus, w::UpdateStatus {
-        state, message, full_message, failed_slots, total_slots, promoted, timed_out, waiting, verdict, port_warning;
+        state, message, full_message, failed_slots, total_slots, promoted, timed_out, is_held, waiting, verdict, port_warning;
         started_at: started_at_ms, completed_at: completed_at_ms, last_slot_at: last_slot_at_ms
     };
 
@@ -148,12 +148,12 @@ messages! {
     write {
         exposed_port: c.exposed_port.map_or(0, u32::from),
         route_ports: c.route_ports.as_ref().map(write_route_ports),
-        listening: c.listening.as_ref().map(write_listening)
+        listening: c.listening.as_deref().map(write_listening)
     }
     read {
         exposed_port: u16::try_from(c.exposed_port).ok().filter(|port| *port != 0),
         route_ports: c.route_ports.map(read_route_ports),
-        listening: c.listening.map(read_listening)
+        listening: c.listening.map(read_listening).map(Box::new)
     };
 }
 

@@ -19,7 +19,7 @@ checked_messages! {
     b: m::WayBack, w::WayBack { number, node, services };
     o: m::VolumeOrder, w::VolumeOrder { number, kind, id, node, keeps_all };
     o: m::WorkOutcome, w::WorkOutcome { number, kind, error, id, node, bytes, removed, is_unverified; at: at_ms, time: time_ns };
-    u: VolumeDuty, d::VolumeDuty { volume, home_address, secret, images, tasks, is_home_away, life, is_first_life, generated_secrets, earlier_secrets };
+    u: VolumeDuty, d::VolumeDuty { volume, home_address, secret, images, tasks, is_home_away, life, is_first_life, allows_spare_seal, generated_secrets, earlier_secrets };
 }
 
 messages! {

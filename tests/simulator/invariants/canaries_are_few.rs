@@ -41,7 +41,7 @@ pub(super) fn check(seen: &Seen<'_>) -> Result<(), String> {
             || (update.state == UpdateState::RollbackPaused && !is_new);
         // A rollout that a missing task has paused goes on by itself.
         let next = seen.after.service(service.id).and_then(|s| s.update.as_ref());
-        let goes_on = update.timed_out && next.is_some_and(|u| u.state.is_active());
+        let goes_on = update.is_held && next.is_some_and(|u| u.state.is_active());
         if stands && !goes_on && spreads && is_same_rollout(seen, service) {
             return Err(format!(
                 "task {} got the new spec, although the rollout is paused or waits for its promotion",

@@ -355,11 +355,11 @@ fn report(local: &Local, task: &Task, now: Timestamp, wall: i64) -> Option<TaskS
         .listens_after
         .and(local.started_at)
         .map(|_| ContainerStatus {
-            listening: Some(Listening {
+            listening: Some(Box::new(Listening {
                 declared: local.has_listened.then_some(80).into_iter().collect(),
                 has_any_port: local.has_listened,
                 ..Listening::default()
-            }),
+            })),
             ..ContainerStatus::default()
         });
     let has_changed = unready != known.unready || container != known.container;

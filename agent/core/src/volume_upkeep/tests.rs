@@ -79,6 +79,7 @@ fn node(home: NodeId) -> Node {
         is_home_away: false,
         life: String::new(),
         is_first_life: true,
+        allows_spare_seal: true,
     };
     Node {
         duties: vec![duty("a"), duty("b")],

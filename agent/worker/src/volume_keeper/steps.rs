@@ -198,7 +198,7 @@ impl RunningStep {
             }),
             Unseal(volumes) => each(volumes, |name| {
                 crash::point("volume.before_unseal");
-                store.unseal(name, self.epoch(name)?)?;
+                store.unseal(name, self.epoch(name)?, self.allows_spare_seal())?;
                 self.note(
                     name,
                     "unseal",
@@ -296,6 +296,10 @@ impl RunningStep {
         }
     }
 
+    fn allows_spare_seal(&self) -> bool {
+        self.view.duties.iter().any(|duty| duty.allows_spare_seal)
+    }
+
     fn seal(&self, volumes: &[String], number: u64, at: Timestamp) -> StepResult {
         let _gate = self.without_writers(volumes)?;
         each(volumes, |name| {
@@ -308,7 +312,8 @@ impl RunningStep {
                 moment,
                 checksum: String::new(),
             };
-            self.store().seal(name, &FolderSeal { number, contents })?;
+            self.store()
+                .seal(name, &FolderSeal { number, contents }, self.allows_spare_seal())?;
             crash::point("volume.after_seal");
             self.note(
                 name,
@@ -334,7 +339,7 @@ impl RunningStep {
             .volume(name)?
             .scan_sealed(seal.number, false, &self.progress);
         seal.contents.checksum = source.map_err(chain)?.checksum();
-        self.store().seal(name, &seal)?;
+        self.store().seal(name, &seal, self.allows_spare_seal())?;
         crash::point("volume.after_checksum");
         Ok(())
     }

@@ -216,6 +216,7 @@ impl Volumes {
         &self,
         name: &str,
         epoch: u64,
+        allows_spare: bool,
         change: impl FnOnce(&mut HomeRecord),
     ) -> Result<(), String> {
         self.alone(name, || {
@@ -228,7 +229,7 @@ impl Volumes {
             change(&mut home);
             let is_sealed = home.seal.is_some();
             let written = if was_sealed || is_sealed {
-                self.write_seal(name, &home)
+                self.write_seal(name, &home, allows_spare)
             } else {
                 self.write_home_file(name, &home)
             };
@@ -247,13 +248,13 @@ impl Volumes {
 
     /// Records that a round has given out a moment.
     pub(crate) fn note_moment(&self, name: &str, moment: Moment) -> Result<(), String> {
-        self.change_home(name, moment.epoch, |home| home.give_out(moment.at.0))
+        self.change_home(name, moment.epoch, false, |home| home.give_out(moment.at.0))
     }
 
     /// Seals a folder, or adds the checksum to its seal. The caller keeps all writers away.
-    pub(crate) fn seal(&self, name: &str, seal: &FolderSeal) -> Result<(), String> {
+    pub(crate) fn seal(&self, name: &str, seal: &FolderSeal, allows_spare: bool) -> Result<(), String> {
         let Contents { moment, checksum } = seal.contents.clone();
-        self.change_home(name, moment.epoch, |home| {
+        self.change_home(name, moment.epoch, allows_spare, |home| {
             home.give_out(moment.at.0);
             home.seal = Some(SealRecord {
                 handover: seal.number,
@@ -264,8 +265,8 @@ impl Volumes {
     }
 
     /// Lets containers use the folder of this epoch again.
-    pub(crate) fn unseal(&self, name: &str, epoch: u64) -> Result<(), String> {
-        self.change_home(name, epoch, |home| home.seal = None)
+    pub(crate) fn unseal(&self, name: &str, epoch: u64, allows_spare: bool) -> Result<(), String> {
+        self.change_home(name, epoch, allows_spare, |home| home.seal = None)
     }
 
     /// Lets `rename` give the folder of this epoch, or a stray one, another name. The caller keeps all writers away.
@@ -539,7 +540,9 @@ mod tests {
             moment: MOMENT,
             checksum: String::new(),
         };
-        volumes.seal("data", &FolderSeal { number: 5, contents }).unwrap();
+        volumes
+            .seal("data", &FolderSeal { number: 5, contents }, false)
+            .unwrap();
         assert!(Volumes::new(root.to_owned()).is_sealed("data"));
         assert!(
             volumes
@@ -618,14 +621,17 @@ mod tests {
                 moment: MOMENT,
                 checksum: "ab".into(),
             };
-            volumes.seal("data", &FolderSeal { number: 5, contents }).unwrap();
+            let seal = FolderSeal { number: 5, contents };
+            volumes.seal("data", &seal, false).unwrap_err();
+            assert!(!restarted().is_sealed("data"));
+            volumes.seal("data", &seal, true).unwrap();
             if is_repaired {
                 fs::remove_dir(&obstacle).unwrap();
             }
             restarted()
                 .claim(&record(), &claim(1, VolumeRole::Home), Timestamp(1))
                 .unwrap_err();
-            volumes.unseal("data", 1).unwrap();
+            volumes.unseal("data", 1, true).unwrap();
             assert!(!restarted().is_sealed("data"));
             assert_eq!(volumes.look("data").home().unwrap().last_moment, Some(MOMENT));
             assert_eq!(volumes.outer_file("data", "home").is_symlink(), !is_repaired);

@@ -215,8 +215,8 @@ impl Volumes {
         self.outer_file(name, "home")
     }
 
-    /// Stores a record whose seal has changed: beside the folder, or else as a [`SpareRecord`].
-    pub(super) fn write_seal(&self, name: &str, home: &HomeRecord) -> io::Result<()> {
+    /// Stores a record whose seal has changed: beside the folder, or else as a [`SpareRecord`], if that is allowed.
+    pub(super) fn write_seal(&self, name: &str, home: &HomeRecord, allows_spare: bool) -> io::Result<()> {
         let stored = || {
             Some(
                 records::read_json::<HomeRecord>(&self.home_file(name))
@@ -229,7 +229,9 @@ impl Volumes {
             return Ok(());
         };
         // If only the sync has failed, a reboot may show either version.
-        let replaces = before.filter(|_| stored() == before).ok_or(error)?;
+        let replaces = before
+            .filter(|_| allows_spare && stored() == before)
+            .ok_or(error)?;
         let (file, home) = (self.spare_file(name), home.clone());
         records::create_folder(&file.with_file_name(""))?;
         records::write_link(&file, &SpareRecord { replaces, home })

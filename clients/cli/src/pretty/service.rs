@@ -397,6 +397,8 @@ fn check(sheet: &mut Sheet, heading: &str, check: Option<&Healthcheck>) {
 
 fn names_and_slots(sheet: &mut Sheet, s: &Service) {
     let (discovery, slots) = (&s.spec.discovery, &s.spec.slots);
+    let exposed = Vec::from_iter(s.spec.exposed_ports.iter().map(u16::to_string));
+    sheet.line_if_set("Exposed Ports", exposed.join(", "));
     sheet.line_if_set("Namespace", &discovery.namespace);
     sheet.line_if_set("Reaches", discovery.reach.join(", "));
     sheet.line_if_set("Allowed Stacks", discovery.allow_stacks.join(", "));

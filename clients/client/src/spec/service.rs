@@ -34,6 +34,7 @@ forms! {
         allow_from: Extension<Vec<String>>,
         discovery: Extension<DiscoveryJson>,
         slots: Extension<SlotRulesJson>,
+        expose: Extension<Vec<u16>>,
     }
 
     struct ServiceModeJson {
@@ -87,6 +88,9 @@ pub(crate) fn shown(spec: &ServiceSpec) -> ServiceSpecJson {
         allow_from: spec.allow_from.clone().into(),
         discovery: discovery::shown(&spec.discovery).into(),
         slots: discovery::shown_slots(&spec.slots).into(),
+        expose: (!spec.exposed_ports.is_empty())
+            .then(|| spec.exposed_ports.clone())
+            .into(),
     }
 }
 
@@ -153,6 +157,10 @@ pub fn service(
         slots: body
             .slots
             .or(Some(old.slots.clone()), |json| discovery::slots(&json))?
+            .unwrap_or_default(),
+        exposed_ports: body
+            .expose
+            .or(Some(old.exposed_ports.clone()), Ok)?
             .unwrap_or_default(),
         is_confined: old.is_confined,
     };

@@ -251,7 +251,7 @@ fn causes_of(
 }
 
 /// Whether `spec` is `known`, apart from what scaling, a restart and a rollback take from the `present` spec or choose.
-pub(super) fn is_variant_of(known: &ServiceSpec, present: &ServiceSpec, spec: &ServiceSpec) -> bool {
+fn is_variant_of(known: &ServiceSpec, present: &ServiceSpec, spec: &ServiceSpec) -> bool {
     let mut known = known.clone();
     known.task.force_update = spec.task.force_update;
     known.autoscale.clone_from(&present.autoscale);
@@ -279,6 +279,14 @@ pub(super) fn is_variant_of(known: &ServiceSpec, present: &ServiceSpec, spec: &S
     }
 }
 
+/// Whether `spec` is a variant of the `present` one, apart from exposed ports. They grant nothing, and the same files add them after
+/// an upgrade.
+pub(super) fn is_same_for_policy(present: &ServiceSpec, spec: &ServiceSpec) -> bool {
+    let mut known = present.clone();
+    known.exposed_ports.clone_from(&spec.exposed_ports);
+    is_variant_of(&known, present, spec)
+}
+
 /// Whether a spec brings nothing new: it is the present one or a stored revision, perhaps with other replicas or new tasks.
 fn is_operation(old: &Service, spec: &ServiceSpec) -> bool {
     let revisions = old.history.iter().map(|revision| &revision.spec);
@@ -299,7 +307,7 @@ fn judge(change: &Change, (was, is): (&Neighbourhood<'_>, &Neighbourhood<'_>), v
     let mut found = violations::of_object(is, object);
     if let (Some(Object::Service(old)), Object::Service(new)) = (&change.before, object)
         && !found.is_empty()
-        && is_operation(old, &new.spec)
+        && (is_operation(old, &new.spec) || is_same_for_policy(&old.spec, &new.spec))
     {
         // The user has written none of these specs, and gains nothing that the tasks do not have now. A revision that ran on
         // managers may return there, or no rollback could reach one of an administrator.

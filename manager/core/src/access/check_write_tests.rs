@@ -748,3 +748,13 @@ fn a_stack_reaches_another_with_the_right_to_its_network_and_keeps_it_from_remov
     says(refusal.to_string(), "these stacks reach it: shop.");
     assert!(admit::remove_stacks(&sim.state, &["data".into(), "shop".into()]).is_ok());
 }
+
+#[test]
+fn a_token_adds_exposed_ports_and_replaces_no_task() {
+    let (mut sim, mut shop) = (cluster(), stack("shop"));
+    assert_eq!(sim.deploy_as("deploy:shop", &shop), "");
+    shop.services[0].exposed_ports = vec![80];
+    assert_eq!(sim.deploy_as("deploy:shop", &shop), "");
+    assert_eq!(sim.stored_spec("shop_web").exposed_ports, [80]);
+    assert_eq!(service_named(&sim.state, "shop_web").unwrap().spec_version, 1);
+}

@@ -8,7 +8,7 @@ use model::object::NodeRole;
 use model::policy::{PolicySetting, VOLUME_OWNER_LABEL};
 use model::spec::{Mount, MountKind, STACK_LABEL, ServiceSpec, StackSpec};
 
-use super::check_write::is_variant_of;
+use super::check_write::is_same_for_policy;
 use super::neighbours::Neighbourhood;
 use super::policy::{allows, is_confined};
 use super::sharing::had;
@@ -44,7 +44,7 @@ pub fn confine(
         spec.is_confined = stored.is_some_and(|stored| stored.spec.task.placement == spec.task.placement);
     }
     // A restart or scaling must stay one.
-    let is_same = || stored.is_some_and(|stored| is_variant_of(&stored.spec, &stored.spec, spec));
+    let is_same = || stored.is_some_and(|stored| is_same_for_policy(&stored.spec, spec));
     if !is_confined(state, rights, stack) || !rights.has(Role::Deploy, stack) || is_same() {
         return Ok(());
     }

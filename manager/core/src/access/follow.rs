@@ -25,8 +25,8 @@ use super::lasting;
 use super::policy::{allows, is_confined};
 use super::visible::Sight;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
+use crate::orchestrate::is_paused_by_failure;
 use crate::orchestrate::shortfall::has_failed_for_good;
-use crate::orchestrate::{is_paused_by_budget, is_paused_by_failure};
 use crate::state::{AGE_SEED_ID, Kind, State, follow_id, stack_of_service};
 use crate::txn::Action;
 
@@ -129,7 +129,7 @@ pub fn tries_again(state: &State, seen: &Follow) -> bool {
     let is_held = |s: &Service| {
         s.update.as_ref().is_some_and(|u| u.state == UpdateState::Paused)
             && !is_paused_by_failure(s)
-            && !is_paused_by_budget(s)
+            && !s.is_paused_by_budget()
     };
     seen.is_asked()
         && seen.paused.is_empty()

@@ -233,6 +233,8 @@ impl<'a> Inspection<'a> {
             // Other stacks see these names only if they ask for them.
             discovery,
             slots: _,
+            // They open no port.
+            exposed_ports: _,
             is_confined: _,
         } = spec;
         self.need_if(wants_managers(self.around, spec), S::Managers, "");

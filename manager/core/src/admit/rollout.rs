@@ -8,7 +8,7 @@ use model::{Level, Timestamp};
 use super::service::{named, resolve};
 use super::{Admitted, Refusal, dependencies, level};
 use crate::allocate;
-use crate::orchestrate::{drop_prepared, is_paused_by_budget, revision};
+use crate::orchestrate::{drop_prepared, revision};
 use crate::state::{Scratch, State};
 use crate::traffic::judge::{Ruling, Verdict, judged_rollout};
 
@@ -145,7 +145,7 @@ pub fn steer_rollout(
         scratch.edit_service(service.id, |s| s.unbudgeted_version = Some(s.spec_version));
     }
     let changed = match (steer, status.state) {
-        (Steer::IgnoreBudget, _) if is_paused_by_budget(service) => revision::resumed(status, now),
+        (Steer::IgnoreBudget, _) if service.is_paused_by_budget() => revision::resumed(status, now),
         (Steer::IgnoreBudget, _) => status.clone(),
         (Steer::Abort, UpdateState::RollbackStarted | UpdateState::RollbackPaused) => {
             return no("a rollback is in progress already");
@@ -162,7 +162,7 @@ pub fn steer_rollout(
         }
         (Steer::Pause, UpdateState::Updating) => paused(status, UpdateState::Paused),
         (Steer::Pause, UpdateState::RollbackStarted) => paused(status, UpdateState::RollbackPaused),
-        (Steer::Pause, state) if is_paused_by_budget(service) => paused(status, state),
+        (Steer::Pause, state) if service.is_paused_by_budget() => paused(status, state),
         (Steer::Pause, _) => return no("the rollout is paused already"),
         (Steer::Resume, UpdateState::Paused | UpdateState::RollbackPaused) => revision::resumed(status, now),
         (Steer::Resume, UpdateState::Canary) => {
@@ -258,6 +258,7 @@ fn paused(status: &UpdateStatus, state: UpdateState) -> UpdateStatus {
         message: "paused by an operator".into(),
         full_message: String::new(),
         timed_out: false,
+        is_held: false,
         ..status.clone()
     }
 }

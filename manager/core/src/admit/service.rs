@@ -122,9 +122,12 @@ fn ignore_unconfined(state: &State, spec: &mut ServiceSpec, warnings: &mut Vec<S
 }
 
 /// Writes the settings of updates as all managers of the cluster's level accept and keep them: the monitor time of a job, and that
-/// the user wrote stop-first. The latter is also left out where it has no meaning.
+/// the user wrote stop-first. The latter is also left out where it has no meaning. Exposed ports are dropped below their level.
 fn write_for_level(state: &State, spec: &mut ServiceSpec) {
     spec.write_job_for(state.level());
+    if state.level() < Level::LISTENING {
+        spec.exposed_ports.clear();
+    }
     spec.update.is_stop_first_explicit &=
         state.level() >= Level::HOMES && spec.update.order == UpdateOrder::StopFirst;
     spec.rollback.is_stop_first_explicit = false;

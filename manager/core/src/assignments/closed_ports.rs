@@ -34,7 +34,7 @@ pub(super) fn add(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<
     access.closed_ports = closed.filter(|(_, ports)| !ports.is_empty()).collect();
 }
 
-/// The TCP ports of the tasks behind published ports and the ports of names.
+/// The TCP ports of the tasks behind published ports and the ports of names, then those of `expose`.
 fn targets(spec: &ServiceSpec) -> impl Iterator<Item = u16> {
     let published = spec
         .endpoint
@@ -44,4 +44,5 @@ fn targets(spec: &ServiceSpec) -> impl Iterator<Item = u16> {
     let named = spec.discovery.names.iter().flat_map(|name| &name.ports);
     let all = published.chain(named.map(|port| (port.protocol, port.target)));
     all.filter_map(|(protocol, port)| (protocol == Protocol::Tcp).then_some(port))
+        .chain(spec.exposed_ports.iter().copied())
 }

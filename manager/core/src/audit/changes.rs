@@ -10,7 +10,7 @@ use model::spec::FileSpec;
 /// new field is hidden until it is listed here. Variables, commands, checks, hooks and labels often contain passwords.
 const PUBLIC: &str = "image replicas mode max_concurrent user group_add working_dir hostname read_only init tty stop_signal \
     stop_grace_period resources restart_policy placement update_config rollback_config autoscale rebalance schedule priority \
-    namespace names ordered patient max_surge max_unavailable run_timeout \
+    namespace names ordered patient max_surge max_unavailable run_timeout expose \
     force_update on_disconnect depends_on networks host_network no_network endpoint_mode ports routes allow_from dns extra_hosts \
     volumes secrets configs cap_add cap_drop no_new_privileges ulimits sysctls oom_score_adj privileged devices \
     device_cgroup_rules pid ipc uts_of_host cgroups_of_host apparmor unmasked role main_container share_processes \

@@ -513,3 +513,18 @@ fn allow_from_lets_in_a_one_off_job_only_from_the_stack_of_its_service() {
         assert_eq!(allowed.map(|ids| ids.len()), Some(wanted), "{stack}");
     }
 }
+
+#[test]
+fn nodes_learn_exposed_ports_as_declared_ports() {
+    let mut sim = Sim::new(1);
+    sim.create(ServiceSpec {
+        exposed_ports: vec![5432],
+        ..routed("db", &["a.test"])
+    });
+    assert!(
+        access(&told(&sim, 1), "db")
+            .unwrap()
+            .declared_ports
+            .contains(&5432)
+    );
+}

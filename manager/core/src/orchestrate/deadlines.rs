@@ -13,7 +13,7 @@ use super::begun::{is_attempt, of_rollout, start_of_deadlines};
 use super::restart::ended_by_itself;
 use super::rollout_failures::{ended_in_rollout, failure_window};
 use super::stop_budget::{StopBudget, is_stopping, stopped_at};
-use super::{SlotTasks, by_slot};
+use super::{SlotTasks, by_slot, port_wait};
 use crate::state::Scratch;
 
 /// Whether a task of the new spec has ever run in a slot.
@@ -144,6 +144,9 @@ pub(super) fn deadline_failure(
     config: &UpdateConfig,
     now: Timestamp,
 ) -> Option<QuotedText> {
+    if let Some(why) = port_wait::failure(scratch, service, now) {
+        return Some(why.as_str().into());
+    }
     let slots = by_slot(scratch, service.id);
     let deadlines_from = start_of_deadlines(scratch, service, status);
     let tasks = (slots.values()).find(|tasks| is_overdue(service, deadlines_from, config, tasks, now))?;

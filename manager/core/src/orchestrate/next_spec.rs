@@ -3,27 +3,12 @@
 use std::sync::Arc;
 
 use model::object::{Service, SlotKey, Task, UpdateState};
-use model::spec::{TaskSpec, UpdateOrder};
+use model::spec::TaskSpec;
 
 use super::begun::{begun, is_added};
 use super::rollout_failures::canaries;
-use super::{by_slot, dependencies, may_have_process, update};
+use super::{by_slot, dependencies, recreate};
 use crate::state::{Scratch, State};
-
-/// Whether an active rollout stops all replicas at once, and one of them may still run. Users choose that to keep two versions apart.
-pub(super) fn is_recreating(state: &State, service: &Service) -> bool {
-    let status = service.update.as_ref().filter(|u| u.state.is_active());
-    status
-        .zip(service.spec.mode.replicas())
-        .is_some_and(|(status, replicas)| {
-            let config = update::config_of(state, service, status, replicas as usize);
-            config.order == UpdateOrder::StopFirst
-                && !(1..replicas).contains(&config.parallelism)
-                && state
-                    .tasks_of_service(service.id)
-                    .any(|t| !service.is_current(t) && may_have_process(state, t))
-        })
-}
 
 /// The specs for the empty slots of one service.
 pub(super) struct NextSpec<'a> {
@@ -57,7 +42,7 @@ impl<'a> NextSpec<'a> {
         Self {
             service,
             open,
-            is_recreating: open == usize::MAX && is_recreating(state, service),
+            is_recreating: open == usize::MAX && recreate::holds_new_slots(state, service),
         }
     }
 

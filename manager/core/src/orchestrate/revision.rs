@@ -6,6 +6,7 @@ use model::object::{RevisionOrigin, Service, UpdateState, UpdateStatus};
 use model::spec::{STACK_LABEL, ServiceMode, ServiceSpec};
 use model::{Level, ServiceId, Timestamp};
 
+use super::port_wait;
 use crate::allocate;
 use crate::network::routes;
 use crate::schedule::writers;
@@ -22,6 +23,7 @@ pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
 /// Starts the rollout of a new spec. A rollback returns to the last spec that was rolled out completely. So a second
 /// change during a bad rollout does not make the bad spec the target of a rollback.
 pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
+    port_wait::note_standby(scratch, id, now);
     let can_record = scratch.level() >= Level::STOP_BUDGET;
     scratch.edit_service(id, |s| {
         let adds_replicas = s.is_growing() || spec.mode.replicas() > s.spec.mode.replicas();
@@ -40,15 +42,19 @@ pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now
     });
 }
 
-/// The status of a paused rollout that goes on. Its failures count no more, and undecided canaries get a new trial.
+/// The status of a paused rollout that goes on. Undecided canaries get a new trial. Failures count no more, unless only the budget has
+/// held it.
 pub(crate) fn resumed(paused: &UpdateStatus, now: Timestamp) -> UpdateStatus {
-    if paused.state == UpdateState::RollbackPaused {
-        return UpdateStatus::begun(UpdateState::RollbackStarted, now, "rollback resumed");
+    let mut status = if paused.state == UpdateState::RollbackPaused {
+        UpdateStatus::begun(UpdateState::RollbackStarted, now, "rollback resumed")
+    } else {
+        UpdateStatus::begun(UpdateState::Updating, now, "update resumed")
+    };
+    status.promoted = paused.promoted;
+    if paused.is_held {
+        (status.failed_slots, status.total_slots) = (paused.failed_slots.clone(), paused.total_slots);
     }
-    UpdateStatus {
-        promoted: paused.promoted,
-        ..UpdateStatus::begun(UpdateState::Updating, now, "update resumed")
-    }
+    status
 }
 
 /// Makes a revision of a spec that needs no other tasks. A rollback returns to the spec before it. No rollout may be
@@ -167,6 +173,7 @@ pub(crate) fn roll_back(
     for why in &warnings {
         message = format!("{message}; {why}");
     }
+    port_wait::note_standby(scratch, id, now);
     scratch.edit_service(id, |s| {
         supersede(s, spec, made(&format!("{cause} to {number}"), now), true);
         s.update = Some(UpdateStatus::begun(UpdateState::RollbackStarted, now, message));

@@ -7,6 +7,7 @@ use model::object::{QuotedText, Service, Task, UpdateState, UpdateStatus};
 use model::spec::{FailureAction, Life, UpdateConfig};
 
 use super::begun::of_rollout;
+use super::port_wait::must_listen;
 use super::restart::ended_by_itself;
 use crate::state::Scratch;
 
@@ -119,7 +120,10 @@ pub(super) fn counts_unhealthy(status: &UpdateStatus, config: &UpdateConfig, has
 /// Whether the failed slots of a Compose service were only slow: their new programs are ready now, and none has crashed.
 pub(super) fn has_recovered(scratch: &Scratch, service: &Service, status: &UpdateStatus) -> bool {
     let serves = |t: &Task| {
-        t.is_live() && t.is_fully_ready() && t.status.container.as_ref().is_some_and(|c| c.pid != 0)
+        t.is_live()
+            && t.is_fully_ready()
+            && !must_listen(scratch, service, t)
+            && t.status.container.as_ref().is_some_and(|c| c.pid != 0)
     };
     let has_crashed =
         |t: &Task| ended_in_rollout(service, status.started_at, t) || t.crashed_at >= Some(status.started_at);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::{NodeState, Service, SlotKey, Task, TaskLoss, UpdateState};
+use model::object::{NodeState, Service, SlotKey, Task, TaskLoss};
 use model::spec::UpdateConfig;
 use model::task_state::TaskState;
 
@@ -56,12 +56,7 @@ impl<'a> StopBudget<'a> {
     pub(super) fn for_rollout(service: &'a Service, now: Timestamp) -> Self {
         let mut budget = Self::for_move(service, now);
         if let Some(status) = &service.update {
-            if matches!(
-                status.state,
-                UpdateState::RollbackStarted | UpdateState::RollbackPaused
-            ) {
-                budget.config = &service.spec.rollback;
-            }
+            budget.config = service.rollout_config();
             (budget.is_of_rollout, budget.accepted) = (true, &status.failed_slots);
         }
         budget
@@ -171,7 +166,7 @@ impl<'a> StopBudget<'a> {
     }
 
     /// The last change of the node, for a task that was ready when its daemon became silent.
-    fn unheard_since(&self, state: &State, task: &Task) -> Option<Timestamp> {
+    pub(super) fn unheard_since(&self, state: &State, task: &Task) -> Option<Timestamp> {
         let node = state.node(task.node.filter(|_| task.is_live())?)?;
         (node.status.is_silent() && self.serves(state, task)).then_some(node.meta.updated_at)
     }
@@ -209,7 +204,10 @@ impl<'a> StopBudget<'a> {
             times.extend(doubt);
             // These include the task of a slot that was scaled away, and is wanted again.
             let all = || state.tasks_of_slot(service.id, *slot);
-            let since = missing_since(tasks)
+            let without_port = tasks
+                .iter()
+                .find(|t| t.is_live() && port_wait::must_listen(state, service, t));
+            let since = (missing_since(tasks).or_else(|| without_port?.running_at))
                 .filter(|_| doubt.is_none() && !all().any(|t| is_stopping(t)))
                 .map(|since| all().filter_map(|t| stopped_at(t)).fold(since, Timestamp::max));
             if !members::is_member(state, service, tasks) {

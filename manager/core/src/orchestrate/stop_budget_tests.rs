@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::NodeId;
-use model::object::{Availability, Listening, NodeState, SlotKey, UpdateState};
+use model::object::{Availability, Listening, NodeState, SlotKey, Task, UpdateState};
 use model::spec::{FailureAction, ServiceMode, ServiceSpec, UpdateOrder};
 
 use crate::admit::{self, Steer};
@@ -42,6 +42,17 @@ fn grow(sim: &mut Sim, to: &str, change: impl FnOnce(&mut ServiceSpec)) {
 
 /// Lets time pass, in which each running task reports the ports that `ports` gives for its image.
 fn run_listening(sim: &mut Sim, seconds: u64, ports: impl Fn(&str) -> Listening) {
+    run_with_ports(sim, seconds, |task| ports(&task.spec.container.image));
+}
+
+fn port_80_if(is_open: bool) -> Listening {
+    Listening {
+        declared: is_open.then_some(80).into_iter().collect(),
+        ..Listening::default()
+    }
+}
+
+fn run_with_ports(sim: &mut Sim, seconds: u64, ports: impl Fn(&Task) -> Listening) {
     for _ in 0..seconds * 4 {
         sim.settle();
         let before = sim.state.clone();
@@ -55,9 +66,9 @@ fn run_listening(sim: &mut Sim, seconds: u64, ports: impl Fn(&str) -> Listening)
         }));
         for action in &mut actions {
             if let Action::TaskStatus { task, status, .. } = action {
-                let image = &before.task(*task).expect("it reports").spec.container.image;
+                let known = before.task(*task).expect("it reports");
                 let container = status.container.get_or_insert_default();
-                container.listening = Some(ports(image));
+                container.listening = Some(Box::new(ports(known)));
                 container.exit_code = status.state.is_terminal().then_some(1);
             }
         }
@@ -176,10 +187,7 @@ fn scaling_down_in_a_rollout_keeps_one_task_that_serves() {
 
 #[test]
 fn a_task_that_ends_after_its_watch_but_before_it_listens_fails_the_rollout() {
-    let ports = |image: &str| Listening {
-        declared: (image == "a").then_some(80).into_iter().collect(),
-        ..Listening::default()
-    };
+    let ports = |image: &str| port_80_if(image == "a");
     let mut sim = with(1, spec("a", 2));
     run_listening(&mut sim, 1, ports);
     sim.update(image("late"));
@@ -192,15 +200,22 @@ fn a_task_that_ends_after_its_watch_but_before_it_listens_fails_the_rollout() {
 
 #[test]
 fn a_member_behind_a_silent_daemon_holds_the_others() {
-    let mut sim = with(3, service("web", 3, &[OWN]));
-    sim.dead.insert(NodeId(3));
-    sim.node_seen(3, NodeState::Disconnected);
-    sim.update(image("b"));
-    sim.run(25);
-    assert_eq!(
-        (sim.images(), sim.rollout()),
-        (vec!["db"; 3], Some(UpdateState::Paused))
-    );
+    for node in 1..=3 {
+        let mut sim = with(3, service("web", 3, &[OWN]));
+        sim.dead.insert(NodeId(node));
+        sim.node_seen(node, NodeState::Disconnected);
+        sim.update(image("b"));
+        sim.run(25);
+        assert_eq!(
+            (sim.images(), sim.web().is_paused_by_budget()),
+            (vec!["db"; 3], true),
+            "{node}"
+        );
+        sim.dead.clear();
+        sim.node_seen(node, NodeState::Ready);
+        sim.run(30);
+        assert_eq!(sim.images(), ["b"; 3], "{node}");
+    }
 }
 
 #[test]
@@ -326,13 +341,13 @@ fn the_only_task_stops_first_in_a_move_if_it_has_no_clients_and_a_prepared_succe
 #[test]
 fn a_rollout_waits_one_minute_for_a_closed_port_and_then_warns() {
     let closed = Listening::default;
-    let open = |port| Listening {
-        declared: [port].into(),
+    let open = |ports: &[u16]| Listening {
+        declared: ports.iter().copied().collect(),
         ..closed()
     };
     for (name, new, waits) in [
-        ("it does not listen", closed(), true),
-        ("another declared port", open(81), false),
+        ("it lacks one port", open(&[80]), true),
+        ("another declared port", open(&[81, 90]), false),
         (
             "a check decides",
             Listening {
@@ -350,7 +365,13 @@ fn a_rollout_waits_one_minute_for_a_closed_port_and_then_warns() {
             false,
         ),
     ] {
-        let ports = |image: &str| if image == "a" { open(80) } else { new.clone() };
+        let ports = |image: &str| {
+            if image == "a" {
+                open(&[80, 90])
+            } else {
+                new.clone()
+            }
+        };
         let mut sim = with(1, spec("a", 3));
         run_listening(&mut sim, 1, ports);
         sim.update(image("b"));
@@ -368,5 +389,137 @@ fn a_rollout_waits_one_minute_for_a_closed_port_and_then_warns() {
             (UpdateState::Completed, waits),
             "{name}"
         );
+    }
+}
+
+#[test]
+fn a_version_that_listens_nowhere_fails_at_the_deadline_and_spares_the_other_tasks() {
+    use {FailureAction as F, UpdateOrder as O, UpdateState as S};
+    for (order, action, images, state) in [
+        (O::StopFirst, F::Pause, ["b", "a", "a"], S::Paused),
+        (O::StartFirst, F::Pause, ["a"; 3], S::Paused),
+        (O::StopFirst, F::Rollback, ["a"; 3], S::RollbackCompleted),
+    ] {
+        let ports = |image: &str| port_80_if(image == "a");
+        let mut sim = with(1, spec("a", 3));
+        run_listening(&mut sim, 1, ports);
+        sim.update(|web| {
+            image("b")(web);
+            (web.update.order, web.update.failure_action) = (order, action);
+            web.update.progress_deadline = Duration::from_secs(90);
+        });
+        run_listening(&mut sim, 85, ports);
+        let status = sim.web().update.clone().expect("it has begun");
+        assert_eq!(status.state, S::Updating);
+        assert!(status.port_warning.contains("--ignore-budget web"), "{status:?}");
+        run_listening(&mut sim, 25, ports);
+        assert_eq!((sim.images(), sim.rollout()), (images.to_vec(), Some(state)));
+        if state == S::Paused {
+            steer(&mut sim, Steer::Resume);
+            steer(&mut sim, Steer::IgnoreBudget);
+            run_listening(&mut sim, 85, ports);
+            assert_eq!((sim.images(), sim.rollout()), (vec!["b"; 3], Some(S::Completed)));
+        }
+    }
+}
+
+#[test]
+fn each_slow_task_listens_before_the_next_one_stops() {
+    let mut sim = with(1, spec("a", 3));
+    run_listening(&mut sim, 1, |_| port_80_if(true));
+    sim.update(|web| {
+        image("b")(web);
+        web.update.progress_deadline = Duration::from_secs(600);
+    });
+    for (done, want) in (0..).zip([["b", "a", "a"], ["b", "b", "a"], ["b"; 3]]) {
+        run_with_ports(&mut sim, 90, |t| {
+            port_80_if(t.spec.container.image == "a" || t.slot <= SlotKey::Replica(done))
+        });
+        assert_eq!(sim.images(), want);
+    }
+}
+
+#[test]
+fn a_service_with_a_standby_goes_on_after_the_minute() {
+    let mut sim = with(1, spec("a", 2));
+    run_with_ports(&mut sim, 1, |t| port_80_if(t.slot == SlotKey::Replica(1)));
+    sim.update(image("b"));
+    run_listening(&mut sim, 80, |image| port_80_if(image == "a"));
+    assert_eq!(
+        (sim.images(), sim.rollout()),
+        (vec!["b"; 2], Some(UpdateState::Completed))
+    );
+}
+
+#[test]
+fn no_new_task_starts_beside_an_old_one_if_all_stop_at_once() {
+    // The second node stalls at each step of the rollout in turn.
+    for steps in 0..8 {
+        let mut sim = with(2, spec("a", 2));
+        sim.update(|web| {
+            image("b")(web);
+            web.slots.max_unavailable = "100%".into();
+        });
+        for step in 0..20 {
+            sim.dead.extend((step == steps).then_some(NodeId(2)));
+            sim.settle();
+            let actions = sim.next_reports();
+            sim.commit(Txn {
+                expect: Vec::new(),
+                actions,
+            });
+            let runs = |image| {
+                sim.tasks("web")
+                    .iter()
+                    .any(|t| t.is_running() && t.spec.container.image == image)
+            };
+            assert!(!(runs("a") && runs("b")), "after {steps} steps");
+        }
+        sim.dead.clear();
+        sim.run(10);
+        assert_eq!(sim.images(), ["b"; 2]);
+    }
+}
+
+#[test]
+fn a_listener_outlasts_further_versions_without_a_port_and_accepted_failures() {
+    let ports = |image: &str| port_80_if(image == "a");
+    let mut sim = with(1, spec("a", 1));
+    run_listening(&mut sim, 1, ports);
+    for next in ["b", "c"] {
+        sim.update(|web| {
+            image(next)(web);
+            (web.update.order, web.update.failure_action) =
+                (UpdateOrder::StartFirst, FailureAction::Continue);
+            web.update.progress_deadline = Duration::from_secs(90);
+        });
+        run_listening(&mut sim, 70, ports);
+        assert_eq!(sim.images(), ["a", next]);
+    }
+    run_listening(&mut sim, 30, ports);
+    assert_eq!(
+        (sim.images(), sim.rollout()),
+        (vec!["a"], Some(UpdateState::Completed))
+    );
+}
+
+#[test]
+fn a_rollout_watches_its_only_task_also_from_zero_replicas_and_after_a_drain() {
+    for replicas in [0, 1] {
+        let mut sim = with(2, spec("a", replicas));
+        sim.update(|web| {
+            image("late")(web);
+            web.mode = ServiceMode::Replicated { replicas: 1 };
+            web.update.is_stop_first_explicit = true;
+            web.update.monitor = Some(Duration::from_secs(15));
+            web.update.failure_action = FailureAction::Rollback;
+        });
+        sim.run(2);
+        if replicas == 1 {
+            sim.node_spec(sim.nodes()[0], |n| n.availability = Availability::Drain);
+        }
+        sim.run(40);
+        assert_eq!(sim.rollout(), Some(UpdateState::RollbackCompleted), "{replicas}");
+        assert_eq!(sim.images(), ["a"]);
     }
 }

@@ -7,18 +7,19 @@ use std::sync::Arc;
 
 use model::ids::IdSource;
 use model::object::{CheckStanding, Key, QuotedText, Service, SlotKey, Task, UpdateState, UpdateStatus};
-use model::spec::{FailureAction, PortSpec, UpdateConfig, UpdateOrder};
+use model::spec::{FailureAction, UpdateConfig, UpdateOrder};
 use model::task_state::{DesiredState, TaskState};
 use model::units::format_duration;
-use model::{ServiceId, Timestamp};
+use model::{Level, ServiceId, Timestamp};
 
 use super::begun::{begun, is_added, of_rollout, start_of_deadlines};
 use super::deadlines::{deadline_failure, deadline_of, end_of_hold, is_given_up, is_late, is_overdue};
-use super::kept_files::{only_restarts, unreplaced};
+use super::kept_files::unreplaced;
 use super::node::waits_for_daemon;
 use super::pace::{SlotProgress, pace};
 use super::restart::{PREPARE_PAUSE, ended_by_itself, wait_after};
 use super::revision::{resumed, roll_back};
+use super::rollout_config::config_of;
 use super::rollout_failures::{
     canaries, counts_unhealthy, crashed_inside, ended_in_rollout, failed_in_rollout, has_recovered,
     is_patient, last_error, monitor_now, watched_since,
@@ -26,7 +27,7 @@ use super::rollout_failures::{
 use super::route_handover::keeps_only_task;
 use super::slot_order::{self, is_available};
 use super::stop_budget::StopBudget;
-use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, port_wait};
+use super::{SlotTasks, Wake, by_slot, dependencies, make_task, may_have_process, port_wait, recreate};
 use crate::state::{Scratch, State};
 
 /// Drives a rollout by one step: counts failed slots, pauses or rolls back if too many failed, replaces the tasks of
@@ -41,7 +42,7 @@ pub(super) fn drive(
 ) {
     resume_if_recovered(scratch, id, now, wake);
     if let Some(service) = scratch.service(id).cloned() {
-        port_wait::give_up_if_late(scratch, &service, now);
+        port_wait::warn_if_late(scratch, &service, now);
     }
     let Some(service) = scratch.service(id).cloned() else {
         return;
@@ -58,7 +59,14 @@ pub(super) fn drive(
     let deadlines = slots
         .values()
         .filter_map(|tasks| deadline_of(&service, deadlines_from, &config, tasks));
-    deadlines.filter(|at| *at > now).for_each(|at| wake.at(at));
+    let of_ports = slots
+        .values()
+        .flatten()
+        .filter_map(|t| port_wait::deadline(scratch, &service, t));
+    deadlines
+        .chain(of_ports)
+        .filter(|at| *at > now)
+        .for_each(|at| wake.at(at));
     if service.update.as_ref() != Some(&status) {
         scratch.edit_service(id, |s| s.update = Some(status.clone()));
     }
@@ -79,7 +87,11 @@ pub(super) fn drive(
             if had_no_place(&service, tasks) {
                 return (*slot, SlotProgress::NoPlace);
             }
-            if is_given_up(&service, &status, deadlines_from, &config, *slot, tasks, now) {
+            if is_given_up(&service, &status, deadlines_from, &config, *slot, tasks, now)
+                || tasks
+                    .iter()
+                    .any(|t| port_wait::is_overdue(scratch, &service, t, now))
+            {
                 return (*slot, SlotProgress::GivenUp);
             }
             let progress = progress_of(scratch, &service, tasks, &config, now);
@@ -100,7 +112,9 @@ pub(super) fn drive(
         drop_prepared_of(scratch, &service, &slots[slot]);
     }
     let mut budget = StopBudget::for_rollout(&service, now);
-    hand_over(scratch, &service, &slots, &config, &mut budget, now, wake);
+    if !recreate::is_preparing(scratch, &service) {
+        hand_over(scratch, &service, &slots, &config, &mut budget, now, wake);
+    }
     make_room(scratch, &service, &slots, &config, &mut budget);
     let begun = begun(&service, &slots);
     if canaries_are_waiting(&status, &config, begun, &progress) {
@@ -173,11 +187,17 @@ fn held_task(
 /// Pauses a rollout that the budget has held until its deadline. The new spec has not failed, so `failure_action` does not apply.
 fn pause_at_hold(scratch: &mut Scratch, service: &Service, config: &UpdateConfig, why: &str) {
     let time = format_duration(config.progress_deadline);
+    let can_record = scratch.level() >= Level::STOP_BUDGET;
+    let next = if can_record {
+        String::new()
+    } else {
+        format!(". Then run `rswarm service resume {}`", service.spec.name)
+    };
     scratch.edit_service(service.id, |s| {
         if let Some(u) = &mut s.update {
             let (state, what) = pause_of(u);
-            (u.state, u.timed_out) = (state, true);
-            u.set_message(format!("{what} paused after {time}, because {why}"));
+            (u.state, u.timed_out, u.is_held) = (state, true, can_record);
+            u.set_message(format!("{what} paused after {time}, because {why}{next}"));
         }
     });
     drop_prepared(scratch, service);
@@ -207,7 +227,7 @@ fn resume_if_recovered(scratch: &mut Scratch, id: ServiceId, now: Timestamp, wak
         return;
     };
     let Some(status) = &service.update else { return };
-    let may_go_on = if is_paused_by_budget(&service) {
+    let may_go_on = if service.is_paused_by_budget() {
         let mut budget = StopBudget::for_rollout(&service, now);
         let has_room = budget.has_room(scratch);
         wake.at_some(budget.changes_at());
@@ -293,36 +313,6 @@ pub(super) fn replaces_healthy(state: &State, service: &Service, slot: SlotKey) 
         .is_some_and(|t| t.running_at.is_none() || t.check_standing() == CheckStanding::Passed)
 }
 
-pub(super) fn config_of(
-    state: &State,
-    service: &Service,
-    status: &UpdateStatus,
-    slots: usize,
-) -> UpdateConfig {
-    let mut config = match status.state {
-        UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted => {
-            service.spec.rollback.clone()
-        }
-        UpdateState::Updating | UpdateState::Paused | UpdateState::Completed | UpdateState::Canary => {
-            service.spec.update.clone()
-        }
-    };
-    if status.state == UpdateState::Updating && keeps_only_task(state, service) {
-        config.order = UpdateOrder::StartFirst;
-    }
-    config = service.spec.slots.applied_to(&config, slots as u64);
-    if config.failure_action == FailureAction::Rollback && only_restarts(service) {
-        // A rollback would run the same containers without their files.
-        config.failure_action = FailureAction::Pause;
-    }
-    let is_restart = service.restart_version == Some(service.spec_version);
-    if is_restart || service.endpoint.ports.iter().any(PortSpec::is_of_one_task) {
-        // The old task holds the files or the port until it ends, so a new task beside it would wait forever.
-        config.order = UpdateOrder::StopFirst;
-    }
-    config
-}
-
 /// Adds the slots that failed since the last check to the status of the rollout, each slot once. Also sets the number
 /// of slots to change.
 fn count_failures(
@@ -346,11 +336,14 @@ fn count_failures(
             && tasks.iter().any(|t| {
                 failed_in_rollout(service, &status, deadlines_from, config, t)
                     || (ended_in_rollout(service, deadlines_from, t)
-                        && port_wait::has_ended_in_wait(state, t))
+                        && port_wait::has_ended_in_wait(state, service, t))
             }))
             || tasks
                 .iter()
                 .any(|t| crashed_inside(service, &status, deadlines_from, config, t))
+            || tasks
+                .iter()
+                .any(|t| port_wait::is_overdue(state, service, t, now))
             || (health_counts && tasks.iter().any(|t| of_rollout(service, t) && t.is_unhealthy()))
             || (is_overdue(service, deadlines_from, config, tasks, now) && !had_no_place(service, tasks));
         if failed && !status.failed_slots.contains(slot) {
@@ -390,19 +383,6 @@ fn too_many_failed(status: &UpdateStatus, config: &UpdateConfig) -> bool {
     let total = f64::from(status.total_slots.max(1));
     let failed = f64::from(u32::try_from(failed).unwrap_or(u32::MAX));
     failed / total > config.max_failure_ratio
-}
-
-/// Whether a missing task has paused the update or the rollback.
-pub(crate) fn is_paused_by_budget(service: &Service) -> bool {
-    service.update.as_ref().is_some_and(|u| {
-        let is_rollback = u.state == UpdateState::RollbackPaused;
-        let config = if is_rollback {
-            &service.spec.rollback
-        } else {
-            &service.spec.update
-        };
-        u.timed_out && (config.failure_action == FailureAction::Continue || !too_many_failed(u, config))
-    })
 }
 
 /// Whether failed tasks have paused the update, rather than an operator or the judge of canaries.
@@ -560,6 +540,8 @@ fn progress_of(
         return match tasks.last() {
             Some(last) if old && of_rollout(service, last) && last.is_done() => SlotProgress::Changing,
             _ if old => SlotProgress::Old,
+            // A drain has taken the new task away, and its successor needs the watch.
+            Some(last) if of_rollout(service, last) && !ended_by_itself(last) => SlotProgress::Changing,
             Some(last) if service.is_current(last) => SlotProgress::Empty,
             Some(last) if ended_by_itself(last) => SlotProgress::Old,
             Some(_) => SlotProgress::Vacant,
@@ -710,6 +692,12 @@ fn begin(
     if is_ordered {
         serving.reverse();
     }
+    // A silent daemon would let the new task miss its deadline.
+    serving.sort_by_cached_key(|slot| {
+        slots[slot]
+            .iter()
+            .any(|t| budget.unheard_since(scratch, t).is_some())
+    });
     // A canary needs a node.
     serving.extend(idle.extract_if(.., |slot| canaries.is_some() && has_no_place(&slots[slot])));
     let mut waiting = [idle, serving].concat();

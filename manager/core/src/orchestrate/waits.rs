@@ -5,8 +5,9 @@ use std::sync::Arc;
 use model::object::{Availability, Service, Task, UpdateState};
 use model::spec::UpdateOrder;
 
+use super::rollout_config::config_of;
 use super::stop_budget::StopBudget;
-use super::{by_slot, leave, next_spec, port_wait, slot_order, update};
+use super::{by_slot, leave, port_wait, recreate, slot_order};
 use crate::state::State;
 use crate::state::volumes::node_argument;
 
@@ -17,9 +18,7 @@ fn is_rolling(service: &Service) -> bool {
 /// The tasks that the active rollout has yet to stop before their successors start, from the lowest slot.
 fn old_tasks<'a>(state: &'a State, service: &Service) -> Vec<&'a Arc<Task>> {
     let status = service.update.as_ref().filter(|_| is_rolling(service));
-    if status
-        .is_none_or(|status| update::config_of(state, service, status, 1).order == UpdateOrder::StartFirst)
-    {
+    if status.is_none_or(|status| config_of(state, service, status, 1).order == UpdateOrder::StartFirst) {
         return Vec::new();
     }
     state
@@ -52,7 +51,7 @@ pub fn rollout_waits_for_task(state: &State, service: &Service) -> Option<String
 
 /// The waits of all operations on a service.
 pub(super) fn all(state: &State, service: &Service) -> impl Iterator<Item = String> {
-    [of_move, of_rollout, of_ports, of_new_slots]
+    [of_move, of_rollout, of_ports, recreate::reason, of_new_slots]
         .into_iter()
         .filter_map(|find| find(state, service))
 }
@@ -96,15 +95,13 @@ fn of_rollout(state: &State, service: &Service) -> Option<String> {
 
 fn of_ports(state: &State, service: &Service) -> Option<String> {
     let mut tasks = state.tasks_of_service(service.id);
-    let task = tasks.find(|t| port_wait::ends_at(state, service, t, state.time()).is_some())?;
-    Some(format!(
-        "{} does not listen on all its ports: rollouts and drains wait for that until a minute after its start",
-        task.name()
-    ))
+    let task =
+        tasks.find(|t| t.is_live() && t.is_ready() && !port_wait::is_up(state, service, t, state.time()))?;
+    Some(port_wait::reason(state, service, task))
 }
 
 fn of_new_slots(state: &State, service: &Service) -> Option<String> {
-    let is_recreating = next_spec::is_recreating(state, service);
+    let is_recreating = recreate::holds_new_slots(state, service);
     let replicas = service
         .spec
         .mode

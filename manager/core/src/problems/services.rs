@@ -20,7 +20,7 @@ use super::slots::{CRASH_WINDOW, SlotLoop, SlotSurvey};
 use crate::certificates::is_dns_job;
 use crate::network::host_ports;
 use crate::nodes::node_health::DAEMON_PATIENCE;
-use crate::orchestrate::{is_paused_by_budget, is_paused_by_failure};
+use crate::orchestrate::is_paused_by_failure;
 use crate::state::{State, stack_of_service};
 use crate::traffic::{ROUTE_WINDOW, RouteFigures};
 
@@ -383,7 +383,7 @@ fn failed_rollout<'a>(
     // The message of the rollout quotes the error of a task.
     let cause = if is_judged {
         update.verdict.as_str()
-    } else if is_paused_by_budget(service) {
+    } else if service.is_paused_by_budget() {
         "no further task may stop while another one is missing"
     } else if update.timed_out || survey.last_failure.is_empty() {
         "a new task did not become ready"

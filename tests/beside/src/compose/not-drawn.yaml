@@ -30,7 +30,7 @@ The test sends no packets:
    services.networks.aliases, services.networks.ipv4_address, services.networks.ipv6_address, services.networks.priority,
    services.ports.target, services.ports.published, services.ports.protocol, services.ports.mode, services.ports.host_ip,
    networks.name, networks.driver, networks.driver_opts, networks.internal, networks.attachable, networks.ipam, networks.enable_ipv6,
-   services.networks.gw_priority, --publish, --service-ports, --use-aliases]
+   services.networks.gw_priority, services.expose, --publish, --service-ports, --use-aliases]
 It is a setting of the kernel that the test does not read:
   [services.sysctls, services.oom_score_adj, services.cpus, services.cpu_quota, services.cpu_period, services.cpu_shares,
    services.cpuset, services.mem_reservation, services.memswap_limit, services.mem_swappiness, services.oom_kill_disable,

@@ -264,7 +264,7 @@ impl Worker {
         Some(ContainerStatus {
             route_ports: self.local.served.then(|| self.ports.found.clone()),
             check: self.task.check_standing().max(self.container.as_ref()?.check),
-            listening: self.sockets.watch.found().cloned(),
+            listening: self.sockets.watch.found().cloned().map(Box::new),
             ..self.container.clone()?
         })
     }

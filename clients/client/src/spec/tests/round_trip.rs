@@ -27,6 +27,7 @@ fn through_docker(json: &mut Value) {
         "DependsOn",
         "Discovery",
         "DiskBytes",
+        "Expose",
         "FSGroup",
         "HostConfig",
         "HostIP",

@@ -402,6 +402,7 @@ pub(crate) const OURS: &[(&str, Change)] = &[
 
 /// Settings that the JSON has only if they are set.
 pub(super) const OF_PODS: &[(&str, Change)] = &[("a pod", |s| {
+    s.exposed_ports = vec![80, 5432];
     s.discovery.namespace = "shop".into();
     s.discovery.reach = vec!["data".into()];
     s.discovery.allow_stacks = vec!["blog".into()];

@@ -1,4 +1,4 @@
-//! Keeps the logins, the names and the rules for slots of a service, which an older client does not know.
+//! Keeps the logins, the names, the exposed ports and the rules for slots of a service, which an older client does not know.
 
 use model::Level;
 use model::object::Key;
@@ -31,7 +31,11 @@ pub(super) fn completed(
             .allow_stacks
             .clone_from(&old.discovery.allow_stacks);
     }
-    let differs =
-        (&whole.logins, &whole.discovery, &whole.slots) != (&sent.logins, &sent.discovery, &sent.slots);
+    if is_below(Level::LISTENING) && sent.exposed_ports.is_empty() {
+        whole.exposed_ports.clone_from(&old.exposed_ports);
+    }
+    let differs = (&whole.logins, &whole.discovery, &whole.slots)
+        != (&sent.logins, &sent.discovery, &sent.slots)
+        || whole.exposed_ports != sent.exposed_ports;
     differs.then_some(whole)
 }

@@ -258,3 +258,39 @@ fn an_older_client_keeps_names_and_rules_for_slots() {
         assert_eq!([sent.slots.patient, !sent.discovery.is_empty()], [is_kept; 2]);
     }
 }
+
+#[test]
+fn an_older_client_keeps_exposed_ports() {
+    let mut sim = cluster(8, 8);
+    sim.create(ServiceSpec {
+        exposed_ports: vec![80],
+        ..spec("a", 1)
+    });
+    for (client, is_kept) in [
+        (None, true),
+        (Some(Level::new(7)), true),
+        (Some(Level::OURS), false),
+    ] {
+        let mut sent = spec("a", 1);
+        complete_update(&sim.state, client, "web", &mut sent).unwrap();
+        assert_eq!(sent.exposed_ports == [80], is_kept, "{client:?}");
+    }
+}
+
+#[test]
+fn exposed_ports_make_no_revision_and_no_change_below_their_level() {
+    for (level, is_changed) in [(7, false), (8, true)] {
+        let mut sim = cluster(level, 8);
+        sim.create(spec("a", 1));
+        let old = Arc::clone(sim.state.services().next().unwrap());
+        let sent = ServiceSpec {
+            exposed_ports: vec![80],
+            ..spec("a", 1)
+        };
+        let admitted = admit::update_service(&sim.state, "web", None, sent, old.meta.updated_at).unwrap();
+        sim.commit(admitted.txn);
+        let new = sim.state.service(old.id).unwrap();
+        assert_eq!(new.spec != old.spec, is_changed, "{level}");
+        assert_eq!(new.spec_version, old.spec_version, "{level}");
+    }
+}

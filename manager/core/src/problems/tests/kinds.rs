@@ -47,6 +47,7 @@ fn two(service: &mut Service) {
 fn paused(service: &mut Service) {
     service.update = Some(UpdateStatus {
         port_warning: String::new(),
+        is_held: false,
         state: UpdateState::Paused,
         started_at: Timestamp(1),
         completed_at: None,

@@ -317,10 +317,8 @@ impl<'a> Group<'a> {
 
     /// Whether a disk of the home takes no writes, but the home can read all folders, and may give them away.
     pub(super) fn is_read_only(&self) -> bool {
-        /// Below this level, the home could go back to a release that does not read a seal in the data folder.
-        const SPARE_SEALS: Level = Level::new(8);
         let is_readable = |v: &Volume| self.home_report(v).is_some_and(|r| r.folder_epoch == v.epoch);
-        self.state.level() >= SPARE_SEALS
+        self.state.level() >= Level::SPARE_SEALS
             && self.on_broken_disk().is_some()
             && self.volumes.iter().all(is_readable)
     }
