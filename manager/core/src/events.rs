@@ -289,7 +289,7 @@ mod tests {
             restart_version: None,
             unbudgeted_version: None,
             has_added_replicas: false,
-            has_standby_task: false,
+            shared_ports: Vec::new(),
             stop_timeout: None,
             is_health_rule_known: false,
             started_at: None,

@@ -482,7 +482,7 @@ fn start_prepared(
     now: Timestamp,
     wake: &mut Wake,
 ) {
-    let is_recreating = recreate::reason(scratch, service).is_some();
+    let awaits_old_tasks = recreate::reason(scratch, service).is_some();
     let awaited = slot_order::awaited(&slots);
     for (slot, tasks) in slots {
         let Some(waiting) = tasks
@@ -499,7 +499,7 @@ fn start_prepared(
             continue;
         }
         let restarts = |t: &Arc<Task>| t.spec_version == waiting.spec_version && t.has_started();
-        if is_recreating && !tasks.iter().any(restarts) {
+        if awaits_old_tasks && !tasks.iter().any(restarts) {
             continue;
         }
         if awaited.is_some_and(|lower| lower < slot) && slot_order::takes_turns(service, &tasks) {

@@ -58,8 +58,8 @@ pub struct Service {
     pub unbudgeted_version: Option<u64>,
     /// Whether the last update also raised the number of replicas, and no scaling has followed. See [`Service::is_growing`].
     pub has_added_replicas: bool,
-    /// Whether one task listened on no declared port while another one did, when the service last left a complete revision.
-    pub has_standby_task: bool,
+    /// The declared ports on which several earlier tasks have listened at once during the incomplete rollout. No task is passive on them.
+    pub shared_ports: Vec<u16>,
     /// The `-t` of the last command that has stopped the service or replaced its tasks.
     pub stop_timeout: Option<StopTimeout>,
     /// Whether no deploy needs to announce that unhealthy containers keep running. Releases before level 7 replaced them.
@@ -155,7 +155,7 @@ impl Service {
             restart_version: None,
             unbudgeted_version: None,
             has_added_replicas: false,
-            has_standby_task: false,
+            shared_ports: Vec::new(),
             stop_timeout: None,
             is_health_rule_known: false,
             route_handovers: Vec::new(),

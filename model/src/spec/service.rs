@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{
     Autoscale, Companion, ContainerSpec, Dependency, EndpointSpec, Labels, LogDriver, Mount,
-    NetworkAttachment, OnDisconnect, Placement, Rebalance, Resources, RestartPolicy, Schedule, UpdateConfig,
-    UpdateOrder,
+    NetworkAttachment, OnDisconnect, Placement, Protocol, Rebalance, Resources, RestartPolicy, Schedule,
+    UpdateConfig, UpdateOrder,
 };
 
 /// Label of a job that runs one command beside a service of its stack. The value is the name of that service.
@@ -56,6 +56,19 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// The TCP ports of the tasks behind published ports and the ports of names, then those of `expose`.
+    pub fn tcp_targets(&self) -> impl Iterator<Item = u16> {
+        let published = self
+            .endpoint
+            .ports
+            .iter()
+            .map(|port| (port.protocol, port.target));
+        let named = self.discovery.names.iter().flat_map(|name| &name.ports);
+        let all = published.chain(named.map(|port| (port.protocol, port.target)));
+        all.filter_map(|(protocol, port)| (protocol == Protocol::Tcp).then_some(port))
+            .chain(self.exposed_ports.iter().copied())
+    }
+
     /// Whether a slot must never have two live tasks, so that a task must end before its replacement starts. This is so
     /// if the disconnect rule of the task is `StopAfter`, unless the service allows two tasks with the update order
     /// start-first.

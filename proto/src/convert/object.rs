@@ -29,7 +29,7 @@ checked_messages! {
 
     s: m::Service, w::Service {
         id, meta, owner, spec, spec_version, previous_spec, previous_version, repeated_version, history, update, scaled, job,
-        is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, has_standby_task,
+        is_asleep, is_stopped, restart_version, stop_timeout, is_health_rule_known, unbudgeted_version, has_added_replicas, shared_ports,
         oldest_revision, route_handovers, earlier_authorities, login_moves;
         origin: made, started_at: started_at_ms
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use model::assignment::ServiceAccess;
 use model::object::{Listening, Service, Task};
-use model::spec::{Protocol, ServiceSpec};
 
 /// Adds the ports of the `placed` tasks. A port that one revision declares counts for all, because clients do not know revisions.
 pub(super) fn add(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<Task>]) {
@@ -23,7 +22,10 @@ pub(super) fn add(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<
         .previous_spec
         .iter()
         .filter(|_| service.is_between_specs());
-    let of_specs = targets(&service.spec).chain(previous.flat_map(|spec| targets(spec)));
+    let of_specs = service
+        .spec
+        .tcp_targets()
+        .chain(previous.flat_map(|spec| spec.tcp_targets()));
     for port in open.chain(of_tasks).chain(of_specs) {
         if access.declared_ports.len() == Listening::PORTS_MAX {
             break;
@@ -32,17 +34,4 @@ pub(super) fn add(access: &mut ServiceAccess, service: &Service, placed: &[&Arc<
     }
     let closed = reports().map(|(task, listening)| (task, listening.closed_among(&access.declared_ports)));
     access.closed_ports = closed.filter(|(_, ports)| !ports.is_empty()).collect();
-}
-
-/// The TCP ports of the tasks behind published ports and the ports of names, then those of `expose`.
-fn targets(spec: &ServiceSpec) -> impl Iterator<Item = u16> {
-    let published = spec
-        .endpoint
-        .ports
-        .iter()
-        .map(|port| (port.protocol, port.target));
-    let named = spec.discovery.names.iter().flat_map(|name| &name.ports);
-    let all = published.chain(named.map(|port| (port.protocol, port.target)));
-    all.filter_map(|(protocol, port)| (protocol == Protocol::Tcp).then_some(port))
-        .chain(spec.exposed_ports.iter().copied())
 }

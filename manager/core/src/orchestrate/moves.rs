@@ -137,6 +137,7 @@ fn step(
             is_due && !waits_for_daemon(scratch, old) && budget.spend(scratch, old)
         } else {
             port_wait::is_up(scratch, service, new, now)
+                || (new.is_ready() && port_wait::must_listen(service, old))
         };
         wake.at_some(budget.changes_at());
         let (goes, stays, why) = match (takes_over, many(old) > 0) {

@@ -1,14 +1,15 @@
 //! Lets rollouts and moves wait until a new task without a health check listens on its ports.
 //!
-//! They wait for a minute, because a standby may never listen. But a version that listens nowhere must not replace tasks that serve. So
-//! unless the service has shown a standby, a rollout waits for the first port as for a health check.
+//! They wait for a minute, because a passive replica may never listen. But a port on which several tasks listen at once has no passive
+//! replicas, so a rollout waits for it as for a health check.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::Timestamp;
 use model::object::{Listening, Service, Task};
 use model::units::format_duration;
-use model::{ServiceId, Timestamp};
 
 use crate::state::{Scratch, State};
 
@@ -19,7 +20,7 @@ const SIBLINGS_MAX: usize = 64;
 
 /// Whether a task can take the place of another one: it is ready, and nothing waits for its ports.
 pub(super) fn is_up(state: &State, service: &Service, task: &Task, now: Timestamp) -> bool {
-    task.is_ready() && ends_at(state, service, task, now).is_none() && !must_listen(state, service, task)
+    task.is_ready() && ends_at(state, service, task, now).is_none() && !must_listen(service, task)
 }
 
 /// The end of the minute in which all ports of a task are awaited; `None` if nothing waits for them.
@@ -30,74 +31,82 @@ pub(super) fn ends_at(state: &State, service: &Service, task: &Task, now: Timest
     (end > now && !has_warned && lacks_ports(state, task)).then_some(end)
 }
 
-/// Whether a task is not ready before its first port, however long that takes: a rollout is incomplete, and another task listens.
-pub(super) fn must_listen(state: &State, service: &Service, task: &Task) -> bool {
-    let listens = |t: &Arc<Task>| t.is_live() && open_ports(t) > Some(0);
-    service.is_between_specs()
-        && !service.has_standby_task
-        && !service.ignores_budget()
-        && open_ports(task) == Some(0)
-        && has_fewer_ports(state, task)
-        && state.tasks_of_service(service.id).any(listens)
+/// Whether a task lacks a port without which it is not ready, however long that takes.
+pub(super) fn must_listen(service: &Service, task: &Task) -> bool {
+    needed_port(service, task).is_some()
 }
 
-/// The time at which a new task fails its rollout, unless it opens a port; `None`: never.
-pub(super) fn deadline(state: &State, service: &Service, task: &Task) -> Option<Timestamp> {
+/// A shared port that the present spec names, and on which a task has not listened.
+fn needed_port(service: &Service, task: &Task) -> Option<u16> {
+    if service.shared_ports.is_empty() || !service.is_between_specs() || service.ignores_budget() {
+        return None;
+    }
+    let needed = service
+        .spec
+        .tcp_targets()
+        .filter(|port| service.shared_ports.contains(port));
+    Listening::of(task)?.closed_among(&needed.collect()).pop_first()
+}
+
+/// The time at which a new task fails its rollout, unless it opens its ports; `None`: never.
+pub(super) fn deadline(service: &Service, task: &Task) -> Option<Timestamp> {
     let time = Some(service.rollout_config().progress_deadline).filter(|time| !time.is_zero())?;
     let since = task.running_at?.max(service.update.as_ref()?.started_at);
-    (task.is_live() && task.spec_version == service.spec_version && must_listen(state, service, task))
+    (task.is_live() && task.spec_version == service.spec_version && must_listen(service, task))
         .then(|| since + time.max(WAIT_MAX))
 }
 
 /// Whether the [`deadline`] of a task has passed.
-pub(super) fn is_overdue(state: &State, service: &Service, task: &Task, now: Timestamp) -> bool {
-    deadline(state, service, task).is_some_and(|at| at <= now)
+pub(super) fn is_overdue(service: &Service, task: &Task, now: Timestamp) -> bool {
+    deadline(service, task).is_some_and(|at| at <= now)
 }
 
 /// The end of the message of a rollout that has failed in this way.
 pub(super) fn failure(state: &State, service: &Service, now: Timestamp) -> Option<String> {
     let mut tasks = state.tasks_of_service(service.id);
-    let task = tasks.find(|t| is_overdue(state, service, t, now))?;
+    let task = tasks.find(|t| is_overdue(service, t, now))?;
     Some(format!(
-        "because {} listens on none of its ports after {}: correct the ports. If it listens only after the end of the old task, use the order stop-first; if it need not listen, use --ignore-budget",
+        "because {} does not listen on port {} after {}: correct the program, or `ports` and `expose`; if the task need not listen, use --ignore-budget",
         task.name(),
+        needed_port(service, task)?,
         format_duration(service.rollout_config().progress_deadline.max(WAIT_MAX))
     ))
 }
 
 /// What waits for the ports of a task, and for how long.
-pub(super) fn reason(state: &State, service: &Service, task: &Task) -> String {
+pub(super) fn reason(service: &Service, task: &Task) -> String {
     let name = task.name();
-    if must_listen(state, service, task) {
-        return format!(
-            "{name} does not listen on any of its ports, so it does not count as ready: wait for it, or correct the ports; if it need not listen, run `rswarm service resume --ignore-budget {}`",
+    match needed_port(service, task) {
+        Some(port) => format!(
+            "{name} does not listen on port {port}, so it is not ready: wait for it, or correct `ports` and `expose`; if it need not listen, run `rswarm service resume --ignore-budget {}`",
             service.spec.name
-        );
+        ),
+        None => format!(
+            "{name} does not listen on all its ports: rollouts and drains wait for that until a minute after its start"
+        ),
     }
-    format!(
-        "{name} does not listen on all its ports: rollouts and drains wait for that until a minute after its start"
-    )
 }
 
-/// Records whether a service has a standby, before its rollout begins. During a rollout, a broken task would look the same.
-pub(super) fn note_standby(scratch: &mut Scratch, id: ServiceId, now: Timestamp) {
-    if scratch.service(id).is_none_or(|s| s.is_between_specs()) {
+/// Records the ports on which several earlier tasks listen, before the rollout stops one.
+pub(super) fn note_shared_ports(scratch: &mut Scratch, service: &Service) {
+    if !service.is_between_specs() {
         return;
     }
-    let is_unchecked = |t: &&Arc<Task>| t.is_live() && Listening::of(t).is_some_and(|own| !own.has_check);
-    let unchecked = scratch.tasks_of_service(id).filter(is_unchecked);
-    let (listeners, others): (Vec<_>, Vec<_>) = unchecked.partition(|t| open_ports(t) > Some(0));
-    // A task that has come after all listeners may just be starting.
-    let has_standby = listeners
-        .iter()
-        .filter_map(|t| t.running_at)
-        .max()
-        .is_some_and(|last| {
-            others
-                .iter()
-                .any(|t| t.meta.created_at <= last || t.running_at.is_some_and(|at| at + WAIT_MAX <= now))
-        });
-    scratch.edit_service(id, |s| s.has_standby_task = has_standby);
+    let earlier = scratch
+        .tasks_of_service(service.id)
+        .filter(|t| t.fills_slot() && !service.is_current(t));
+    let open = earlier
+        .filter_map(|t| Listening::of(t))
+        .flat_map(|own| &own.declared);
+    let mut seen = BTreeSet::new();
+    let shared = BTreeSet::from_iter(
+        open.filter(|port| !seen.insert(**port))
+            .chain(&service.shared_ports),
+    );
+    let shared = Vec::from_iter(shared.into_iter().copied().take(Listening::PORTS_MAX));
+    if shared != service.shared_ports {
+        scratch.edit_service(service.id, |s| s.shared_ports = shared);
+    }
 }
 
 /// Records a warning in the active rollout if one of its tasks lacks ports after the minute. Its later tasks do not get that minute.
@@ -109,14 +118,14 @@ pub(super) fn warn_if_late(scratch: &mut Scratch, service: &Service, now: Timest
     let is_late = |t: &&Arc<Task>| {
         t.spec_version == service.spec_version
             && t.running_at.is_some_and(|at| at + WAIT_MAX <= now)
-            && lacks_ports(scratch, t)
+            && (lacks_ports(scratch, t) || (t.is_live() && must_listen(service, t)))
     };
     let Some(task) = scratch.tasks_of_service(service.id).find(is_late) else {
         return;
     };
     let mut status = status.clone();
-    status.port_warning = if must_listen(scratch, service, task) {
-        format!("a minute after its start, {}", reason(scratch, service, task))
+    status.port_warning = if must_listen(service, task) {
+        format!("a minute after its start, {}", reason(service, task))
     } else {
         format!(
             "a minute after its start, {} listens on fewer ports than the earlier tasks, and the rollout goes on: check the ports of the service, or give it a health check",
@@ -130,11 +139,7 @@ pub(super) fn warn_if_late(scratch: &mut Scratch, service: &Service, now: Timest
 pub(super) fn has_ended_in_wait(state: &State, service: &Service, task: &Task) -> bool {
     let run = task.running_at.zip(task.ended_at);
     let was_brief = run.is_some_and(|(from, to)| to < from + WAIT_MAX);
-    (was_brief && has_fewer_ports(state, task)) || must_listen(state, service, task)
-}
-
-fn open_ports(task: &Task) -> Option<usize> {
-    Listening::of(task).map(|own| own.declared.len())
+    (was_brief && has_fewer_ports(state, task)) || must_listen(service, task)
 }
 
 fn lacks_ports(state: &State, task: &Task) -> bool {
@@ -147,10 +152,15 @@ fn has_fewer_ports(state: &State, task: &Task) -> bool {
     })
 }
 
-/// The number of declared ports of the last listener in the slot. Without one, the slot follows the other slots, unless a standby
-/// has run there for the whole wait.
+/// The number of declared ports of the last listener in the slot. Without one, the slot follows the other slots, unless a task has
+/// run there for the whole wait.
 fn expected(state: &State, task: &Task) -> usize {
-    let ports = |t: &Arc<Task>| open_ports(t).filter(|count| *count > 0);
+    let ports = |t: &Arc<Task>| {
+        let open = Listening::of(t)
+            .map(|own| &own.declared)
+            .filter(|open| !open.is_empty())?;
+        Some(open.len() - withdrawn(state, t, open).unwrap_or(0))
+    };
     let earlier = || {
         state
             .tasks_of_slot(task.service, task.slot)
@@ -159,15 +169,10 @@ fn expected(state: &State, task: &Task) -> usize {
     if let Some((_, count)) = earlier().filter_map(|t| Some((t.fence, ports(t)?))).max() {
         return count;
     }
-    let may_stand_by = state
-        .service(task.service)
-        .is_some_and(|s| s.has_standby_task || !s.is_between_specs());
-    if may_stand_by
-        && earlier().any(|t| {
-            t.running_at
-                .is_some_and(|at| at + WAIT_MAX <= t.ended_at.unwrap_or(task.meta.created_at))
-        })
-    {
+    if earlier().any(|t| {
+        t.running_at
+            .is_some_and(|at| at + WAIT_MAX <= t.ended_at.unwrap_or(task.meta.created_at))
+    }) {
         return 0;
     }
     state
@@ -175,4 +180,13 @@ fn expected(state: &State, task: &Task) -> usize {
         .take(SIBLINGS_MAX)
         .find_map(ports)
         .unwrap_or(0)
+}
+
+/// The number of `open` ports of an earlier task that the present spec names no more, and has not replaced by others.
+fn withdrawn(state: &State, earlier: &Task, open: &BTreeSet<u16>) -> Option<usize> {
+    let service = state.service(earlier.service)?;
+    let before = BTreeSet::from_iter(service.revision(earlier.spec_version)?.tcp_targets());
+    let now = BTreeSet::from_iter(service.spec.tcp_targets());
+    let gone = before.difference(&now).filter(|port| open.contains(port)).count();
+    Some(gone.saturating_sub(now.difference(&before).count()))
 }

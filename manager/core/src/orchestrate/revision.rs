@@ -6,7 +6,6 @@ use model::object::{RevisionOrigin, Service, UpdateState, UpdateStatus};
 use model::spec::{STACK_LABEL, ServiceMode, ServiceSpec};
 use model::{Level, ServiceId, Timestamp};
 
-use super::port_wait;
 use crate::allocate;
 use crate::network::routes;
 use crate::schedule::writers;
@@ -23,7 +22,6 @@ pub(crate) fn made(cause: &str, at: Timestamp) -> RevisionOrigin {
 /// Starts the rollout of a new spec. A rollback returns to the last spec that was rolled out completely. So a second
 /// change during a bad rollout does not make the bad spec the target of a rollback.
 pub(crate) fn begin(scratch: &mut Scratch, id: ServiceId, spec: ServiceSpec, now: Timestamp) {
-    port_wait::note_standby(scratch, id, now);
     let can_record = scratch.level() >= Level::STOP_BUDGET;
     scratch.edit_service(id, |s| {
         let adds_replicas = s.is_growing() || spec.mode.replicas() > s.spec.mode.replicas();
@@ -173,7 +171,6 @@ pub(crate) fn roll_back(
     for why in &warnings {
         message = format!("{message}; {why}");
     }
-    port_wait::note_standby(scratch, id, now);
     scratch.edit_service(id, |s| {
         supersede(s, spec, made(&format!("{cause} to {number}"), now), true);
         s.update = Some(UpdateStatus::begun(UpdateState::RollbackStarted, now, message));

@@ -122,7 +122,7 @@ pub(super) fn has_recovered(scratch: &Scratch, service: &Service, status: &Updat
     let serves = |t: &Task| {
         t.is_live()
             && t.is_fully_ready()
-            && !must_listen(scratch, service, t)
+            && !must_listen(service, t)
             && t.status.container.as_ref().is_some_and(|c| c.pid != 0)
     };
     let has_crashed =

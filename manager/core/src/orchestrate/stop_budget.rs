@@ -206,7 +206,7 @@ impl<'a> StopBudget<'a> {
             let all = || state.tasks_of_slot(service.id, *slot);
             let without_port = tasks
                 .iter()
-                .find(|t| t.is_live() && port_wait::must_listen(state, service, t));
+                .find(|t| t.is_live() && port_wait::must_listen(service, t));
             let since = (missing_since(tasks).or_else(|| without_port?.running_at))
                 .filter(|_| doubt.is_none() && !all().any(|t| is_stopping(t)))
                 .map(|since| all().filter_map(|t| stopped_at(t)).fold(since, Timestamp::max));

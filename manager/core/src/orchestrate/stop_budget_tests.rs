@@ -45,6 +45,13 @@ fn run_listening(sim: &mut Sim, seconds: u64, ports: impl Fn(&str) -> Listening)
     run_with_ports(sim, seconds, |task| ports(&task.spec.container.image));
 }
 
+fn server(replicas: u32) -> ServiceSpec {
+    ServiceSpec {
+        exposed_ports: vec![80],
+        ..spec("a", replicas)
+    }
+}
+
 fn port_80_if(is_open: bool) -> Listening {
     Listening {
         declared: is_open.then_some(80).into_iter().collect(),
@@ -401,7 +408,7 @@ fn a_version_that_listens_nowhere_fails_at_the_deadline_and_spares_the_other_tas
         (O::StopFirst, F::Rollback, ["a"; 3], S::RollbackCompleted),
     ] {
         let ports = |image: &str| port_80_if(image == "a");
-        let mut sim = with(1, spec("a", 3));
+        let mut sim = with(1, server(3));
         run_listening(&mut sim, 1, ports);
         sim.update(|web| {
             image("b")(web);
@@ -416,6 +423,8 @@ fn a_version_that_listens_nowhere_fails_at_the_deadline_and_spares_the_other_tas
         assert_eq!((sim.images(), sim.rollout()), (images.to_vec(), Some(state)));
         if state == S::Paused {
             steer(&mut sim, Steer::Resume);
+            run_listening(&mut sim, 30, ports);
+            assert!(sim.images().ends_with(&["a", "a"]), "a plain resume waits again");
             steer(&mut sim, Steer::IgnoreBudget);
             run_listening(&mut sim, 85, ports);
             assert_eq!((sim.images(), sim.rollout()), (vec!["b"; 3], Some(S::Completed)));
@@ -425,7 +434,7 @@ fn a_version_that_listens_nowhere_fails_at_the_deadline_and_spares_the_other_tas
 
 #[test]
 fn each_slow_task_listens_before_the_next_one_stops() {
-    let mut sim = with(1, spec("a", 3));
+    let mut sim = with(1, server(3));
     run_listening(&mut sim, 1, |_| port_80_if(true));
     sim.update(|web| {
         image("b")(web);
@@ -440,15 +449,53 @@ fn each_slow_task_listens_before_the_next_one_stops() {
 }
 
 #[test]
-fn a_service_with_a_standby_goes_on_after_the_minute() {
-    let mut sim = with(1, spec("a", 2));
-    run_with_ports(&mut sim, 1, |t| port_80_if(t.slot == SlotKey::Replica(1)));
-    sim.update(image("b"));
-    run_listening(&mut sim, 80, |image| port_80_if(image == "a"));
-    assert_eq!(
-        (sim.images(), sim.rollout()),
-        (vec!["b"; 2], Some(UpdateState::Completed))
-    );
+fn a_service_with_one_listener_at_a_time_goes_on_after_the_minute() {
+    let mut sim = with(1, server(1));
+    for next in ["b", "c"] {
+        sim.update(|web| {
+            image(next)(web);
+            web.mode = ServiceMode::Replicated { replicas: 2 };
+        });
+        for _ in 0..80 {
+            let leader = sim.running().iter().map(|t| t.id).min();
+            run_with_ports(&mut sim, 1, |t| port_80_if(Some(t.id) <= leader));
+        }
+        assert_eq!(
+            (sim.images(), sim.rollout()),
+            (vec![next; 2], Some(UpdateState::Completed))
+        );
+    }
+}
+
+#[test]
+fn a_rollout_needs_each_shared_port_that_its_spec_names_and_no_other() {
+    let ports = |image: &str| Listening {
+        declared: if image == "a" {
+            [80, 90].into()
+        } else {
+            [90].into()
+        },
+        ..Listening::default()
+    };
+    for (named, seconds, want) in [(vec![90], 20, ["b", "b"]), (vec![80, 90], 70, ["b", "a"])] {
+        let mut sim = with(
+            2,
+            ServiceSpec {
+                exposed_ports: vec![80, 90],
+                ..server(2)
+            },
+        );
+        run_listening(&mut sim, 1, ports);
+        sim.update(|web| {
+            image("b")(web);
+            web.exposed_ports.clone_from(&named);
+        });
+        run_listening(&mut sim, seconds, ports);
+        assert_eq!(sim.images(), want);
+        sim.node_spec(1, |n| n.availability = Availability::Drain);
+        run_listening(&mut sim, 10, ports);
+        assert_eq!(sim.nodes(), [2, 2], "a task without its port holds no drain");
+    }
 }
 
 #[test]
@@ -484,7 +531,7 @@ fn no_new_task_starts_beside_an_old_one_if_all_stop_at_once() {
 #[test]
 fn a_listener_outlasts_further_versions_without_a_port_and_accepted_failures() {
     let ports = |image: &str| port_80_if(image == "a");
-    let mut sim = with(1, spec("a", 1));
+    let mut sim = with(1, server(2));
     run_listening(&mut sim, 1, ports);
     for next in ["b", "c"] {
         sim.update(|web| {
@@ -494,12 +541,12 @@ fn a_listener_outlasts_further_versions_without_a_port_and_accepted_failures() {
             web.update.progress_deadline = Duration::from_secs(90);
         });
         run_listening(&mut sim, 70, ports);
-        assert_eq!(sim.images(), ["a", next]);
+        assert_eq!(sim.images(), ["a", next, "a"]);
     }
-    run_listening(&mut sim, 30, ports);
+    run_listening(&mut sim, 130, ports);
     assert_eq!(
         (sim.images(), sim.rollout()),
-        (vec!["a"], Some(UpdateState::Completed))
+        (vec!["a"; 2], Some(UpdateState::Completed))
     );
 }
 

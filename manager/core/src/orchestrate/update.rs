@@ -42,6 +42,7 @@ pub(super) fn drive(
 ) {
     resume_if_recovered(scratch, id, now, wake);
     if let Some(service) = scratch.service(id).cloned() {
+        port_wait::note_shared_ports(scratch, &service);
         port_wait::warn_if_late(scratch, &service, now);
     }
     let Some(service) = scratch.service(id).cloned() else {
@@ -62,7 +63,7 @@ pub(super) fn drive(
     let of_ports = slots
         .values()
         .flatten()
-        .filter_map(|t| port_wait::deadline(scratch, &service, t));
+        .filter_map(|t| port_wait::deadline(&service, t));
     deadlines
         .chain(of_ports)
         .filter(|at| *at > now)
@@ -88,9 +89,7 @@ pub(super) fn drive(
                 return (*slot, SlotProgress::NoPlace);
             }
             if is_given_up(&service, &status, deadlines_from, &config, *slot, tasks, now)
-                || tasks
-                    .iter()
-                    .any(|t| port_wait::is_overdue(scratch, &service, t, now))
+                || tasks.iter().any(|t| port_wait::is_overdue(&service, t, now))
             {
                 return (*slot, SlotProgress::GivenUp);
             }
@@ -341,9 +340,7 @@ fn count_failures(
             || tasks
                 .iter()
                 .any(|t| crashed_inside(service, &status, deadlines_from, config, t))
-            || tasks
-                .iter()
-                .any(|t| port_wait::is_overdue(state, service, t, now))
+            || tasks.iter().any(|t| port_wait::is_overdue(service, t, now))
             || (health_counts && tasks.iter().any(|t| of_rollout(service, t) && t.is_unhealthy()))
             || (is_overdue(service, deadlines_from, config, tasks, now) && !had_no_place(service, tasks));
         if failed && !status.failed_slots.contains(slot) {
@@ -548,7 +545,8 @@ fn progress_of(
             None => SlotProgress::Empty,
         };
     };
-    if old || fresh.status.state != TaskState::Running {
+    let lacks_port = of_rollout(service, fresh) && port_wait::must_listen(service, fresh);
+    if old || lacks_port || fresh.status.state != TaskState::Running {
         return SlotProgress::Changing;
     }
     let good_at = watched_since(service, config, fresh) + config.monitor_or_default();
@@ -817,6 +815,7 @@ fn complete(scratch: &mut Scratch, service: &Service, status: &UpdateStatus, now
     // If the rollout gave up on a new task, the old task continues.
     drop_prepared(scratch, service);
     scratch.edit_service(service.id, |s| {
+        s.shared_ports.clear();
         if let Some(u) = &mut s.update {
             u.state = state;
             u.set_message(message);

@@ -97,7 +97,7 @@ fn of_ports(state: &State, service: &Service) -> Option<String> {
     let mut tasks = state.tasks_of_service(service.id);
     let task =
         tasks.find(|t| t.is_live() && t.is_ready() && !port_wait::is_up(state, service, t, state.time()))?;
-    Some(port_wait::reason(state, service, task))
+    Some(port_wait::reason(service, task))
 }
 
 fn of_new_slots(state: &State, service: &Service) -> Option<String> {

@@ -40,7 +40,10 @@ impl Group<'_> {
         all.extend(self.can_leave_broken_disk().then_some(RecoverySource::ReadOnly));
         all.extend(self.needs_last_backup().then_some(RecoverySource::Unsaved));
         all.extend(self.usable_copies().into_iter().map(RecoverySource::Copy));
-        if all.is_empty() {
+        if all
+            .iter()
+            .all(|source| matches!(source, RecoverySource::Copy(copy) if self.is_older_than_backup(copy)))
+        {
             all.extend(self.away_standby().map(RecoverySource::Away));
         }
         all.extend(self.backed_up_at().map(RecoverySource::Backup));
