@@ -14,7 +14,7 @@ pub struct Level(u32);
 impl Level {
     /// The lowest level.
     pub const FIRST: Self = Self(1);
-    /// The level of the oldest release in `tests/releases.txt`. The features up to this level have no constants.
+    /// The level of the oldest release in `tests/releases.txt`. The constants for the features up to this level are deprecated.
     pub const FIRST_RELEASE: Self = Self(4);
     /// Lowest level at which the managers know the volumes and their nodes. An older manager would lose them, and an
     /// older agent would create an empty folder for a volume that is lost.
