@@ -7,6 +7,8 @@ mod node;
 #[cfg(feature = "node")]
 mod oci;
 #[cfg(all(test, feature = "node"))]
+mod promises;
+#[cfg(all(test, feature = "node"))]
 mod reference;
 
 use std::path::PathBuf;
