@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use crate::catalogue;
 use crate::draw::draw;
+use crate::patience::RoundCount;
 use crate::programs::Programs;
 use crate::run::{Report, run};
 use crate::schedule::Schedule;
@@ -43,7 +44,7 @@ pub struct Campaign {
 
 impl Campaign {
     /// Begins one seed after the other for `time`, on so many clusters side by side, and prints their failures. Returns whether all
-    /// failures are known, and the needed overlaps have occurred.
+    /// failures are known, most rounds were clean, and the needed overlaps have occurred.
     ///
     /// # Errors
     /// If the folder cannot be written.
@@ -62,9 +63,9 @@ impl Campaign {
                     .iter()
                     .map(|f| format!("\n    {}", first_line(&f.to_string())))
                     .collect();
-                let (took, stalls) = (began.elapsed().as_secs(), report.stalled_rounds);
+                let (took, rounds) = (began.elapsed().as_secs(), report.rounds);
                 println!(
-                    "seed {seed}: {took} s, {stalls} rounds with stalls, {} failures{lines}",
+                    "seed {seed}: {took} s, {rounds}, {} failures{lines}",
                     report.failures.len()
                 );
                 if !report.failures.is_empty() {
@@ -86,6 +87,7 @@ impl Campaign {
 
         let reports = reports.into_inner();
         let has_overlaps = print_overlaps(&reports);
+        let is_mostly_clean = print_rounds(&reports);
         let failed: Vec<_> = reports
             .iter()
             .filter(|(_, report)| report.new_failure().is_some())
@@ -105,7 +107,7 @@ impl Campaign {
                 &self.folder.join(format!("{seed}-short")),
             )?;
         }
-        Ok(failed.is_empty() && has_overlaps)
+        Ok(failed.is_empty() && has_overlaps && is_mostly_clean)
     }
 
     /// Runs one schedule, prints its transcript, and cuts a new failure down. Returns whether all failures are known.
@@ -156,13 +158,15 @@ fn first_line(text: &str) -> String {
         .collect()
 }
 
-/// The transcript of a run, and its failures.
+/// The transcript of a run, its skipped events, its clean rounds and its failures.
 fn describe(report: &Report) -> String {
     let failures = report.failures.iter().map(ToString::to_string);
     report
         .transcript
         .iter()
+        .chain(&report.skipped)
         .cloned()
+        .chain([report.rounds.to_string()])
         .chain(failures)
         .collect::<Vec<_>>()
         .join("\n")
@@ -176,6 +180,24 @@ fn save(folder: &Path, schedule: &Schedule, report: &Report) -> io::Result<()> {
         .logs
         .iter()
         .try_for_each(|(host, log)| fs::write(folder.join(format!("{host}.log")), log))
+}
+
+/// Prints the skipped events and the number of clean rounds. Returns whether these rounds are the majority.
+fn print_rounds(reports: &[(u64, Report)]) -> bool {
+    let mut rounds = RoundCount::default();
+    for (seed, report) in reports {
+        rounds = rounds.plus(report.rounds);
+        for line in &report.skipped {
+            println!("seed {seed}: {line}");
+        }
+    }
+    println!("{rounds}");
+    if !rounds.is_mostly_clean() {
+        println!(
+            "the run fails without a majority of clean rounds: use a quieter machine, or fewer --clusters"
+        );
+    }
+    rounds.is_mostly_clean()
 }
 
 /// Prints how often each step and each fault were under way together. Returns whether the needed pairs are among them.

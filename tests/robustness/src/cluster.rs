@@ -83,8 +83,11 @@ impl Cluster {
             fs::set_permissions(srv.join("image/app"), fs::Permissions::from_mode(0o755))?;
             host.show(&srv, &cluster.srv());
             fs::create_dir(host.dir().join("bin"))?;
-            symlink(programs.oldest(), host.dir().join("bin/rswarm-oldest"))?;
-            symlink(programs.previous(), host.dir().join("bin/rswarm-previous"))?;
+            for (name, program) in programs.earlier() {
+                if let Some(program) = program {
+                    symlink(program, host.dir().join("bin").join(name))?;
+                }
+            }
             install(host, &programs.rswarm)?;
         }
         Ok(cluster)

@@ -36,6 +36,7 @@ mod shrink;
 pub use campaign::Campaign;
 pub use commands::unaccounted_commands;
 pub use draw::draw;
+pub use patience::RoundCount;
 pub use programs::Programs;
 pub use run::{Failure, Report, run};
 pub use schedule::Schedule;

@@ -1,5 +1,6 @@
 //! Tells a violation from a slow machine: waits that stretch, and a record of the moments at which the machine stood still.
 
+use std::fmt;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -30,18 +31,13 @@ impl Patience {
         }
     }
 
-    /// Sleeps for one tick, and notes a stall if that takes too long.
+    /// Sleeps for one tick, and notes a stall if that takes too long. Nothing else counts as a stall, so slow work of rswarm is none.
     pub(crate) fn tick(&self) {
         let began = Instant::now();
         std::thread::sleep(TICK);
         if began.elapsed() > TICK + STALL {
-            self.note_stall();
+            *self.last_stall.lock() = Some(Instant::now());
         }
-    }
-
-    /// Records that the machine is too slow at this moment.
-    pub(crate) fn note_stall(&self) {
-        *self.last_stall.lock() = Some(Instant::now());
     }
 
     /// Whether the machine has stalled since then. A stall is a fault of all hosts, which no schedule has asked for.
@@ -79,5 +75,52 @@ impl Patience {
             }
             std::thread::sleep(2 * TICK);
         }
+    }
+}
+
+/// The played rounds. A round is clean if no stall has weakened its checks.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct RoundCount {
+    pub(crate) clean: usize,
+    pub(crate) stalled: usize,
+}
+
+impl RoundCount {
+    pub(crate) fn plus(self, other: Self) -> Self {
+        Self {
+            clean: self.clean + other.clean,
+            stalled: self.stalled + other.stalled,
+        }
+    }
+
+    pub(crate) fn is_mostly_clean(self) -> bool {
+        self.clean > self.stalled
+    }
+}
+
+impl fmt::Display for RoundCount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} of {} rounds were clean",
+            self.clean,
+            self.clean + self.stalled
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn more_than_half_of_the_rounds_of_all_seeds_must_be_clean() {
+        let first = RoundCount { clean: 1, stalled: 3 };
+        assert_eq!(first.to_string(), "1 of 4 rounds were clean");
+        for (clean, stalled, is_enough) in [(4, 1, true), (3, 1, false), (0, 4, false)] {
+            let all = first.plus(RoundCount { clean, stalled });
+            assert_eq!(all.is_mostly_clean(), is_enough, "{all}");
+        }
+        assert!(!RoundCount::default().is_mostly_clean());
     }
 }

@@ -1,5 +1,6 @@
 //! The programs that a run uses.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,13 +10,20 @@ const FIRST_LEVEL: u32 = 4;
 /// The first level whose releases can run all workloads.
 const WORKLOAD_LEVEL: u32 = 5;
 
+/// The command of the first release on each host, and the variant of a step that types it.
+pub(crate) const OLDEST: &str = "rswarm-oldest";
+/// The same for the previous release.
+pub(crate) const PREVIOUS: &str = "rswarm-previous";
+
 /// The rswarm under test, its earlier releases, and the program for the containers.
 #[derive(Debug, Clone)]
 pub struct Programs {
     pub(crate) rswarm: PathBuf,
     pub(crate) workload: PathBuf,
-    /// Level and path of the releases with a lower level, the oldest first.
-    earlier: Vec<(u32, PathBuf)>,
+    /// The first release.
+    pub(crate) oldest: Option<PathBuf>,
+    /// The release one level below the program under test, if it can run the workloads.
+    pub(crate) previous: Option<PathBuf>,
 }
 
 impl Programs {
@@ -25,33 +33,32 @@ impl Programs {
     /// If a program or the folder is missing, or a program names no version.
     pub fn find(rswarm: &Path, workload: &Path) -> io::Result<Self> {
         let own_level = level(rswarm)?;
-        let mut earlier = Vec::new();
+        let mut earlier = BTreeMap::new();
         if let Some(folder) = std::env::var_os("RSWARM_RELEASES") {
             for entry in std::fs::read_dir(folder)? {
                 let entry = entry?;
                 if entry.file_name().to_string_lossy().starts_with("rswarm-") {
-                    earlier.push((level(&entry.path())?, entry.path().canonicalize()?));
+                    earlier.insert(level(&entry.path())?, entry.path().canonicalize()?);
                 }
             }
         }
-        earlier.retain(|(level, _)| *level < own_level);
-        earlier.sort();
+        earlier.retain(|level, _| *level < own_level);
         Ok(Self {
             rswarm: rswarm.canonicalize()?,
             workload: workload.canonicalize()?,
-            earlier,
+            oldest: earlier.get(&FIRST_LEVEL).cloned(),
+            previous: earlier
+                .remove(&(own_level - 1))
+                .filter(|_| own_level > WORKLOAD_LEVEL),
         })
     }
 
-    /// The oldest release, or else the program under test.
-    pub(crate) fn oldest(&self) -> &Path {
-        self.earlier.first().map_or(&self.rswarm, |(_, path)| path)
-    }
-
-    /// The last release if it can run the workloads, or else the program under test.
-    pub(crate) fn previous(&self) -> &Path {
-        let able = self.earlier.last().filter(|(level, _)| *level >= WORKLOAD_LEVEL);
-        able.map_or(&self.rswarm, |(_, path)| path)
+    /// The commands of the earlier releases, and their programs. No other program stands in for a missing one.
+    pub(crate) fn earlier(&self) -> [(&'static str, Option<&Path>); 2] {
+        [
+            (OLDEST, self.oldest.as_deref()),
+            (PREVIOUS, self.previous.as_deref()),
+        ]
     }
 }
 

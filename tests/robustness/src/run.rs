@@ -16,8 +16,8 @@ use crate::alarms::AlarmRecord;
 use crate::checks::{self, backups, floating, leftovers, rest};
 use crate::cluster::{Cluster, install, text};
 use crate::faults::network::LINK_DOWN;
-use crate::patience::Patience;
-use crate::programs::Programs;
+use crate::patience::{Patience, RoundCount};
+use crate::programs::{PREVIOUS, Programs};
 use crate::schedule::{Event, Schedule};
 use crate::steps::cluster::UPGRADE;
 use crate::violation::{Check, Outcome, Violation};
@@ -55,8 +55,10 @@ pub struct Report {
     pub logs: Vec<(String, String)>,
     /// Each step and each fault that were under way at the same time.
     pub(crate) overlaps: Vec<(&'static str, &'static str)>,
-    /// The rounds in which the machine stalled, which excuses much.
-    pub stalled_rounds: usize,
+    /// The rounds with events, and how many of them were clean.
+    pub rounds: RoundCount,
+    /// A line for each event that was left out, because its earlier release is missing.
+    pub skipped: Vec<String>,
 }
 
 impl Report {
@@ -79,7 +81,11 @@ impl Report {
 
 /// Runs a schedule on new hosts, and removes them. `patience` is the time that the cluster may take for anything. This needs root.
 pub fn run(programs: &Programs, schedule: &Schedule, patience: Duration) -> Report {
-    let mut report = Report::default();
+    let mut schedule = schedule.clone();
+    let mut report = Report {
+        skipped: skip_missing_releases(programs, &mut schedule),
+        ..Report::default()
+    };
     let schedule = &playable(programs, schedule);
     let outcome = Cluster::new(programs, schedule).and_then(|cluster| {
         let world = World::new(cluster, &schedule.workloads, Patience::new(patience));
@@ -97,18 +103,35 @@ pub fn run(programs: &Programs, schedule: &Schedule, patience: Duration) -> Repo
     report
 }
 
+/// Removes the events whose earlier release is missing, and returns a line for each.
+fn skip_missing_releases(programs: &Programs, schedule: &mut Schedule) -> Vec<String> {
+    let mut skipped = Vec::new();
+    for round in &mut schedule.rounds {
+        round.retain(|event| {
+            let command = if event.is(UPGRADE) { PREVIOUS } else { event.variant.as_str() };
+            let is_missing = programs.earlier().contains(&(command, None));
+            if is_missing {
+                skipped.push(format!(
+                    "skipped `{event}`: the folder in RSWARM_RELEASES lacks its release, which .ci/releases builds"
+                ));
+            }
+            !is_missing
+        });
+    }
+    skipped
+}
+
 /// The program with which the hosts begin.
 fn first_program<'a>(programs: &'a Programs, schedule: &Schedule) -> &'a Path {
-    if schedule.rounds.iter().flatten().any(|event| event.is(UPGRADE)) {
-        programs.previous()
-    } else {
-        &programs.rswarm
+    match &programs.previous {
+        Some(previous) if schedule.rounds.iter().flatten().any(|event| event.is(UPGRADE)) => previous,
+        Some(_) | None => &programs.rswarm,
     }
 }
 
 /// The schedule without the workloads that the first program cannot set up, and without their events.
-fn playable(programs: &Programs, schedule: &Schedule) -> Schedule {
-    let program = first_program(programs, schedule);
+fn playable(programs: &Programs, mut schedule: Schedule) -> Schedule {
+    let program = first_program(programs, &schedule);
     let lacks = |command: &str| {
         let help = Command::new(program)
             .args(command.split(' '))
@@ -116,7 +139,6 @@ fn playable(programs: &Programs, schedule: &Schedule) -> Schedule {
             .output();
         help.is_ok_and(|help| !help.status.success())
     };
-    let mut schedule = schedule.clone();
     for unknown in Workload::ALL {
         if !unknown.needs().is_some_and(lacks) {
             continue;
@@ -296,10 +318,19 @@ fn play_round(
     done.extend(spans.into_iter().map(|(event, ..)| event));
 
     let rest = rest::comes(world).and_then(|()| floating::settles(world, None));
-    report.stalled_rounds += usize::from(world.patience.has_stalled_since(round.began));
     outcomes.push(leftovers::no_panic(world));
+    if rest.is_ok() {
+        outcomes.extend(checks::after(&round));
+    }
+    // A stall during the checks weakens them too. A round without events proves nothing.
+    if !round.events.is_empty() {
+        if world.patience.has_stalled_since(round.began) {
+            report.rounds.stalled += 1;
+        } else {
+            report.rounds.clean += 1;
+        }
+    }
     rest?;
-    outcomes.extend(checks::after(&round));
     let afterwards = std::mem::take(&mut world.expected.lock().afterwards);
     for line in afterwards {
         world.attempt(world.manager(), &line)?;
@@ -417,4 +448,32 @@ fn plan<'a>(world: &'a World, event: &'a Event) -> Outcome<Planned<'a>> {
         action,
         host: host.ok_or_else(|| invalid("no host is at this place"))?,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_event_without_its_release_is_left_out_and_reported() {
+        let text = "managers 1\nworkers 1\nworkloads web\nround\n0s upgrade as=straight\nround\n\
+                    1s web-update as=rswarm-previous\n2s web-update as=rswarm-oldest\n3s web-update as=docker\n";
+        for (has_oldest, has_previous, starts) in [
+            (true, true, vec![0, 1, 2, 3]),
+            (false, true, vec![0, 1, 3]),
+            (true, false, vec![2, 3]),
+        ] {
+            let programs = Programs {
+                rswarm: "new".into(),
+                workload: "workload".into(),
+                oldest: has_oldest.then(|| "oldest".into()),
+                previous: has_previous.then(|| "previous".into()),
+            };
+            let mut schedule: Schedule = text.parse().unwrap();
+            let skipped = skip_missing_releases(&programs, &mut schedule);
+            let left = Vec::from_iter(schedule.rounds.iter().flatten().map(|event| event.at));
+            assert_eq!(left, starts);
+            assert_eq!(skipped.len(), 4 - left.len());
+        }
+    }
 }

@@ -23,10 +23,11 @@ fn holds(file: &Path) -> Result<(), Failed> {
     let schedule = fs::read_to_string(file)?.parse()?;
     let report = robustness::run(&Programs::find(&rswarm(), workload())?, &schedule, PATIENCE);
     println!("{}", report.transcript.join("\n"));
-    println!(
-        "stalls of the machine have weakened the checks of {} rounds",
-        report.stalled_rounds
-    );
+    // Other tests load the machine, so stalls fail no fixed schedule.
+    println!("{}", report.rounds);
+    if !report.skipped.is_empty() {
+        return Err(report.skipped.join("\n").into());
+    }
     let Some(failure) = report.new_failure() else {
         return Ok(());
     };

@@ -1,10 +1,8 @@
 //! Steps on nodes and on the cluster, and work that belongs to no workload.
 
-use std::time::{Duration, Instant};
-
 use crate::action::{Action, Harm, Place, Turn};
 use crate::cluster::install;
-use crate::violation::Outcome;
+use crate::violation::{Check, Outcome};
 use crate::workloads::IMAGE;
 
 pub(crate) const STEPS: &[Action] = &[
@@ -99,9 +97,6 @@ pub(crate) const STEPS: &[Action] = &[
 /// A schedule with this step begins with the previous release. It is alone in the first round, because faults would only find the
 /// mistakes of that release.
 pub(crate) const UPGRADE: &str = "upgrade";
-
-/// Below level 6, a node is down when its daemon is away for a little more than this time.
-const RESTART_MAX: Duration = Duration::from_millis(1500);
 
 fn drain(turn: &Turn) -> Outcome {
     let name = &turn.host.name;
@@ -231,7 +226,11 @@ fn objects(turn: &Turn) -> Outcome {
 fn upgrade(turn: &Turn) -> Outcome {
     turn.world.expected.lock().was_upgraded = true;
     let (world, programs) = (turn.world, &turn.world.cluster.programs);
-    let (old, new) = (programs.previous(), programs.rswarm.as_path());
+    let missing = || Check::TheTestWorks.broken("programs", "the test", "the previous release is missing");
+    let (old, new) = (
+        programs.previous.as_deref().ok_or_else(missing)?,
+        programs.rswarm.as_path(),
+    );
     let way: &[_] = if turn.variant == "straight" {
         &[new]
     } else {
@@ -244,13 +243,9 @@ fn upgrade(turn: &Turn) -> Outcome {
                 host.name,
                 program.display()
             ));
-            let began = Instant::now();
             host.stop();
             install(host, program)?;
             world.start(host)?;
-            if began.elapsed() > RESTART_MAX {
-                world.patience.note_stall();
-            }
             world.insist(world.manager(), "rswarm node update --label-add upgraded=some h1")?;
         }
     }

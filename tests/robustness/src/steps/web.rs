@@ -4,6 +4,7 @@ use super::routes::{has_features, under_load};
 use crate::action::{Action, Harm, Turn};
 use crate::checks::rest;
 use crate::cluster::last_words;
+use crate::programs::{OLDEST, PREVIOUS};
 use crate::violation::{Check, Outcome};
 use crate::workloads::{IMAGE, Workload};
 use crate::world::{REPLICAS, VERSION, deployed};
@@ -17,7 +18,7 @@ const WEB: Action = Action {
 pub(crate) const STEPS: &[Action] = &[
     Action {
         name: "web-update",
-        variants: &["rswarm", "docker", "rswarm-previous", "rswarm-oldest"],
+        variants: &["rswarm", "docker", PREVIOUS, OLDEST],
         commands: &["service update"],
         run: update,
         ..WEB
