@@ -53,7 +53,7 @@ pub(crate) fn side_by_side<T: Sync>(items: &[T], jobs: usize, work: impl Fn(&T) 
     });
 }
 
-/// Lives, and the way to get the answers of the judge. Each method prints its results, and returns whether all lives have passed.
+/// Lives, and the way to get the answers of the judge. Each method prints its results, and returns whether the run has passed.
 pub struct Campaign<J: Judge> {
     /// The lives with their names.
     pub lives: Vec<(String, J::Life)>,
@@ -100,17 +100,18 @@ impl<J: Judge> Campaign<J> {
         format!("# {}\n{small}", difference.to_string().replace('\n', "\n#"))
     }
 
-    fn each(&self, passes: impl Fn(&str, &Record<J::Life>) -> io::Result<bool> + Sync) -> bool {
-        let passed = Mutex::new(0);
+    fn each(&self, check: impl Fn(&str, &Record<J::Life>) -> io::Result<LifeResult> + Sync) -> bool {
+        let results = Mutex::new(Vec::new());
         side_by_side(&self.lives, self.jobs, |(name, life)| {
-            match self.answers(name, life).and_then(|record| passes(name, &record)) {
-                Ok(has_passed) => *passed.lock() += usize::from(has_passed),
-                Err(error) => println!("{name}: error: {error}"),
+            let result = self.answers(name, life).and_then(|record| check(name, &record));
+            if let Err(error) = &result {
+                println!("{name}: error: {error}");
             }
+            results.lock().push(result.unwrap_or(LifeResult::Failed));
         });
-        let passed = passed.into_inner();
-        println!("{passed} of {} lives have passed", self.lives.len());
-        passed == self.lives.len()
+        let (line, has_passed) = sum_up(&results.into_inner());
+        println!("{line}");
+        has_passed
     }
 
     /// Asks the judge for each life that has no record.
@@ -122,7 +123,7 @@ impl<J: Judge> Campaign<J> {
                 String::new()
             };
             print!("{name}: recorded with {}\n{answers}", record.judge);
-            Ok(true)
+            Ok(LifeResult::Passed)
         })
     }
 
@@ -152,11 +153,11 @@ impl<J: Judge> Campaign<J> {
                         J::NAME,
                         record.life.steps()[index]
                     );
-                    return Ok(false);
+                    return Ok(LifeResult::Failed);
                 }
             }
             println!("{name}: agrees");
-            Ok(true)
+            Ok(LifeResult::Passed)
         })
     }
 
@@ -183,12 +184,16 @@ impl<J: Judge> Campaign<J> {
                 ""
             };
             let Some(difference) = verdict.difference else {
+                let (words, result) = match verdict.unjudged {
+                    Some(_) => ("has no verdict after", LifeResult::Unjudged),
+                    None => ("agrees in", LifeResult::Passed),
+                };
                 println!(
-                    "{transcript}{name}: agrees in {} of {} steps",
+                    "{transcript}{name}: {words} {} of {} steps",
                     verdict.agreed_steps,
                     record.answers.len()
                 );
-                return Ok(true);
+                return Ok(result);
             };
             println!("{transcript}{name}: {difference}");
             note(format!("differs by {}", difference.kind));
@@ -198,7 +203,7 @@ impl<J: Judge> Campaign<J> {
                 fs::write(&path, &small)?;
                 println!("{name}: shrunk to {}\n{small}", path.display());
             }
-            Ok(false)
+            Ok(LifeResult::Failed)
         });
         let steps: usize = self.lives.iter().map(|(_, life)| life.steps().len()).sum();
         println!("{} of {steps} steps have agreed", agreed_steps.into_inner());
@@ -209,5 +214,37 @@ impl<J: Judge> Campaign<J> {
             println!("ignored: {}", candidate.ignored.join(" "));
         }
         passed
+    }
+}
+
+/// How a life counts in the summary.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LifeResult {
+    Passed,
+    Failed,
+    /// A defect of the judge has ended the life.
+    Unjudged,
+}
+
+/// The counts as a line, and whether the run passes: some life has passed, and none has failed.
+fn sum_up(results: &[LifeResult]) -> (String, bool) {
+    let [passed, failed, unjudged] = [LifeResult::Passed, LifeResult::Failed, LifeResult::Unjudged]
+        .map(|kind| results.iter().filter(|result| **result == kind).count());
+    let line = format!("lives: {passed} passed, {failed} failed, {unjudged} without a verdict");
+    (line, passed > 0 && failed == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LifeResult::{Failed, Passed, Unjudged};
+    use super::sum_up;
+
+    #[test]
+    fn a_life_without_a_verdict_has_neither_passed_nor_failed() {
+        let (line, has_passed) = sum_up(&[Passed, Unjudged, Unjudged]);
+        assert_eq!(line, "lives: 1 passed, 0 failed, 2 without a verdict");
+        assert!(has_passed);
+        assert!(!sum_up(&[Unjudged]).1);
+        assert!(!sum_up(&[Passed, Failed]).1);
     }
 }

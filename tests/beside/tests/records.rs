@@ -1,6 +1,7 @@
 //! Replays the records in `tests/beside/records` with the rswarm of this build, or with the one that `RSWARM_PROGRAM` names.
 //! Traefik is fast, and needs no records.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -18,26 +19,10 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// So many websites take less than 20 s.
 const WEBSITES: u64 = 24;
 
-/// The rows of the list that each record of Kubernetes needs. So no excuse grows or falls out of use unnoticed.
-const HELM_EXCUSES: [(&str, &[&str]); 4] = [
-    ("10-", &["kept-volumes"]),
-    ("failed-hook-", &["no-rollback-past-hook"]),
-    ("new-data-", &["no-delete-hooks", "restart-for-data"]),
-    (
-        "renamed-claim-",
-        &["generated-passwords", "kept-volumes", "no-empty-start"],
-    ),
-];
+/// The rows of the list that each record needs, by the name of its file. So no excuse grows or falls out of use unnoticed.
+type PinnedExcuses = BTreeMap<String, Vec<String>>;
 
-/// Returns the rows that the record with this file name must need, if they are known.
-type Excuses = fn(&str) -> Option<&'static [&'static str]>;
-
-fn helm_excuses(name: &str) -> &'static [&'static str] {
-    let found = HELM_EXCUSES.iter().find(|(start, _)| name.starts_with(start));
-    found.map_or(&[], |(_, rows)| rows)
-}
-
-fn fault(verdict: &Verdict, excuses: Option<&[&str]>) -> Option<String> {
+fn fault(verdict: &Verdict, pinned: &[String]) -> Option<String> {
     if let Some(difference) = &verdict.difference {
         return Some(difference.to_string());
     }
@@ -45,44 +30,76 @@ fn fault(verdict: &Verdict, excuses: Option<&[&str]>) -> Option<String> {
         return Some(format!("ends without a verdict: {defect}"));
     }
     let needed = Vec::from_iter(verdict.excused.iter().copied());
-    excuses
-        .filter(|rows| *rows != needed)
-        .map(|rows| format!("needs the rows {needed:?}, instead of {rows:?}"))
+    (needed != pinned).then(|| {
+        format!("needs the rows {needed:?}, instead of {pinned:?}; if that is right, run with UPDATE=1")
+    })
+}
+
+fn only_the_pinned_rows_pass() -> Result<(), Failed> {
+    let verdict = Verdict {
+        excused: ["pulls"].into(),
+        ..Verdict::default()
+    };
+    assert!(fault(&verdict, &["pulls".into()]).is_none());
+    assert!(fault(&verdict, &[]).is_some());
+    assert!(fault(&verdict, &["pulls".into(), "waiting".into()]).is_some());
+    Ok(())
 }
 
 /// The lives of a folder mostly wait, so they run side by side in one test.
-fn all_agree<J: Judge>(candidate: &Candidate, folder: &str, excuses: Excuses) -> Result<(), Failed> {
+fn all_agree<J: Judge>(candidate: &Candidate, folder: &str) -> Result<(), Failed> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("records").join(folder);
+    let (pin_file, updates) = (
+        folder.with_extension("excuses.yaml"),
+        std::env::var_os("UPDATE").is_some(),
+    );
+    let mut pins: PinnedExcuses = if updates {
+        PinnedExcuses::new()
+    } else {
+        let text = fs::read_to_string(&pin_file)
+            .map_err(|error| format!("read {}: {error}; UPDATE=1 writes it", pin_file.display()))?;
+        serde_yaml::from_str(&text)?
+    };
     let files = fs::read_dir(folder)?
         .map(|entry| Ok(entry?.path()))
         .collect::<io::Result<Vec<_>>>()?;
     if files.is_empty() {
         return Err("the folder has no records".into());
     }
-    let failure = |file: &PathBuf| match Record::read(file).and_then(|record| J::replay(candidate, &record)) {
-        Ok(verdict) => Some(format!(
-            "{}: {}\n{}",
-            file.display(),
-            fault(&verdict, excuses(&file.file_name()?.to_string_lossy()))?,
-            verdict.transcript
-        )),
-        Err(error) => Some(format!("{}: {error}\n", file.display())),
-    };
-    let failures: String = thread::scope(|scope| {
+    let verdicts: Vec<io::Result<Verdict>> = thread::scope(|scope| {
         let replays: Vec<_> = files
             .iter()
-            .map(|file| scope.spawn(move || failure(file)))
+            .map(|file| {
+                scope.spawn(move || Record::read(file).and_then(|record| J::replay(candidate, &record)))
+            })
             .collect();
         replays
             .into_iter()
-            .filter_map(|replay| replay.join().expect("a replay returns its errors"))
+            .map(|replay| replay.join().expect("a replay returns its errors"))
             .collect()
     });
-    if failures.is_empty() {
-        Ok(())
-    } else {
-        Err(failures.into())
+    let mut failures = Vec::new();
+    for (file, verdict) in files.iter().zip(verdicts) {
+        let name = file.file_stem().unwrap_or_default().display().to_string();
+        let pinned = pins.entry(name).or_default();
+        let failure = match verdict {
+            Ok(verdict) => {
+                if updates {
+                    pinned.extend(verdict.excused.iter().copied().map(str::to_owned));
+                }
+                fault(&verdict, pinned).map(|fault| format!("{fault}\n{}", verdict.transcript))
+            }
+            Err(error) => Some(error.to_string()),
+        };
+        failures.extend(failure.map(|failure| format!("{}: {failure}", file.display())));
     }
+    if !failures.is_empty() {
+        return Err(failures.join("\n").into());
+    }
+    if updates {
+        fs::write(pin_file, serde_yaml::to_string(&pins)?)?;
+    }
+    Ok(())
 }
 
 fn websites_agree(rswarm: &Path) -> Result<(), Failed> {
@@ -114,24 +131,28 @@ fn main() -> ExitCode {
             Trial::test(name, move || check(&candidate, folder)).with_ignored_flag(!can_run)
         };
     let trials = [
+        Trial::test(
+            "a record needs exactly its pinned rows",
+            only_the_pinned_rows_pass,
+        ),
         trial(
             "lives on one host agree with Compose",
             1,
             "one-host",
-            |candidate, folder| all_agree::<Compose>(candidate, folder, |_| None),
+            all_agree::<Compose>,
         ),
         trial(
             "lives on three hosts agree with Compose",
             3,
             "three-hosts",
-            |candidate, folder| all_agree::<Compose>(candidate, folder, |_| None),
+            all_agree::<Compose>,
         ),
         // Without helm, `tests/run` skips this test by its name.
         trial(
             "recorded lives of manifests or a chart of helm agree with Kubernetes",
             1,
             "helm",
-            |candidate, folder| all_agree::<Kubernetes>(candidate, folder, |name| Some(helm_excuses(name))),
+            all_agree::<Kubernetes>,
         ),
         // Without traefik, `tests/run` skips this test by its name.
         trial(

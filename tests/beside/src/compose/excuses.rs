@@ -23,6 +23,9 @@ const SECRET_VALUES: &str = "secret-values";
 const COPIED_FILES: &str = "copied-files";
 const ANONYMOUS_VOLUMES: &str = "anonymous-volumes";
 
+/// The aspect that names the image of a container, and its build.
+const IMAGE: &str = "variable IMAGE";
+
 /// The names in the first column of the page.
 fn rows() -> impl Iterator<Item = &'static str> {
     PAGE.lines()
@@ -361,43 +364,68 @@ impl History<'_> {
             && mismatch.expected.iter().all(|fate| fate == NEW)
     }
 
-    /// Finds the row for a deploy that has warned, and has kept an image which Compose had pulled for another service. Its later
-    /// answers do not apply.
-    pub(super) fn excuse_kept_image(
+    /// Finds the row for one mismatch of which a successful command has warned. The later answers of Compose do not apply then.
+    pub(super) fn excuse_warned(
         &self,
         message: &str,
-        mismatches: &[Mismatch],
+        mismatch: &Mismatch,
         found: &Observation,
     ) -> Option<&'static str> {
-        const IMAGE: &str = "variable IMAGE";
-        let is_kept = |mismatch: &Mismatch| {
-            let mut shown = self
-                .seen
-                .iter()
-                .chain([found])
-                .flat_map(|seen| seen.0.values())
-                .filter_map(|aspects| aspects.get(IMAGE));
-            mismatch.aspect == IMAGE
-                && has_all_values(mismatch)
-                && shown.any(|images| images.first() == mismatch.expected.first())
+        let (row, holds) = if deploys(self.step()) {
+            (
+                PULLS,
+                message.contains("--pull always") && self.follows_from_a_kept_image(mismatch, found),
+            )
+        } else {
+            (
+                COPIED_FILES,
+                message.contains("`rswarm up`") && self.is_a_foreign_copy(mismatch),
+            )
         };
-        let mut verbs = self.steps().iter().rev().map(|step| step.line().verb);
-        let holds = verbs.find(|verb| matches!(*verb, "pull" | "new-image")) == Some("new-image")
-            && !self.step().line().flags.contains(&"--pull")
-            && message.contains("--pull always")
-            && mismatches.iter().any(is_kept);
-        (holds && is_listed(PULLS)).then_some(PULLS)
+        (holds && has_all_values(mismatch) && is_listed(row)).then_some(row)
     }
 
-    /// Finds the row for a start on another host than that of a deploy, which has warned and kept a copy.
-    pub(super) fn excuse_foreign_copy(&self, message: &str, mismatches: &[Mismatch]) -> Option<&'static str> {
-        let holds = matches!(self.step().line().verb, "start" | "restart")
+    /// Whether a service lacks an image that was pulled only for another service.
+    fn keeps_its_image(&self, subject: &str, found: &Observation) -> bool {
+        let (pulled, own) = (
+            self.expected().values(subject, IMAGE),
+            found.values(subject, IMAGE),
+        );
+        let mut shown = (self.seen.iter().chain([found]))
+            .flat_map(|seen| seen.0.values())
+            .filter_map(|aspects| aspects.get(IMAGE));
+        let mut verbs = self.steps().iter().rev().map(|step| step.line().verb);
+        verbs.find(|verb| matches!(*verb, "pull" | "new-image")) == Some("new-image")
+            && !self.step().line().flags.contains(&"--pull")
+            && own != pulled
+            && own.len() == pulled.len()
+            && shown.any(|images| images.first() == pulled.first())
+    }
+
+    /// Whether a mismatch is a kept image, or a container or tmpfs that Compose has renewed for the new image.
+    fn follows_from_a_kept_image(&self, mismatch: &Mismatch, found: &Observation) -> bool {
+        let subject = mismatch.subject.as_str();
+        let all_are =
+            |seen: &Observation, fate: &str| seen.values(subject, FATE).iter().all(|own| own == fate);
+        let is_not_replaced = self.keeps_its_image(subject, found) && all_are(self.expected(), NEW);
+        let is_not_restarted = all_are(self.expected(), RESTARTED)
+            && all_are(found, KEPT)
+            && (found.0.keys())
+                .any(|other| self.restarts_with(subject, other) && self.keeps_its_image(other, found));
+        let is_spared = is_not_replaced || is_not_restarted;
+        match mismatch.aspect.as_str() {
+            IMAGE => self.keeps_its_image(subject, found),
+            FATE => is_spared,
+            "data tmp" => is_spared && found.values(subject, FATE).iter().any(|fate| fate == KEPT),
+            _ => false,
+        }
+    }
+
+    /// Whether a mismatch is a copy that a start has kept, on another host than that of a deploy.
+    fn is_a_foreign_copy(&self, mismatch: &Mismatch) -> bool {
+        matches!(self.step().line().verb, "start" | "restart")
             && self.has_other_origin
-            && message.contains("`rswarm up`")
-            && mismatches
-                .iter()
-                .any(|mismatch| is_copied(&mismatch.aspect) && has_all_values(mismatch));
-        (holds && is_listed(COPIED_FILES)).then_some(COPIED_FILES)
+            && is_copied(&mismatch.aspect)
     }
 
     /// Whether Compose has failed to write or renew a secret or config that comes from no file.
@@ -505,21 +533,25 @@ impl History<'_> {
         start.is_some() && expected == mismatch.found
     }
 
+    /// Whether a service asks to restart with a dependency.
+    fn restarts_with(&self, subject: &str, dependency: &str) -> bool {
+        let files = self.record.life.files_after(self.seen.len());
+        (files.values().flat_map(services))
+            .filter(|(key, _)| first_key(key) == subject)
+            .filter_map(|(_, service)| service["depends_on"].as_object())
+            .flatten()
+            .any(|(key, rule)| first_key(key) == dependency && rule["restart"] == true)
+    }
+
     /// Whether a service has restarted, as it asks to, with a dependency that was replaced for a copy.
     fn is_restarted_for_a_copy(&self, mismatch: &Mismatch, found: &Observation) -> bool {
-        let files = self.record.life.files_after(self.seen.len());
-        let restarts_with = |dependency: &str| {
-            (files.values().flat_map(services))
-                .filter(|(key, _)| first_key(key) == mismatch.subject)
-                .filter_map(|(_, service)| service["depends_on"].as_object())
-                .flatten()
-                .any(|(key, rule)| first_key(key) == dependency && rule["restart"] == true)
-        };
         has_all_values(mismatch)
             && mismatch.expected.iter().all(|fate| fate == KEPT)
             && mismatch.found.iter().all(|fate| fate == RESTARTED)
-            && (self.expected().mismatches(found).iter())
-                .any(|other| restarts_with(&other.subject) && self.is_replaced_for_a_copy(other, found))
+            && (self.expected().mismatches(found).iter()).any(|other| {
+                self.restarts_with(&mismatch.subject, &other.subject)
+                    && self.is_replaced_for_a_copy(other, found)
+            })
     }
 
     fn renews_volumes_of(&self, subject: &str) -> bool {
@@ -749,20 +781,45 @@ mod tests {
     }
 
     #[test]
-    fn a_warning_excuses_an_old_value_but_no_missing_one() {
-        let new = "{db: {file /in/ro-file: [new], variable IMAGE: [new]}}";
+    fn a_warning_excuses_only_its_own_mismatches_and_no_missing_value() {
+        const FILE: &str = "file /in/ro-file";
+        let new = "{db: {fate: [new], file /in/ro-file: [b], variable IMAGE: [b], data store: [row]}, web: {fate: [new]}}";
         let before: Observation = serde_yaml::from_str(new).unwrap();
-        let history = History {
-            record: &record("compose: new-image", "restart", new),
-            seen: &[before.clone(), before],
-            has_other_origin: true,
-        };
-        for (found, is_excused) in [(new.replace("new", "old"), true), ("{db: {}}".into(), false)] {
-            let seen = serde_yaml::from_str(&found).unwrap();
-            let mismatches = history.expected().mismatches(&seen);
-            let copy = history.excuse_foreign_copy("`rswarm up`", &mismatches);
-            let image = history.excuse_kept_image("--pull always", &mismatches, &seen);
-            assert_eq!([copy.is_some(), image.is_some()], [is_excused; 2], "{found}");
+        let (image, copy) = (("db", IMAGE, Some("a")), ("db", FILE, Some("a")));
+        let (kept, lost) = (("db", FATE, Some(KEPT)), ("db", "data store", Some("")));
+        for (command, changes, unexcused) in [
+            ("up -d", vec![image, kept], ""),
+            ("up -d", vec![kept], FATE),
+            ("up -d", vec![image, lost], "data store"),
+            ("up -d", vec![image, copy], FILE),
+            ("up -d", vec![image, ("web", FATE, Some(KEPT))], FATE),
+            ("up -d", vec![("db", IMAGE, None)], IMAGE),
+            ("restart", vec![copy], ""),
+            ("restart", vec![copy, lost], "data store"),
+            ("restart", vec![copy, image], IMAGE),
+            ("restart", vec![("db", FILE, None)], FILE),
+        ] {
+            let history = History {
+                record: &record("compose: new-image", command, new),
+                seen: &[before.clone(), before.clone()],
+                has_other_origin: true,
+            };
+            let mut found = before.clone();
+            for &(subject, aspect, value) in &changes {
+                let aspects = found.0.get_mut(subject).unwrap();
+                aspects.insert(aspect.to_owned(), Vec::from_iter(value.map(str::to_owned)));
+            }
+            let left = |message: &str| {
+                let mut mismatches = before.mismatches(&found);
+                mismatches.retain(|mismatch| history.excuse_warned(message, mismatch, &found).is_none());
+                Vec::from_iter(mismatches.into_iter().map(|mismatch| mismatch.aspect))
+            };
+            assert_eq!(
+                left("--pull always, `rswarm up`").concat(),
+                unexcused,
+                "{command}: {changes:?}"
+            );
+            assert_eq!(left("").len(), changes.len(), "{command}: {changes:?}");
         }
     }
 

@@ -23,6 +23,8 @@ struct Replay<'a> {
     seen: Vec<Observation>,
     /// The managers that have deployed.
     origins: BTreeSet<usize>,
+    /// Whether another manager than that of the last command has deployed.
+    has_other_origin: bool,
     verdict: Verdict,
 }
 
@@ -41,6 +43,7 @@ pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdi
         player,
         seen: Vec::new(),
         origins: BTreeSet::new(),
+        has_other_origin: false,
         verdict: Verdict::default(),
     };
     for (index, step) in record.life.steps.iter().enumerate() {
@@ -52,11 +55,15 @@ pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdi
             replay.verdict.ends_early = true;
             break;
         };
-        let ending =
-            output.and_then(|output| other_ending(&output, record.answers[index].failure.as_deref()));
-        replay.verdict.difference =
-            candidate.difference(index, step, step.line().verb, ending, || replay.settle(step));
-        if replay.verdict.difference.is_some() {
+        let output = output.as_ref();
+        let warnings = output
+            .filter(|output| output.ok())
+            .map_or("", |output| output.err.as_str());
+        let ending = output.and_then(|output| other_ending(output, record.answers[index].failure.as_deref()));
+        replay.verdict.difference = candidate.difference(index, step, step.line().verb, ending, || {
+            replay.settle(step, warnings)
+        });
+        if replay.verdict.difference.is_some() || replay.verdict.ends_early {
             break;
         }
         replay.player.watch.end_step();
@@ -107,10 +114,11 @@ impl Replay<'_> {
                 .transcript
                 .extend(output.all().lines().map(|line| format!("    > {line}\n")));
             let origin = *manager % usize::from(self.candidate.hosts);
+            self.has_other_origin = self.origins.iter().any(|other| *other != origin);
             let history = History {
                 record: self.record,
                 seen: &self.seen,
-                has_other_origin: self.origins.iter().any(|other| *other != origin),
+                has_other_origin: self.has_other_origin,
             };
             // A program may need a moment after its start, and a command that has warned may be excused by what it sees.
             if output.err.contains("WARNING") {
@@ -119,10 +127,7 @@ impl Replay<'_> {
             let found = self.player.observe();
             let mismatches = history.unexcused(&found);
             let last_excuse = match output.code {
-                Some(0) if deploys => history.excuse_kept_image(&output.err, &mismatches, &found),
-                Some(0) => history
-                    .excuse_leftovers(&mismatches)
-                    .or_else(|| history.excuse_foreign_copy(&output.err, &mismatches)),
+                Some(0) => history.excuse_leftovers(&mismatches),
                 Some(1) => history.excuse_failure(&output.err, &found),
                 _ => None,
             };
@@ -153,12 +158,12 @@ impl Replay<'_> {
     }
 
     /// Waits until the containers agree with the record for a while. Returns the mismatches that outlast the patience.
-    fn settle(&mut self, step: &Step) -> Vec<Mismatch> {
+    fn settle(&mut self, step: &Step, warnings: &str) -> Vec<Mismatch> {
         let index = self.seen.len();
         let history = History {
             record: self.record,
             seen: &self.seen,
-            has_other_origin: false,
+            has_other_origin: self.has_other_origin,
         };
         let is_last = index + 1 == self.record.answers.len();
         let hold = if is_last || matches!(step, Step::Crash { .. }) {
@@ -170,14 +175,19 @@ impl Replay<'_> {
         loop {
             let found = self.player.observe();
             let mut mismatches = self.record.answers[index].seen.mismatches(&found);
-            let mut excused = Vec::new();
+            let (mut excused, mut ends_early) = (Vec::new(), false);
             mismatches.retain(|mismatch| {
-                let row = history.excuse(mismatch, &found);
+                let mut row = history.excuse(mismatch, &found);
+                if row.is_none() {
+                    row = history.excuse_warned(warnings, mismatch, &found);
+                    ends_early |= row.is_some();
+                }
                 excused.extend(row);
                 row.is_none() && !self.candidate.ignores(step.line().verb, &mismatch.kind())
             });
             if wait.is_over(&mismatches, &self.player.watch) {
                 self.verdict.excused.extend(excused);
+                self.verdict.ends_early = ends_early && mismatches.is_empty();
                 self.verdict.transcript += &found.to_string();
                 self.seen.push(found);
                 return mismatches;
