@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn only_the_first_page_has_headings() {
-        for line in ["rswarm", "rswarm -h", "rswarm --help", "rswarm help"] {
+        for line in ["rswarm", "rswarm --help", "rswarm help"] {
             let text = page(line);
             assert!(text.contains("\n\nCommon Commands:\n  up "), "{line}: {text}");
             assert!(text.contains("--socket"), "{line}: {text}");

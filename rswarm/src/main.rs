@@ -10,6 +10,7 @@ mod oci;
 mod promises;
 #[cfg(all(test, feature = "node"))]
 mod reference;
+mod short_help;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -76,6 +77,10 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(e) => {
             // Help and version come this way as well.
+            if let Some(page) = short_help::asked_for::<Cli>(&e, &words) {
+                cli::print_line(page);
+                return ExitCode::SUCCESS;
+            }
             let e = help::with_headings::<Cli>(e, words);
             let _ = e.print();
             return ExitCode::from(if e.use_stderr() { USAGE } else { 0 });
@@ -183,9 +188,45 @@ mod tests {
                 problem("shows an empty default");
             }
         }
-        for below in command.get_subcommands() {
+        for below in command
+            .get_subcommands()
+            .filter(|below| below.get_name() != "help")
+        {
             check(below, &path, problems);
         }
+    }
+
+    #[test]
+    fn a_command_has_its_description_at_the_start_and_its_arguments_only_when_used() {
+        fn compare(early: &Command, built: &Command) {
+            let name = early.get_name();
+            assert_eq!(
+                early.get_about(),
+                built.get_about(),
+                "{name}: a struct of its arguments has a doc comment"
+            );
+            // Their arguments are public types, which need doc comments, or belong to the program itself.
+            let is_eager = [
+                "rswarm",
+                "daemon",
+                "doctor",
+                "oci",
+                "demo",
+                "testapp",
+                "manual-pages",
+            ]
+            .contains(&name);
+            assert!(
+                is_eager || early.get_arguments().next().is_none(),
+                "{name}: its enum lacks `defer = true`"
+            );
+            for (early, built) in early.get_subcommands().zip(built.get_subcommands()) {
+                compare(early, built);
+            }
+        }
+        let mut built = crate::Cli::command();
+        built.build();
+        compare(&crate::Cli::command(), &built);
     }
 
     /// A test of the rules compares their commands with this page.
@@ -205,8 +246,9 @@ mod tests {
 
     #[test]
     fn every_command_and_argument_has_a_help_text() {
-        let mut problems = Vec::new();
-        check(&crate::Cli::command(), "", &mut problems);
+        let (mut program, mut problems) = (crate::Cli::command(), Vec::new());
+        program.build();
+        check(&program, "", &mut problems);
         assert!(problems.is_empty(), "{}", problems.join("\n"));
     }
 }

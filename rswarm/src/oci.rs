@@ -53,6 +53,7 @@ pub(crate) struct OciArgs {
 }
 
 #[derive(Subcommand)]
+#[command(defer = true)]
 enum OciCommand {
     /// Create a container, which then waits for `start`
     Create(NewArgs),
@@ -106,6 +107,7 @@ enum OciCommand {
         #[arg(long, short)]
         quiet: bool,
     },
+    /// Run another program in a container
     Exec(Box<ExecArgs>),
     /// List the processes of a container
     Ps {
@@ -128,6 +130,7 @@ enum OciCommand {
         /// ID of the container
         id: String,
     },
+    /// Change limits of a container. Options that are not given leave their limits alone
     Update(Box<UpdateArgs>),
     /// Print the resource usage of a container as JSON
     Events {
@@ -174,7 +177,6 @@ struct NewArgs {
     id: String,
 }
 
-/// Run another program in a container
 #[derive(Args)]
 struct ExecArgs {
     /// File with the process in the format of config.json; it replaces the other options about the process

@@ -21,6 +21,21 @@ fn help_names_the_commands_and_the_exit_codes() {
 }
 
 #[test]
+fn the_short_help_has_the_common_options_and_the_long_help_all() {
+    for (flag, is_short) in [("-h", true), ("--help", false)] {
+        let out = rswarm(&["stack", "deploy", flag]);
+        let text = String::from_utf8_lossy(&out.stdout);
+        assert!(out.status.success() && text.contains("--prune"), "{text}");
+        assert_eq!(
+            text.contains("\nExample: rswarm stack deploy "),
+            is_short,
+            "{text}"
+        );
+        assert_ne!(text.contains("--set-json"), is_short, "{text}");
+    }
+}
+
+#[test]
 fn without_a_daemon_a_command_says_what_to_do() {
     let out = rswarm(&["--socket", "/nonexistent/rswarm.sock", "service", "ls"]);
     let text = String::from_utf8_lossy(&out.stderr);

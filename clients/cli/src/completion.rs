@@ -23,9 +23,6 @@ const VARIABLE: &str = "RSWARM_COMPLETE";
 /// Time limit for the response of the daemon, so that the Tab key never blocks for long.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Print the shell script that completes commands, options and names
-///
-/// For bash: `rswarm completion bash > /etc/bash_completion.d/rswarm`
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Shell that will use the script
@@ -86,20 +83,17 @@ impl Named {
 
 /// Adds the completion of names to a command and its subcommands.
 fn with_names(mut command: Command) -> Command {
-    let known: Vec<_> = (command.get_arguments())
-        .filter_map(|arg| Some((arg.get_id().clone(), Named::by(arg)?)))
-        .collect();
-    for (id, named) in known {
-        let completer = ArgValueCompleter::new(move |begin: &OsStr| candidates(named, begin));
-        command = command.mut_arg(id, |arg| arg.add(completer));
+    fn add(command: Command) -> Command {
+        let command = command.mut_args(|arg| match Named::by(&arg) {
+            Some(named) => arg.add(ArgValueCompleter::new(move |begin: &OsStr| {
+                candidates(named, begin)
+            })),
+            None => arg,
+        });
+        command.mut_subcommands(add)
     }
-    let subcommands: Vec<String> = command
-        .get_subcommands()
-        .map(|c| c.get_name().to_owned())
-        .collect();
-    subcommands
-        .into_iter()
-        .fold(command, |command, name| command.mut_subcommand(name, with_names))
+    command.build();
+    add(command)
 }
 
 /// Returns the names with this prefix; none if the daemon does not respond in time.

@@ -76,7 +76,7 @@ pub(crate) fn confirm(what: &str) -> Result<bool, Fail> {
     Ok(read.is_ok() && matches!(answer.trim().to_lowercase().as_str(), "y" | "yes"))
 }
 
-/// Options of all commands that print a list.
+// Options of all commands that print a list.
 #[derive(clap::Args, Clone, Default)]
 pub(crate) struct ListArgs {
     /// Show only entries that match a condition, such as label=NAME (repeatable)
@@ -250,7 +250,7 @@ fn shorten_ids(rows: &mut [Vec<String>]) {
     }
 }
 
-/// Options of the `inspect` commands.
+// Options of the `inspect` commands.
 #[derive(clap::Args, Clone, Default)]
 pub(crate) struct InspectArgs {
     /// Format output: json, yaml, or a Go template

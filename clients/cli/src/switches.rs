@@ -18,7 +18,7 @@ pub fn parse<C: Parser>(words: impl IntoIterator<Item = OsString>) -> Result<C, 
                 ErrorKind::TooManyValues | ErrorKind::UnknownArgument | ErrorKind::InvalidValue
             ) =>
         {
-            let mut command = with_values(C::command());
+            let mut command = with_values(C::command(), &words);
             let mut matches = command.try_get_matches_from_mut(&words)?;
             C::from_arg_matches_mut(&mut matches).map_err(|e| e.format(&mut command))
         }
@@ -26,8 +26,10 @@ pub fn parse<C: Parser>(words: impl IntoIterator<Item = OsString>) -> Result<C, 
     }
 }
 
-/// Returns the command with an optional value for each boolean flag.
-fn with_values(command: Command) -> Command {
+/// Returns the command with an optional value for each boolean flag, also in the subcommands that `words` may name.
+fn with_values(mut command: Command, words: &[OsString]) -> Command {
+    // This builds the deferred arguments of one command. `build` would do so for all commands.
+    let _ = command.render_usage();
     let command = command.mut_args(|arg| match arg.get_action() {
         ArgAction::SetTrue => arg
             .action(ArgAction::Set)
@@ -42,7 +44,15 @@ fn with_values(command: Command) -> Command {
         }
         _ => arg,
     });
-    command.mut_subcommands(with_values)
+    command.mut_subcommands(|below| {
+        let is_given = |name: &str| words.iter().any(|word| word == name);
+        let is_named = is_given(below.get_name()) || below.get_all_aliases().any(is_given);
+        if is_named {
+            with_values(below, words)
+        } else {
+            below
+        }
+    })
 }
 
 #[cfg(test)]
@@ -50,6 +60,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
+    #[command(defer = true)]
     enum Line {
         Make {
             #[arg(long, short)]
@@ -97,8 +108,21 @@ mod tests {
     }
 
     #[test]
-    fn all_commands_accept_values_for_flags() {
-        let all = <crate::Command as clap::Subcommand>::augment_subcommands(Command::new("rswarm"));
-        with_values(all).debug_assert();
+    fn nested_commands_and_aliases_accept_values_for_flags() {
+        #[derive(Parser)]
+        struct Program {
+            #[command(subcommand)]
+            _command: crate::Command,
+        }
+        for line in [
+            "rswarm run --rm=true nginx",
+            "rswarm stack up --detach=false -c stack.yaml shop",
+            "rswarm compose --dry-run=false up --build=true",
+            "rswarm compose stop --dry-run=true",
+        ] {
+            if let Err(error) = parse::<Program>(line.split(' ').map(OsString::from)) {
+                panic!("{line}: {error}");
+            }
+        }
     }
 }

@@ -7,7 +7,6 @@ use clap::Args;
 use runtime::oci::Store;
 use serde_json::{Value, json};
 
-/// Change limits of a container. Options that are not given leave their limits alone
 #[derive(Args)]
 pub(super) struct UpdateArgs {
     /// File with the limits in the format of linux.resources in config.json; `-` is standard input

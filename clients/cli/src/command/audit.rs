@@ -20,7 +20,6 @@ const COLUMNS: [(&str, &str); 7] = [
     ("CHANGES", "Summary"),
 ];
 
-/// Show who changed what, who entered tasks, and who was refused
 #[derive(clap::Args)]
 #[command(
     after_help = "Each object of a request is one row, the oldest first. You see the stacks in which you have the role operate. \

@@ -23,6 +23,7 @@ const INPUT_MAX: u64 = 4096;
 
 /// Log in to a cluster from another machine
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Log in with a browser, a token or an invitation, and let all commands use that cluster
     Login(LoginArgs),
@@ -38,7 +39,7 @@ pub(crate) enum Command {
     DockerContext(docker_context::Args),
 }
 
-/// Options of `auth login`.
+// Options of `auth login`.
 #[derive(clap::Args)]
 pub(crate) struct LoginArgs {
     /// Address of the cluster, such as https://prod.example.com:2378, or the link of an invitation [default: that of the current context]

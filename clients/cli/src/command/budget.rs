@@ -6,7 +6,7 @@ use proto::types::Kind;
 
 use crate::client::{Client, Fail};
 
-/// The option of the commands that begin or continue a rollout.
+// The option of the commands that begin or continue a rollout.
 #[derive(clap::Args, Debug, Default, Clone, Copy)]
 pub(crate) struct BudgetFlag {
     /// Stop ready tasks in this rollout although other tasks of the service are missing, which can cost a quorum

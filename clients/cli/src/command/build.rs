@@ -28,7 +28,6 @@ use limits::StepLimits;
 use output::{Output, Target};
 use ssh::SshAgents;
 
-/// Build an image from a Dockerfile
 #[derive(clap::Args)]
 #[command(
     next_display_order = None,
@@ -137,7 +136,9 @@ pub(crate) struct BuildArgs {
 
 /// Manage the build cache
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum BuilderCommand {
+    /// Build an image from a Dockerfile
     Build(Box<BuildArgs>),
     /// Remove the build cache, with the content of cache mounts
     Prune {

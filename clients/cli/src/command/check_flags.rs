@@ -8,7 +8,7 @@ use model::units::parse_duration;
 
 use super::given::set;
 
-/// Options for health checks, readiness checks and hooks.
+// Options for health checks, readiness checks and hooks.
 #[derive(clap::Args, Default)]
 pub(crate) struct CheckArgs {
     /// Check health by running this shell command in the container: exit code 0 means healthy

@@ -32,7 +32,6 @@ use crate::command::up::{self, ProjectArgs, UpOptions};
 use crate::command::up_flags::{UpFlags, parse_scale};
 use crate::render::{self, ListArgs};
 
-/// Manage the Compose project of this folder on the cluster, with the commands of Docker Compose
 #[derive(clap::Args)]
 pub(crate) struct ComposeArgs {
     #[command(flatten)]
@@ -53,6 +52,7 @@ pub(crate) struct ComposeArgs {
     command: ComposeCommand,
 }
 
+// Not deferred: clap would add the global --dry-run before it sees that `up` and `down` have their own.
 #[derive(clap::Subcommand)]
 enum ComposeCommand {
     /// Create and start the services, as `rswarm up` does

@@ -9,7 +9,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::client::{Client, Fail};
 use crate::render;
 
-/// Show the cluster in a browser
 #[derive(clap::Args)]
 #[command(
     after_help = "The command prints a link, and serves the console until Ctrl-C. It listens on the loopback addresses only. Everyone on this machine who has the link acts with your rights. With -H ssh://HOST, the other host opens no port."

@@ -27,29 +27,52 @@ use crate::command::{cp, exec, logs, prune, stats, top};
 
 /// The commands that exist with and without `container`.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum ShortCommand {
+    /// Create and run a container, show its output and exit with its exit code
     Run(Box<run::RunArgs>),
+    /// Create a container without starting it
     Create(Box<create::CreateArgs>),
+    /// Start one or more containers that do not run
     Start(start::StartArgs),
+    /// Stop one or more running containers
     Stop(change::StopArgs),
+    /// Stop one or more containers and start them again
     Restart(change::RestartArgs),
+    /// Send a signal to the main process of one or more containers
     Kill(change::KillArgs),
+    /// Pause all processes of one or more containers
     Pause(change::PauseArgs),
+    /// Let the processes of one or more paused containers go on
     Unpause(change::UnpauseArgs),
+    /// Remove one or more containers
     #[command(alias = "remove")]
     Rm(change::RemoveArgs),
+    /// Rename a container
     Rename(change::RenameArgs),
+    /// Change the limits or the restart policy of one or more containers
     Update(Box<update::UpdateArgs>),
+    /// Wait until one or more containers stop, then print their exit codes
     Wait(wait::WaitArgs),
+    /// Connect this terminal to the main process of a running container, and exit with its exit code
     Attach(start::AttachArgs),
+    /// Execute a command in a running container
     Exec(exec::ExecArgs),
+    /// Fetch the logs of a container
     Logs(logs::LogsArgs),
+    /// Copy files or folders between a container on any node and this host
     Cp(cp::Args),
+    /// Show the files that a container added (A), changed (C) or deleted (D), compared with its image
     Diff(files::DiffArgs),
+    /// Create an image from the files of a container
     Commit(files::CommitArgs),
+    /// Write the files of a container to a tar archive
     Export(files::ExportArgs),
+    /// List the published ports of a container
     Port(ports::PortArgs),
+    /// Display a live stream of the resource usage of containers
     Stats(stats::Args),
+    /// Display the running processes of a container
     Top(top::Args),
 }
 
@@ -84,12 +107,16 @@ impl ShortCommand {
 
 /// Manage single containers
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     #[command(flatten)]
     Short(ShortCommand),
+    /// List the containers of this node
     #[command(alias = "list", alias = "ps")]
     Ls(PsArgs),
+    /// Display detailed information on one or more containers
     Inspect(inspect::InspectContainerArgs),
+    /// Remove all containers of this node that do not run
     Prune(prune::ContainerArgs),
 }
 

@@ -12,7 +12,7 @@ use crate::caller::Caller;
 use crate::client::Fail;
 use crate::command::given::set;
 
-/// Shares of the node, which `update` can change while the container runs.
+// Shares of the node, which `update` can change while the container runs.
 #[derive(clap::Args, Default)]
 pub(crate) struct ShareFlags {
     /// Set the share of the CPU time when the CPUs are busy, relative to other containers [default: 1024]
@@ -42,7 +42,7 @@ impl ShareFlags {
     }
 }
 
-/// Options that a container keeps from its creation.
+// Options that a container keeps from its creation.
 #[derive(clap::Args, Default)]
 pub(super) struct OptionFlags {
     /// Give the container all capabilities and devices, and do not filter its system calls

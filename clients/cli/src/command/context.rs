@@ -9,6 +9,7 @@ use crate::render::{self, ListArgs};
 
 /// Manage contexts: names for daemons of other hosts, which commands use instead of the daemon of this host
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Create a context
     Create {

@@ -17,7 +17,6 @@ const MESSAGE_BYTES: usize = 128 << 10;
 /// Capacity of the queue of messages.
 const QUEUE: usize = 4;
 
-/// Copy files or folders between a container on any node and this host
 #[derive(clap::Args, Clone)]
 #[command(
     override_usage = "rswarm cp [OPTIONS] CONTAINER:SRC DST|-\n       rswarm cp [OPTIONS] SRC|- CONTAINER:DST",

@@ -13,7 +13,6 @@ use crate::locate::node_id;
 use crate::render;
 use crate::template::Template;
 
-/// Show events of this node, and of the cluster, as they happen
 #[derive(clap::Args)]
 #[command(
     after_help = format!("Keys of --filter: {}", select::events::KEYS)

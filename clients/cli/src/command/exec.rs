@@ -8,7 +8,6 @@ use crate::client::{Client, Fail};
 use crate::locate::{self, ContainerChoice, Located};
 use crate::process_streams::{Connection, End, View};
 
-/// Execute a command in a running container
 #[derive(clap::Args)]
 #[command(
     after_help = "On a manager, the container can be on any node. Unlike with Docker, the command is killed when the connection to it is lost, unless \
@@ -30,7 +29,6 @@ pub(crate) struct ExecArgs {
     command: Vec<String>,
 }
 
-/// Execute a command in a running task of a service, on any node
 #[derive(clap::Args)]
 pub(crate) struct ServiceExecArgs {
     #[command(flatten)]

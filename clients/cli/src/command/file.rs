@@ -52,6 +52,7 @@ impl From<ConfigContent> for SecretContent {
 macro_rules! commands {
     ($name:ident, $content:ty, $kind:expr, $noun:literal, $value:literal, $inspect:literal) => {
         #[derive(clap::Subcommand)]
+        #[command(defer = true)]
         #[command(about = concat!("Manage ", $noun, "s"))]
         pub(crate) enum $name {
             #[command(about = concat!("Create a ", $noun, " from a file or standard input"))]

@@ -38,7 +38,8 @@ mod tests {
     use clap::{Command, Subcommand};
 
     fn command(line: &str) -> Command {
-        let all = crate::Command::augment_subcommands(Command::new("rswarm"));
+        let mut all = crate::Command::augment_subcommands(Command::new("rswarm"));
+        all.build();
         line.split(' ')
             .fold(&all, |above, name| above.find_subcommand(name).unwrap())
             .clone()
@@ -48,7 +49,7 @@ mod tests {
     fn each_option_of_a_deploy_has_a_heading() {
         for line in ["up", "compose up", "compose create", "stack deploy"] {
             for option in command(line).get_arguments() {
-                let is_listed = !option.is_positional() && !option.is_hide_set();
+                let is_listed = !option.is_positional() && !option.is_hide_set() && option.get_id() != "help";
                 assert!(
                     !is_listed || option.get_help_heading().is_some(),
                     "{line}: add {} to HEADINGS",

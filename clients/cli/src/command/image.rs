@@ -25,6 +25,7 @@ const QUEUE: usize = 4;
 
 /// Manage images of this node
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Load images from an archive of `rswarm save` or `docker save`, or from an OCI layout
     Load(LoadArgs),
@@ -32,8 +33,11 @@ pub(crate) enum Command {
     Save(SaveArgs),
     /// Create an image from a tar archive of a root file system
     Import(ImportArgs),
+    /// Build an image from a Dockerfile
     Build(Box<BuildArgs>),
+    /// Download an image from a registry
     Pull(crate::command::registry::PullArgs),
+    /// Upload an image to the registry in its name
     Push(crate::command::registry::PushArgs),
     /// List the images of this node
     #[command(alias = "list")]
@@ -57,7 +61,7 @@ pub(crate) enum Command {
     Prune(prune::ImageArgs),
 }
 
-/// Options of `tag`.
+// Options of `tag`.
 #[derive(clap::Args)]
 pub(crate) struct TagArgs {
     /// Existing image, by name or ID
@@ -66,7 +70,7 @@ pub(crate) struct TagArgs {
     target: String,
 }
 
-/// Options of `rmi`.
+// Options of `rmi`.
 #[derive(clap::Args)]
 pub(crate) struct RemoveArgs {
     /// Force the removal: of an ID with several names, or of the last name of an image that is in use

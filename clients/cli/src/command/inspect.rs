@@ -11,7 +11,6 @@ use crate::command::{container, image, network, node, volume};
 use crate::render::{self, InspectArgs, Inspected};
 use crate::{locate, pretty};
 
-/// Display detailed information on services, tasks, nodes, networks, secrets, configs, containers, images or volumes
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Objects to inspect, by name or ID

@@ -20,7 +20,9 @@ const KNOWN_URLS: [(&str, &str); 2] = [
 
 /// Manage issuers: the providers of OpenID Connect at which people or pipelines log in
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum IssuerCommand {
+    /// Add an issuer for people (with --client-id) or for pipelines (without)
     Add(Box<IssuerArgs>),
     /// List issuers
     #[command(
@@ -37,7 +39,6 @@ pub(crate) enum IssuerCommand {
     },
 }
 
-/// Add an issuer for people (with --client-id) or for pipelines (without)
 #[derive(clap::Args)]
 #[command(
     after_help = "The leader asks the issuer for its keys first. Its users get no role before `rswarm grant add`."
@@ -70,6 +71,7 @@ pub(crate) struct IssuerArgs {
 
 /// Manage grants: the roles that the users of an issuer get by their claims
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum GrantCommand {
     /// Give a role to the users of an issuer who have all the given claims, from their next login on
     Add {

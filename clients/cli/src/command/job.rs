@@ -21,7 +21,7 @@ const CONCURRENCY: &[(&str, Concurrency)] = &[
     ("replace", Concurrency::Replace),
 ];
 
-/// Options of services that are jobs.
+// Options of services that are jobs.
 #[derive(clap::Args, Default)]
 pub(crate) struct JobArgs {
     /// Maximum number of tasks of a replicated job that run at the same time [default: as many as --replicas]

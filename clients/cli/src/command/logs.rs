@@ -16,7 +16,6 @@ use crate::render;
 
 const _: () = assert!(client::whole_lines::PIECE == log_pattern::LOG_LINE_MAX);
 
-/// Fetch the logs of a container
 #[derive(clap::Args)]
 #[command(after_help = "On a manager, the container can be on any node.")]
 pub(crate) struct LogsArgs {
@@ -29,7 +28,6 @@ pub(crate) struct LogsArgs {
     container: String,
 }
 
-/// Fetch the logs of a service or task from all nodes
 #[derive(clap::Args)]
 #[command(
     after_help = "Lines are sorted by time, and include those of ended tasks, which the nodes keep for some days. If a node is down, the command prints a warning and shows the logs of the other nodes. With --follow, it shows the missing logs when the node is back, and ends when the service is removed."

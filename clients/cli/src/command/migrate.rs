@@ -23,6 +23,7 @@ use dump::SwarmDump;
 
 /// Move projects, volumes and stacks from Docker to rswarm
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Copy the named, external and anonymous volumes of this folder's Compose project from Docker
     ///

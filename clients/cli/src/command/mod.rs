@@ -1,4 +1,8 @@
 //! The commands. Each object of the command line, such as `node`, has its own file.
+//!
+//! With `defer = true`, clap builds only the arguments of the command that runs. It applies a struct of arguments after the variant
+//! that holds it. So the description is on the variant, `mut_arg` is on the struct, and the struct has no doc comment, which would
+//! replace the description. Code that inspects all commands calls [`clap::Command::build`] first.
 
 pub(crate) mod audit;
 mod auth;
@@ -56,14 +60,19 @@ use crate::client::{Client, Fail};
 
 /// Every command of this crate.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
-    #[command(mut_args(help_headings::under_heading))]
+    /// Run the Compose project of this folder on the cluster, or update it
     Up(Box<up::UpArgs>),
-    #[command(mut_args(help_headings::without_deploy))]
+    /// Remove the Compose project of this folder from the cluster
     Down(compose::down::DownArgs),
+    /// Manage the Compose project of this folder on the cluster, with the commands of Docker Compose
     Compose(Box<compose::ComposeArgs>),
+    /// Show the problems of the cluster, each with its cause and the command that helps
     Status(status::Args),
+    /// Show the cluster in a browser
     Console(console::Args),
+    /// Forward local ports to a task on any node
     PortForward(port_forward::PortForwardArgs),
     /// Manage the cluster
     #[command(subcommand)]
@@ -116,23 +125,36 @@ pub(crate) enum Command {
     Import(image::ImportArgs),
     /// Show the build steps of an image
     History(image::HistoryArgs),
+    /// Download an image from a registry
     Pull(registry::PullArgs),
+    /// Upload an image to the registry in its name
     Push(registry::PushArgs),
+    /// Search a registry for images
+    ///
+    /// A registry that cannot search, such as `registry:2`, is asked for the names of all its repositories. Filters apply to the results
+    /// that the registry sent, so fewer than --limit may be left.
     Search(search::Args),
+    /// Log in to a registry
     Login(registry::LoginArgs),
+    /// Log out from a registry
     Logout(registry::LogoutArgs),
+    /// Build an image from a Dockerfile
     Build(Box<build::BuildArgs>),
     #[command(subcommand)]
     System(system::Command),
     #[command(subcommand, alias = "buildx")]
     Builder(build::BuilderCommand),
+    /// Display detailed information on services, tasks, nodes, networks, secrets, configs, containers, images or volumes
     Inspect(inspect::Args),
     #[command(subcommand)]
     Container(container::Command),
+    /// List the containers of this node
     Ps(container::PsArgs),
     #[command(flatten)]
     OfContainer(container::ShortCommand),
+    /// Show events of this node, and of the cluster, as they happen
     Events(events::Args),
+    /// Show who changed what, who entered tasks, and who was refused
     Audit(audit::Args),
     #[command(subcommand)]
     Issuer(issuer::IssuerCommand),
@@ -148,6 +170,9 @@ pub(crate) enum Command {
     User(token::UserCommand),
     #[command(subcommand)]
     Context(context::Command),
+    /// Print the shell script that completes commands, options and names
+    ///
+    /// For bash: `rswarm completion bash > /etc/bash_completion.d/rswarm`
     Completion(crate::completion::Args),
 }
 

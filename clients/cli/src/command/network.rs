@@ -23,6 +23,7 @@ use crate::render::{self, InspectArgs, ListArgs};
 
 /// Manage networks
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Create a network
     Create {
@@ -85,6 +86,7 @@ pub(crate) enum Command {
         /// Network to update, by name or ID
         network: String,
     },
+    /// Remove all networks that no service, no task and no container uses
     Prune(prune::NetworkArgs),
     /// Remove one or more networks
     #[command(alias = "remove")]
@@ -96,7 +98,9 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "NETWORK")]
         networks: Vec<String>,
     },
+    /// Connect a container without a service to a network
     Connect(host::ConnectArgs),
+    /// Disconnect a container without a service from a network
     Disconnect(host::DisconnectArgs),
 }
 

@@ -34,6 +34,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Manage nodes
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List nodes
     #[command(

@@ -21,7 +21,9 @@ const INPUT_MAX: u64 = 64 << 10;
 
 /// Manage the receivers that are told about problems and deploys
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
+    /// Create a receiver: a webhook, a topic of ntfy, a chat, a mailbox or a heartbeat
     Create(Box<ReceiverArgs>),
     /// List receivers
     #[command(alias = "list")]
@@ -58,7 +60,6 @@ pub(crate) enum Command {
     },
 }
 
-/// Create a receiver: a webhook, a topic of ntfy, a chat, a mailbox or a heartbeat
 #[derive(clap::Args)]
 pub(crate) struct ReceiverArgs {
     /// Name of the receiver

@@ -11,6 +11,7 @@ use crate::render::{self, InspectArgs, Inspected, ListArgs};
 
 /// Manage policies: what users without the role admin may deploy in a stack
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Add exceptions to the policy of a stack
     #[command(

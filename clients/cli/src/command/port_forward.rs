@@ -24,7 +24,6 @@ const CONNECTIONS_MAX: usize = 100;
 /// Pause after accept(2) failed, mostly because this process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(200);
 
-/// Forward local ports to a task on any node
 #[derive(clap::Args)]
 #[command(
     after_help = "Each TCP connection leads to 127.0.0.1 inside the task, so the port need not be published. The command needs the same role as exec, and runs until you press Ctrl-C. If the task is replaced, new connections go to its successor, unless you have named it by its ID."

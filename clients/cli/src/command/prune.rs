@@ -7,7 +7,7 @@ use tonic::Code;
 use crate::client::{Client, Fail};
 use crate::{filters, render};
 
-/// Options of all `prune` commands.
+// Options of all `prune` commands.
 #[derive(clap::Args, Default)]
 pub(crate) struct PruneFlags {
     /// Remove only objects that match (repeatable): until=TIME (created before then, such as 24h ago), label=KEY[=VALUE],
@@ -81,7 +81,6 @@ async fn call(client: &Client, request: PruneRequest) -> Result<PruneReply, Fail
     Ok(pruned)
 }
 
-/// Remove all containers of this node that do not run
 #[derive(clap::Args)]
 #[command(after_help = "Containers of services stay: the managers remove them.")]
 pub(crate) struct ContainerArgs {
@@ -95,7 +94,6 @@ pub(crate) async fn containers(client: &Client, ContainerArgs { how }: Container
         .await
 }
 
-/// Remove all networks that no service, no task and no container uses
 #[derive(clap::Args)]
 #[command(
     after_help = "Keys of --filter are also id, name, driver, scope and type. On a manager, the networks of the cluster are among them."
@@ -129,7 +127,6 @@ fn takes_named(request: &PruneRequest) -> bool {
     PruneRule::read(request).map_or(true, |rule| rule.named_volumes || rule.images().all)
 }
 
-/// Remove the anonymous volumes of this node that no container uses
 #[derive(clap::Args)]
 pub(crate) struct VolumeArgs {
     /// Remove all volumes that no container uses, not only anonymous ones. Volumes of plugins stay, and so do volumes of services that are placed on this node
@@ -147,7 +144,7 @@ pub(crate) async fn volumes(client: &Client, VolumeArgs { all, how }: VolumeArgs
     how.run(client, request, &what).await
 }
 
-/// Options of `image prune`.
+// Options of `image prune`.
 #[derive(clap::Args)]
 pub(crate) struct ImageArgs {
     /// Remove all images that no container and no service uses, not only those without a name
@@ -169,7 +166,6 @@ pub(crate) async fn images(client: &Client, ImageArgs { all, how }: ImageArgs) -
     how.run(client, request, &what).await
 }
 
-/// Remove unused containers, networks, images and the build cache
 #[derive(clap::Args)]
 #[command(after_help = "With a filter for labels, the build cache stays, because no part of it has a label.")]
 pub(crate) struct SystemArgs {

@@ -19,7 +19,6 @@ use crate::render;
 /// Maximum length of a password in bytes.
 const SECRET_MAX: u64 = 64 << 10;
 
-/// Download an image from a registry
 #[derive(clap::Args)]
 pub(crate) struct PullArgs {
     /// Pull all tags of the repository
@@ -41,7 +40,6 @@ pub(crate) struct PullArgs {
     name: String,
 }
 
-/// Upload an image to the registry in its name
 #[derive(clap::Args)]
 pub(crate) struct PushArgs {
     /// Push all tags of the repository
@@ -55,7 +53,6 @@ pub(crate) struct PushArgs {
     name: String,
 }
 
-/// Log in to a registry
 #[derive(clap::Args)]
 #[command(
     after_help = "The registry checks the login. The login is then stored as Docker stores it: by the credential helper that ~/.docker/config.json names, or in that file."
@@ -75,7 +72,6 @@ pub(crate) struct LoginArgs {
     server: String,
 }
 
-/// Log out from a registry
 #[derive(clap::Args)]
 pub(crate) struct LogoutArgs {
     /// Registry, as HOST[:PORT] [default: Docker Hub]

@@ -11,7 +11,6 @@ use serde_json::json;
 use crate::client::{Client, Fail};
 use crate::render::{self, ListArgs};
 
-/// List the last 20 revisions of a service's configuration
 #[derive(clap::Args)]
 pub(crate) struct HistoryArgs {
     /// Service whose revisions are listed, by name or ID
@@ -24,7 +23,6 @@ pub(crate) struct HistoryArgs {
     no_trunc: bool,
 }
 
-/// Show the changes between two revisions of a service's configuration
 #[derive(clap::Args)]
 pub(crate) struct DiffArgs {
     /// Service to compare, by name or ID

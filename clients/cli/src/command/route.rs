@@ -13,6 +13,7 @@ use crate::render::{self, ListArgs};
 
 /// Show and check routes: the host names and paths under which the nodes serve services
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List routes with their tasks, their recent requests and their certificates
     #[command(
@@ -20,7 +21,9 @@ pub(crate) enum Command {
         after_help = "Filters: name (the beginning of a route), host, service and stack."
     )]
     Ls(ListArgs),
+    /// Show the latest requests of routes from all nodes
     Logs(logs::Args),
+    /// Explain whether a URL works: DNS, route, proxies, certificate, tasks and a real request
     Check(CheckArgs),
     /// Print the certificate of the authority with which the cluster signs for its routes, as PEM
     #[command(
@@ -37,7 +40,6 @@ pub(crate) enum Command {
     },
 }
 
-/// Explain whether a URL works: DNS, route, proxies, certificate, tasks and a real request
 #[derive(clap::Args)]
 #[command(
     after_help = "The request is a GET from this machine, and wakes a service that sleeps. The exit code is 1 if a step has a problem."

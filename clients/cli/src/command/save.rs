@@ -11,7 +11,7 @@ use crate::render;
 /// Exit code after Ctrl-C.
 const INTERRUPTED: u8 = 130;
 
-/// Options of `save`.
+// Options of `save`.
 #[derive(clap::Args)]
 pub(crate) struct SaveArgs {
     /// Images to save, by name or ID; a name without a tag saves all its tags

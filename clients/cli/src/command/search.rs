@@ -11,10 +11,6 @@ use crate::render::{self, ListArgs};
 /// Maximum length of a description, in characters; the same as in Docker.
 const DESCRIPTION_MAX: usize = 45;
 
-/// Search a registry for images
-///
-/// A registry that cannot search, such as `registry:2`, is asked for the names of all its repositories. Filters apply to the results
-/// that the registry sent, so fewer than --limit may be left.
 #[derive(clap::Args)]
 #[command(after_help = format!("Keys of --filter: {}", select::images::SEARCH_KEYS))]
 pub(crate) struct Args {

@@ -26,6 +26,7 @@ use crate::{pretty, progress};
 
 /// Manage services
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Create a new service
     Create(Box<CreateArgs>),
@@ -71,7 +72,9 @@ pub(crate) enum Command {
         /// Service to roll back, by name or ID
         service: String,
     },
+    /// List the last 20 revisions of a service's configuration
     History(revisions::HistoryArgs),
+    /// Show the changes between two revisions of a service's configuration
     Diff(revisions::DiffArgs),
     /// Pause the rollout of a service: no further task is updated
     Pause {
@@ -120,7 +123,9 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "SERVICE")]
         services: Vec<String>,
     },
+    /// Fetch the logs of a service or task from all nodes
     Logs(logs::ServiceLogsArgs),
+    /// Execute a command in a running task of a service, on any node
     Exec(exec::ServiceExecArgs),
 }
 
@@ -359,7 +364,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     Ok(0)
 }
 
-/// Options of commands that continue or end a rollout.
+// Options of commands that continue or end a rollout.
 #[derive(clap::Args)]
 pub(crate) struct SteerArgs {
     #[command(flatten)]
@@ -394,7 +399,7 @@ async fn steer(
     Ok(last_rollout(&found))
 }
 
-/// Options of `service why`.
+// Options of `service why`.
 #[derive(clap::Args)]
 pub(crate) struct WhyArgs {
     /// Service to explain, by name or ID

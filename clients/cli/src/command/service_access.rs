@@ -18,7 +18,7 @@ fn parse_route_names(text: &str) -> Result<[String; 2], String> {
     Ok([text.to_owned(), grammar::parse_route(text)?.name()])
 }
 
-/// Options of `service create`.
+// Options of `service create`.
 #[derive(clap::Args)]
 #[command(next_display_order = None)]
 pub(super) struct AccessArgs {
@@ -48,7 +48,7 @@ impl AccessArgs {
     }
 }
 
-/// Options of `service update`.
+// Options of `service update`.
 #[derive(clap::Args, Default)]
 #[command(next_display_order = None)]
 pub(super) struct AccessChanges {

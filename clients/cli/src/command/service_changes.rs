@@ -31,7 +31,7 @@ fn removed_port(text: &str) -> Result<RemovedPort, String> {
     })
 }
 
-/// Update a service
+// Update a service
 #[derive(clap::Args)]
 #[command(next_display_order = None, after_help = format!(
     "Options that are not given leave the service as it is: the defaults shown are those of a new service.\n\n{FORMATS}"

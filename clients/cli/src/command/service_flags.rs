@@ -74,7 +74,7 @@ const STRATEGY: &[(&str, PlacementStrategy)] = &[
 ];
 const REBALANCE: &[(&str, Rebalance)] = &[("never", Rebalance::Never), ("on-join", Rebalance::OnJoin)];
 
-/// Options for waiting until services have converged.
+// Options for waiting until services have converged.
 #[derive(clap::Args, Clone, Default)]
 pub(crate) struct Wait {
     /// Exit immediately, without waiting until the service converges
@@ -88,7 +88,7 @@ pub(crate) struct Wait {
     pub(crate) timeout: Option<Duration>,
 }
 
-/// Options of both `service create` and `service update`. They have Docker's names and meaning where Docker has them.
+// Options of both `service create` and `service update`. They have Docker's names and meaning where Docker has them.
 #[derive(clap::Args, Default)]
 pub(crate) struct SpecArgs {
     /// Number of tasks; of a replicated job, number of tasks that must complete [default: 1]
@@ -280,7 +280,7 @@ pub(crate) struct SpecArgs {
     pub(super) wait: Wait,
 }
 
-/// Create a new service
+// Create a new service
 #[derive(clap::Args)]
 #[command(after_help = FORMATS, next_display_order = None)]
 pub(crate) struct CreateArgs {

@@ -29,26 +29,30 @@ use crate::command::service_list::{self, SERVICE_FILTERS, TASK_FILTERS};
 use crate::render::{self, ListArgs};
 use args::{ChangeArgs, FileArgs};
 
+#[derive(clap::Args)]
+#[command(
+    mut_args(help_headings::under_heading),
+    mut_arg("files", args::required_for_stacks),
+    mut_arg("stack", args::required_for_stacks)
+)]
+pub(crate) struct StackDeployArgs {
+    #[command(flatten)]
+    files: FileArgs,
+    #[command(flatten)]
+    deploy: Box<apply::DeployArgs>,
+}
+
 /// Manage stacks
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Deploy a new stack or update an existing stack
     #[command(
         alias = "up",
-        mut_args(help_headings::under_heading),
-        mut_arg("files", args::required_for_stacks),
-        mut_arg("stack", args::required_for_stacks),
         after_help = "All files are checked before anything is applied: after an error, nothing has changed. Unlike Docker, the command waits until all services have converged, unless --detach is given. With --compose, it is the same as `rswarm up`."
     )]
-    Deploy {
-        #[command(flatten)]
-        files: FileArgs,
-        #[command(flatten)]
-        deploy: Box<apply::DeployArgs>,
-    },
+    Deploy(StackDeployArgs),
     /// Check the compose files as a deploy does, and print them as one, with variables replaced and all values in long form
-    #[command(mut_arg("files", args::required_for_stacks))]
-    #[command(mut_args(help_headings::without_deploy))]
     Config(config::ConfigArgs),
     /// Show what a deploy would change, or what has changed since an earlier time
     #[command(after_help = "The command changes nothing. Exit code 0: no difference; 5: changes.")]
@@ -63,10 +67,15 @@ pub(crate) enum Command {
         #[arg(long, value_name = "TIME", conflicts_with_all = ["files", "prune"])]
         at: Option<String>,
     },
+    /// List the revisions of a stack, or the removed stacks that can come back
     History(history::HistoryArgs),
+    /// Print the files and variables from which a stack was deployed
     Source(source::SourceArgs),
+    /// List the passwords that the chart of a stack has generated, or print one
     Passwords(passwords::PasswordsArgs),
+    /// Return a stack to an earlier revision, or bring a removed stack back
     Rollback(history::RollbackArgs),
+    /// Deploy a Compose project from a git repository, now and after each new commit
     Follow(Box<follow_args::FollowArgs>),
     /// Stop following the repository of a stack; the stack keeps running
     Unfollow {
@@ -120,7 +129,7 @@ pub(crate) enum Command {
 
 pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
     match command {
-        Command::Deploy { files, deploy } => return apply::deploy(client, files.project()?, *deploy).await,
+        Command::Deploy(args) => return apply::deploy(client, args.files.project()?, *args.deploy).await,
         Command::Config(args) => config::run(&args)?,
         Command::History(args) => history::history(client, &args).await?,
         Command::Source(args) => source::run(client, &args).await?,

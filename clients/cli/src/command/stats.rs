@@ -17,7 +17,6 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// Time limit for the response of a node. A slower node is missing in one sample.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Display a live stream of the resource usage of containers
 #[derive(clap::Args)]
 #[command(
     after_help = "On a manager, the containers can be on any node. If a node cannot be reached, the command prints a warning and leaves out its containers."

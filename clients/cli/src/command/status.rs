@@ -27,7 +27,6 @@ const COLUMNS: [(&str, &str); 4] = [
     ("RUN", "Command"),
 ];
 
-/// Show the problems of the cluster, each with its cause and the command that helps
 #[derive(clap::Args)]
 #[command(
     after_help = "Exit codes: 0 no problem, 1 only warnings, 2 a critical problem, 3 the command cannot tell. \

@@ -37,11 +37,13 @@ const PIECES_QUEUED: usize = 4;
 
 /// Manage the cluster
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Initialize a new cluster with this node as its first manager
     Init(InitArgs),
     /// Join a cluster as a worker or manager
     Join(JoinArgs),
+    /// Install rswarm on a host over ssh, and join the host to the cluster
     Add(add::AddArgs),
     /// Show the command and token with which hosts join, or make new tokens
     #[command(
@@ -69,6 +71,7 @@ pub(crate) enum Command {
     },
     /// Update the settings of the cluster
     Update(Box<update::UpdateArgs>),
+    /// Upgrade the hosts of the cluster to this program over ssh, one by one
     Upgrade(Box<upgrade::UpgradeArgs>),
     /// Display the root certificate of the cluster, or rotate the certificate authority
     Ca {
@@ -155,7 +158,7 @@ impl Command {
     }
 }
 
-/// Options of `swarm init`.
+// Options of `swarm init`.
 #[derive(clap::Args)]
 pub(crate) struct InitArgs {
     #[command(flatten)]
@@ -192,7 +195,7 @@ pub(crate) struct InitArgs {
     force_new_cluster: bool,
 }
 
-/// Options of `swarm join`.
+// Options of `swarm join`.
 #[derive(clap::Args)]
 pub(crate) struct JoinArgs {
     /// Token from `rswarm swarm join-token`, which also determines the role: worker or manager
@@ -205,7 +208,7 @@ pub(crate) struct JoinArgs {
     managers: Vec<String>,
 }
 
-/// Options of `info` and `version`.
+// Options of `info` and `version`.
 #[derive(clap::Args)]
 pub(crate) struct InfoArgs {
     /// Format output: json, yaml, or a Go template

@@ -12,12 +12,15 @@ use crate::render;
 
 /// Show information and disk usage of this node
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Show the disk usage of images, containers, volumes and the build cache
     Df(DfArgs),
     /// Show information about this node and its cluster
     Info(swarm::InfoArgs),
+    /// Show events of this node, and of the cluster, as they happen
     Events(events::Args),
+    /// Remove unused containers, networks, images and the build cache
     Prune(prune::SystemArgs),
     /// Connect standard input and output with the daemon, for clients that reach this host over ssh
     DialStdio {

@@ -14,6 +14,7 @@ use crate::render::{self, ListArgs};
 
 /// Manage tokens, with which programs use the cluster from other machines
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum TokenCommand {
     /// Create a token, and print it. The cluster cannot show it again
     Create {
@@ -39,6 +40,7 @@ pub(crate) enum TokenCommand {
 
 /// Manage the people who use the cluster
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum UserCommand {
     /// Print a link that works once, and logs a browser or a command line in for 30 days
     Invite {
@@ -62,7 +64,7 @@ pub(crate) enum UserCommand {
     },
 }
 
-/// The roles of a new token.
+// The roles of a new token.
 #[derive(clap::Args)]
 pub(crate) struct GrantArgs {
     /// Give the role read, operate or deploy in one stack or in all, as in deploy:shop or 'read:*'; or give admin (repeatable)

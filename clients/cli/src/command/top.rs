@@ -8,7 +8,6 @@ use crate::client::{Client, Fail};
 use crate::locate::{Located, locate};
 use crate::render;
 
-/// Display the running processes of a container
 #[derive(clap::Args)]
 #[command(
     after_help = "On a manager, the container can be on any node. The container needs no ps program. Users are shown with their names in the container."

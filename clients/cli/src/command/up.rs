@@ -4,11 +4,12 @@ use client::stack::ProjectOptions;
 use model::spec::Reading;
 
 use crate::client::{Client, Fail};
+use crate::command::help_headings;
 use crate::command::stack::apply::{self, DeployArgs};
 use crate::command::stack::args::VariableArgs;
 use crate::command::up_flags::UpFlags;
 
-/// Options that say which project is meant.
+// Options that say which project is meant.
 #[derive(clap::Args)]
 pub(super) struct ProjectArgs {
     /// Compose file, file or folder of Kubernetes manifests, Helm chart (also oci://… or REPOSITORY/CHART), kustomization,
@@ -38,7 +39,6 @@ impl ProjectArgs {
     }
 }
 
-/// Run the Compose project of this folder on the cluster, or update it
 #[derive(clap::Args)]
 #[command(after_help = "\
 Services that are stopped or have ended start again. All files are checked, and all images are built, before a service changes. A host that is in no \
@@ -47,6 +47,7 @@ cluster becomes the manager of a new one.
 Unlike `docker compose up`:
   - It ends when the services run. `rswarm service logs -f SERVICE` follows their output.
   - A service with `build` and without `image` is built each time, from the cache.")]
+#[command(mut_args(help_headings::under_heading))]
 pub(crate) struct UpArgs {
     #[command(flatten)]
     pub(super) project: ProjectArgs,
@@ -54,7 +55,7 @@ pub(crate) struct UpArgs {
     pub(super) options: UpOptions,
 }
 
-/// The options that `up` and `compose up` share.
+// The options that `up` and `compose up` share.
 #[derive(clap::Args)]
 #[command(mut_arg("detach", |arg| arg.help("Exit when the containers have started, without waiting for their health")))]
 pub(super) struct UpOptions {

@@ -4,7 +4,7 @@ use client::stack::{ServiceSelection, Start};
 
 use crate::client::Fail;
 
-/// Options that choose the services of `up`, and what happens to them.
+// Options that choose the services of `up`, and what happens to them.
 #[derive(clap::Args, Default)]
 pub(crate) struct UpFlags {
     /// Deploy only these services and their dependencies, by their keys in the files [default: all]

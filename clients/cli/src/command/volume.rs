@@ -16,6 +16,7 @@ use crate::render::{self, InspectArgs, ListArgs};
 
 /// Manage volumes
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Create a volume on this node
     Create {
@@ -73,6 +74,7 @@ pub(crate) enum Command {
     },
     #[command(flatten)]
     OfCopies(copies::CopyCommand),
+    /// Remove the anonymous volumes of this node that no container uses
     Prune(prune::VolumeArgs),
     /// Remove one or more volumes and their data
     #[command(alias = "remove")]

@@ -12,7 +12,7 @@ use crate::client::{Client, Fail};
 use crate::contexts::{self, Contexts};
 use crate::render;
 
-/// Options of `auth docker-context`.
+// Options of `auth docker-context`.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// Name of Docker's context, which is created or replaced [default: rswarm- and the name of the current context]

@@ -16,7 +16,7 @@ use crate::terminal_text::to_stderr;
 /// Pause between two questions whether the code is confirmed.
 const POLL_PAUSE: Duration = Duration::from_secs(1);
 
-/// The options with which a pipeline logs in.
+// The options with which a pipeline logs in.
 #[derive(clap::Args)]
 pub(crate) struct IdTokenArgs {
     /// Exchange the identity token of a pipeline, from this file, for a token of 15 minutes; - reads standard input

@@ -9,7 +9,7 @@ use crate::client::Fail;
 use crate::command::container::ResourceFlags;
 use crate::command::service_flags::parse_all;
 
-/// Options for the resources of RUN steps. Each step has them for itself.
+// Options for the resources of RUN steps. Each step has them for itself.
 #[derive(clap::Args, Default)]
 pub(super) struct StepLimits {
     #[command(flatten)]

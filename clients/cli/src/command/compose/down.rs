@@ -12,17 +12,18 @@ use proto::types::Kind;
 use super::deployed::{Deployed, Member};
 use super::lifecycle::{names, stop_members, warn};
 use crate::client::{Client, Fail};
+use crate::command::help_headings;
 use crate::command::stack::outcome::print_change;
 use crate::command::stack::removal::{self, PurgeArgs};
 use crate::command::stack::terminal::Terminal;
 use crate::command::up::ProjectArgs;
 use crate::render;
 
-/// Remove the Compose project of this folder from the cluster
 #[derive(clap::Args)]
 #[command(
     after_help = "The command removes the services of the files and their active profiles, and ends when their tasks are gone. Networks, secrets and configs go with the last service. Images stay. With --project-name and without --file and --profile, it removes the whole stack, and needs no files. Manifests name objects, as with `kubectl delete -f`, and a chart names all that it has made."
 )]
+#[command(mut_args(help_headings::without_deploy))]
 pub(crate) struct DownArgs {
     #[command(flatten)]
     pub(in crate::command) project: ProjectArgs,
@@ -33,7 +34,7 @@ pub(crate) struct DownArgs {
     pub(crate) services: Vec<String>,
 }
 
-/// The options that `down` and `compose down` share.
+// The options that `down` and `compose down` share.
 #[derive(clap::Args, Default)]
 pub(crate) struct DownOptions {
     /// Also remove the volumes of these services, with their data, on all nodes. External volumes, volumes in use and folders stay

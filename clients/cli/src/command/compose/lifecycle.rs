@@ -12,7 +12,7 @@ use crate::client::{Client, Fail};
 use crate::progress::{self, OnCrashes, ProgressOutput, Target, last_rollout};
 use crate::render;
 
-/// The services that a command stops.
+// The services that a command stops.
 #[derive(clap::Args)]
 pub(super) struct ComposeStopArgs {
     /// Kill the containers after this number of seconds [default: stop_grace_period]

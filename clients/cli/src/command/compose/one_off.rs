@@ -22,7 +22,7 @@ fn use_streams(key: &str, folder: &str) -> String {
     )
 }
 
-/// The options in which the job differs from its service.
+// The options in which the job differs from its service.
 #[derive(clap::Args, Default)]
 pub(super) struct OneOffFlags {
     /// Replace the entrypoint, and drop the command of the service; an empty text removes it

@@ -22,7 +22,7 @@ const NO_PROGRAM: std::ops::RangeInclusive<i32> = 126..=127;
 /// Docker's exit code if a container could not run.
 pub(super) const NOT_RUN: u8 = 125;
 
-/// Options for the connection between this terminal and a container.
+// Options for the connection between this terminal and a container.
 #[derive(clap::Args)]
 pub(super) struct StreamFlags {
     /// Set the keys that end the connection and leave the container running, if it has a terminal

@@ -11,7 +11,7 @@ use crate::client::{Client, Fail, RemoteHost};
 use crate::locate::{Located, locate};
 use crate::render;
 
-/// Options for stopping a container.
+// Options for stopping a container.
 #[derive(clap::Args)]
 struct StopFlags {
     /// Ask the container to stop with this signal, such as SIGINT [default: that of the container, or else SIGTERM]
@@ -46,7 +46,6 @@ fn signal(text: &str) -> Result<String, String> {
     }
 }
 
-/// Stop one or more running containers
 #[derive(clap::Args)]
 pub(crate) struct StopArgs {
     #[command(flatten)]
@@ -55,7 +54,6 @@ pub(crate) struct StopArgs {
     targets: Targets,
 }
 
-/// Stop one or more containers and start them again
 #[derive(clap::Args)]
 pub(crate) struct RestartArgs {
     #[command(flatten)]
@@ -64,7 +62,6 @@ pub(crate) struct RestartArgs {
     targets: Targets,
 }
 
-/// Send a signal to the main process of one or more containers
 #[derive(clap::Args)]
 pub(crate) struct KillArgs {
     /// Send this signal, by name or number
@@ -74,21 +71,18 @@ pub(crate) struct KillArgs {
     targets: Targets,
 }
 
-/// Pause all processes of one or more containers
 #[derive(clap::Args)]
 pub(crate) struct PauseArgs {
     #[command(flatten)]
     targets: Targets,
 }
 
-/// Let the processes of one or more paused containers go on
 #[derive(clap::Args)]
 pub(crate) struct UnpauseArgs {
     #[command(flatten)]
     targets: Targets,
 }
 
-/// Remove one or more containers
 #[derive(clap::Args)]
 pub(crate) struct RemoveArgs {
     /// Kill the container if it runs, and do not fail if it does not exist
@@ -104,7 +98,6 @@ pub(crate) struct RemoveArgs {
     targets: Targets,
 }
 
-/// Rename a container
 #[derive(clap::Args)]
 pub(crate) struct RenameArgs {
     /// Search for the container only on this node, by hostname or ID

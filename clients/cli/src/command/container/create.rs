@@ -14,7 +14,6 @@ use crate::client::{Client, Fail, RemoteHost};
 use crate::locate::node_id;
 use crate::render;
 
-/// Create a container without starting it
 #[derive(clap::Args)]
 // As in Docker, -h sets the host name, so it cannot print the help.
 #[command(
@@ -27,7 +26,7 @@ pub(crate) struct CreateArgs {
     container: NewContainer,
 }
 
-/// Options of `create` and `run`.
+// Options of `create` and `run`.
 #[derive(clap::Args)]
 pub(super) struct NewContainer {
     /// Print help

@@ -11,7 +11,6 @@ use crate::locate::locate;
 use crate::progress::INTERRUPTED;
 use crate::render;
 
-/// Show the files that a container added (A), changed (C) or deleted (D), compared with its image
 #[derive(clap::Args)]
 #[command(after_help = "On a manager, the container can be on any node.")]
 pub(crate) struct DiffArgs {
@@ -22,7 +21,6 @@ pub(crate) struct DiffArgs {
     container: String,
 }
 
-/// Create an image from the files of a container
 #[derive(clap::Args)]
 #[command(
     after_help = "The image is created on the node of the container. Files in volumes are not part of it."
@@ -69,7 +67,6 @@ pub(crate) struct CommitArgs {
     reference: String,
 }
 
-/// Write the files of a container to a tar archive
 #[derive(clap::Args)]
 #[command(after_help = "`rswarm import` makes an image of the archive. Files in volumes are not part of it.")]
 pub(crate) struct ExportArgs {

@@ -38,7 +38,7 @@ impl StandardStream {
     }
 }
 
-/// The options that describe a container.
+// The options that describe a container.
 #[derive(clap::Args, Default)]
 pub(super) struct ContainerFlags {
     /// Set the name of the container [default: chosen by the host]

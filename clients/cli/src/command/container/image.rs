@@ -25,7 +25,7 @@ pub(super) enum Pull {
     Never,
 }
 
-/// Options for the image of a new container.
+// Options for the image of a new container.
 #[derive(clap::Args)]
 pub(super) struct ImageFlags {
     /// Pull the image from its registry before the container is created: always, missing (only if the node does not have it) or never

@@ -7,7 +7,6 @@ use crate::client::{Client, Fail};
 use crate::locate::{Located, locate, only_created};
 use crate::render::{self, InspectArgs};
 
-/// Display detailed information on one or more containers
 #[derive(clap::Args)]
 #[command(after_help = "On a manager, the containers can be on any node.")]
 pub(crate) struct InspectContainerArgs {

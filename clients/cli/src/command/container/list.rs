@@ -16,7 +16,6 @@ use crate::filters;
 use crate::locate::node_id;
 use crate::render::{self, ListArgs};
 
-/// List the containers of this node
 #[derive(clap::Args)]
 #[command(after_help = format!("Keys of --filter: {}", select::containers::KEYS))]
 pub(crate) struct PsArgs {

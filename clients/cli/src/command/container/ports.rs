@@ -8,7 +8,6 @@ use crate::client::{Client, Fail};
 use crate::locate::locate;
 use crate::render;
 
-/// List the published ports of a container
 #[derive(clap::Args)]
 #[command(after_help = "On a manager, the container can be on any node.")]
 pub(crate) struct PortArgs {

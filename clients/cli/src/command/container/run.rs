@@ -15,7 +15,6 @@ use crate::locate::node_id;
 use crate::process_streams::View;
 use crate::render;
 
-/// Create and run a container, show its output and exit with its exit code
 #[derive(clap::Args)]
 // As in Docker, -h sets the host name, so it cannot print the help.
 #[command(

@@ -12,7 +12,6 @@ use crate::client::{Client, Fail};
 use crate::locate::{Located, locate};
 use crate::process_streams::View;
 
-/// Start one or more containers that do not run
 #[derive(clap::Args)]
 pub(crate) struct StartArgs {
     /// Show the output of the container, and exit with its exit code
@@ -27,7 +26,6 @@ pub(crate) struct StartArgs {
     targets: Targets,
 }
 
-/// Connect this terminal to the main process of a running container, and exit with its exit code
 #[derive(clap::Args)]
 #[command(after_help = "On a manager, the container can be on any node.")]
 pub(crate) struct AttachArgs {

@@ -10,7 +10,7 @@ use crate::render;
 /// Maximum number of containers that one command changes at the same time, as in Docker.
 pub(super) const AT_ONCE: usize = 50;
 
-/// The containers of a command, and the node to search.
+// The containers of a command, and the node to search.
 #[derive(clap::Args)]
 pub(super) struct Targets {
     /// Search for the containers only on this node, by hostname or ID [default: this node, on a manager all nodes]

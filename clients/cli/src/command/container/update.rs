@@ -9,7 +9,6 @@ use super::flags::{ResourceFlags, restart, total_swap};
 use super::targets::{AT_ONCE, Targets, each};
 use crate::client::{Client, Fail};
 
-/// Change the limits or the restart policy of one or more containers
 #[derive(clap::Args)]
 #[command(
     next_display_order = None,

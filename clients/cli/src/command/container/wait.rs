@@ -6,7 +6,6 @@ use proto::host::wait_container_request::Until;
 use super::targets::{AT_ONCE, Targets, each};
 use crate::client::{Client, Fail};
 
-/// Wait until one or more containers stop, then print their exit codes
 #[derive(clap::Args)]
 pub(crate) struct WaitArgs {
     #[command(flatten)]

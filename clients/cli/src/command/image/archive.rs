@@ -12,7 +12,7 @@ use super::send;
 use crate::client::{Client, Fail};
 use crate::render;
 
-/// Options of `load`.
+// Options of `load`.
 #[derive(clap::Args)]
 pub(crate) struct LoadArgs {
     /// File to read the archive from [default: standard input]
@@ -26,7 +26,7 @@ pub(crate) struct LoadArgs {
     quiet: bool,
 }
 
-/// Options of `import`.
+// Options of `import`.
 #[derive(clap::Args)]
 pub(crate) struct ImportArgs {
     /// Tar archive of a root file system, compressed or not, or `-` for standard input

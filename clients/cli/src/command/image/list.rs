@@ -11,7 +11,7 @@ use crate::render::{self, ListArgs};
 /// Maximum length of a command in the table of a history, in characters; the same as in Docker.
 const COMMAND_MAX: usize = 45;
 
-/// Options of `images`.
+// Options of `images`.
 #[derive(clap::Args)]
 #[command(after_help = format!("Keys of --filter: {}", select::images::KEYS))]
 pub(crate) struct ImagesArgs {
@@ -110,7 +110,7 @@ pub(crate) async fn images(client: &Client, args: ImagesArgs) -> Result<u8, Fail
     Ok(0)
 }
 
-/// Options of `history`.
+// Options of `history`.
 #[derive(clap::Args)]
 pub(crate) struct HistoryArgs {
     /// Image whose build steps are shown, by name or ID

@@ -8,7 +8,7 @@ use model::spec::NetworkSpec;
 use super::subnets;
 use crate::client::Fail;
 
-/// Options that choose addresses inside the subnets of a network. Only networks of one host follow them.
+// Options that choose addresses inside the subnets of a network. Only networks of one host follow them.
 #[derive(clap::Args, Default)]
 pub(crate) struct AddressArgs {
     /// Address of the host in its subnet, only with the driver bridge (repeatable) [default: the first one]

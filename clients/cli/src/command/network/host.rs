@@ -15,7 +15,6 @@ use tonic::Code;
 use crate::client::{Client, Fail, RemoteHost};
 use crate::{filters, render};
 
-/// Connect a container without a service to a network
 #[derive(clap::Args)]
 pub(crate) struct ConnectArgs {
     /// Add a DNS name of the container in this network (repeatable)
@@ -44,7 +43,6 @@ pub(crate) struct ConnectArgs {
     container: String,
 }
 
-/// Disconnect a container without a service from a network
 #[derive(clap::Args)]
 pub(crate) struct DisconnectArgs {
     /// Disconnect the container even if it is not running

@@ -2,7 +2,7 @@
 
 use crate::client::Fail;
 
-/// Options of `docker network create` that have no effect here. They are accepted for scripts written for Docker.
+// Options of `docker network create` that have no effect here. They are accepted for scripts written for Docker.
 #[derive(clap::Args, Default)]
 pub(crate) struct IgnoredDockerFlags {
     /// Has no effect: the cluster assigns addresses itself

@@ -10,7 +10,6 @@ use crate::command::logs::{self, Lines};
 use crate::render;
 use client::routes::milliseconds;
 
-/// Show the latest requests of routes from all nodes
 #[derive(clap::Args)]
 #[command(
     after_help = "A line has the time, node, client, method, host and path, status, bytes of the answer, duration and task. Each node keeps only its latest few thousand requests, in memory and without their queries. If a node does not answer, the command prints a warning and shows the requests of the others."

@@ -14,7 +14,7 @@ use crate::command::budget::BudgetFlag;
 use crate::command::service_flags::Wait;
 use crate::render;
 
-/// The options that `stack deploy` and `up` share.
+// The options that `stack deploy` and `up` share.
 #[derive(clap::Args, Default)]
 pub(crate) struct DeployArgs {
     #[command(flatten)]

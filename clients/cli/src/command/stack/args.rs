@@ -25,7 +25,7 @@ const RESOLVE: &[(&str, ResolveImage)] = &[
     ("never", ResolveImage::Never),
 ];
 
-/// Options for Kubernetes manifests and Helm charts.
+// Options for Kubernetes manifests and Helm charts.
 #[derive(clap::Args)]
 pub(super) struct ManifestArgs {
     /// Read values of the Helm chart from this file (repeatable)
@@ -73,7 +73,7 @@ impl ManifestArgs {
     }
 }
 
-/// Options for the variables and profiles of a project.
+// Options for the variables and profiles of a project.
 #[derive(clap::Args)]
 pub(crate) struct VariableArgs {
     /// Read variables for the files from this file, in place of .env (repeatable): later files override earlier ones, and the shell
@@ -128,7 +128,7 @@ impl VariableArgs {
     }
 }
 
-/// The files and the name of a stack.
+// The files and the name of a stack.
 #[derive(clap::Args)]
 pub(crate) struct FileArgs {
     /// Compose file, file or folder of Kubernetes manifests, Helm chart (also oci://… or REPOSITORY/CHART), kustomization,
@@ -196,7 +196,7 @@ fn no_name() -> Fail {
     Fail::new("the name of the stack is missing: add it, or take that of a Compose project with --compose")
 }
 
-/// Options that decide what a deploy changes.
+// Options that decide what a deploy changes.
 #[derive(clap::Args, Default)]
 pub(crate) struct ChangeArgs {
     #[arg(skip = stack::Start::Failed)]

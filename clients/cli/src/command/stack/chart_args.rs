@@ -2,7 +2,7 @@
 
 use client::stack::{ChartChoices, EarlierValues};
 
-/// Options for a chart that is deployed by hand.
+// Options for a chart that is deployed by hand.
 #[derive(clap::Args)]
 pub(super) struct ChartArgs {
     /// Set a value of the chart to a text (repeatable)

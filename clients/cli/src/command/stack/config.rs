@@ -4,16 +4,19 @@ use client::stack::{self, FoundProject, ImageOptions, Machine};
 use deploy::ProjectNode;
 use model::spec::Reading;
 
-use super::args::FileArgs;
+use super::args::{FileArgs, required_for_stacks};
 use super::terminal::Terminal;
 use crate::client::Fail;
+use crate::command::help_headings;
 use crate::render;
 
 /// The name under which the files of a stack without one are checked.
 const ANY_NAME: &str = "stack";
 
-/// Options of `stack config`.
+// Options of `stack config`.
 #[derive(clap::Args)]
+#[command(mut_arg("files", required_for_stacks))]
+#[command(mut_args(help_headings::without_deploy))]
 pub(crate) struct ConfigArgs {
     #[command(flatten)]
     files: FileArgs,

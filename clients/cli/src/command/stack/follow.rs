@@ -28,7 +28,7 @@ const ASK_EVERY: Duration = Duration::from_millis(200);
 /// Time for which the managers may be without a leader while a command waits.
 const ELECTION_MAX: Duration = Duration::from_secs(60);
 
-/// The stack or service that follows.
+// The stack or service that follows.
 #[derive(clap::Args, Default)]
 pub(crate) struct FollowName {
     /// Take NAME for a service that follows its image
@@ -40,6 +40,7 @@ pub(crate) struct FollowName {
 
 /// Manage stacks that follow a repository, and services that follow their image
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// List the stacks and services that follow
     #[command(alias = "list")]

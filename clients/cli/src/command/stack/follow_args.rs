@@ -16,7 +16,6 @@ use crate::command::service_flags::Wait;
 /// Time between two polls, unless the user sets it.
 const INTERVAL: Duration = Duration::from_secs(60);
 
-/// Deploy a Compose project from a git repository, now and after each new commit
 #[derive(clap::Args)]
 #[command(
     allow_missing_positional = true,

@@ -22,7 +22,6 @@ use crate::render::{self, ListArgs};
 /// Maximum width of the column with changes, in characters.
 const CHANGES_MAX: usize = 60;
 
-/// List the revisions of a stack, or the removed stacks that can come back
 #[derive(clap::Args)]
 pub(crate) struct HistoryArgs {
     /// Stack whose revisions are listed [default: list the removed stacks]
@@ -38,7 +37,6 @@ pub(crate) struct HistoryArgs {
     no_trunc: bool,
 }
 
-/// Return a stack to an earlier revision, or bring a removed stack back
 #[derive(clap::Args)]
 #[command(
     after_help = "Services, networks, secrets and configs become as they were, and those that came later are removed. The data in volumes stays as it is. The command waits until all services have converged, unless --detach is given."

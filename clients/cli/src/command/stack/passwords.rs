@@ -7,7 +7,6 @@ use proto::control::GetReleaseRequest;
 use crate::client::{Client, Fail};
 use crate::render;
 
-/// List the passwords that the chart of a stack has generated, or print one
 #[derive(clap::Args)]
 #[command(after_help = "The command needs the role deploy in the stack, and the audit log records it.")]
 pub(crate) struct PasswordsArgs {

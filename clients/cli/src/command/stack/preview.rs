@@ -14,7 +14,7 @@ use crate::render;
 /// The exit code of a preview that shows changes, or risks.
 pub(crate) const CHANGES: u8 = 5;
 
-/// Options of the commands that change a stack, to see the change first.
+// Options of the commands that change a stack, to see the change first.
 #[derive(clap::Args, Default)]
 pub(crate) struct PreviewArgs {
     /// Show what would change, and change nothing. Exit code 0: nothing to do; 5: changes
@@ -35,7 +35,7 @@ impl PreviewArgs {
     }
 }
 
-/// The form of a preview.
+// The form of a preview.
 #[derive(clap::Args, Clone, Copy)]
 pub(crate) struct Output {
     /// Format output [default: text]
@@ -67,7 +67,7 @@ enum Format {
     Json,
 }
 
-/// Options of `stack plan`.
+// Options of `stack plan`.
 #[derive(clap::Args)]
 pub(crate) struct SurviveArgs {
     /// Check the loss of any one host (1-node), or of all hosts with the same value of a label (node.labels.NAME)

@@ -6,7 +6,7 @@ use super::outcome::print_change;
 use crate::client::{Client, Fail};
 use crate::render;
 
-/// The option that `stack rm` and `down` share.
+// The option that `stack rm` and `down` share.
 #[derive(clap::Args, Default)]
 pub(crate) struct PurgeArgs {
     /// Forget the stack and its secrets at once, so that `rswarm stack rollback` cannot bring it back

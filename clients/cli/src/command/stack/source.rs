@@ -18,7 +18,6 @@ use crate::render;
 /// Name of the file with the variables of the shell.
 const VARIABLES: &str = "rswarm-shell.env";
 
-/// Print the files and variables from which a stack was deployed
 #[derive(clap::Args)]
 pub(crate) struct SourceArgs {
     /// Show the source of this revision of `rswarm stack history` [default: the last one]

@@ -7,7 +7,7 @@ use crate::client::{Client, Fail};
 use crate::command::given::read;
 use crate::render;
 
-/// The options for ACME.
+// The options for ACME.
 #[derive(Debug, Default, clap::Args)]
 #[command(next_help_heading = "Certificates of routes")]
 pub(crate) struct AcmeFlags {

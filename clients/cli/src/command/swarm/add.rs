@@ -23,7 +23,6 @@ const PROGRAM: &str = "/usr/local/bin/rswarm";
 /// Validity of the token that is made for the host, in nanoseconds: ten minutes.
 const TOKEN_NS: u64 = 600_000_000_000;
 
-/// Install rswarm on a host over ssh, and join the host to the cluster
 #[derive(clap::Args)]
 #[command(
     after_help = "The user must be root, or be allowed to use sudo without a password. The command checks the host with `rswarm doctor`, copies this program to /usr/local/bin, starts it with a systemd unit, and joins with a token for one use. An rswarm that the host has already is used, and not replaced. After a failure, run the command again."

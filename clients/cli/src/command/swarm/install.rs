@@ -33,7 +33,7 @@ static RUN: LazyLock<String> = LazyLock::new(|| {
     proto::identity::hex(&bytes)
 });
 
-/// The options that go to `ssh`.
+// The options that go to `ssh`.
 #[derive(clap::Args)]
 pub(super) struct SshArgs {
     /// Log in with this private key

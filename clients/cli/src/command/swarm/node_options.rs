@@ -14,7 +14,7 @@ pub(crate) const AVAILABILITY: &[(&str, Availability)] = &[
 /// Values of options for the role of a node.
 pub(crate) const ROLE: &[(&str, NodeRole)] = &[("worker", NodeRole::Worker), ("manager", NodeRole::Manager)];
 
-/// Options about a new node.
+// Options about a new node.
 #[derive(clap::Args)]
 pub(crate) struct NodeArgs {
     /// Address on which the node listens for other nodes

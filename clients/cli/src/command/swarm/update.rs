@@ -12,7 +12,7 @@ use crate::client::{Client, Fail};
 use crate::command::volume;
 use crate::render;
 
-/// Options of `swarm update`.
+// Options of `swarm update`.
 #[derive(clap::Args)]
 pub(crate) struct UpdateArgs {
     /// Number of finished tasks to keep for each replica

@@ -33,7 +33,6 @@ const FIRST_WAIT: Duration = Duration::from_secs(10);
 /// Highest value of `--timeout` and `--monitor`.
 const WAIT_MAX: Duration = Duration::from_secs(86_400);
 
-/// Upgrade the hosts of the cluster to this program over ssh, one by one
 #[derive(clap::Args)]
 #[command(
     after_help = "Run the new program against a manager. The user must be root on each host, or be allowed to use sudo without a password; the host of the command needs no ssh. The command first checks the cluster and all hosts, and copies the program. Then it restarts the daemons: workers first, the leader last. Containers go on, and locked managers are unlocked. A host that does not become healthy gets its previous program back, and the command stops. Run it again to continue. It does not raise the feature level of the cluster."

@@ -19,6 +19,7 @@ use crate::render::{self, ListArgs};
 
 /// The commands that the leader answers with the reports of the nodes.
 #[derive(clap::Subcommand)]
+#[command(defer = true)]
 pub(crate) enum CopyCommand {
     /// Move a volume and its tasks to another node
     #[command(after_help = "\
@@ -98,6 +99,7 @@ the volume's node, and needs no disk space. The settings standby.verify and back
         /// Volume whose history is listed
         volume: String,
     },
+    /// Give a volume the contents of a snapshot, a backup or a diverged copy
     Restore(RestoreArgs),
     /// Fail over to a standby of a volume whose node is lost
     #[command(after_help = "\
@@ -136,7 +138,7 @@ An empty value unsets a key. standby= and backup= unset all keys below them.")]
     },
 }
 
-/// A place or a secret for backups, other than those in the settings of the volume.
+// A place or a secret for backups, other than those in the settings of the volume.
 #[derive(clap::Args)]
 pub(crate) struct PlaceArgs {
     /// Read the backups at this place, written as backup.to [default: the place in the settings of the volume]
@@ -147,7 +149,6 @@ pub(crate) struct PlaceArgs {
     secret: Option<String>,
 }
 
-/// Give a volume the contents of a snapshot, a backup or a diverged copy
 #[derive(clap::Args)]
 #[command(after_help = "\
 The tasks run until the files are ready, and then restart with them. The former contents are kept. The other volumes of the same \

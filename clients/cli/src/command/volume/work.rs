@@ -25,7 +25,7 @@ const ABSENCE_MAX: Duration = Duration::from_secs(10);
 /// Shortest time between two lines about one step, if the output is no terminal.
 const LINE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Options of the commands that begin work on a volume.
+// Options of the commands that begin work on a volume.
 #[derive(clap::Args, Clone, Copy)]
 pub(crate) struct WaitArgs {
     /// Exit at once, and do not wait for the end of the work

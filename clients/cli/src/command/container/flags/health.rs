@@ -5,7 +5,7 @@ use std::time::Duration;
 use model::spec::Healthcheck;
 use model::units::parse_duration;
 
-/// Options for the health check of a container.
+// Options for the health check of a container.
 #[derive(clap::Args, Default)]
 pub(super) struct HealthFlags {
     /// Check health by running this shell command in the container: exit code 0 means healthy [default: the check of the image]

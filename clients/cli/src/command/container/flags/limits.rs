@@ -14,7 +14,7 @@ use crate::command::service_flags::parse_all;
 /// Length of the period to which --cpu-quota refers by default, in microseconds.
 const CPU_PERIOD: u64 = 100_000;
 
-/// Limits that `update` can change while the container runs.
+// Limits that `update` can change while the container runs.
 #[derive(clap::Args, Default)]
 pub(crate) struct ResourceFlags {
     /// Limit the number of CPUs, such as 0.5; 0: no limit [default: no limit]
@@ -108,7 +108,7 @@ fn total(text: &str) -> Result<Bytes, UnitError> {
     }
 }
 
-/// Options for the resources of a new container.
+// Options for the resources of a new container.
 #[derive(clap::Args, Default)]
 pub(super) struct LimitFlags {
     #[command(flatten)]

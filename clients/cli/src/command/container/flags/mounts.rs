@@ -8,7 +8,7 @@ use crate::caller::Caller;
 use crate::client::Fail;
 use crate::command::network::pairs;
 
-/// Options for the files of a container.
+// Options for the files of a container.
 #[derive(clap::Args, Default)]
 pub(super) struct MountFlags {
     /// Mount a volume, or a folder of the node, into the container (repeatable); without a source, a new anonymous volume. OPTIONS are ro,

@@ -14,7 +14,7 @@ use crate::command::service_flags::{Ports, parse_all};
 /// The ports of one `--expose` option, which can have a range.
 type ExposedPorts = Vec<String>;
 
-/// Options for the networks, names and ports of a container.
+// Options for the networks, names and ports of a container.
 #[derive(clap::Args, Default)]
 pub(super) struct NetworkFlags {
     /// Connect the container to a network (repeatable); bridge: the default network of its host, host: the network of its host itself,

@@ -6,7 +6,7 @@ use super::Draft;
 use crate::caller::Caller;
 use crate::client::Fail;
 
-/// Options for the main process of a container.
+// Options for the main process of a container.
 #[derive(clap::Args, Default)]
 pub(super) struct ProcessFlags {
     /// Replace the entrypoint of the image; quote words that contain spaces. An empty text removes it
