@@ -42,7 +42,7 @@ pub(crate) struct ComposeArgs {
     /// Has no effect: the output follows the terminal (repeatable)
     #[arg(long, hide = true, alias = "parallel", allow_negative_numbers = true)]
     ansi: Vec<String>,
-    /// Set the type of progress output of `build` (repeatable)
+    /// Set the type of progress output (repeatable)
     #[arg(long, hide = true)]
     progress: Vec<String>,
     /// Has no effect: the keys of deploy always count
@@ -50,6 +50,27 @@ pub(crate) struct ComposeArgs {
     compatibility: u8,
     #[command(subcommand)]
     command: ComposeCommand,
+}
+
+impl ComposeArgs {
+    /// Gives `--progress` to the commands that build, pull or push. Returns whether it is `quiet`.
+    fn pass_on_progress(&mut self) -> bool {
+        use ComposeCommand as C;
+        let progress = self
+            .progress
+            .last()
+            .and_then(|text| Progress::from_str(text, false).ok());
+        let is_quiet = progress == Some(Progress::Quiet);
+        match &mut self.command {
+            C::Build(build) => build.progress = build.progress.or(progress),
+            C::Up(up) | C::Create(up) => up.deploy.waiting.quiet |= is_quiet,
+            C::Run(run) => run.quiet |= u8::from(is_quiet),
+            C::Pull(pull) => pull.quiet |= is_quiet,
+            C::Push(push) => push.quiet |= is_quiet,
+            _ => {}
+        }
+        is_quiet
+    }
 }
 
 // Not deferred: clap would add the global --dry-run before it sees that `up` and `down` have their own.
@@ -249,6 +270,7 @@ async fn preview(
 pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fail> {
     use ComposeCommand as C;
     let project = args.project.options()?;
+    let is_quiet = args.pass_on_progress();
     if args.dry_run && preview(client, &project, &mut args.command).await? {
         return Ok(0);
     }
@@ -319,18 +341,12 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
         },
         C::Rm(args) => remove::remove(client, &deployed.await?, args).await,
         C::Pull(args) => files::pull(client, project, args).await,
-        C::Build(mut build) => {
-            let general = args
-                .progress
-                .last()
-                .and_then(|text| Progress::from_str(text, false).ok());
-            build.progress = build.progress.or(general);
-            files::build(client, project, build).await
-        }
+        C::Build(args) => files::build(client, project, args).await,
         C::Push(args) => files::push(client, project, args).await,
         C::Scale { no_deps, replicas } => {
             let (mut deploy, flags) = (DeployArgs::default(), UpFlags::scaling(replicas, no_deps));
             deploy.preview.dry_run = args.dry_run;
+            deploy.waiting.quiet = is_quiet;
             (deploy.waiting.detach, deploy.change.no_build) = (true, true);
             up::deploy(client, project, UpOptions { deploy, flags }).await
         }
@@ -370,7 +386,7 @@ pub(crate) async fn run(client: &Client, mut args: ComposeArgs) -> Result<u8, Fa
 
 #[cfg(test)]
 mod tests {
-    use clap::{ArgMatches, Args};
+    use clap::{ArgMatches, Args, FromArgMatches};
 
     use super::*;
 
@@ -423,6 +439,26 @@ mod tests {
                     assert!(known.iter().any(|name| name == option), "{words} {option}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn quiet_progress_reaches_each_command_that_builds_or_pulls() {
+        for words in ["up", "create", "run web", "build", "pull", "push"] {
+            let command = ComposeArgs::augment_args(clap::Command::new("compose").no_binary_name(true));
+            let line = format!("--progress quiet {words}");
+            let matches = command.try_get_matches_from(line.split(' ')).unwrap();
+            let mut args = ComposeArgs::from_arg_matches(&matches).unwrap();
+            args.pass_on_progress();
+            let is_quiet = match args.command {
+                ComposeCommand::Up(up) | ComposeCommand::Create(up) => up.deploy.waiting.quiet,
+                ComposeCommand::Run(run) => run.quiet > 0,
+                ComposeCommand::Build(build) => build.progress == Some(Progress::Quiet),
+                ComposeCommand::Pull(pull) => pull.quiet,
+                ComposeCommand::Push(push) => push.quiet,
+                _ => false,
+            };
+            assert!(is_quiet, "{line}");
         }
     }
 

@@ -27,7 +27,7 @@ pub(super) struct AccessArgs {
     /// timeout=DURATION, allow=SUBNET, basic_auth=SECRET, forward_auth=URL, forward_header=NAME, tls=auto|off and tls_secret=SECRET.
     /// More fields: exact, tls=passthrough, request_header=NAME:VALUE, response_header=NAME:VALUE, hsts, cors=ORIGIN, compress,
     /// error_file=STATUS:PATH, error_url=STATUS:URL, maintenance, rate_limit=100/s, max_body=SIZE, raw_path and add_prefix=PATH. Put a
-    /// value with a comma in double quotes. docs/reference/networking/route-keys.md has all fields
+    /// value with a comma in double quotes. "Keys of routes" in the manual has all fields
     #[arg(long, value_name = "HOST[/PATH][,FIELD]", value_parser = parse_route)]
     route: Vec<Route>,
     /// Define a login that routes of all services can use with their field login=NAME (repeatable). Its fields are

@@ -64,6 +64,33 @@ impl Drop for ProgressOutput {
     }
 }
 
+/// The last error of a task that a line has shown. Each replica and each attempt may fail with the same one.
+#[derive(Default)]
+struct ToldError(Option<String>);
+
+impl ToldError {
+    /// Refers to the error, in place of its text.
+    fn shorten(&self, text: &str) -> String {
+        match &self.0 {
+            Some(error) => text.replace(error.as_str(), "the error above"),
+            None => text.to_owned(),
+        }
+    }
+
+    /// Returns the text to show: whole if it has a new error of one of the `tasks`, else shortened.
+    fn tell<'a>(&mut self, text: &str, tasks: impl Iterator<Item = &'a Task>) -> String {
+        let error = tasks
+            .map(|task| render::one_line(&task.status.error))
+            .filter(|error| !error.is_empty() && text.contains(error.as_str()))
+            .max_by_key(String::len);
+        if error.is_none() || error == self.0 {
+            return self.shorten(text);
+        }
+        self.0 = error;
+        text.to_owned()
+    }
+}
+
 /// The progress display of one service.
 pub(super) struct Display<'a> {
     output: &'a ProgressOutput,
@@ -77,6 +104,7 @@ pub(super) struct Display<'a> {
     told_trial: String,
     /// The last printed numbers of running and wanted tasks, and the reasons printed since then.
     printed: (Option<(usize, usize)>, BTreeSet<String>),
+    told_error: ToldError,
     /// The bar of the whole service.
     head: Option<ProgressBar>,
     slots: BTreeMap<SlotKey, ProgressBar>,
@@ -91,6 +119,7 @@ impl<'a> Display<'a> {
             output,
             label,
             printed: (None, BTreeSet::new()),
+            told_error: ToldError::default(),
             head: None,
             slots: BTreeMap::new(),
         }
@@ -116,7 +145,7 @@ impl<'a> Display<'a> {
     /// Shows the reason of a rollback, once.
     pub(super) fn rollback(&mut self, cause: &str) {
         if !std::mem::replace(&mut self.has_told_rollback, true) {
-            self.message(&format!("rollback: {cause}"));
+            self.message(&format!("rollback: {}", self.told_error.shorten(cause)));
         }
     }
 
@@ -155,6 +184,7 @@ impl<'a> Display<'a> {
                 // Repeated attempts often fail for the same reason, which is printed only once.
                 if is_new || !reason.is_empty() && reasons.len() < REASONS_MAX && !reasons.contains(&reason) {
                     reasons.insert(reason.clone());
+                    let reason = self.told_error.tell(&reason, tasks.values());
                     self.line(&format!(
                         "overall progress: {running} out of {wanted} tasks{reason}"
                     ));
@@ -274,5 +304,27 @@ fn update_task_bars(
         } else {
             state as u64
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_of_several_tasks_is_shown_once() {
+        let mut told = ToldError::default();
+        for (error, text, wanted) in [
+            ("no image", "web.1: no image", "web.1: no image"),
+            ("no image", "web.2: no image", "web.2: the error above"),
+            ("no space", "web.1: no space", "web.1: no space"),
+            ("no image", "web.3: no image", "web.3: no image"),
+            ("", "waits for db", "waits for db"),
+            ("no image", "web.1: no image", "web.1: the error above"),
+        ] {
+            let mut task = Task::default();
+            task.status.error = error.into();
+            assert_eq!(told.tell(text, [&task].into_iter()), wanted);
+        }
     }
 }

@@ -278,7 +278,9 @@ impl Followed {
                 .map(|t| t.id);
         }
         // The log of a ready task does not say why another one is not.
-        let is_any_behind = self.tasks.values().any(|t| t.is_live() && !t.is_ready());
+        let is_rejected = |t: &Task| t.status.state == TaskState::Rejected && self.service.is_current(t);
+        let is_behind = |t: &Task| (t.is_live() && !t.is_ready()) || (running < wanted && is_rejected(t));
+        let is_any_behind = self.tasks.values().any(is_behind);
         let ran = ran.filter(|t| !is_any_behind || !t.is_ready());
         let ran = ran.filter(|t| has_failed(t) || t.is_live());
         ran.max_by_key(|t| (t.spec_version, has_failed(t), t.meta.created_at))

@@ -671,3 +671,27 @@ fn the_log_after_a_rollback_is_that_of_the_rejected_spec() {
         assert_eq!(followed.task_to_blame(), blamed.map(TaskId), "{row:?}");
     }
 }
+
+#[test]
+fn the_log_of_a_healthy_task_does_not_explain_a_rejected_one() {
+    let target = Target {
+        service: "db",
+        label: "",
+        known: None,
+        by_hand: false,
+    };
+    let old = services((Any, 0), None).remove(0);
+    let mut new = old.clone();
+    Arc::make_mut(&mut new.spec).task.container.image = "mistyped".into();
+    new.spec_version += 1;
+    let mut followed = Followed::new(new.clone(), &target);
+    for (service, number, state) in [(&old, 1, Running), (&new, 2, Rejected)] {
+        if let Object::Task(own) = task(service, number, state, 0) {
+            followed.put_task(Task {
+                spec_version: service.spec_version,
+                ..Task::clone(&own)
+            });
+        }
+    }
+    assert_eq!(followed.task_to_blame(), None);
+}

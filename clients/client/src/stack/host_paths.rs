@@ -117,7 +117,7 @@ pub(super) async fn place<E: CallError>(
                 "service {name}: the node with {paths:.200} was removed from the cluster, so it waits: choose another node with deploy.placement.constraints"
             )),
             Some(Some(host)) if node != here => out.note(&format!(
-                "Service {name} stays on {host}, which has {paths:.200}. deploy.placement.constraints chooses other nodes"
+                "Service {name} stays on {host}, as an earlier deploy chose, and uses {paths:.200} there. deploy.placement.constraints chooses other nodes"
             )),
             None if hosts.len() > 1 => out.warn(&format!(
                 "service {name} may run on any node, and uses {paths:.200} of that node: name the right nodes in deploy.placement.constraints"

@@ -66,7 +66,7 @@ impl NewPorts {
             }
         }
         gaps.into_iter()
-            .map(|gap| gap + ": see docs/networking/firewalls.md")
+            .map(|gap| gap + ": see \"Firewalls\" in the manual")
             .collect()
     }
 }

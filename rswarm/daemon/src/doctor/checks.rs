@@ -153,7 +153,7 @@ pub(super) fn judge(facts: &Facts) -> Vec<Finding> {
     if facts.is_root {
         findings.extend([container(facts), network(facts)]);
         findings.extend(facts.docker_user.as_ref().map(|limits| {
-            let advice = "try each port from an address that must stay out, see docs/networking/firewalls.md";
+            let advice = "try each port from an address that must stay out, see \"Firewalls\" in the manual";
             bad("firewall", Verdict::Warning, limits, advice)
         }));
         findings.extend(facts.apparmor.as_ref().map(apparmor));
@@ -293,7 +293,7 @@ fn network(facts: &Facts) -> Finding {
                 closed.join(", ")
             );
             let advice =
-                "allow packets from and to the network interfaces rs-*, see docs/networking/firewalls.md";
+                "allow packets from and to the network interfaces rs-*, see \"Firewalls\" in the manual";
             bad("network", Verdict::Warning, detail, advice)
         }
         Some(Err(why)) => {

@@ -42,7 +42,7 @@ pub(super) struct ComposePullArgs {
     policy: String,
     /// Show no progress
     #[arg(long, short)]
-    quiet: bool,
+    pub(super) quiet: bool,
     /// Keys of services [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,
@@ -186,7 +186,7 @@ pub(super) struct ComposePushArgs {
     include_deps: bool,
     /// Show no progress
     #[arg(long, short)]
-    quiet: bool,
+    pub(super) quiet: bool,
     /// Keys of services [default: all]
     #[arg(value_name = "SERVICE")]
     services: Vec<String>,

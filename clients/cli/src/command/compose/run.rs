@@ -62,7 +62,7 @@ pub(super) struct ComposeRunArgs {
     no_tty: bool,
     /// Show no progress of builds and pulls
     #[arg(long, short, aliases = ["quiet-build", "quiet-pull"], action = clap::ArgAction::Count)]
-    quiet: u8,
+    pub(super) quiet: u8,
     #[command(flatten)]
     flags: OneOffFlags,
     #[command(flatten)]

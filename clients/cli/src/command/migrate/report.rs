@@ -92,7 +92,8 @@ pub(super) fn report(dump: &SwarmDump, read: &ReadSwarm, division: &Division) ->
         ),
     ];
     let mut text =
-        "# From Swarm to rswarm\n\nThe manual explains each step: docs/migrate-from-swarm.md.\n".to_owned();
+        "# From Swarm to rswarm\n\nThe manual explains each step in \"Migrate from Docker Swarm\".\n"
+            .to_owned();
     text.extend(sections);
     text.extend(division.stacks.iter().map(|stack| switch(stack, read, division)));
     crate::terminal_text::escape(&text).into_owned()

@@ -148,7 +148,7 @@ pub(super) async fn compose(client: &Client, args: MigrateComposeArgs) -> Result
     }
     if !args.way_back && !docker.firewall_warning.is_empty() {
         render::warn(&format!(
-            "{}: see docs/networking/firewalls.md before `rswarm up`",
+            "{}: see \"Firewalls\" in the manual before `rswarm up`",
             docker.firewall_warning
         ));
     }
@@ -219,7 +219,7 @@ fn report_rest(docker: &DockerProject) {
     render::progress(
         "Addresses change: this host sees containers, and they see its clients (also of a port on 127.0.0.1), in 169.254.0.0/16. \
          Adapt what names Docker's 172.16.0.0/12, such as trusted_proxies, pg_hba.conf and the firewall \
-         (`ufw allow in on rs-rswarm to any port PORT`): see docs/migrate-from-compose.md",
+         (`ufw allow in on rs-rswarm to any port PORT`): see \"Migrate from Docker Compose\" in the manual",
     );
     if docker.volumes.iter().all(|volume| volume.folder.is_empty()) {
         render::progress("Docker has no volume of the project that needs a copy");

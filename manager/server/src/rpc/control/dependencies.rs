@@ -88,6 +88,8 @@ fn with_changed_dependency(state: &State, changes: &Changes, id: ServiceId) -> V
         .filter(waits)
         .cloned()
         .map(Object::Task);
-    let rollout = dependencies::rollout_waits(state, service).map(|_| Object::Service(service.clone()));
+    // The client must also learn that the rollout waits no longer.
+    let rollout = service.update.as_ref().filter(|u| u.state.is_active());
+    let rollout = rollout.map(|_| Object::Service(service.clone()));
     tasks.chain(rollout).collect()
 }
