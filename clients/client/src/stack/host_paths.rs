@@ -104,29 +104,41 @@ pub(super) async fn place<E: CallError>(
         let Some(&here) = converted.path_nodes.get(&spec.name) else {
             continue;
         };
-        let mut node = choose(spec, here, earlier);
-        let (name, paths) = (&spec.name, spec.task.host_paths().join(", "));
-        match node.map(|id| hosts.get(&id)) {
-            Some(None) if here.is_some() => {
-                out.warn(&format!(
-                    "service {name}: its node was removed from the cluster, so this deploy asks for {paths:.200} of this node"
-                ));
-                node = here;
-            }
-            Some(None) => out.warn(&format!(
-                "service {name}: the node with {paths:.200} was removed from the cluster, so it waits: choose another node with deploy.placement.constraints"
-            )),
-            Some(Some(host)) if node != here => out.note(&format!(
-                "Service {name} stays on {host}, as an earlier deploy chose, and uses {paths:.200} there. deploy.placement.constraints chooses other nodes"
-            )),
-            None if hosts.len() > 1 => out.warn(&format!(
-                "service {name} may run on any node, and uses {paths:.200} of that node: name the right nodes in deploy.placement.constraints"
-            )),
-            Some(Some(_)) | None => {}
-        }
+        let node = choose_and_tell(out, spec, here, earlier, &hosts);
         spec.task.placement.constraints = Vec::from_iter(node.map(|id| format!("node.id=={id}")));
     }
     Ok(())
+}
+
+/// Like [`choose`], but `here` replaces a node that `hosts` lacks. Tells the user of a choice that may surprise.
+fn choose_and_tell(
+    out: &impl Messages,
+    spec: &ServiceSpec,
+    here: Option<NodeId>,
+    earlier: &[Arc<ServiceSpec>],
+    hosts: &BTreeMap<NodeId, String>,
+) -> Option<NodeId> {
+    let mut node = choose(spec, here, earlier);
+    let (name, paths) = (&spec.name, spec.task.host_paths().join(", "));
+    match node.map(|id| hosts.get(&id)) {
+        Some(None) if here.is_some() => {
+            out.warn(&format!(
+                "service {name}: its node was removed from the cluster, so this deploy asks for {paths:.200} of this node"
+            ));
+            node = here;
+        }
+        Some(None) => out.warn(&format!(
+            "service {name}: the node with {paths:.200} was removed from the cluster, so it waits: choose another node with deploy.placement.constraints"
+        )),
+        Some(Some(host)) if node != here => out.note(&format!(
+            "Service {name} stays on {host}, as an earlier deploy chose, and uses {paths:.200} there. deploy.placement.constraints chooses other nodes"
+        )),
+        None if hosts.len() > 1 => out.warn(&format!(
+            "service {name} may run on any node, and uses {paths:.200} of that node: name the right nodes in deploy.placement.constraints"
+        )),
+        Some(Some(_)) | None => {}
+    }
+    node
 }
 
 /// The node of a service. `here` is the project's node, if it has one of the paths. Earlier specs come first, because their tasks have
@@ -149,23 +161,57 @@ fn choose(spec: &ServiceSpec, here: Option<NodeId>, earlier: &[Arc<ServiceSpec>]
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+
     use super::*;
+
+    #[derive(Default)]
+    struct KeptNotes(RefCell<String>);
+
+    impl Messages for KeptNotes {
+        fn note(&self, text: &str) {
+            self.0.borrow_mut().push_str(text);
+        }
+
+        fn warn(&self, text: &str) {
+            panic!("unexpected warning: {text}");
+        }
+    }
+
+    fn spec((name, path, node): (&str, &str, Option<u128>)) -> Arc<ServiceSpec> {
+        let mut spec = ServiceSpec {
+            name: name.into(),
+            ..ServiceSpec::default()
+        };
+        let mount = deploy::grammar::parse_mount(&format!("type=bind,src={path},dst=/d"));
+        spec.task.container.mounts.push(mount.unwrap());
+        spec.task
+            .placement
+            .constraints
+            .extend(node.map(|id| format!("node.id=={}", NodeId(id))));
+        Arc::new(spec)
+    }
+
+    #[test]
+    fn the_note_on_another_node_names_the_earlier_deploy_as_its_reason() {
+        let hosts = BTreeMap::from([1, 2].map(|id| (NodeId(id), format!("h{id}"))));
+        let (web, earlier) = (spec(("web", "/new", None)), [spec(("web", "/old", Some(1)))]);
+        for (here, wanted) in [
+            (1, ""),
+            (
+                2,
+                "Service web stays on h1, as an earlier deploy chose, and uses /new there",
+            ),
+        ] {
+            let notes = KeptNotes::default();
+            let node = choose_and_tell(&notes, &web, Some(NodeId(here)), &earlier, &hosts);
+            assert_eq!(node, Some(NodeId(1)));
+            assert_eq!(notes.0.into_inner().split(". ").next(), Some(wanted));
+        }
+    }
 
     #[test]
     fn a_service_stays_on_the_node_on_which_the_stack_has_used_its_path() {
-        let spec = |(name, path, node): (&str, &str, Option<u128>)| {
-            let mut spec = ServiceSpec {
-                name: name.into(),
-                ..ServiceSpec::default()
-            };
-            let mount = deploy::grammar::parse_mount(&format!("type=bind,src={path},dst=/d"));
-            spec.task.container.mounts.push(mount.unwrap());
-            spec.task
-                .placement
-                .constraints
-                .extend(node.map(|id| format!("node.id=={}", NodeId(id))));
-            Arc::new(spec)
-        };
         for (earlier, here, wanted) in [
             (("db", "/other", Some(1)), Some(2), Some(2)),
             (("db", "/other", Some(1)), None, None),

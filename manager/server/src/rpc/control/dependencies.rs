@@ -93,3 +93,52 @@ fn with_changed_dependency(state: &State, changes: &Changes, id: ServiceId) -> V
     let rollout = rollout.map(|_| Object::Service(service.clone()));
     tasks.chain(rollout).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use manager_core::Change;
+    use model::Timestamp;
+    use model::object::{Meta, UpdateState, UpdateStatus};
+    use model::spec::{Dependency, ServiceSpec};
+
+    use super::*;
+
+    fn service(id: u128, name: &str) -> Service {
+        let spec = ServiceSpec {
+            name: name.into(),
+            ..ServiceSpec::default()
+        };
+        Service::new(ServiceId(id), Meta::default(), spec)
+    }
+
+    #[test]
+    fn a_service_is_sent_again_when_the_wait_of_its_rollout_ends() {
+        for (stage, removed, has_waited) in [
+            (UpdateState::Updating, "db", true),
+            (UpdateState::Updating, "other", false),
+            (UpdateState::Completed, "db", false),
+        ] {
+            let mut web = service(1, "web");
+            Arc::make_mut(&mut web.spec).task.depends_on = vec![Dependency {
+                service: "db".into(),
+                optional: true,
+                ..Dependency::default()
+            }];
+            web.update = Some(UpdateStatus::begun(stage, Timestamp(0), ""));
+            let [watched, gone] = [web.clone(), service(2, removed)].map(|s| Object::Service(Arc::new(s)));
+            let before = State::from_objects(1, [watched.clone(), gone.clone()]);
+            let after = State::from_objects(2, [watched.clone()]);
+            assert_eq!(reason(&before, &web).is_some(), has_waited, "{stage:?} {removed}");
+            assert_eq!(reason(&after, &web), None);
+            let items = vec![Change {
+                key: gone.key(),
+                before: Some(gone),
+                after: None,
+            }];
+            let sent = with_changed_reason(&after, &Changes { index: 2, items }, web.id);
+            assert_eq!(sent.contains(&watched), has_waited, "{stage:?} {removed}");
+        }
+    }
+}
