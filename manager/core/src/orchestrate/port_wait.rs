@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Timestamp;
-use model::object::{Listening, Service, Task};
+use model::object::{Listening, Service, Task, UpdateState};
 use model::units::format_duration;
 
 use crate::state::{Scratch, State};
@@ -87,9 +87,13 @@ pub(super) fn reason(service: &Service, task: &Task) -> String {
     }
 }
 
-/// Records the ports on which several earlier tasks listen, before the rollout stops one.
+/// Records the ports on which several earlier tasks listen, before an update stops one. A rejected version proves nothing for a rollback.
 pub(super) fn note_shared_ports(scratch: &mut Scratch, service: &Service) {
-    if !service.is_between_specs() {
+    if service
+        .update
+        .as_ref()
+        .is_none_or(|u| u.state != UpdateState::Updating)
+    {
         return;
     }
     let earlier = scratch
