@@ -530,3 +530,27 @@ fn long_files_are_printed() {
         }
     }
 }
+
+/// Debug assertions are off in the other crates, so their checks would not run.
+#[test]
+fn each_crate_with_unsafe_code_or_debug_assertions_has_them_switched_on() {
+    let (profiles, sources) = (include_str!("../../Cargo.toml"), sources());
+    let top = root().canonicalize().expect("the workspace exists");
+    let mut problems = Vec::new();
+    for package in packages() {
+        let line = format!(
+            "\n{}.debug-assertions = true",
+            package["name"].as_str().expect("a name")
+        );
+        let folder = Path::new(package["manifest_path"].as_str().expect("a path")).with_file_name("src");
+        for (path, text) in sources
+            .iter()
+            .filter(|(path, _)| top.join(path).starts_with(&folder))
+        {
+            if (text.contains("debug_assert") || text.contains("// SAFETY:")) && !profiles.contains(&line) {
+                problems.push(format!("{path}: add this to [profile.dev.package]:{line}"));
+            }
+        }
+    }
+    fail_with(&problems);
+}

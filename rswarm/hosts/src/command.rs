@@ -92,6 +92,6 @@ fn wait(child: &mut Child, limit: Duration) -> io::Result<Option<i32>> {
             child.wait()?;
             return Ok(None);
         }
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep((began.elapsed() / 50).clamp(POLL_INTERVAL, 10 * POLL_INTERVAL));
     }
 }

@@ -9,12 +9,15 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Looks until it is so.
 pub(crate) fn until(what: &str, mut done: impl FnMut() -> Result<bool, Failed>) -> Result<(), Failed> {
-    let deadline = Instant::now() + PATIENCE;
+    let began = Instant::now();
     while !done()? {
-        if Instant::now() > deadline {
+        if began.elapsed() > PATIENCE {
             return Err(format!("{what}: not after {PATIENCE:?}").into());
         }
-        std::thread::sleep(Duration::from_millis(20));
+        // Most looks start the program, so a long wait would otherwise take half a CPU.
+        std::thread::sleep(
+            (began.elapsed() / 10).clamp(Duration::from_millis(20), Duration::from_millis(150)),
+        );
     }
     Ok(())
 }

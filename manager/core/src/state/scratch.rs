@@ -135,7 +135,8 @@ impl Scratch {
 
     /// Changes a task. `old` must be the present version of the task. Returns the new version.
     pub(crate) fn change_task(&mut self, old: &Arc<Task>, edit: impl FnOnce(&mut Task)) -> Arc<Task> {
-        debug_assert!(self.now.task(old.id).is_some_and(|now| Arc::ptr_eq(now, old)));
+        #[cfg(any(test, feature = "checks"))]
+        assert!(self.now.task(old.id).is_some_and(|now| Arc::ptr_eq(now, old)));
         let mut task = old.clone();
         edit(Arc::make_mut(&mut task));
         let (was, is) = (Object::Task(old.clone()), Object::Task(task.clone()));
