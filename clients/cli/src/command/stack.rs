@@ -35,6 +35,7 @@ use args::{ChangeArgs, FileArgs};
     mut_arg("files", args::required_for_stacks),
     mut_arg("stack", args::required_for_stacks)
 )]
+#[expect(clippy::duplicated_attributes, reason = "two arguments get the same change")]
 pub(crate) struct StackDeployArgs {
     #[command(flatten)]
     files: FileArgs,
