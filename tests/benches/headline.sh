@@ -60,7 +60,7 @@ need() {
 build() {
     local names
     mapfile -t names < <(printf -- '--bench=%s\n' "${BENCHES[@]%% *}" | sort -u)
-    built=$(cargo bench --no-run --message-format=json-render-diagnostics "${names[@]}" |
+    built=$(cargo bench --workspace --exclude simulator --no-run --message-format=json-render-diagnostics "${names[@]}" |
         jq -r 'select(.target.name == "rswarm" and .target.kind == ["bin"]) | .executable // empty') && [ -n "$built" ]
 }
 
@@ -100,10 +100,10 @@ run_system() {
 run_bench() {
     local words status
     read -ra words <<<"${BENCHES[$1]}"
-    [ -n "${built:-}" ] || cargo bench --no-run --bench "${words[0]}" || return
+    [ -n "${built:-}" ] || cargo bench --workspace --exclude simulator --no-run --bench "${words[0]}" || return
     # This bench writes its figures into a file.
     rm -f target/bench/runtime.json
-    limited "$2" cargo bench --quiet --bench "${words[0]}" -- "${words[@]:1}"
+    limited "$2" cargo bench --workspace --exclude simulator --quiet --bench "${words[0]}" -- "${words[@]:1}"
     status=$?
     [ ! -e target/bench/runtime.json ] || cat target/bench/runtime.json >>"$2"
     cat "$2" >&2
