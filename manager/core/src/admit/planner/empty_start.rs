@@ -62,6 +62,11 @@ pub(super) fn check(case: &ProjectCase<'_>) -> Vec<String> {
         if old.is_none() && has_claims(new) {
             reasons.extend(half_restored(case, &mounted));
         }
+        // A job often writes each result to a new folder.
+        if has_claims(new) && !new.mode.is_job() {
+            let own = data.iter().filter(|was| was.service.name == new.name);
+            reasons.extend(own.filter_map(|was| changed_subpath(was, &had, &mounted)));
+        }
     }
     reasons
 }
@@ -99,6 +104,28 @@ fn is_needed(was: &DataPlace<'_>, mounted: &[DataPlace<'_>], written: &[DataPlac
     let is_claim = has_claims(was.service) && !was.is_folder() && !is_anonymous(&was.name);
     let covers = |is: &DataPlace<'_>| Path::new(&was.mount.target).starts_with(&is.mount.target);
     (is_claim && !was.is_kept_in(written)) || (was.mount.is_of_image() && mounted.iter().any(covers))
+}
+
+/// No manager sees into a volume, so another folder of it at the target of `was` counts as empty.
+fn changed_subpath(was: &DataPlace<'_>, had: &[DataPlace<'_>], mounted: &[DataPlace<'_>]) -> Option<String> {
+    let (service, volume, target) = (&was.service.name, &was.name, &was.mount.target);
+    // The containers of a pod can have different folders at one target.
+    let folders = |places: &[DataPlace<'_>]| {
+        let there = places
+            .iter()
+            .filter(|is| is.name == *volume && is.mount.target == *target);
+        Vec::from_iter(there.map(|is| Path::new("/").join(is.subpath())))
+    };
+    let (before, after) = (folders(had), folders(mounted));
+    let old = Path::new("/").join(was.subpath());
+    let new = after.iter().find(|folder| !before.contains(folder))?;
+    (!after.contains(&old)).then(|| {
+        format!(
+            "service {service} has the data of {target} in the folder {} of volume {volume}, and would start with its folder {} instead. Keep the earlier subPath; or stop the service, move the files, and add --start-empty, which deletes nothing",
+            old.display(),
+            new.display()
+        )
+    })
 }
 
 /// The data of a missing volume beside a restored one is in the same backup. A new cluster does not know the groups of its backups.

@@ -90,6 +90,14 @@ impl DataPlace<'_> {
         self.name.starts_with('/')
     }
 
+    /// The mounted folder inside a volume; empty: all of it.
+    pub(super) fn subpath(&self) -> &Path {
+        let MountKind::Volume { subpath, .. } = &self.mount.kind else {
+            return Path::new("");
+        };
+        Path::new(subpath)
+    }
+
     /// Whether a service with the place `new` has the files of this one.
     fn is_kept_by(&self, new: &DataPlace<'_>) -> bool {
         match self.node {

@@ -410,6 +410,35 @@ fn one_refusal_has_all_reasons_and_each_option_takes_its_own_away() {
 }
 
 #[test]
+fn a_workload_gets_another_folder_of_its_claim_only_on_request() {
+    let world = with_backup(1);
+    let request = |folder: &str| {
+        let mut stack = world.request(&world, |service| service.role == 0);
+        let workload = &mut stack.services[0];
+        workload.discovery.namespace = "default".into();
+        if let MountKind::Volume { subpath, .. } = &mut workload.task.container.mounts[0].kind {
+            *subpath = folder.into();
+        }
+        stack
+    };
+    for (old, new, starts_empty, is_refused) in [
+        ("a", "b", false, true),
+        ("", "a", false, true),
+        ("a", "", false, true),
+        ("a", "a", false, false),
+        ("a", "b", true, false),
+    ] {
+        let mut sim = Sim::new(2);
+        deploy(&mut sim, request(old));
+        let mut stack = request(new);
+        stack.starts_empty = starts_empty;
+        let refusal = deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids).err();
+        let found = refusal.map(|why| why.to_string().contains("the earlier subPath"));
+        assert_eq!(found, is_refused.then_some(true), "{old} to {new}");
+    }
+}
+
+#[test]
 fn a_refusal_sends_nobody_to_a_node_that_is_gone() {
     for (node, way_on) in [(1, "Run the command in the folder"), (9, "is a new node")] {
         let (first, mut sim) = (with_backup(node), Sim::new(2));
