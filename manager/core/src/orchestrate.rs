@@ -258,8 +258,8 @@ fn close_slots(scratch: &mut Scratch, service: &Service, wanted: &[SlotKey], now
     true
 }
 
-/// The lowest slot that serves, during a rollout. Rollouts begin at the slots that a scaling down keeps, so those may all be away. They
-/// get its room if they need it.
+/// The lowest slot that serves, during a rollout. Rollouts begin at the slots that a scaling down keeps, so those may all be away, or
+/// about to stop together. They get its room if they need it.
 fn last_serving_slot(
     state: &State,
     service: &Service,
@@ -270,8 +270,12 @@ fn last_serving_slot(
         return None;
     }
     let live = || state.tasks_of_service(service.id).filter(|t| t.fills_slot());
-    let task = live().find(|t| port_wait::is_up(state, service, t, now))?;
+    // A parallelism of 0 asks for the gap, whatever the number of replicas.
+    let stops_all = service.rollout_config().parallelism > 0 && recreate::stops_all(state, service);
+    let will_stop = |t: &Task| stops_all && wanted.contains(&t.slot) && !service.is_current(t);
+    let task = live().find(|t| !will_stop(t) && port_wait::is_up(state, service, t, now))?;
     let stays = !wanted.contains(&task.slot)
+        && !recreate::has_phases(state, service)
         && even_out::is_interchangeable(service, &task.spec)
         && !live().any(|t| wanted.contains(&t.slot) && t.lacks_node());
     stays.then_some(task.slot)
@@ -482,7 +486,7 @@ fn start_prepared(
     now: Timestamp,
     wake: &mut Wake,
 ) {
-    let awaits_old_tasks = recreate::reason(scratch, service).is_some();
+    let awaits_old_tasks = recreate::awaited(scratch, service).is_some();
     let awaited = slot_order::awaited(&slots);
     for (slot, tasks) in slots {
         let Some(waiting) = tasks
@@ -499,7 +503,7 @@ fn start_prepared(
             continue;
         }
         let restarts = |t: &Arc<Task>| t.spec_version == waiting.spec_version && t.has_started();
-        if awaits_old_tasks && !tasks.iter().any(restarts) {
+        if awaits_old_tasks && service.is_current(waiting) && !tasks.iter().any(restarts) {
             continue;
         }
         if awaited.is_some_and(|lower| lower < slot) && slot_order::takes_turns(service, &tasks) {

@@ -26,9 +26,16 @@ pub(super) fn check(state: &State) -> Result<(), String> {
         let listens = |t: &Task| Listening::of(t).is_none_or(|ports| !ports.declared.is_empty());
         let serves =
             |t: &Task| t.slot <= SlotKey::Replica(replicas) && t.fills_slot() && t.is_ready() && listens(t);
+        // Old tasks that the rollout replaces in one group cannot take over.
+        let config = service
+            .spec
+            .slots
+            .applied_to(service.rollout_config(), replicas.into());
+        let is_one_group = !service.rollout_waits() && config.parallelism >= replicas;
+        let stays = |t: &Task| !is_one_group || service.is_current(t);
         let is_bridged = replicas > 0
             && service.is_between_specs()
-            && !state.tasks_of_service(service.id).any(|t| serves(t));
+            && !state.tasks_of_service(service.id).any(|t| serves(t) && stays(t));
         if slots.len() > replicas as usize + usize::from(is_bridged) && !waits {
             let name = &service.spec.name;
             return Err(format!(

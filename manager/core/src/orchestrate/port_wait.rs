@@ -1,7 +1,7 @@
 //! Lets rollouts and moves wait until a new task without a health check listens on its ports.
 //!
-//! They wait for a minute, because a passive replica may never listen. But a port on which several tasks listen at once has no passive
-//! replicas, so a rollout waits for it as for a health check.
+//! They wait for a minute, because a passive replica may never listen. But a port on which several tasks have listened counts as having
+//! no passive replicas, so a rollout waits for it as for a health check.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use model::Timestamp;
 use model::object::{Listening, Service, Task, UpdateState};
 use model::units::format_duration;
 
+use super::begun::of_rollout;
 use crate::state::{Scratch, State};
 
 /// The wait for all ports after the start of a task.
@@ -52,7 +53,7 @@ fn needed_port(service: &Service, task: &Task) -> Option<u16> {
 pub(super) fn deadline(service: &Service, task: &Task) -> Option<Timestamp> {
     let time = Some(service.rollout_config().progress_deadline).filter(|time| !time.is_zero())?;
     let since = task.running_at?.max(service.update.as_ref()?.started_at);
-    (task.is_live() && task.spec_version == service.spec_version && must_listen(service, task))
+    (task.is_live() && of_rollout(service, task) && must_listen(service, task))
         .then(|| since + time.max(WAIT_MAX))
 }
 
@@ -87,7 +88,7 @@ pub(super) fn reason(service: &Service, task: &Task) -> String {
     }
 }
 
-/// Records the ports on which several earlier tasks listen, before an update stops one. A rejected version proves nothing for a rollback.
+/// Records the ports on which several earlier tasks have listened, before an update stops one. A rejected version proves nothing for a rollback.
 pub(super) fn note_shared_ports(scratch: &mut Scratch, service: &Service) {
     if service
         .update
@@ -120,7 +121,7 @@ pub(super) fn warn_if_late(scratch: &mut Scratch, service: &Service, now: Timest
         return;
     };
     let is_late = |t: &&Arc<Task>| {
-        t.spec_version == service.spec_version
+        of_rollout(service, t)
             && t.running_at.is_some_and(|at| at + WAIT_MAX <= now)
             && (lacks_ports(scratch, t) || (t.is_live() && must_listen(service, t)))
     };

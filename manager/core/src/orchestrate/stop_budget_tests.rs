@@ -193,6 +193,81 @@ fn scaling_down_in_a_rollout_keeps_one_task_that_serves() {
 }
 
 #[test]
+fn an_update_to_fewer_replicas_leaves_a_gap_only_if_its_settings_ask_for_one() {
+    for (name, replicas, parallelism, unavailable, is_written, fewest) in [
+        ("the defaults", 1, 1, "", false, 1),
+        ("down to the parallelism", 2, 2, "", false, 1),
+        ("below the parallelism", 1, 2, "", false, 1),
+        ("all at once", 2, 0, "", false, 0),
+        ("Recreate", 2, 1, "100%", false, 0),
+        ("a written order", 1, 1, "", true, 0),
+    ] {
+        let mut sim = with(2, spec("a", 4));
+        sim.update(|web| {
+            image("b")(web);
+            web.mode = ServiceMode::Replicated { replicas };
+            (web.update.parallelism, web.update.is_stop_first_explicit) = (parallelism, is_written);
+            web.slots.max_unavailable = unavailable.into();
+        });
+        sim.run(10);
+        assert_eq!(
+            (sim.images(), sim.fewest),
+            (vec!["b"; replicas as usize], fewest),
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn all_old_tasks_stop_at_once_if_the_new_version_fits_in_part_and_none_if_it_fits_nowhere() {
+    for (paused, want) in [(1, vec!["b"]), (2, vec!["a", "a"])] {
+        let mut web = spec("a", 2);
+        web.task.placement.max_replicas_per_node = 1;
+        web.slots.max_unavailable = "100%".into();
+        let mut sim = with(2, web);
+        for node in 1..=paused {
+            sim.node_spec(node, |n| n.availability = Availability::Pause);
+        }
+        sim.update(image("b"));
+        sim.run(10);
+        assert_eq!(sim.images(), want);
+    }
+}
+
+#[test]
+fn a_silent_daemon_keeps_all_old_tasks_if_they_must_stop_at_once() {
+    let mut sim = with(2, spec("a", 2));
+    sim.dead.insert(NodeId(2));
+    sim.node_seen(2, NodeState::Disconnected);
+    sim.update(|web| {
+        image("b")(web);
+        web.slots.max_unavailable = "100%".into();
+    });
+    sim.run(5);
+    assert_eq!(sim.images(), ["a"; 2]);
+    sim.dead.clear();
+    sim.node_seen(2, NodeState::Ready);
+    sim.run(10);
+    assert_eq!(sim.images(), ["b"; 2]);
+}
+
+#[test]
+fn a_rollback_does_not_need_a_port_that_only_the_rejected_version_has_opened() {
+    let ports = |image: &str| port_80_if(image == "b");
+    let mut sim = with(1, server(2));
+    sim.update(image("b"));
+    run_listening(&mut sim, 20, ports);
+    assert_eq!(sim.images(), ["b"; 2]);
+    let made = admit::rollback_service(&sim.state, "web", None, None, sim.now);
+    sim.admit(made);
+    run_listening(&mut sim, 80, ports);
+    assert_eq!(
+        (sim.images(), sim.rollout()),
+        (vec!["a"; 2], Some(UpdateState::RollbackCompleted))
+    );
+}
+
+#[test]
 fn a_task_that_ends_after_its_watch_but_before_it_listens_fails_the_rollout() {
     let ports = |image: &str| port_80_if(image == "a");
     let mut sim = with(1, spec("a", 2));

@@ -572,8 +572,8 @@ fn progress_of(
     }
 }
 
-/// Stops the old task of each slot when the new one is prepared (stop-first) or ready (start-first), and never earlier
-/// (trap D1).
+/// Stops the old task of each slot when the new one is prepared (stop-first) or ready (start-first) (trap D1). Only a rollout that
+/// keeps its versions apart may stop one earlier.
 fn hand_over(
     scratch: &mut Scratch,
     service: &Service,
@@ -587,6 +587,7 @@ fn hand_over(
     let stay = config.monitor.filter(|time| {
         !time.is_zero() && service.spec.is_patient(config) && config.order == UpdateOrder::StartFirst
     });
+    let needs_no_node = recreate::stops_without_successor(scratch, service);
     for tasks in slots.values() {
         let fresh = tasks.iter().rev().find(|t| t.is_live() && service.is_current(t));
         // A short task may be done before the managers see it ready.
@@ -601,7 +602,9 @@ fn hand_over(
         }
         let order = order_of(service, config, tasks);
         let enough = match order {
-            UpdateOrder::StopFirst => fresh.status.state >= TaskState::Ready,
+            UpdateOrder::StopFirst => {
+                fresh.status.state >= TaskState::Ready || (needs_no_node && fresh.lacks_node())
+            }
             UpdateOrder::StartFirst => port_wait::is_up(scratch, service, fresh, now) || fresh.is_done(),
         };
         if !enough || !scratch.has_room(service.id) {
@@ -788,7 +791,7 @@ fn change_slot(
         let is_busy = scratch
             .tasks_of_slot(service.id, slot)
             .any(|t| may_have_process(scratch, t));
-        waits &= is_busy || slot_order::takes_turns(service, tasks);
+        waits &= is_busy || slot_order::takes_turns(service, tasks) || recreate::has_phases(scratch, service);
     }
     let desired = if waits {
         DesiredState::Ready
