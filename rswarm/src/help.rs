@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::fmt::Write;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Command, CommandFactory, Error};
 
 /// Each heading with the names of its commands, the daily ones first.
@@ -72,6 +72,28 @@ pub(crate) fn with_headings<C: CommandFactory>(answer: Error, words: Vec<OsStrin
     }
 }
 
+/// Suggests `swarm NAME` if the first of the arguments in `words` is no command, but `swarm` has it. clap looks only at one level.
+pub(crate) fn with_suggestion<C: CommandFactory>(mut answer: Error, words: &[OsString]) -> Error {
+    let name = match answer.get(ContextKind::InvalidSubcommand) {
+        Some(ContextValue::String(name)) if words.get(1).is_some_and(|word| word == name.as_str()) => {
+            name.clone()
+        }
+        _ => return answer,
+    };
+    let mut program = C::command();
+    program.build();
+    let found = program
+        .find_subcommand("swarm")
+        .and_then(|swarm| swarm.find_subcommand(&name));
+    if found.is_some_and(|command| !command.is_hide_set()) {
+        answer.insert(
+            ContextKind::SuggestedSubcommand,
+            ContextValue::String(format!("swarm {name}")),
+        );
+    }
+    answer
+}
+
 fn summary(program: &Command, name: &str) -> Option<String> {
     // clap adds this command only when it parses.
     if name == "help" {
@@ -108,7 +130,22 @@ mod tests {
         let Err(answer) = cli::parse::<Cli>(words.clone()) else {
             panic!("{line} shows no help");
         };
-        with_headings::<Cli>(answer, words).to_string()
+        with_headings::<Cli>(with_suggestion::<Cli>(answer, &words), words).to_string()
+    }
+
+    #[test]
+    fn the_global_options_follow_those_of_a_deploy() {
+        for command in ["up", "stack deploy", "compose up"] {
+            let text = page(&format!("rswarm {command} --help"));
+            let (_, rest) = text.split_once("Global options:\n").expect("the heading");
+            assert!(!rest.contains("Waiting:") && !rest.contains("Project:"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_command_of_swarm_is_suggested_only_at_the_first_level() {
+        assert!(page("rswarm upgrade").contains("'swarm upgrade'"));
+        assert!(!page("rswarm service upgrade").contains("'swarm upgrade'"));
     }
 
     #[test]

@@ -81,6 +81,7 @@ fn main() -> ExitCode {
                 cli::print_line(page);
                 return ExitCode::SUCCESS;
             }
+            let e = help::with_suggestion::<Cli>(e, &words);
             let e = help::with_headings::<Cli>(e, words);
             let _ = e.print();
             return ExitCode::from(if e.use_stderr() { USAGE } else { 0 });

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 
 use clap::builder::StyledStr;
 use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, Command, CommandFactory, Error};
+use clap::{Arg, ArgAction, Command, Error, Parser};
 
 /// The width of a terminal at its usual size.
 const COLUMNS: usize = 80;
@@ -13,12 +13,19 @@ const PLACEHOLDER_MAX: usize = 16;
 const ROWS: &str = include_str!("short_help.txt");
 
 /// Returns the page if `answer`, the parser's answer to `words`, is the help for `-h`.
-pub(crate) fn asked_for<C: CommandFactory>(answer: &Error, words: &[OsString]) -> Option<String> {
+pub(crate) fn asked_for<C: Parser>(answer: &Error, words: &[OsString]) -> Option<String> {
     if answer.kind() != ErrorKind::DisplayHelp {
         return None;
     }
-    // Only the parser can tell the name of a command from the value of an option.
-    let before = &words[..words.iter().position(|word| word == "-h")?];
+    // Only the parser can tell a flag, or the name of a command, from the value of an option: `-dh` asks for help, `-pshop` does not.
+    let asks = |at: &usize| {
+        cli::parse::<C>(words[..=*at].iter().cloned()).is_err_and(|e| e.kind() == ErrorKind::DisplayHelp)
+    };
+    let at = (1..words.len()).find(asks)?;
+    if words[at].to_str()?.strip_prefix('-')?.starts_with('-') {
+        return None;
+    }
+    let before = &words[..at];
     let all = C::command()
         .ignore_errors(true)
         .try_get_matches_from(before)
@@ -145,6 +152,8 @@ fn wrap(label: &str, text: &str) -> String {
 
 #[cfg(all(test, feature = "node"))]
 mod tests {
+    use clap::CommandFactory;
+
     use super::*;
     use crate::Cli;
 
@@ -200,6 +209,10 @@ mod tests {
                 "rswarm service ls --quiet=true -h",
                 Some("rswarm service ls --help"),
             ),
+            ("rswarm up -dh", Some("rswarm up --help")),
+            ("rswarm up -hd", Some("rswarm up --help")),
+            ("rswarm up -pshop --help", None),
+            ("rswarm help up", None),
             ("rswarm service ls --help", None),
             ("rswarm run -h box --help", None),
         ] {

@@ -1,6 +1,6 @@
 //! Sorts the many options of a deploy under headings. Several structs declare them, and other commands share those.
 
-use clap::Arg;
+use clap::{Arg, Command};
 
 /// Each heading with the long names of its options.
 #[rustfmt::skip]
@@ -20,6 +20,23 @@ pub(super) fn under_heading(option: Arg) -> Arg {
     match HEADINGS.iter().find(|(_, names)| has_it(names)) {
         Some((heading, _)) => option.help_heading(*heading),
         None => option,
+    }
+}
+
+/// A method for `#[command(…)]`.
+pub(super) trait GlobalsLast {
+    /// Moves the global options to the end. The help has its headings in the order of their options, and a deferred command
+    /// gets the global options before its own.
+    fn globals_last(self) -> Self;
+}
+
+impl GlobalsLast for Command {
+    fn globals_last(self) -> Self {
+        let globals = self.get_arguments().filter(|option| option.is_global_set());
+        let ids = Vec::from_iter(globals.map(|option| option.get_id().clone()));
+        // `mut_arg` removes an option and appends it again.
+        ids.iter()
+            .fold(self, |command, id| command.mut_arg(id.as_str(), |option| option))
     }
 }
 

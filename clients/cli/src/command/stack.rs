@@ -24,7 +24,7 @@ use proto::types::Kind;
 use serde_json::{Value, json};
 
 use crate::client::{Client, Fail};
-use crate::command::help_headings;
+use crate::command::help_headings::{self, GlobalsLast};
 use crate::command::service_list::{self, SERVICE_FILTERS, TASK_FILTERS};
 use crate::render::{self, ListArgs};
 use args::{ChangeArgs, FileArgs};
@@ -33,7 +33,8 @@ use args::{ChangeArgs, FileArgs};
 #[command(
     mut_args(help_headings::under_heading),
     mut_arg("files", args::required_for_stacks),
-    mut_arg("stack", args::required_for_stacks)
+    mut_arg("stack", args::required_for_stacks),
+    globals_last()
 )]
 #[expect(clippy::duplicated_attributes, reason = "two arguments get the same change")]
 pub(crate) struct StackDeployArgs {

@@ -4,7 +4,7 @@ use client::stack::ProjectOptions;
 use model::spec::Reading;
 
 use crate::client::{Client, Fail};
-use crate::command::help_headings;
+use crate::command::help_headings::{self, GlobalsLast};
 use crate::command::stack::apply::{self, DeployArgs};
 use crate::command::stack::args::VariableArgs;
 use crate::command::up_flags::UpFlags;
@@ -47,7 +47,7 @@ cluster becomes the manager of a new one.
 Unlike `docker compose up`:
   - It ends when the services run. `rswarm service logs -f SERVICE` follows their output.
   - A service with `build` and without `image` is built each time, from the cache.")]
-#[command(mut_args(help_headings::under_heading))]
+#[command(mut_args(help_headings::under_heading), globals_last())]
 pub(crate) struct UpArgs {
     #[command(flatten)]
     pub(super) project: ProjectArgs,
