@@ -6,6 +6,7 @@ mod followed;
 mod job;
 mod reason;
 mod waiting;
+mod warned;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -22,6 +23,7 @@ pub(crate) use display::ProgressOutput;
 pub(crate) use exit_code::{INTERRUPTED, ROLLED_BACK, TIMED_OUT};
 pub(crate) use followed::{Target, last_rollout};
 pub(crate) use waiting::{OnCrashes, Waited};
+pub(crate) use warned::note_warned;
 
 use crate::client::{Client, Fail};
 use followed::must_stop;

@@ -149,6 +149,7 @@ async fn pin(
     }
     if let Some(notice) = found.notice() {
         render::warn(&format!("service {}: {notice}", service.name));
+        crate::progress::note_warned(found.warning.as_deref().unwrap_or_default());
     }
     *image = found.image;
     Ok(())

@@ -11,8 +11,8 @@ use model::TaskId;
 use model::object::{Service, SlotKey, Task};
 use model::task_state::TaskState;
 
-use super::job;
 use super::reason::reason;
+use super::{job, warned};
 use crate::render;
 
 /// Maximum number of tasks, or of services, with their own progress bars, as in Docker.
@@ -46,6 +46,7 @@ impl ProgressOutput {
 
     /// Prints a warning to standard error. Progress bars continue below it.
     pub(super) fn warn(&self, text: &str) {
+        let text = &warned::shorten(text);
         match self {
             Self::Bars(multi, _) => multi.suspend(|| render::progress(text)),
             Self::Quiet | Self::Lines => render::progress(text),
@@ -135,6 +136,7 @@ impl<'a> Display<'a> {
 
     /// Shows a message about the service.
     pub(super) fn message(&self, text: &str) {
+        let text = &warned::shorten(text);
         match (self.output, &self.head) {
             (ProgressOutput::Lines, _) => self.line(text),
             (ProgressOutput::Bars(..), Some(head)) => head.set_message(render::one_line(text)),
@@ -170,7 +172,7 @@ impl<'a> Display<'a> {
         service: &Service,
         tasks: &BTreeMap<TaskId, Task>,
     ) {
-        let reason = reason(service.update.as_ref(), tasks);
+        let reason = warned::shorten(&reason(service.update.as_ref(), tasks));
         match self.output {
             ProgressOutput::Quiet => {}
             ProgressOutput::Bars(..) if self.is_brief => {}

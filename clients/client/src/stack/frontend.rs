@@ -28,6 +28,10 @@ pub trait Messages {
     fn note(&self, text: &str);
     /// Tells what the user may not expect.
     fn warn(&self, text: &str);
+    /// Warns with a `text` that contains `cause`, an error with which tasks may fail later.
+    fn warn_of_cause(&self, text: &str, _cause: &str) {
+        self.warn(text);
+    }
 }
 
 /// Drops all notes and warnings, for files whose deploy shows them.

@@ -708,7 +708,8 @@ impl<F: Frontend> Deploy<'_, F> {
                 {
                     missing.push(format!("service {name}: the image {image} cannot be had: {why}"));
                 } else if let Some(notice) = found.notice() {
-                    self.frontend.warn(&format!("service {name}: {notice}"));
+                    self.frontend
+                        .warn_of_cause(&format!("service {name}: {notice}"), why);
                 }
             } else if must_pull && images::is_open(&found.image) && !is_buildable() {
                 self.frontend.warn(&format!(

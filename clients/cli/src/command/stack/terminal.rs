@@ -32,6 +32,11 @@ impl Messages for Terminal {
     fn warn(&self, text: &str) {
         render::progress(&format!("Warning: {text}"));
     }
+
+    fn warn_of_cause(&self, text: &str, cause: &str) {
+        self.warn(text);
+        crate::progress::note_warned(cause);
+    }
 }
 
 impl Frontend for Terminal {
