@@ -5,6 +5,7 @@ use manager_core::orchestrate::{dependencies, waits};
 use manager_core::{Changes, State};
 use model::ServiceId;
 use model::object::{Object, Service, Task};
+use model::task_state::DesiredState;
 use proto::types;
 
 /// Adds the reason to an object for a client if the task, or the rollout of the service, waits for another service.
@@ -82,13 +83,12 @@ fn with_changed_dependency(state: &State, changes: &Changes, id: ServiceId) -> V
     if !concerns_service {
         return Vec::new();
     }
-    let waits = |t: &&std::sync::Arc<model::object::Task>| dependencies::task_waits(state, t).is_some();
+    // The client must also learn that a task or the rollout waits no longer.
     let tasks = state
         .tasks_of_service(id)
-        .filter(waits)
+        .filter(|t| t.desired == DesiredState::Ready && t.is_live())
         .cloned()
         .map(Object::Task);
-    // The client must also learn that the rollout waits no longer.
     let rollout = service.update.as_ref().filter(|u| u.state.is_active());
     let rollout = rollout.map(|_| Object::Service(service.clone()));
     tasks.chain(rollout).collect()
@@ -111,6 +111,31 @@ mod tests {
             ..ServiceSpec::default()
         };
         Service::new(ServiceId(id), Meta::default(), spec)
+    }
+
+    #[test]
+    fn a_task_is_sent_again_when_its_wait_ends() {
+        let mut web = service(1, "web");
+        Arc::make_mut(&mut web.spec).task.depends_on = vec![Dependency {
+            service: "db".into(),
+            optional: true,
+            ..Dependency::default()
+        }];
+        let task = Object::Task(Arc::new(Task {
+            service: web.id,
+            spec: Arc::new(web.spec.task.clone()),
+            desired: DesiredState::Ready,
+            ..Task::default()
+        }));
+        let [watched, gone] = [web.clone(), service(2, "db")].map(|s| Object::Service(Arc::new(s)));
+        let after = State::from_objects(2, [watched, task.clone()]);
+        assert_eq!(reason(&after, &web), None);
+        let items = vec![Change {
+            key: gone.key(),
+            before: Some(gone),
+            after: None,
+        }];
+        assert!(with_changed_reason(&after, &Changes { index: 2, items }, web.id).contains(&task));
     }
 
     #[test]
