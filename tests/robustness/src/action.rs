@@ -125,7 +125,23 @@ impl Round<'_> {
         } else {
             0
         };
-        stalls + self.with(&[Harm::Drain, Harm::Daemon, Harm::Host]).count()
+        stalls + self.planned_troubles()
+    }
+
+    pub(crate) fn planned_troubles(&self) -> usize {
+        self.with(&[Harm::Drain, Harm::Daemon, Harm::Host]).count()
+    }
+
+    /// Whether a stall of the machine explains the refusal of a request with these times.
+    pub(crate) fn stall_excuses(&self, began: Instant, ended: Instant) -> bool {
+        let patience = &self.world.patience;
+        // A trouble may delay the recovery, or hit the host to which the stall has moved a task.
+        let aftermath = if self.planned_troubles() == 0 {
+            patience.limit
+        } else {
+            Duration::MAX
+        };
+        patience.has_stall_near(self.began, &(began..ended), aftermath)
     }
 
     /// Whether the managers keep their quorum, even if all troubles come at once.
@@ -140,10 +156,14 @@ impl Round<'_> {
 
     /// Whether any process on this host may be stopped or replaced.
     pub(crate) fn may_lose_tasks_of(&self, host: u8) -> bool {
+        self.world.patience.has_stalled_since(self.began) || self.harms_tasks_of(host)
+    }
+
+    /// Whether an event may stop or replace any process on this host.
+    fn harms_tasks_of(&self, host: u8) -> bool {
         // Managers that are cut off take the other hosts for lost.
         let is_split = !self.keeps_quorum() && self.with(&[Harm::Host]).next().is_some();
         is_split
-            || self.world.patience.has_stalled_since(self.began)
             || self
                 .with(&[Harm::Drain, Harm::Host])
                 .any(|planned| planned.host.number == host)
@@ -163,16 +183,18 @@ impl Round<'_> {
     }
 
     /// Whether a client of this service may be turned away at the host `door`; absent: at an address that any host may have. The trouble
-    /// of a host excuses only its own clients, and those of the services that ran there.
+    /// of a host excuses only its own clients, and those of the services that ran there. For stalls, see [`Self::stall_excuses`].
     pub(crate) fn may_refuse(&self, service: &Service, door: Option<u8>) -> bool {
-        let is_calm = self.troubles() == 0;
+        let is_calm = self.planned_troubles() == 0;
+        let mut nodes = self.world.cluster.nodes().iter();
         let mut own = self
             .servers
             .iter()
             .filter(|server| server.belongs_to(service.name));
-        self.world.patience.has_stalled_since(self.began)
-            || door.map_or_else(|| self.may_lose_tasks(), |host| self.may_lose_tasks_of(host))
-            || own.any(|server| self.may_lose_tasks_of(server.host))
+        door.map_or_else(
+            || nodes.any(|host| self.harms_tasks_of(host.number)),
+            |host| self.harms_tasks_of(host),
+        ) || own.any(|server| self.harms_tasks_of(server.host))
             || self.names(service, &[Harm::Outage])
             || (self.names(service, &[Harm::Rollout]) && !(is_calm && service.route.is_some()))
             || (service.keeps == Keeps::FencedRows && !is_calm)

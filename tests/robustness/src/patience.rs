@@ -1,6 +1,7 @@
 //! Tells a violation from a slow machine: waits that stretch, and a record of the moments at which the machine stood still.
 
 use std::fmt;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
@@ -20,14 +21,15 @@ const STRETCH_MAX: u32 = 3;
 pub(crate) struct Patience {
     /// How long the cluster may take for anything, on a machine without stalls.
     pub(crate) limit: Duration,
-    last_stall: Mutex<Option<Instant>>,
+    /// The ticks that took too long.
+    stalls: Mutex<Vec<Range<Instant>>>,
 }
 
 impl Patience {
     pub(crate) fn new(limit: Duration) -> Self {
         Self {
             limit,
-            last_stall: Mutex::default(),
+            stalls: Mutex::default(),
         }
     }
 
@@ -36,13 +38,22 @@ impl Patience {
         let began = Instant::now();
         std::thread::sleep(TICK);
         if began.elapsed() > TICK + STALL {
-            *self.last_stall.lock() = Some(Instant::now());
+            self.stalls.lock().push(began..Instant::now());
         }
     }
 
     /// Whether the machine has stalled since then. A stall is a fault of all hosts, which no schedule has asked for.
     pub(crate) fn has_stalled_since(&self, moment: Instant) -> bool {
-        self.last_stall.lock().is_some_and(|stall| stall > moment)
+        self.stalls.lock().iter().any(|stall| stall.end > moment)
+    }
+
+    /// Whether `span` overlaps a stall since `moment`, or the time `aftermath` after it.
+    pub(crate) fn has_stall_near(&self, moment: Instant, span: &Range<Instant>, aftermath: Duration) -> bool {
+        self.stalls.lock().iter().any(|stall| {
+            stall.end > moment
+                && stall.start <= span.end
+                && span.start.saturating_duration_since(stall.end) <= aftermath
+        })
     }
 
     /// The factor by which stalls stretch a time that began at this moment.
@@ -112,6 +123,24 @@ impl fmt::Display for RoundCount {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_stall_covers_only_its_time_and_its_aftermath() {
+        let (patience, zero) = (Patience::new(Duration::from_secs(50)), Instant::now());
+        let at = |seconds| zero + Duration::from_secs(seconds);
+        patience.stalls.lock().extend([at(10)..at(12), at(100)..at(101)]);
+        for row @ (round, began, ended, is_covered) in [
+            (0, 8, 9, false),
+            (0, 8, 11, true),
+            (0, 62, 63, true),
+            (0, 63, 64, false),
+            (0, 102, 103, true),
+            (13, 14, 15, false),
+        ] {
+            let found = patience.has_stall_near(at(round), &(at(began)..at(ended)), patience.limit);
+            assert_eq!(found, is_covered, "{row:?}");
+        }
+    }
 
     #[test]
     fn more_than_half_of_the_rounds_of_all_seeds_must_be_clean() {

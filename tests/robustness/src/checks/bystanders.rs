@@ -28,6 +28,7 @@ pub(crate) fn keep_their_clients(round: &Round, service: &Service) -> Outcome {
     let refused: Vec<_> = all
         .filter(|request| request.began > round.began && matches!(request.answer, Answer::Refused(_)))
         .filter(|request| !round.may_refuse(service, Some(nodes[request.number % nodes.len()].number)))
+        .filter(|request| !round.stall_excuses(request.began, request.ended))
         .collect();
     match refused.first() {
         Some(first) => {

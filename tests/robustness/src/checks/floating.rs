@@ -110,7 +110,11 @@ pub(crate) fn keeps_its_clients(round: &Round) -> Outcome {
         return Ok(());
     };
     let requests = round.world.requests.lock();
-    let mut all = requests.get(STEP).into_iter().flatten();
+    let mut all = requests
+        .get(STEP)
+        .into_iter()
+        .flatten()
+        .filter(|request| !round.stall_excuses(request.began, request.ended));
     match all.find(|request| request.began > round.began && matches!(request.answer, Answer::Refused(_))) {
         Some(first) => {
             let detail = format!(

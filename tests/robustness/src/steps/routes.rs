@@ -1,7 +1,7 @@
 //! Steps that set up a feature of routes, in stacks of its own.
 
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::action::{Action, Turn};
 use crate::checks;
@@ -104,23 +104,29 @@ fn deploy(name: &str, keys: &str, option: &str) -> String {
     format!("echo '{file}' >route.yml && RUN=$$ rswarm stack deploy {option} -c route.yml {stack}")
 }
 
-/// Asks the nodes for a route while `work` runs. Only a trouble excuses a refusal.
+/// Asks the nodes for a route while `work` runs. Only a trouble or a stall excuses a refusal.
 pub(super) fn under_load(turn: &Turn, route: &'static str, work: impl FnOnce() -> Outcome + Send) -> Outcome {
     thread::scope(|scope| {
         let worker = scope.spawn(work);
         let nodes = turn.world.cluster.nodes().iter().cycle();
-        let refusal = nodes
+        let refusals: Vec<_> = nodes
             .take_while(|_| !worker.is_finished())
             .map(|host| {
                 thread::sleep(LOAD_PAUSE);
-                clients::get(host.address(), Door::Route(route), "/")
+                let began = Instant::now();
+                let answer = clients::get(host.address(), Door::Route(route), "/");
+                (answer, began, Instant::now())
             })
-            .find(|answer| matches!(answer, Answer::Refused(_)));
+            .filter(|(answer, ..)| matches!(answer, Answer::Refused(_)))
+            .collect();
         worker
             .join()
             .unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-        match refusal {
-            Some(answer) if turn.round.troubles() == 0 => {
+        match refusals
+            .iter()
+            .find(|(_, began, ended)| !turn.round.stall_excuses(*began, *ended))
+        {
+            Some((answer, ..)) if turn.round.planned_troubles() == 0 => {
                 Err(Check::BystandersAreSpared.broken("turned-away", route, format!("{answer:?}")))
             }
             Some(_) | None => Ok(()),
