@@ -40,7 +40,7 @@ pub struct Verdict {
     pub excused: BTreeSet<&'static str>,
     /// Whether the life has ended at a row of the list, after which no command gives the state of the judge.
     pub ends_early: bool,
-    /// The defect of the judge at which the life has ended without a verdict.
+    /// The defect or act of the judge at which the life has ended without a verdict.
     pub unjudged: Option<&'static str>,
     /// The number of steps that have agreed.
     pub agreed_steps: usize,

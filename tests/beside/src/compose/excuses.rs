@@ -154,17 +154,15 @@ impl History<'_> {
 
     /// Finds the row for a `restart` that has ended with 1, and has left a service waiting for the dependency that failed before.
     /// Compose starts that service for the first time, so its later answers do not apply.
-    pub(super) fn excuse_failure(&self, message: &str, found: &Observation) -> Option<&'static str> {
+    /// The row covers only the absence of that service.
+    pub(super) fn excuse_failure(&self, message: &str, mismatch: &Mismatch) -> Option<&'static str> {
         let files = self.record.life.files_after(self.seen.len());
         let waits = |(key, service): (&String, &Value)| {
-            let subject = first_key(key);
             service["depends_on"].is_object()
-                && self
-                    .expected()
-                    .values(subject, FATE)
-                    .iter()
-                    .any(|fate| fate == NEW)
-                && found.values(subject, FATE).is_empty()
+                && mismatch.subject == first_key(key)
+                && mismatch.aspect == FATE
+                && mismatch.expected.iter().any(|fate| fate == NEW)
+                && mismatch.found.is_empty()
                 && message.contains(key.as_str())
         };
         let mut earlier = self.steps().iter().zip(&self.record.answers[..self.seen.len()]);
@@ -708,7 +706,8 @@ mod tests {
         for row @ (command, has_failed, found, excuse) in [
             ("restart", true, "{}", Some(WAITING)),
             ("restart", false, "{}", None),
-            ("restart", true, started, None),
+            ("restart", true, "{db: {fate: [kept]}}", None),
+            ("restart", true, "{web: {fate: [new]}}", None),
             ("up", true, "{}", None),
         ] {
             let mut record = record(
@@ -722,11 +721,11 @@ mod tests {
                 seen: &[Observation::default(), Observation::default()],
                 has_other_origin: false,
             };
-            assert_eq!(
-                history.excuse_failure("db waits", &serde_yaml::from_str(found).unwrap()),
-                excuse,
-                "{row:?}"
-            );
+            let mismatches = history
+                .expected()
+                .mismatches(&serde_yaml::from_str(found).unwrap());
+            let last = mismatches.last().unwrap();
+            assert_eq!(history.excuse_failure("db waits", last), excuse, "{row:?}");
         }
     }
 

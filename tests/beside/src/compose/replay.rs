@@ -128,10 +128,17 @@ impl Replay<'_> {
             let mismatches = history.unexcused(&found);
             let last_excuse = match output.code {
                 Some(0) => history.excuse_leftovers(&mismatches),
-                Some(1) => history.excuse_failure(&output.err, &found),
+                Some(1) => mismatches
+                    .iter()
+                    .find_map(|mismatch| history.excuse_failure(&output.err, mismatch)),
                 _ => None,
             };
             if let Some(row) = last_excuse {
+                // Other mismatches may follow from the start of that service, or be faults.
+                if !output.ok() && !self.agrees_apart_from_failure(&verb, &output.err) {
+                    self.verdict.unjudged =
+                        Some("has started a service that waits in rswarm, and more differs");
+                }
                 self.verdict.excused.insert(row);
                 return Ok(Ending::LifeEnds);
             }
@@ -149,6 +156,29 @@ impl Replay<'_> {
                 WayOn::NextManager => *manager += 1,
                 WayOn::End => return Ok(Ending::LifeEnds),
             }
+        }
+    }
+
+    /// Waits until each mismatch after a command that has failed with `message` has a row. Returns whether that has happened.
+    fn agrees_apart_from_failure(&mut self, verb: &str, message: &str) -> bool {
+        let history = History {
+            record: self.record,
+            seen: &self.seen,
+            has_other_origin: self.has_other_origin,
+        };
+        let mut wait = Wait::new(self.candidate, HOLD);
+        loop {
+            let found = self.player.observe();
+            let mut mismatches = history.unexcused(&found);
+            mismatches.retain(|mismatch| {
+                history.excuse_failure(message, mismatch).is_none()
+                    && !self.candidate.ignores(verb, &mismatch.kind())
+            });
+            if wait.is_over(&mismatches, &self.player.watch) {
+                self.verdict.transcript += &found.to_string();
+                return mismatches.is_empty();
+            }
+            wait.pause();
         }
     }
 
