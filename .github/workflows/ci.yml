@@ -46,6 +46,11 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
           generate-run-shell: false
+      - name: Find the key of the compiled dependencies
+        id: dependencies
+        run: |
+          key=$(.ci/cache key)
+          echo "key=$key" >>"$GITHUB_OUTPUT"
       - name: Cache the compiled dependencies
         uses: actions/cache@v5
         with:
@@ -53,7 +58,7 @@ jobs:
             ${{ env.RSWARM_BUILD_CACHE }}
             /usr/local/cargo/registry
             /usr/local/cargo/bin/cargo-nextest
-          key: build-${{ hashFiles('Cargo.lock', 'Cargo.toml', '.cargo/config.toml', '.github/workflows/ci.yml') }}
+          key: build-${{ steps.dependencies.outputs.key }}
       - name: Cache the earlier releases
         uses: actions/cache@v5
         with:
