@@ -42,7 +42,7 @@ impl<'a> NextSpec<'a> {
         Self {
             service,
             open,
-            is_recreating: open == usize::MAX && recreate::awaited(state, service).is_some(),
+            is_recreating: open == usize::MAX && recreate::holds_new_slots(state, service),
         }
     }
 

@@ -7,6 +7,7 @@ use model::spec::UpdateOrder;
 use model::task_state::TaskState;
 
 use super::begun::of_rollout;
+use super::may_have_process;
 use super::node::waits_for_daemon;
 use super::rollout_config::config_of;
 use super::rollout_failures::canaries;
@@ -24,10 +25,17 @@ pub(super) fn stops_all(state: &State, service: &Service) -> bool {
         })
 }
 
-/// Whether all new tasks are prepared, then all old ones stop, and then the new ones start. A mere parallelism does not ask for that,
-/// because Docker changes each slot by itself. Canaries are meant to run beside the old version.
+/// Whether added slots wait, because an old task may still run. Unlike the others, they have no old task of their own to wait for.
+pub(super) fn holds_new_slots(state: &State, service: &Service) -> bool {
+    let mut tasks = state.tasks_of_service(service.id);
+    stops_all(state, service) && tasks.any(|t| !service.is_current(t) && may_have_process(state, t))
+}
+
+/// Whether all new tasks are prepared, then all old ones stop, and then the new ones start. Only a share of 100% asks for that:
+/// a number may cover all replicas by chance. Canaries are meant to run beside the old version.
 pub(super) fn has_phases(state: &State, service: &Service) -> bool {
-    service.spec.slots.unavailable(1) > 0
+    const ANY_SLOTS: u64 = u32::MAX as u64;
+    service.spec.slots.unavailable(ANY_SLOTS) >= ANY_SLOTS
         && !service.ignores_budget()
         && (service.update.as_ref()).is_some_and(|u| canaries(u, service.rollout_config()).is_none())
         && stops_all(state, service)
@@ -67,7 +75,7 @@ pub(super) fn stops_without_successor(state: &State, service: &Service) -> bool 
             .any(|t| is_prepared(service, t))
 }
 
-/// An old task that must end before any slot, added or not, starts its first task of the new spec.
+/// An old task that must end before any slot starts its first task of the new spec.
 pub(super) fn awaited<'a>(state: &'a State, service: &Service) -> Option<&'a Arc<Task>> {
     if !has_phases(state, service) {
         return None;
@@ -79,7 +87,14 @@ pub(super) fn awaited<'a>(state: &'a State, service: &Service) -> Option<&'a Arc
 /// The wait for the [`awaited`] task, with the way out.
 pub(super) fn reason(state: &State, service: &Service) -> Option<String> {
     let old = awaited(state, service)?;
-    let when = if old.is_live() {
+    let mut tasks = state.tasks_of_service(service.id);
+    let unheard = tasks.find(|t| is_due(service, t) && waits_for_daemon(state, t));
+    let when = if let Some(node) = unheard.and_then(|t| state.node(t.node?)) {
+        format!(
+            "the daemon of {} is back, and has stopped its old task",
+            node.description.hostname
+        )
+    } else if old.is_live() {
         "all of them are prepared, and all old ones have ended".to_owned()
     } else {
         format!("the old task {} has ended", old.name())

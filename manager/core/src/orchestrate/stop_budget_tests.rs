@@ -199,6 +199,7 @@ fn an_update_to_fewer_replicas_leaves_a_gap_only_if_its_settings_ask_for_one() {
         ("down to the parallelism", 2, 2, "", false, 1),
         ("below the parallelism", 1, 2, "", false, 1),
         ("all at once", 2, 0, "", false, 0),
+        ("down to max_unavailable", 1, 1, "1", false, 1),
         ("Recreate", 2, 1, "100%", false, 0),
         ("a written order", 1, 1, "", true, 0),
     ] {

@@ -101,7 +101,7 @@ fn of_ports(state: &State, service: &Service) -> Option<String> {
 }
 
 fn of_new_slots(state: &State, service: &Service) -> Option<String> {
-    let is_recreating = recreate::awaited(state, service).is_some();
+    let is_recreating = recreate::holds_new_slots(state, service);
     let replicas = service
         .spec
         .mode
