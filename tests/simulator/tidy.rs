@@ -346,13 +346,13 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("agent/core/src/hooks.rs", "container.pre_stop"),
     ("agent/core/src/readiness.rs", ""),
     // A deploy passes a view of the service for each container.
-    ("clients/client/src/stack/per_container.rs", ""),
-    ("clients/client/src/stack/image_volumes.rs", ""),
-    ("clients/client/src/stack/builds.rs", "container.image"),
+    ("clients/client/src/stack/decide/per_container.rs", ""),
+    ("clients/client/src/stack/send/image_volumes.rs", ""),
+    ("clients/client/src/stack/decide/builds.rs", "container.image"),
     ("clients/client/src/stack/edit/change.rs", "container.image"),
-    ("clients/client/src/stack/image_commands.rs", "container.image"),
-    ("clients/client/src/stack/images.rs", "container.image"),
-    ("clients/client/src/stack/prepare.rs", "container.image"),
+    ("clients/client/src/stack/send/image_commands.rs", "container.image"),
+    ("clients/client/src/stack/send/images.rs", "container.image"),
+    ("clients/client/src/stack/send/with_images.rs", "container.image"),
     // Single containers, builds and the services of a Swarm have no companions.
     ("agent/worker/src/containers/", ""),
     ("clients/cli/src/command/container/", ""),
@@ -385,7 +385,7 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("manager/core/src/access/visible.rs", "container.labels"),
     ("manager/core/src/volumes/admission/mounts.rs", "container;"),
     // Companions get the cautious answer.
-    ("clients/client/src/stack/folder_facts.rs", "container.mounts"),
+    ("clients/client/src/stack/look/folder_facts.rs", "container.mounts"),
     ("manager/core/src/state/volumes.rs", "container.pre_start"),
     // It writes a task for each container.
     ("manager/core/src/volumes/replication/assignments.rs", "container.mounts.clone_from container.options.clone_from"),

@@ -2,79 +2,52 @@
 
 // The user's side.
 mod frontend;
-mod lookup;
-mod machine;
-mod render;
 pub use frontend::{Frontend, Messages, NoMessages, StackError};
-pub use machine::{Disk, Machine};
-pub use render::{RenderCall, Renderer};
+pub use load::machine::{Disk, Machine};
+pub use load::render::{RenderCall, Renderer};
 
 // From files to a request.
-mod builder_node;
-mod builds;
-mod chart;
-mod docker_data;
+mod decide;
 mod edit;
-mod external_networks;
-mod facts;
-mod folder_facts;
-mod generated;
-mod host_paths;
-mod image_commands;
-mod image_volumes;
-mod images;
-mod left_out;
-mod manifest_gaps;
+mod load;
+mod look;
 mod manifest_removal;
-mod manifests;
-mod merge;
-mod next_release;
-mod node_volumes;
-mod open_ports;
-mod outline;
-mod per_container;
 mod prepare;
-mod project;
-mod recorder;
-mod release;
-mod selection;
-mod takeover;
-mod unnamed_workloads;
-pub use chart::{ChartChoices, EarlierValues};
-pub use docker_data::{
-    VolumePair, docker_restart_warning, docker_stop_command, hidden_by_options, volume_pairs,
-    volume_with_options,
-};
+mod send;
+pub use decide::convert::check;
+pub use decide::left_out::orphan_warning;
+pub use decide::options::{DeployOptions, ImageOptions};
 pub use edit::{OpenedStack, ServiceSetting};
-pub use facts::last_source;
-pub use folder_facts::real_paths_of_rollback;
-pub use image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
-pub use images::ImageOptions;
-pub use left_out::orphan_warning;
-pub use manifest_removal::{ManifestRemoval, manifest_removal};
-pub use manifests::ManifestChoices;
-pub use node_volumes::{cluster_volumes, list_volumes};
-pub use outline::{CommandWords, FileState, ProjectOutline, with_related};
-pub use prepare::{DeployOptions, check, judge, prepare};
-pub use project::{
+pub use load::chart::{ChartChoices, EarlierValues};
+pub use load::manifests::ManifestChoices;
+pub use load::outline::{CommandWords, FileState, ProjectOutline, with_related};
+pub use load::project::{
     FoundProject, GatheredProject, LoadedProject, ProjectOptions, STANDARD_INPUT, UnreadProject,
     shell_removes_orphans,
 };
-pub use selection::{ServiceSelection, Start};
+pub use load::selection::{ServiceSelection, Start};
+pub use look::docker_data::{
+    VolumePair, docker_restart_warning, docker_stop_command, hidden_by_options, volume_pairs,
+    volume_with_options,
+};
+pub use look::facts::last_source;
+pub use look::folder_facts::real_paths_of_rollback;
+pub use look::node_volumes::{cluster_volumes, list_volumes};
+pub use manifest_removal::{ManifestRemoval, manifest_removal};
+pub use prepare::prepare;
+pub use send::image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
+pub use send::with_images::judge;
 
 // Before and after a deploy.
 mod copies;
-mod deployed_folder;
 pub mod diff;
-mod outcome;
 mod remove;
 mod shown_plan;
 mod switch;
 pub use copies::{compare_copies, outdated_copies, read_copies, read_deployed_copies};
-pub use outcome::{ServiceAddress, TaskLogTail, addresses, last_lines};
-pub use remove::{
-    StackVolumes, declared_volumes, preview_volumes, remove_from_cluster, remove_volumes, wait_until_gone,
-};
+pub use load::declared::{StackVolumes, declared_volumes};
+pub use remove::{preview_volumes, remove_from_cluster, remove_volumes, wait_until_gone};
+pub use send::outcome::{ServiceAddress, TaskLogTail, addresses, last_lines};
 pub use shown_plan::ShownPlan;
 pub use switch::{
     drop_files, is_kill, kill, restart, start, stop, stop_with, switch_with_copies, timeout_warning,

@@ -10,9 +10,10 @@ use proto::control::CompareCopiesRequest;
 use tonic::Status;
 
 use super::frontend::{NoMessages, StackError};
-use super::machine::Machine;
-use super::project::{FoundProject, LoadedProject, ProjectOptions};
-use super::{deployed_folder, facts};
+use super::load::deployed_folder;
+use super::load::machine::Machine;
+use super::load::project::{FoundProject, LoadedProject, ProjectOptions};
+use super::look::facts;
 use crate::calls::{CallError, Client, means_none};
 
 /// Longest wait for the files. Their file server may be down.

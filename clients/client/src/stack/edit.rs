@@ -15,13 +15,16 @@ use model::spec::{ImageRef, Reading, Route, ServiceSpec, StackOrigin, StackSourc
 use proto::control::{DeployStackRequest, GetStackSourceRequest, StackHistoryRequest};
 use proto::types::Kind;
 
+use super::decide::convert::check;
+use super::decide::options::{DeployOptions, ImageOptions};
 use super::frontend::{Frontend, Messages, NoMessages, StackError};
-use super::images::{ImageOptions, removed_services};
-use super::machine::Machine;
-use super::prepare::{Deploy, DeployOptions, check, check_level};
-use super::project::{FoundProject, ProjectOptions};
-use super::selection::ServiceSelection;
-use super::{host_paths, node_volumes};
+use super::load::machine::Machine;
+use super::load::project::{FoundProject, ProjectOptions};
+use super::load::selection::ServiceSelection;
+use super::look::removed::removed_services;
+use super::look::{host_paths, node_volumes};
+use super::prepare::check_level;
+use super::send::with_images::Deploy;
 use crate::calls::{CallError, Client};
 pub use setting::ServiceSetting;
 use stand_ins::{STAND_IN, SourceFiles, StandIns};

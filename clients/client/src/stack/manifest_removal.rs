@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use deploy::kubernetes::StoredObject;
 use proto::control::DeployStackRequest;
 
-use super::chart::Chart;
+use super::decide::options::DeployOptions;
 use super::frontend::{Frontend, NoMessages, StackError};
-use super::machine::Machine;
-use super::prepare::{DeployOptions, judge, prepare};
-use super::project::{FoundProject, NamedObjects, ProjectOptions};
-use super::release::KnownRelease;
+use super::load::chart::Chart;
+use super::load::machine::Machine;
+use super::load::project::{FoundProject, NamedObjects, ProjectOptions};
+use super::load::release::KnownRelease;
+use super::prepare::prepare;
+use super::send::with_images::judge;
 use crate::calls::Client;
 
 /// The part of a stack that some manifests name.

@@ -1,121 +1,27 @@
 //! The way from a loaded project to the request that deploys it: checks first, then builds and pulls.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use deploy::{BuildWhen, Converted, ImageMounts, Problem, ProjectNode, PullPolicy};
+use deploy::ProjectNode;
 use futures::future::OptionFuture;
 use model::object::Service;
-use model::spec::{ImageId, ImageRef, Mount, RELEASE_BYTES, Reading, ServiceSpec, StackSource, StackSpec};
+use model::spec::{RELEASE_BYTES, Reading, ServiceSpec, StackSource, StackSpec};
 use model::{Level, level_needs};
 use prost::Message;
-use proto::control::plan_stack_request::Subject;
-use proto::control::{DeployStackRequest, Info, InitClusterRequest, PlanStackRequest, ResolveImage};
-use proto::host::{Image, ListImagesRequest, PullImageRequest};
+use proto::control::{DeployStackRequest, Info, InitClusterRequest};
 
-use super::builder_node::last_builder;
-use super::builds::{self, BuildJob};
+use super::decide::convert::check;
+use super::decide::left_out;
+use super::decide::options::{DeployOptions, REQUEST_BYTES};
+use super::decide::unnamed_workloads::{self, WorkloadFate, keep_replicas};
 use super::frontend::{Frontend, Messages, StackError};
-use super::image_volumes::ImageVolumes;
-use super::images::{ImageOptions, look_up, removed_services};
-use super::node_volumes::check_external;
-use super::per_container;
-use super::project::LoadedProject;
-use super::selection::{self, Start};
-use super::unnamed_workloads::{self, WorkloadFate, keep_replicas};
-use super::{facts, folder_facts, host_paths, left_out, manifest_gaps, takeover};
+use super::load::project::LoadedProject;
+use super::load::selection::{self, Start};
+use super::look::node_volumes::check_external;
+use super::look::removed::removed_services;
+use super::look::{facts, folder_facts, host_paths, manifest_gaps, takeover};
+use super::send::with_images::Deploy;
 use crate::calls::{CallError, Client};
-use crate::images;
-
-/// Size of a request above which its source has no files, in bytes. The rest of a message is room for the request of a plan.
-const REQUEST_BYTES: usize = proto::channel::MESSAGE_MAX - 4096;
-
-/// What the command says about a deploy.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct DeployOptions {
-    /// Builds, pulls and logins.
-    pub images: ImageOptions,
-    /// Whether services that the files no longer have are removed.
-    pub prune: bool,
-    /// Whether all services of a Compose project get new tasks, also those that do not change.
-    pub force_recreate: bool,
-    /// What the deploy of a Compose project starts.
-    pub start: Start,
-    /// Whether the stack may get another reading than that of its last deploy.
-    pub change_reading: bool,
-    /// Whether the deploy goes on although it leaves the data of another origin behind, or replaces a project with the same name.
-    pub change_origin: bool,
-    /// Whether a service may get an empty volume in place of the one with its data.
-    pub start_empty: bool,
-    /// Whether the stack takes its routes and logins from other services that have them.
-    pub take_routes: bool,
-    /// The grace period of the tasks that the deploy replaces; absent: that of their specs.
-    pub stop_timeout: Option<std::time::Duration>,
-    /// The index of the plan that the user has seen.
-    pub check_index: Option<u64>,
-    /// Whether the request is only for a plan. Then nothing is built, pulled or stored, and no cluster is made.
-    pub is_dry_run: bool,
-}
-
-/// Converts a project, shows its warnings, and refuses all that needs no cluster to be refused.
-///
-/// # Errors
-/// The problems of the files, and of the builds that each deploy runs.
-pub fn check(
-    project: &mut LoadedProject<'_>,
-    (node, stored): (ProjectNode, &[Mount]),
-    options: &ImageOptions,
-    out: &impl Messages,
-) -> Result<Converted, StackError> {
-    let whole = project.convert(node, stored);
-    let converted = match whole.or_else(|problems| convert_part(project, node, stored).ok_or(problems)) {
-        Ok(converted) => converted,
-        Err(problems) => {
-            project.judge(problems.clone(), &[], out)?;
-            return Err(StackError::Problems(problems));
-        }
-    };
-    let images = per_container::images(&converted.images);
-    let builds = images.iter().enumerate();
-    let builds =
-        builds.filter_map(|(number, image)| Some((number, image.build.as_ref()?, options.build_when(image))));
-    let unused = builds
-        .clone()
-        .filter(|(_, build, _)| build.when == BuildWhen::Never && options.build.is_none());
-    let unused = unused.map(|(_, build, _)| Problem {
-        message: "ignored: the service runs its image; --build builds it".into(),
-        ..build.place.clone()
-    });
-    let certain = builds.filter(|(.., when)| *when == BuildWhen::Always);
-    let planned = builds::plan(
-        &per_container::services(&converted.stack.services),
-        certain.map(|(number, build, _)| (number, build)),
-    );
-    project.judge(planned.err().unwrap_or_default(), &Vec::from_iter(unused), out)?;
-    Ok(converted)
-}
-
-/// Converts a project for a command that names services. As in Compose, the services that it leaves alone need no env files.
-fn convert_part(project: &mut LoadedProject<'_>, node: ProjectNode, stored: &[Mount]) -> Option<Converted> {
-    let (selection, mut keys) = (
-        project.options().selection.clone(),
-        project.compose.service_names(),
-    );
-    if selection.keys.is_empty() || project.reading() != Reading::Compose {
-        return None;
-    }
-    project.compose.spare_env_files(keys.clone());
-    let trial = project.convert(node, stored);
-    project.compose.spare_env_files(Vec::new());
-    let mut trial = trial.ok()?;
-    selection
-        .apply(&mut trial, &keys, &[], (Start::Changed, false))
-        .ok()?;
-    let kept = trial.stack.starts?.kept;
-    keys.retain(|key| kept.contains(&deploy::service_name(&project.name, key)));
-    project.compose.spare_env_files(keys);
-    project.convert(node, stored).ok()
-}
 
 /// Does all that comes before the deploy of a project, and returns its request. Absent: a dry run found no cluster, and the deploy would
 /// make one.
@@ -293,7 +199,7 @@ pub async fn prepare<F: Frontend>(
         .await?;
     }
     manifest_gaps::check_names(client, frontend, project, &converted.stack.services).await?;
-    super::external_networks::check(client, &converted.stack.external_networks).await?;
+    super::look::external_networks::check(client, &converted.stack.external_networks).await?;
     client.write_jobs_for_leader(&mut converted.stack.services).await;
     if reading == Reading::Compose {
         if let Some(text) = super::timeout_warning(client, options.stop_timeout).await? {
@@ -359,22 +265,6 @@ pub async fn prepare<F: Frontend>(
         }
     }
     Ok(Some(request))
-}
-
-/// Fails if the manager would refuse a deploy. It changes nothing.
-///
-/// # Errors
-/// The refusal, or the failure of the call.
-pub async fn judge<E: CallError>(client: &Client<E>, deploy: DeployStackRequest) -> Result<(), E> {
-    let request = PlanStackRequest {
-        subject: Some(Subject::Deploy(deploy)),
-        ..PlanStackRequest::default()
-    };
-    match client.control().plan_stack(request).await {
-        // An older manager makes no plans.
-        Err(status) if status.code() == tonic::Code::Unimplemented => Ok(()),
-        planned => client.reply(planned).await.map(drop),
-    }
 }
 
 /// Enables the running sidecars of active services. As in Compose, `up` ends no service of an inactive profile.
@@ -525,306 +415,6 @@ pub(super) fn check_level(info: &Info, stack: &StackSpec, options: &DeployOption
         "E_LEVEL: {what} needs a cluster of feature level {needed}, and this one has level {}: upgrade all hosts, and raise the level with `rswarm swarm update --level newest`",
         info.level
     )))
-}
-
-/// A stack while its services get their images.
-pub(super) struct Deploy<'a, F: Frontend> {
-    pub(super) client: &'a Client<F::Error>,
-    pub(super) frontend: &'a F,
-    pub(super) options: &'a DeployOptions,
-    pub(super) strict: bool,
-    pub(super) image_mounts: &'a [ImageMounts],
-    /// The last specs of the services that the stack had.
-    pub(super) removed: &'a [Arc<ServiceSpec>],
-    pub(super) stack: StackSpec,
-}
-
-impl<F: Frontend> Deploy<'_, F> {
-    pub(super) async fn with_images(
-        mut self,
-        images: &[deploy::ServiceImage],
-        stored: &[Arc<ServiceSpec>],
-    ) -> Result<DeployStackRequest, F::Error> {
-        // `request` joins the containers again.
-        self.stack.services = per_container::services(&self.stack.services);
-        let (images, stored) = (&per_container::images(images), &per_container::stored(stored));
-        let jobs = self.resolve(images, stored).await?;
-        let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
-        if self.options.is_dry_run {
-            self.keep_image_volumes(self.client, stored, &built).await?;
-            return Ok(self.request(&built));
-        }
-        if !jobs.is_empty() {
-            self.ask_manager(&built).await?;
-        }
-        self.use_logins(&built).await?;
-        let mut builder = self.client.clone();
-        if F::CAN_BUILD_ELSEWHERE
-            && self.stack.reading == Reading::Compose
-            && let Some((node, host)) = last_builder(self.client, &jobs).await
-        {
-            self.frontend.note(&format!(
-                "Building on {host}, which has the cache of the last build"
-            ));
-            builder = builder.at_node(node);
-        }
-        let mut held = Vec::new();
-        if !jobs.is_empty() && self.options.images.build.is_none() {
-            held = Self::held_images(&builder).await?;
-        }
-        for job in jobs {
-            let name = &self.stack.services[job.services[0]].name;
-            // An earlier build of this deploy may have replaced the base of an image that was built by hand.
-            if job.built_by_hand(&held, || None).is_some() {
-                held = Self::held_images(&builder).await?;
-            }
-            let id = match self.kept_image(name, &job, &held) {
-                Some(id) => id,
-                None => {
-                    self.frontend
-                        .build(&builder, name, &job.build.inputs, job.options)
-                        .await?
-                }
-            };
-            for number in job.services {
-                let image = &mut self.stack.services[number].task.container.image;
-                *image = ImageRef::parse(image).pinned(id);
-            }
-        }
-        self.keep_image_volumes(&builder, stored, &BTreeSet::new())
-            .await?;
-        Ok(self.request(&built))
-    }
-
-    async fn held_images(builder: &Client<F::Error>) -> Result<Vec<Image>, F::Error> {
-        let listed = builder.host().list_images(ListImagesRequest::default()).await?;
-        Ok(listed.into_inner().images)
-    }
-
-    /// Returns the image of `compose build --build-arg`, if it takes the place of this build.
-    fn kept_image(&self, service: &str, job: &BuildJob<'_>, held: &[Image]) -> Option<ImageId> {
-        let fingerprint = || self.frontend.fingerprint(&job.build.inputs);
-        let (image, is_current) = job.built_by_hand(held, fingerprint)?;
-        if !is_current {
-            self.frontend.warn(&format!(
-                "service {service} is built without the last values of --build-arg, because its files may have changed: repeat `rswarm compose build`, or write them under `args`"
-            ));
-            return None;
-        }
-        image.id.parse().ok()
-    }
-
-    /// Gives the services of a Compose project a mount for each volume of their images.
-    async fn keep_image_volumes(
-        &mut self,
-        builder: &Client<F::Error>,
-        stored: &[Arc<ServiceSpec>],
-        unbuilt: &BTreeSet<usize>,
-    ) -> Result<(), F::Error> {
-        let mounts = per_container::mounts(self.image_mounts);
-        let volumes = ImageVolumes {
-            mounts: &mounts,
-            stored,
-            unbuilt,
-            asks_registry: self.options.images.resolve != Some(ResolveImage::Never),
-        };
-        let warnings = volumes
-            .add(builder, self.frontend, &mut self.stack.services)
-            .await?;
-        if self.strict && !warnings.is_empty() {
-            return Err(StackError::Refused(warnings.join("\n")).into());
-        }
-        warnings.iter().for_each(|text| self.frontend.warn(text));
-        Ok(())
-    }
-
-    /// Gives the services the images that exist, and returns the builds for the others.
-    async fn resolve<'i>(
-        &mut self,
-        images: &'i [deploy::ServiceImage],
-        stored: &[Arc<ServiceSpec>],
-    ) -> Result<Vec<BuildJob<'i>>, F::Error> {
-        let (options, reading) = (&self.options.images, self.stack.reading);
-        let services = &self.stack.services;
-        let keys: Vec<String> = (services
-            .iter()
-            .map(|s| ImageRef::parse(&s.task.container.image).key()))
-        .collect();
-        let when = |number: usize| options.build_when(&images[number]);
-        let certain: BTreeSet<&String> = (0..keys.len())
-            .filter(|n| when(*n) == BuildWhen::Always)
-            .map(|n| &keys[n])
-            .collect();
-        let asked = (0..keys.len()).filter(|n| !certain.contains(&keys[*n]));
-        let asked = asked.map(|n| (n, &services[n], &images[n]));
-        let mut found = look_up(
-            self.client,
-            self.frontend,
-            asked,
-            (stored, self.removed),
-            (options, &self.stack),
-            self.options.start.takes_pulled_images(),
-        )
-        .await?;
-        let wanted = (0..keys.len()).filter(|n| match when(*n) {
-            BuildWhen::Always => true,
-            BuildWhen::Missing => found
-                .get(n)
-                .is_some_and(|(_, image)| !image.is_found || self.frontend.builds_again(&image.image)),
-            BuildWhen::Never => false,
-        });
-        let wanted = wanted.filter_map(|n| Some((n, images[n].build.as_ref()?)));
-        let mut jobs = builds::plan(services, wanted).map_err(StackError::Problems)?;
-        // A service without a build of its own may name the image of another one.
-        for (number, key) in keys.iter().enumerate() {
-            let is_free = images::is_open(&services[number].task.container.image)
-                && !jobs.iter().any(|job| job.services.contains(&number));
-            if let Some(job) = jobs
-                .iter_mut()
-                .find(|job| is_free && keys[job.services[0]] == *key)
-            {
-                job.services.push(number);
-            }
-        }
-        jobs.iter()
-            .flat_map(|job| &job.services)
-            .for_each(|n| drop(found.remove(n)));
-        let mut missing = Vec::new();
-        for (number, (policy, found)) in found {
-            let service = &mut self.stack.services[number];
-            let (name, image) = (&service.name, &service.task.container.image);
-            let is_needed = self.strict || reading == Reading::Compose;
-            let must_pull = F::CAN_LOG_IN
-                && policy == PullPolicy::Always
-                && (reading == Reading::Compose || options.pull.is_some());
-            // As in Compose, no registry needs to know an image that the project can build.
-            let is_buildable =
-                || (0..keys.len()).any(|n| keys[n] == keys[number] && when(n) != BuildWhen::Never);
-            if !found.is_found && policy == PullPolicy::Never {
-                missing.push(format!("service {name}: no node has the image {image}, and this deploy may not pull it: build, load or pull it first"));
-            } else if let Some(why) = &found.warning {
-                if (is_needed && !found.is_found)
-                    || (!is_buildable() && found.is_refused(must_pull, options.share_logins))
-                {
-                    missing.push(format!("service {name}: the image {image} cannot be had: {why}"));
-                } else if let Some(notice) = found.notice() {
-                    self.frontend
-                        .warn_of_cause(&format!("service {name}: {notice}"), why);
-                }
-            } else if must_pull && images::is_open(&found.image) && !is_buildable() {
-                self.frontend.warn(&format!(
-                    "service {name}: {image} was built or loaded in the cluster, so it is not pulled: `rswarm pull {image}` takes that of its registry"
-                ));
-            }
-            let takes_pulled = self.options.start.takes_pulled_images() && policy == PullPolicy::Missing;
-            let pulled = self.frontend.pulled(self.client, name, &found.image);
-            service.task.container.image = pulled.filter(|_| takes_pulled).unwrap_or(found.image);
-        }
-        if missing.is_empty() {
-            if self.options.start.takes_pulled_images() {
-                for text in super::images::split_tags(&self.stack.services, stored) {
-                    self.frontend.warn(&text);
-                }
-            }
-            return Ok(jobs);
-        }
-        missing.push("nothing was deployed: correct the images or the login, or let the nodes look for them with --resolve-image never".into());
-        Err(StackError::Refused(missing.join("\n")).into())
-    }
-
-    /// Lets the manager refuse the stack before the user waits for its builds.
-    async fn ask_manager(&self, built: &BTreeSet<usize>) -> Result<(), F::Error> {
-        let mut deploy = self.request(built);
-        // The volumes of the images are not known yet, so they would seem to lose their mounts. The deploy itself is judged in full.
-        deploy
-            .stack
-            .iter_mut()
-            .for_each(|stack| stack.starts_empty = true);
-        judge(self.client, deploy).await
-    }
-
-    /// Makes private images available: the cluster gets the logins, or else this node pulls the images and passes them on.
-    async fn use_logins(&self, built: &BTreeSet<usize>) -> Result<(), F::Error> {
-        let shares = self.options.images.share_logins;
-        if !F::HAS_OWN_LOGINS || (!shares && self.stack.reading == Reading::Swarm) {
-            return Ok(());
-        }
-        let mut seen = BTreeSet::new();
-        for (_, service) in (self.stack.services.iter().enumerate()).filter(|(n, _)| !built.contains(n)) {
-            let image = &service.task.container.image;
-            let parts = ImageRef::parse(image);
-            let is_new = seen.insert(if shares {
-                parts.login_secret()
-            } else {
-                image.clone()
-            });
-            if !is_new
-                || !shares
-                    && (parts.digest.is_none() || images::find_in_cluster(self.client, image).await?.is_found)
-            {
-                continue;
-            }
-            let Some(login) = self.frontend.login(image).await? else {
-                continue;
-            };
-            if shares {
-                images::share_login(self.client, &mut service.clone(), image, &login).await?;
-                continue;
-            }
-            self.frontend.note(&format!(
-                "Pulling {} with your login for {}. Other nodes get the image from this one; --with-registry-auth gives them the login",
-                ImageRef::shown(image),
-                parts.registry()
-            ));
-            let request = PullImageRequest {
-                reference: image.clone(),
-                auth: Some(login),
-                platform: super::platform(service).unwrap_or_default(),
-                all_tags: false,
-            };
-            let events = match self.client.host().pull_image(request).await {
-                // A pull changes the images of a host, which all stacks share.
-                Err(status) if status.code() == tonic::Code::PermissionDenied => {
-                    let advice = "only an administrator may pull it: add --with-registry-auth, so that the nodes pull it with your login";
-                    return Err(
-                        StackError::Refused(format!("image {}: {advice}", ImageRef::shown(image))).into(),
-                    );
-                }
-                events => events?,
-            };
-            self.frontend.follow_pull(events.into_inner()).await?;
-        }
-        Ok(())
-    }
-
-    fn request(&self, built: &BTreeSet<usize>) -> DeployStackRequest {
-        let mut stack = self.stack.clone();
-        stack.services = per_container::joined(stack.services);
-        stack.stop_grace = self.options.stop_timeout;
-        let mut request = DeployStackRequest {
-            stack: Some(proto::types::StackSpec {
-                takes_routes: self.options.take_routes,
-                changes_origin: self.options.change_origin,
-                starts_empty: self.options.start_empty,
-                ..proto::types::StackSpec::from(&stack)
-            }),
-            prune: self.options.prune,
-            resolve_image: self.options.images.resolve.unwrap_or(ResolveImage::Always).into(),
-            change_reading: self.options.change_reading,
-            check_index: self.options.check_index,
-            built: built
-                .iter()
-                .map(|n| self.stack.services[*n].name.clone())
-                .collect(),
-            ..DeployStackRequest::default()
-        };
-        if request.encoded_len() > REQUEST_BYTES
-            && let Some(stack) = &mut request.stack
-        {
-            stack.source = (self.stack.source.as_ref()).map(|source| (&source.without_texts()).into());
-        }
-        request
-    }
 }
 
 #[cfg(test)]

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use deploy::ProjectVolumes;
 use model::NodeId;
 use model::object::VolumeOwner;
-use model::spec::{Labels, MountKind, STACK_LABEL, ServiceSpec};
+use model::spec::{Labels, STACK_LABEL};
 use proto::control::{ClusterVolume, DescribeVolumesRequest, PendingRemoval, RemoveRequest};
 use proto::host::RemoveVolumesRequest;
 use proto::types::Kind;
@@ -14,7 +13,8 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::frontend::Messages;
-use super::node_volumes::{NodeVolumeList, POLL_INTERVAL, cluster_volumes, node_volumes};
+use super::load::declared::StackVolumes;
+use super::look::node_volumes::{NodeVolumeList, POLL_INTERVAL, cluster_volumes, node_volumes};
 use crate::calls::{CallError, Client};
 
 /// Longest wait for the nodes to remove the last containers of a volume, or to report that a volume is gone.
@@ -59,21 +59,6 @@ pub async fn wait_until_gone<E: CallError>(
     }
 }
 
-/// The volumes that the specs of a stack declare as its own.
-pub fn declared_volumes<'a>(
-    stack: &str,
-    services: impl Iterator<Item = &'a ServiceSpec>,
-) -> BTreeSet<String> {
-    let mounts = services.flat_map(|service| service.task.mounts());
-    let own = mounts.filter_map(|mount| match &mount.kind {
-        MountKind::Volume { name, labels, .. } if labels.get(STACK_LABEL).is_some_and(|s| s == stack) => {
-            Some(name.clone())
-        }
-        _ => None,
-    });
-    own.collect()
-}
-
 /// What happens to the volumes of a stack.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct VolumePlan {
@@ -83,17 +68,6 @@ struct VolumePlan {
     stay: Vec<String>,
     /// A sentence for each volume that is right to stay.
     notes: Vec<String>,
-}
-
-/// The volumes that a command may delete.
-#[derive(Debug, Default)]
-pub struct StackVolumes {
-    /// The volumes of its services.
-    pub named: ProjectVolumes,
-    /// Whether it also means all others that the stack has made.
-    pub takes_all: bool,
-    /// External volumes, and those of the services that stay. They stay, even if they are named.
-    pub kept: ProjectVolumes,
 }
 
 /// A volume goes if the command means it, it is the stack's own on each node, and its home answers.

@@ -71,7 +71,7 @@ async fn send<E: CallError>(
 ) -> Result<Vec<String>, E> {
     let mut warnings = Vec::new();
     if matches!(switch, Switch::Start | Switch::Restart | Switch::RestartAlone) {
-        warnings.extend(super::takeover::check_start(client, services).await?);
+        warnings.extend(super::look::takeover::check_start(client, services).await?);
     }
     let request = |project: Option<&StackSpec>| SwitchServicesRequest {
         references: services.to_vec(),

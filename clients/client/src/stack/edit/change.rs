@@ -8,9 +8,9 @@ use model::spec::{FileSpec, NetworkSpec, SOPS_MARK, ServiceSpec, StackSpec};
 use model::{ConfigId, SecretId};
 
 use super::stand_ins::STAND_IN;
+use crate::stack::decide::merge;
+use crate::stack::decide::per_container;
 use crate::stack::frontend::StackError;
-use crate::stack::merge;
-use crate::stack::per_container;
 
 fn unknown(what: &str, name: &str) -> StackError {
     StackError::Refused(format!(

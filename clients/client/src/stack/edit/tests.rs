@@ -5,7 +5,7 @@ use model::spec::{FileSpec, ServiceMode, StackSpec};
 use model::{ConfigId, NetworkId, NodeId, SecretId, ServiceId};
 
 use super::*;
-use crate::stack::machine::Disk;
+use crate::stack::load::machine::Disk;
 
 const FILE: &str = "# The shop.
 services:

@@ -1,0 +1,275 @@
+//! Checks the builds of a deploy, and puts them in order.
+
+use std::collections::BTreeSet;
+
+use deploy::{Build, BuildContext, Problem, ServiceBuild};
+use model::spec::{ImageRef, ServiceSpec};
+use proto::host::{BuildHostName, BuildOptions, Image};
+
+use crate::build_requests;
+
+/// The label of an image that was built with arguments of the command line. Its value is the fingerprint of the build without them.
+pub(crate) const INPUTS_LABEL: &str = "compose.build-inputs";
+
+/// One build of a deploy.
+pub(crate) struct BuildJob<'a> {
+    /// The services that get the image, by their numbers in the stack. The first one gives the build its name.
+    pub services: Vec<usize>,
+    pub build: &'a ServiceBuild,
+    pub options: BuildOptions,
+    /// Keys of the images that the Dockerfile begins with or copies from.
+    bases: BTreeSet<String>,
+}
+
+/// The image of a node that has this name.
+pub(crate) fn named<'i>(images: &'i [Image], name: &str) -> Option<&'i Image> {
+    let key = ImageRef::parse(name).key();
+    images.iter().find(|image| {
+        image
+            .references
+            .iter()
+            .any(|own| ImageRef::parse(own).key() == key)
+    })
+}
+
+impl BuildJob<'_> {
+    /// Whether a node with the images `there` can build in place of the called one. It needs each base that the user has `here`, and
+    /// an image for a registry must be here for its push.
+    pub(crate) fn can_run_elsewhere(&self, here: &[Image], there: &[Image]) -> bool {
+        let is_same = |base: &String| {
+            named(here, base).is_none_or(|own| named(there, base).is_some_and(|other| other.id == own.id))
+        };
+        self.bases.iter().all(is_same) && !self.options.tags.iter().any(|name| name.contains('/'))
+    }
+
+    /// Returns the image with the name of this build if it has [`INPUTS_LABEL`], and whether its files and bases are unchanged.
+    pub(crate) fn built_by_hand<'i>(
+        &self,
+        images: &'i [Image],
+        fingerprint: impl FnOnce() -> Option<String>,
+    ) -> Option<(&'i Image, bool)> {
+        let image = named(images, self.options.tags.first()?)?;
+        let inputs = image.labels.get(INPUTS_LABEL)?;
+        let bases = Vec::from_iter(
+            self.bases
+                .iter()
+                .filter_map(|base| named(images, base))
+                .filter(|base| base.id != image.id),
+        );
+        // An image inherits the labels of its base.
+        if bases
+            .iter()
+            .any(|base| base.labels.get(INPUTS_LABEL) == Some(inputs))
+        {
+            return None;
+        }
+        let has_new_base = bases.iter().any(|base| base.created_at_ms > image.created_at_ms);
+        Some((image, !has_new_base && fingerprint().as_ref() == Some(inputs)))
+    }
+
+    /// Whether this build needs the image of another one.
+    fn needs(&self, other: &Self) -> bool {
+        let is_base = |name: &String| self.bases.contains(&ImageRef::parse(name).key());
+        self.services != other.services && other.options.tags.iter().any(is_base)
+    }
+}
+
+fn options(service: &ServiceSpec, build: &Build) -> BuildOptions {
+    let host = |text: &String| {
+        let (name, address) = text.split_once(':')?;
+        let (name, address) = (name.to_owned(), address.to_owned());
+        Some(BuildHostName { name, address })
+    };
+    let image = |(name, context): (&String, &BuildContext)| match context {
+        BuildContext::Image(image) => Some((name.clone(), image.clone())),
+        BuildContext::Folder(_) => None,
+    };
+    let names = std::iter::once(&service.task.container.image).chain(&build.tags);
+    BuildOptions {
+        dockerfile: (build.dockerfile.clone()).unwrap_or_else(|| "dockerfile_inline".into()),
+        dockerfile_text: build.dockerfile_text.clone(),
+        tags: names.cloned().collect(),
+        build_args: build.args.clone(),
+        labels: build.labels.clone(),
+        target: build.target.clone(),
+        platform: crate::stack::platform(service)
+            .filter(|_| build.platform.is_empty())
+            .unwrap_or(build.platform.clone()),
+        no_cache: build.no_cache,
+        pull: build.pull,
+        network: build.network.clone(),
+        hosts: build.extra_hosts.iter().filter_map(host).collect(),
+        secrets: build.secrets.clone(),
+        images: build.additional_contexts.iter().filter_map(image).collect(),
+        ..BuildOptions::default()
+    }
+}
+
+/// Returns the builds of these services, each after those whose images it needs. Services with equal builds share one.
+///
+/// # Errors
+/// The problems of all builds, with the mistakes of their Dockerfiles.
+pub(crate) fn plan<'a>(
+    services: &[ServiceSpec],
+    wanted: impl Iterator<Item = (usize, &'a ServiceBuild)>,
+) -> Result<Vec<BuildJob<'a>>, Vec<Problem>> {
+    let problem = |build: &ServiceBuild, message: String| Problem {
+        message,
+        ..build.place.clone()
+    };
+    let (mut open, mut problems) = (Vec::<BuildJob<'a>>::new(), Vec::new());
+    for (number, build) in wanted {
+        problems.extend_from_slice(&build.problems);
+        let options = options(&services[number], &build.inputs);
+        let is_same = |job: &&mut BuildJob<'_>| job.build.inputs == build.inputs && job.options == options;
+        if let Some(job) = open.iter_mut().find(is_same) {
+            job.services.push(number);
+            continue;
+        }
+        if let Some(name) = options
+            .tags
+            .iter()
+            .find(|name| ImageRef::parse(name).digest.is_some())
+        {
+            problems.push(problem(
+                build,
+                format!("a build cannot give the name {name}: remove its digest"),
+            ));
+        }
+        let mut bases: BTreeSet<String> = options.images.values().cloned().collect();
+        match (options.dockerfile_text.as_ref()).map(|text| build_requests::needs(&options, text)) {
+            Some(Ok(needs)) => bases.extend(needs.images),
+            Some(Err(error)) => problems.push(problem(build, error.to_string())),
+            None => {}
+        }
+        open.push(BuildJob {
+            services: vec![number],
+            build,
+            options,
+            bases: bases.iter().map(|name| ImageRef::parse(name).key()).collect(),
+        });
+    }
+    let mut ordered = Vec::new();
+    while let Some(next) = open
+        .iter()
+        .position(|job| !open.iter().any(|other| job.needs(other)))
+    {
+        ordered.push(open.remove(next));
+    }
+    for job in &open {
+        let message = "the builds need each other's images in a circle: let one begin with another image";
+        problems.push(problem(job.build, message.into()));
+    }
+    if problems.is_empty() {
+        Ok(ordered)
+    } else {
+        Err(problems)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use deploy::BuildWhen;
+
+    use super::*;
+
+    /// Plans services, each given as its image and its Dockerfile.
+    fn planned(given: &[(&str, &str)]) -> Result<Vec<Vec<usize>>, usize> {
+        with_jobs(given, |job| job.services)
+    }
+
+    fn with_jobs<T>(given: &[(&str, &str)], each: impl Fn(BuildJob<'_>) -> T) -> Result<Vec<T>, usize> {
+        let service = |(image, _): &(&str, &str)| {
+            let mut spec = ServiceSpec::default();
+            spec.task.container.image = (*image).into();
+            spec
+        };
+        let build = |(_, text): &(&str, &str)| ServiceBuild {
+            inputs: Build {
+                dockerfile_text: Some((*text).into()),
+                ..Build::default()
+            },
+            when: BuildWhen::Always,
+            place: Problem {
+                file: "compose.yaml".into(),
+                line: 1,
+                column: 1,
+                path: String::new(),
+                message: String::new(),
+            },
+            problems: Vec::new(),
+        };
+        let services: Vec<_> = given.iter().map(service).collect();
+        let builds: Vec<_> = given.iter().map(build).collect();
+        let jobs = plan(&services, builds.iter().enumerate()).map_err(|problems| problems.len())?;
+        Ok(jobs.into_iter().map(each).collect())
+    }
+
+    #[test]
+    fn an_image_with_arguments_stays_until_its_files_or_its_base_change() {
+        let image = |name: &str, inputs: Option<&str>, created_at_ms| Image {
+            id: name.into(),
+            references: vec![name.into()],
+            labels: inputs
+                .iter()
+                .map(|text| (INPUTS_LABEL.to_owned(), (*text).to_owned()))
+                .collect(),
+            created_at_ms,
+            ..Image::default()
+        };
+        for row @ (own, of_base, base_ms, wanted) in [
+            (Some("a"), None, 1, Some(true)),
+            (Some("b"), None, 1, Some(false)),
+            (Some("a"), None, 3, Some(false)),
+            (Some("b"), Some("b"), 1, None),
+            (None, None, 1, None),
+        ] {
+            let images = [image("app", own, 2), image("base", of_base, base_ms)];
+            let got = with_jobs(&[("app", "FROM base")], |job| {
+                job.built_by_hand(&images, || Some("a".into()))
+                    .map(|found| found.1)
+            });
+            assert_eq!(got, Ok(vec![wanted]), "{row:?}");
+        }
+    }
+
+    #[test]
+    fn a_build_stays_with_its_own_base_and_with_its_push() {
+        let base = |id: &str| Image {
+            id: id.into(),
+            references: vec!["base".into()],
+            ..Image::default()
+        };
+        for row @ (name, here, there, wanted) in [
+            ("shop-web", None, Some("a"), true),
+            ("shop-web", Some("a"), Some("a"), true),
+            ("shop-web", Some("b"), Some("a"), false),
+            ("shop-web", Some("b"), None, false),
+            ("team/web", None, Some("a"), false),
+        ] {
+            let got = with_jobs(&[(name, "FROM base")], |job| {
+                job.can_run_elsewhere(here.map(base).as_slice(), there.map(base).as_slice())
+            });
+            assert_eq!(got, Ok(vec![wanted]), "{row:?}");
+        }
+    }
+
+    #[test]
+    fn a_build_comes_after_those_whose_images_it_needs() {
+        let base = ("base", "FROM scratch");
+        let from = ("app", "FROM docker.io/library/base:latest");
+        let copies = ("web", "FROM scratch\nCOPY --from=app /a /a");
+        assert_eq!(
+            planned(&[copies, from, base]),
+            Ok(vec![vec![2], vec![1], vec![0]])
+        );
+        assert_eq!(planned(&[from, base, from]), Ok(vec![vec![1], vec![0, 2]]));
+        assert_eq!(planned(&[("base", "FROM base")]), Ok(vec![vec![0]]));
+    }
+
+    #[test]
+    fn circles_and_the_mistakes_of_all_dockerfiles_are_named_at_once() {
+        assert_eq!(planned(&[("a", "FROM b"), ("b", "FROM a")]), Err(2));
+        assert_eq!(planned(&[("a", "FORM x"), ("b", "FROM x\nCOPI")]), Err(2));
+    }
+}

@@ -1,0 +1,239 @@
+//! Renders the charts of a command against the known release, and makes the release that follows.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use deploy::kubernetes::{ManifestHooks, StoredObject, objects_of};
+use deploy::{Problem, Source};
+use model::spec::{Release, StackSpec};
+
+use super::chart::{Chart, ChartChoices};
+use super::generated::NewSecrets;
+use super::machine::Machine;
+use super::release::{KnownRelease, StoredManifests, staying};
+
+/// The files and options of a command that bear on the release.
+#[derive(Clone, Copy)]
+pub(crate) struct ReleaseInputs<'a> {
+    pub(crate) machine: &'a Machine,
+    pub(crate) stack: &'a str,
+    /// The manifests that are from no chart.
+    pub(crate) files: &'a [Source],
+    pub(crate) charts: &'a [Chart],
+    pub(crate) choices: &'a ChartChoices,
+    pub(crate) skip: &'a [String],
+    pub(crate) new_secrets: NewSecrets<'a>,
+    /// Whether one rendering is enough, because nobody asks which values are generated.
+    pub(crate) renders_once: bool,
+    /// Whether the files are meant to be the whole stack, as with `--prune`.
+    pub(crate) is_whole: bool,
+}
+
+/// The manifests of a stack after a command.
+#[derive(Default)]
+pub(crate) struct NextRelease {
+    pub(crate) known: KnownRelease,
+    /// The files and the rendered charts, with the first and the second rendering.
+    pub(crate) sources: [Vec<Source>; 2],
+    /// The objects of earlier deploys that stay, for each rendering.
+    pub(crate) staying: [Vec<StoredObject>; 2],
+    pub(crate) content: StoredManifests,
+    /// The version of each chart.
+    versions: BTreeMap<String, String>,
+    /// Whether the release counts as new even if nothing differs, as each `helm upgrade` does.
+    is_new_revision: bool,
+    /// Whether the hooks run before the rest is deployed. A commit is deployed in one step, because no command waits for it.
+    has_phases: bool,
+    /// Whether the deploy removes all that its files lack.
+    pub(crate) is_whole: bool,
+    /// The `NOTES.txt` of the charts.
+    pub(crate) notes: String,
+    pub(crate) problems: Vec<Problem>,
+    pub(crate) warnings: Vec<Problem>,
+}
+
+/// A problem of a whole file, folder or option.
+pub(crate) fn problem_of(file: String, message: String) -> Problem {
+    Problem {
+        file,
+        line: 0,
+        column: 0,
+        path: String::new(),
+        message,
+    }
+}
+
+impl NextRelease {
+    /// The release without some of its objects.
+    pub(crate) fn without(known: KnownRelease, goes: impl Fn(&StoredObject) -> bool) -> Self {
+        let mut content = known.content.clone();
+        content.objects.retain(|object| !goes(object));
+        Self {
+            staying: [content.objects.clone(), Vec::new()],
+            versions: known.release.charts.clone(),
+            content,
+            known,
+            ..Self::default()
+        }
+    }
+
+    /// Renders each chart twice, and merges all objects into the `known` release.
+    pub(crate) fn new(known: KnownRelease, inputs: ReleaseInputs<'_>) -> Self {
+        let mut next = Self::without(known, |_| false);
+        next.is_new_revision = !inputs.charts.is_empty() && !inputs.machine.is_commit();
+        next.has_phases = next.known.is_installed && !inputs.machine.is_commit();
+        next.is_whole = inputs.is_whole;
+        next.sources = [inputs.files.to_vec(), inputs.files.to_vec()];
+        let mut stored = [next.content.objects.clone(), next.content.objects.clone()];
+        let mut given = vec![objects_of(inputs.files, inputs.skip, "")];
+        for chart in inputs.charts {
+            match next.add_chart(chart, inputs, &mut stored) {
+                Ok(sources) => given.push(objects_of(&sources, inputs.skip, &chart.name)),
+                Err(why) => next
+                    .problems
+                    .push(problem_of(format!("render {}", chart.shown), why)),
+            }
+        }
+        // The load names the documents that cannot be read. Their stored versions would only add false problems.
+        let Ok(given) = given.into_iter().collect::<Result<Vec<_>, _>>() else {
+            next.staying = Default::default();
+            return next;
+        };
+        let (given, charts) = (
+            given.concat(),
+            Vec::from_iter(inputs.charts.iter().map(|chart| &*chart.name)),
+        );
+        let has_workload = given.iter().chain(&stored[0]).any(StoredObject::is_workload);
+        if !next.known.unlisted.is_empty() && !inputs.is_whole && !has_workload && inputs.charts.is_empty() {
+            let why = "the cluster has not stored the manifests of its workloads, so these objects would not reach them. Deploy them together with the files of those workloads";
+            next.problems
+                .push(problem_of(format!("stack {}", inputs.stack), why.into()));
+        }
+        // A renamed chart would replace its objects without the values that they have.
+        let is_taken = |old: &&StoredObject| {
+            let is_rival = |new: &StoredObject| !new.chart.is_empty() && new.title() == old.title();
+            !inputs.is_whole
+                && !old.chart.is_empty()
+                && !charts.contains(&old.chart.as_str())
+                && given.iter().any(is_rival)
+        };
+        next.problems.extend(stored[0].iter().find(is_taken).map(|old| {
+            let why = format!("belongs to the chart {} of this stack. To replace that chart, give all values and add --prune", old.chart);
+            problem_of(old.title(), why)
+        }));
+        next.staying = stored.map(|objects| staying(objects, &given, &charts, inputs.is_whole));
+        // The Services and policies that stay would lose the pods.
+        let selects = |own: &StoredObject| {
+            !own.outlives_chart && ["Service", "NetworkPolicy"].contains(&own.kind.as_str())
+        };
+        let earlier = &next.known.content.objects;
+        let moved = given
+            .iter()
+            .find(|new| earlier.iter().any(|old| new.changes_selector_of(old)));
+        if let Some((new, old)) = moved.zip(next.staying[0].iter().find(|own| selects(own))) {
+            let why = format!(
+                "its selector differs from the deployed one, so {} could lose its pods. Give all files of the stack or their kustomization, with --prune if that object is gone",
+                old.title()
+            );
+            next.problems.push(problem_of(new.title(), why));
+        }
+        next.content.objects = [given, next.staying[0].clone()].concat();
+        next.content.objects.sort_by_key(StoredObject::title);
+        next
+    }
+
+    /// The objects of the files and charts of the command.
+    pub(crate) fn named_objects(&self) -> impl Iterator<Item = &StoredObject> {
+        self.content
+            .objects
+            .iter()
+            .filter(|own| !self.staying[0].contains(own))
+    }
+
+    /// Returns the documents of the first rendering.
+    fn add_chart(
+        &mut self,
+        chart: &Chart,
+        inputs: ReleaseInputs<'_>,
+        stored: &mut [Vec<StoredObject>; 2],
+    ) -> Result<Vec<Source>, String> {
+        let render = |objects| {
+            self.known.render(
+                (inputs.machine, inputs.stack),
+                (chart, inputs.choices),
+                inputs.new_secrets,
+                objects,
+            )
+        };
+        let [first, second] = stored;
+        let first = render(first)?;
+        let second = match inputs.renders_once {
+            true => first.sources.clone(),
+            false => render(second)?.sources,
+        };
+        if first.has_crds {
+            let why = "its folder crds/ is left out, because there is no Kubernetes API: a program that needs custom resources will not work";
+            self.warnings
+                .push(problem_of(format!("chart {}", chart.shown), why.into()));
+        }
+        let earlier = self.content.values.insert(chart.name.clone(), first.values);
+        if let Some(earlier) = earlier.filter(|_| self.is_new_revision && self.known.is_installed) {
+            self.content.earlier_values.insert(chart.name.clone(), earlier);
+        }
+        self.versions.insert(chart.name.clone(), first.version);
+        self.notes += &first.notes;
+        self.sources[0].extend(first.sources.iter().cloned());
+        self.sources[1].extend(second);
+        Ok(first.sources)
+    }
+
+    /// The release for the deploy of the whole converted `stack`; absent: the cluster stores none. With `keeps_parts`, the deploy
+    /// removes nothing. A release of more than `room` bytes has only its values.
+    pub(crate) fn release(
+        &self,
+        stack: &StackSpec,
+        hooks: &ManifestHooks,
+        keeps_parts: bool,
+        room: usize,
+    ) -> Option<Arc<Release>> {
+        let (known, mut content) = (
+            Some(&self.known).filter(|known| known.is_stored)?,
+            self.content.clone(),
+        );
+        let services = stack.services.iter().map(|spec| &spec.name);
+        let secrets = stack.secrets.iter().map(|spec| &spec.name);
+        let configs = stack.configs.iter().map(|spec| &spec.name);
+        let kept = known.parts().iter().filter(|_| keeps_parts);
+        let parts = BTreeSet::from_iter(services.chain(secrets).chain(configs).chain(kept));
+        let names = |keys: &[String]| {
+            Vec::from_iter(keys.iter().map(|key| deploy::service_name(&stack.namespace, key)))
+        };
+        let mut charts = self.versions.clone();
+        charts.retain(|name, _| {
+            !known.release.knows_objects() || content.objects.iter().any(|object| object.chart == *name)
+        });
+        content.values.retain(|name, _| charts.contains_key(name));
+        let mut release = Release {
+            revision: known.release.revision,
+            charts,
+            objects: content.objects.iter().map(StoredObject::title).collect(),
+            parts: parts.into_iter().cloned().collect(),
+            deploy_hooks: names(&hooks.of_deploys),
+            rollback_hooks: names(&hooks.of_rollbacks),
+            before_upgrade: match self.has_phases {
+                true => [names(&hooks.before_upgrade), hooks.files_before_upgrade.clone()].concat(),
+                false => Vec::new(),
+            },
+            is_unfinished: false,
+            content: content.encode(),
+        };
+        if release.bytes() > room {
+            content.objects.clear();
+            (release.objects, release.content) = (Vec::new(), content.encode());
+        }
+        if self.is_new_revision || !release.before_upgrade.is_empty() || release != known.release {
+            release.revision = known.revision() + 1;
+        }
+        Some(Arc::new(release))
+    }
+}

@@ -1,0 +1,266 @@
+//! Reads the release of a stack, merges the files of a command into it, and writes the next release.
+//!
+//! As with kubectl, an object stays until a command names it. As with Helm, a chart replaces all its objects, and keeps its values.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
+
+use deploy::kubernetes::{StoredObject, objects_of};
+use model::Level;
+use model::spec::{Release, ReleaseContent};
+use proto::control::{GetReleaseReply, GetReleaseRequest};
+use serde::{Deserialize, Serialize};
+
+use super::chart::{Chart, ChartChoices, ChartValues, EarlierValues, HelmRelease, RenderedChart};
+use super::generated::NewSecrets;
+use super::machine::Machine;
+use crate::calls::{CallError, Client};
+use crate::stack::frontend::StackError;
+
+/// Most bytes of a content after its decompression. The reader takes no larger manifests.
+const CONTENT_BYTES: u64 = 64 << 20;
+
+/// The secret part of a release.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct StoredManifests {
+    /// The values of each chart, by its name.
+    pub(crate) values: BTreeMap<String, ChartValues>,
+    /// The values that were in force before the last upgrade. As in Helm, they count again if one of its hooks fails.
+    pub(crate) earlier_values: BTreeMap<String, ChartValues>,
+    pub(crate) objects: Vec<StoredObject>,
+    /// The last `--host`.
+    pub(crate) host: String,
+    /// The last `--reach`.
+    pub(crate) reach: Vec<String>,
+}
+
+impl StoredManifests {
+    fn decode(content: &ReleaseContent) -> std::io::Result<Self> {
+        if content.0.is_empty() {
+            return Ok(Self::default());
+        }
+        let mut text = Vec::new();
+        flate2::read::GzDecoder::new(&content.0[..])
+            .take(CONTENT_BYTES)
+            .read_to_end(&mut text)?;
+        // The message of the parser could quote a password.
+        serde_json::from_slice(&text).map_err(|_| std::io::Error::other("they have an unknown format"))
+    }
+
+    pub(crate) fn encode(&self) -> ReleaseContent {
+        let text = serde_json::to_vec(self).expect("all keys are texts");
+        let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+        let packed = packed.write_all(&text).and_then(|()| packed.finish());
+        ReleaseContent(packed.expect("a vector takes all bytes"))
+    }
+}
+
+/// What the cluster knows about a stack of manifests. The default is a new stack in no cluster.
+#[derive(Default)]
+pub(crate) struct KnownRelease {
+    /// Whether the cluster will store the next release.
+    pub(crate) is_stored: bool,
+    /// Whether the next deploy is an upgrade.
+    pub(crate) is_installed: bool,
+    pub(crate) release: Release,
+    /// The names of the services whose manifests are not stored: an older rswarm, a cluster below level 7 or a stack file has made them.
+    pub(crate) unlisted: BTreeSet<String>,
+    /// The content of the release. Its Secrets have the present values, and its values are those in force.
+    pub(crate) content: StoredManifests,
+    /// The values of the generated secrets, by their names.
+    passwords: BTreeMap<String, Vec<u8>>,
+}
+
+/// What a stack knows about a chart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ChartPast {
+    /// The chart is new in the stack, or its install has not ended.
+    None,
+    /// The release has its objects.
+    Stored,
+    /// The stack runs without stored manifests, in whole or in part. These may be from the chart.
+    Unknown,
+}
+
+impl KnownRelease {
+    /// Asks the managers. Without a cluster, the deploy says later what is wrong, or makes one.
+    pub(crate) async fn read<E>(client: &Client<E>, stack: &str) -> Result<Self, E>
+    where
+        E: CallError + From<StackError>,
+    {
+        let info = client.info().await?;
+        if !info.active {
+            return Ok(Self {
+                is_stored: true,
+                ..Self::default()
+            });
+        }
+        let services = crate::stack::services_on_manager(client, stack).await?;
+        let request = GetReleaseRequest {
+            namespace: stack.to_owned(),
+            wants_earlier: false,
+        };
+        let reply = match client.control().get_release(request).await {
+            Err(status) if status.code() == tonic::Code::Unimplemented => GetReleaseReply {
+                is_installed: !services.is_empty(),
+                ..GetReleaseReply::default()
+            },
+            reply => client.reply(reply).await?,
+        };
+        let mut known = Self::of(stack, reply, info.level >= Level::RELEASES.number())?;
+        let own = services.iter().filter(|own| own.spec.one_off_of().is_none());
+        let names = own.map(|service| &service.spec.name);
+        known.unlisted = names
+            .filter(|name| !known.parts().contains(name))
+            .cloned()
+            .collect();
+        Ok(known)
+    }
+
+    pub(crate) fn of(stack: &str, reply: GetReleaseReply, is_stored: bool) -> Result<Self, StackError> {
+        let release = Release::from(reply.release.unwrap_or_default());
+        let mut content = StoredManifests::decode(&release.content).map_err(|why| {
+            StackError::Refused(format!(
+                "read the stored values and manifests of stack {stack}: {why}. Use the rswarm of its last deploy, or a newer one"
+            ))
+        })?;
+        let earlier = std::mem::take(&mut content.earlier_values);
+        if reply.has_failed_hook {
+            content.values.extend(earlier);
+        }
+        let passwords = BTreeMap::from_iter(reply.passwords.into_iter().map(|spec| (spec.name, spec.data)));
+        for object in &mut content.objects {
+            object.set_secrets(stack, &passwords);
+        }
+        Ok(Self {
+            is_stored,
+            is_installed: reply.is_installed,
+            release,
+            unlisted: BTreeSet::new(),
+            content,
+            passwords,
+        })
+    }
+
+    /// The names of the services, secrets and configs that are made from the stored objects.
+    pub(crate) fn parts(&self) -> &[String] {
+        match self.release.knows_objects() {
+            true => &self.release.parts,
+            false => &[],
+        }
+    }
+
+    /// Refuses objects of another namespace than that of the stored ones. They would be taken for those with the same names.
+    pub(crate) fn check_namespace(&self, stack: &str, objects: &[StoredObject]) -> Result<(), StackError> {
+        let [was, is] =
+            [&self.content.objects, objects].map(|all| all.iter().find_map(StoredObject::namespace));
+        match was.zip(is).filter(|(was, is)| was != is) {
+            None => Ok(()),
+            Some((was, is)) => Err(StackError::Refused(format!(
+                "stack {stack} was not changed: it has the namespace {was}, and the files have {is}. Name their own stack with -p, or add --change-origin if they are meant for this one"
+            ))),
+        }
+    }
+
+    pub(crate) fn has_objects_of(&self, chart: &str) -> bool {
+        self.content.objects.iter().any(|object| object.chart == chart)
+    }
+
+    pub(crate) fn past_of(&self, chart: &str) -> ChartPast {
+        if !self.is_installed {
+            ChartPast::None
+        } else if self.has_objects_of(chart) {
+            ChartPast::Stored
+        } else if self.release.knows_objects() && self.unlisted.is_empty() {
+            ChartPast::None
+        } else {
+            ChartPast::Unknown
+        }
+    }
+
+    /// The number of the last revision; 0: there is none.
+    pub(crate) fn revision(&self) -> u64 {
+        self.release.revision.max(self.is_installed.into())
+    }
+
+    /// Renders a chart once. `objects` are those of the stack, and get the passwords that this rendering has made up.
+    pub(crate) fn render(
+        &self,
+        (machine, stack): (&Machine, &str),
+        (chart, choices): (&Chart, &ChartChoices),
+        new_secrets: NewSecrets<'_>,
+        objects: &mut Vec<StoredObject>,
+    ) -> Result<RenderedChart, String> {
+        let past = self.past_of(&chart.name);
+        let install = HelmRelease {
+            stack,
+            revision: 0,
+            values: self.content.values.get(&chart.name),
+            objects: &[],
+        };
+        let reuses = choices.keeps_values() && choices.earlier != EarlierValues::Replaceable;
+        if reuses && past == ChartPast::Unknown && install.values.is_none() {
+            return Err(format!(
+                "the cluster has not stored the values of stack {stack}, so none can be reused: give all values, without --reuse-values"
+            ));
+        }
+        // Many charts fail at an upgrade if `lookup` finds no password. Only their install makes one up.
+        let mut fresh = Vec::new();
+        if past == ChartPast::Unknown || !new_secrets.names.is_empty() {
+            let sources = chart.render(machine, choices, install)?.sources;
+            fresh = objects_of(&sources, &[], &chart.name)
+                .map_err(|problems| Vec::from_iter(problems.iter().map(ToString::to_string)).join("\n"))?;
+            fresh.retain(|object| object.kind == "Secret");
+        }
+        let mut values = self.passwords.clone();
+        for object in &fresh {
+            let mut own = object.secrets(stack);
+            own.retain(|name, _| new_secrets.include(name, &object.name) && values.contains_key(name));
+            values.extend(own);
+        }
+        if past == ChartPast::Unknown {
+            objects.extend(fresh);
+        }
+        objects
+            .iter_mut()
+            .for_each(|object| object.set_secrets(stack, &values));
+        let revision = if past == ChartPast::None {
+            0
+        } else {
+            self.revision()
+        };
+        chart.render(
+            machine,
+            choices,
+            HelmRelease {
+                revision,
+                objects,
+                ..install
+            },
+        )
+    }
+}
+
+/// The `stored` objects that stay beside the `given` ones of these `charts` and of files. With `is_whole`, only data that a chart keeps does.
+pub(crate) fn staying(
+    mut stored: Vec<StoredObject>,
+    given: &[StoredObject],
+    charts: &[&str],
+    is_whole: bool,
+) -> Vec<StoredObject> {
+    let replaced = BTreeSet::from_iter(given.iter().map(StoredObject::title));
+    stored.retain(|old| {
+        let is_of_given_chart = charts.contains(&old.chart.as_str());
+        let stays = if is_of_given_chart {
+            old.outlives_chart && !(is_whole && old.is_workload())
+        } else {
+            !is_whole
+        };
+        stays && !replaced.contains(&old.title())
+    });
+    stored
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,331 @@
+//! Lives of a release, with the real `helm` and without a cluster.
+
+use proto::types::SecretSpec;
+
+use super::*;
+use crate::stack::load::next_release::{NextRelease, ReleaseInputs};
+
+const TEMPLATE: &str = r#"
+{{- $found := lookup "v1" "Secret" .Release.Namespace "db" }}
+{{- if and .Release.IsUpgrade (not $found) }}{{ fail "give the password" }}{{ end }}
+{{- if eq .Values.mode "wrong" }}{{ fail (print "not with " .Values.password) }}{{ end }}
+apiVersion: v1
+kind: Secret
+metadata: {name: db}
+data: {root: {{ dig "data" "root" (randAlpha 20 | b64enc) $found }}}
+{{- if .Release.IsInstall }}
+---
+{apiVersion: v1, kind: ConfigMap, metadata: {name: first}}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: kept
+  annotations:
+    helm.sh/resource-policy: keep
+{{- end }}
+"#;
+const NOTES: &str = r#"{{ .Release.Revision }} {{ .Release.IsUpgrade }} {{ .Values.mode }} {{ .Values.size }}
+{{- range list "gateway.networking.k8s.io/v1/HTTPRoute" "cert-manager.io/v1" }} {{ $.Capabilities.APIVersions.Has . }}{{ end }}
+{{- len (lookup "none.test/v1" "Thing" "" "a") }}{{ len (lookup "v1" "Node" "" "").items }}"#;
+
+/// A chart, and the answer that the managers would give about its stack.
+struct ChartLife {
+    _folder: tempfile::TempDir,
+    machine: Machine,
+    charts: [Chart; 1],
+    reply: GetReleaseReply,
+}
+
+impl ChartLife {
+    fn new() -> Self {
+        let (folder, machine) = (tempfile::tempdir().unwrap(), Machine::of_process().unwrap());
+        std::fs::create_dir(folder.path().join("templates")).unwrap();
+        for (name, text) in [
+            ("Chart.yaml", "{apiVersion: v2, name: store, version: 1.0.0}"),
+            ("values.yaml", "{mode: plain, size: small}"),
+            ("templates/all.yaml", TEMPLATE),
+            ("templates/NOTES.txt", NOTES),
+        ] {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        let chart = Chart::local(&machine, "store".into(), folder.path().display().to_string());
+        Self {
+            charts: [chart.unwrap()],
+            _folder: folder,
+            machine,
+            reply: GetReleaseReply::default(),
+        }
+    }
+
+    fn up(&mut self, set: &str, earlier: EarlierValues, new_secrets: &[String]) -> NextRelease {
+        let choices = ChartChoices {
+            settings: set
+                .split_terminator(' ')
+                .map(|pair| ("set", pair.to_owned()))
+                .collect(),
+            earlier,
+            ..ChartChoices::default()
+        };
+        let inputs = ReleaseInputs {
+            machine: &self.machine,
+            stack: "shop",
+            files: &[],
+            charts: &self.charts,
+            choices: &choices,
+            skip: &[],
+            new_secrets: NewSecrets {
+                stack: "shop",
+                names: new_secrets,
+            },
+            renders_once: false,
+            is_whole: false,
+        };
+        let next = NextRelease::new(
+            KnownRelease::of("shop", self.reply.clone(), true).unwrap(),
+            inputs,
+        );
+        if next.problems.is_empty() {
+            let release = next.release(&Default::default(), &Default::default(), false, usize::MAX);
+            (self.reply.release, self.reply.is_installed) = (Some((&*release.unwrap()).into()), true);
+        }
+        next
+    }
+}
+
+/// The password in each rendering.
+fn passwords(next: &NextRelease) -> [Vec<u8>; 2] {
+    next.sources.each_ref().map(|sources| {
+        let objects = objects_of(sources, &[], "").unwrap();
+        objects
+            .iter()
+            .find_map(|object| object.secrets("shop").remove("shop_db.root"))
+            .unwrap()
+    })
+}
+
+#[test]
+fn with_helm_an_upgrade_has_its_revision_and_the_values_in_force() {
+    use EarlierValues::{Replaceable, Reset, Reuse};
+    let mut life = ChartLife::new();
+    for (set, earlier, has_failed_hook, wanted) in [
+        (
+            "mode=f\u{85}st",
+            Replaceable,
+            false,
+            "1 false f\u{85}st small true false00",
+        ),
+        ("", Replaceable, false, "2 true f\u{85}st small"),
+        ("size=large", Replaceable, false, "3 true plain large"),
+        ("mode=safe", Reuse, false, "4 true safe large"),
+        ("", Replaceable, true, "5 true plain large"),
+        ("", Reset, false, "6 true plain small"),
+    ] {
+        life.reply.has_failed_hook = has_failed_hook;
+        let next = life.up(set, earlier, &[]);
+        assert!(
+            next.notes.starts_with(wanted),
+            "{} {:?}",
+            next.notes,
+            next.problems
+        );
+    }
+    assert_eq!(
+        life.reply.release.unwrap().objects,
+        ["ConfigMap/kept", "Secret/db"]
+    );
+}
+
+#[test]
+fn with_helm_an_install_that_is_repeated_keeps_its_values_and_no_error_shows_a_password() {
+    let mut life = ChartLife::new();
+    life.up("size=large password=s3cret", EarlierValues::default(), &[]);
+    let failed = life.up("mode=wrong", EarlierValues::Reuse, &[]);
+    assert!(
+        failed.problems[0].message.contains("not with ***"),
+        "{:?}",
+        failed.problems
+    );
+    life.reply.is_installed = false;
+    assert!(
+        life.up("", EarlierValues::default(), &[])
+            .notes
+            .starts_with("1 false plain large")
+    );
+}
+
+#[test]
+fn with_helm_lookup_finds_the_present_password_also_without_a_stored_release() {
+    let mut life = ChartLife::new();
+    let [first, second] = passwords(&life.up("", EarlierValues::default(), &[]));
+    assert_ne!(first, second);
+    life.reply.passwords.push(SecretSpec {
+        name: "shop_db.root".into(),
+        data: b"restored".to_vec(),
+        ..SecretSpec::default()
+    });
+    for _ in 0..2 {
+        assert_eq!(
+            passwords(&life.up("", EarlierValues::default(), &[])),
+            [b"restored"; 2]
+        );
+        let [first, second] = passwords(&life.up("", EarlierValues::default(), &["db".into()]));
+        assert!(first != second && first.len() == 20);
+        life.reply.release = None;
+    }
+    assert!(
+        life.up("", EarlierValues::Reuse, &[]).problems[0]
+            .message
+            .contains("none can be reused")
+    );
+}
+
+#[test]
+fn an_object_stays_until_a_command_names_it_or_its_chart() {
+    let objects = |names: &str, chart: &str| {
+        let documents = names
+            .split(' ')
+            .map(|name| format!("---\n{{apiVersion: v1, kind: Service, metadata: {{name: {name}}}}}\n"));
+        let (name, text) = (String::new(), documents.collect());
+        objects_of(&[deploy::Source { name, text }], &[], chart).unwrap()
+    };
+    let stored = [objects("a b", ""), objects("c d", "store")].concat();
+    for (given, chart, is_whole, wanted) in [
+        ("a", "", false, "bcd"),
+        ("a", "", true, ""),
+        ("c", "store", false, "ab"),
+        ("c", "blog", false, "abd"),
+    ] {
+        let staying = staying(
+            stored.clone(),
+            &objects(given, chart),
+            &[chart][..chart.len().min(1)],
+            is_whole,
+        );
+        assert_eq!(
+            String::from_iter(staying.into_iter().map(|object| object.name)),
+            wanted
+        );
+    }
+}
+
+#[test]
+fn with_helm_a_renamed_chart_does_not_take_over_the_objects_with_its_defaults() {
+    let mut life = ChartLife::new();
+    life.up("size=large", EarlierValues::default(), &[]);
+    life.charts[0].name = "market".into();
+    let refused = life.up("", EarlierValues::default(), &[]);
+    assert!(refused.problems[0].message.contains("belongs to the chart store"));
+}
+
+#[test]
+fn a_chart_may_be_old_only_beside_services_whose_manifests_are_not_stored() {
+    let text = "{apiVersion: v1, kind: Service, metadata: {name: a}}".to_owned();
+    let sources = [deploy::Source {
+        name: String::new(),
+        text,
+    }];
+    for (is_installed, stored, has_unlisted, wanted) in [
+        (false, Some("store"), false, ChartPast::None),
+        (true, Some("store"), true, ChartPast::Stored),
+        (true, Some("blog"), false, ChartPast::None),
+        (true, Some(""), true, ChartPast::Unknown),
+        (true, None, true, ChartPast::Unknown),
+    ] {
+        let mut known = KnownRelease {
+            is_installed,
+            ..KnownRelease::default()
+        };
+        if let Some(chart) = stored {
+            known.content.objects = objects_of(&sources, &[], chart).unwrap();
+            known.release.objects.push("Service/a".into());
+        }
+        known.unlisted.extend(has_unlisted.then(|| "shop_web".to_owned()));
+        assert_eq!(known.past_of("store"), wanted, "{stored:?} {has_unlisted}");
+    }
+}
+
+#[test]
+fn objects_of_another_namespace_are_not_those_of_the_stack() {
+    let objects = |namespace: &str| {
+        let text =
+            format!("{{apiVersion: v1, kind: Service, metadata: {{name: a, namespace: {namespace}}}}}");
+        objects_of(
+            &[deploy::Source {
+                name: String::new(),
+                text,
+            }],
+            &[],
+            "",
+        )
+        .unwrap()
+    };
+    for (was, is, passes) in [
+        ("a", "a", true),
+        ("a", "~", true),
+        ("~", "b", true),
+        ("a", "b", false),
+    ] {
+        let mut known = KnownRelease::default();
+        known.content.objects = objects(was);
+        assert_eq!(
+            known.check_namespace("shop", &objects(is)).is_ok(),
+            passes,
+            "{was} {is}"
+        );
+    }
+}
+
+#[test]
+fn a_workload_gets_another_selector_only_together_with_its_service() {
+    let file = |text: String| deploy::Source {
+        name: String::new(),
+        text,
+    };
+    let workload = |app: &str| {
+        file(format!(
+            "{{apiVersion: apps/v1, kind: Deployment, metadata: {{name: a}}, spec: {{selector: {{matchLabels: {{app: {app}}}}}}}}}"
+        ))
+    };
+    let service = || file("{apiVersion: v1, kind: Service, metadata: {name: a}}".into());
+    for (files, passes) in [
+        (vec![workload("a")], true),
+        (vec![workload("b")], false),
+        (vec![workload("b"), service()], true),
+    ] {
+        let mut known = KnownRelease::default();
+        known.content.objects = objects_of(&[workload("a"), service()], &[], "").unwrap();
+        let inputs = ReleaseInputs {
+            machine: &Machine::of_process().unwrap(),
+            stack: "shop",
+            files: &files,
+            charts: &[],
+            choices: &ChartChoices::default(),
+            skip: &[],
+            new_secrets: NewSecrets {
+                stack: "shop",
+                names: &[],
+            },
+            renders_once: false,
+            is_whole: false,
+        };
+        assert_eq!(NextRelease::new(known, inputs).problems.is_empty(), passes);
+    }
+}
+
+#[test]
+fn a_release_that_is_too_large_keeps_only_its_values() {
+    let mut next = NextRelease::default();
+    let (name, text) = (
+        String::new(),
+        "{apiVersion: v1, kind: Service, metadata: {name: a}}".into(),
+    );
+    next.content.objects = objects_of(&[deploy::Source { name, text }], &[], "").unwrap();
+    next.known.is_stored = true;
+    let within = |room| {
+        next.release(&Default::default(), &Default::default(), false, room)
+            .unwrap()
+    };
+    let bytes = within(usize::MAX).bytes();
+    assert!(within(bytes).knows_objects() && !within(bytes - 1).knows_objects());
+}

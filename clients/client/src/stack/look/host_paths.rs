@@ -1,0 +1,228 @@
+//! Keeps the services of a Compose project on the node that has their absolute paths and devices, wherever `up` runs.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+use deploy::Converted;
+use model::NodeId;
+use model::object::{Availability, Service};
+use model::spec::{MountKind, ServiceMode, ServiceSpec};
+use model::task_state::TaskState;
+use proto::control::Info;
+
+use crate::calls::{CallError, Client};
+use crate::stack::frontend::Messages;
+
+/// Finds the nodes that have the paths of a commit, whose conversion sees no host. The leader takes the place of the node where `up` runs.
+pub(crate) async fn find_for_commit<E: CallError>(
+    client: &Client<E>,
+    leader: &Info,
+    converted: &mut Converted,
+) -> Result<(), E> {
+    if converted.path_nodes.is_empty() {
+        return Ok(());
+    }
+    let nodes = client.nodes(&[]).await?;
+    let active = nodes
+        .iter()
+        .filter(|(node, _)| node.spec.availability == Availability::Active);
+    let here = active
+        .map(|(node, _)| node.id)
+        .find(|id| id.to_string() == leader.node_id);
+    for spec in &converted.stack.services {
+        let Some(node) = converted.path_nodes.get_mut(&spec.name) else {
+            continue;
+        };
+        let is_made = spec.task.mounts().any(|m| {
+            matches!(
+                m.kind,
+                MountKind::Bind {
+                    create_source: true,
+                    ..
+                }
+            )
+        });
+        *node =
+            here.filter(|_| is_made || spec.task.host_paths().iter().any(|path| Path::new(path).exists()));
+    }
+    Ok(())
+}
+
+/// The specs of the `deployed` services. A single replica that writes to a path and has no constraint gets one for the node of its last task.
+pub(crate) async fn tied_to_their_nodes<E: CallError>(
+    client: &Client<E>,
+    deployed: &[Arc<Service>],
+) -> Result<Vec<Arc<ServiceSpec>>, E> {
+    let mut specs = Vec::new();
+    for service in deployed {
+        let mut spec = service.spec.clone();
+        let paths = spec.task.host_paths();
+        let writes = spec
+            .task
+            .mounts()
+            .any(|mount| !mount.read_only && mount.node_path().is_some_and(|path| paths.contains(&path)));
+        if writes
+            && spec.task.placement.constraints.is_empty()
+            && spec.mode == (ServiceMode::Replicated { replicas: 1 })
+        {
+            let tasks = client.tasks(&[format!("service={}", service.id)]).await?;
+            let last = tasks
+                .iter()
+                .filter(|task| task.running_at.is_some())
+                .max_by_key(|task| task.running_at);
+            // A new constraint would repeat a finished migration.
+            let node = last
+                .filter(|task| service.is_stopped || task.status.state != TaskState::Complete)
+                .and_then(|task| task.node);
+            Arc::make_mut(&mut spec)
+                .task
+                .placement
+                .constraints
+                .extend(node.map(|id| format!("node.id=={id}")));
+        }
+        specs.push(spec);
+    }
+    Ok(specs)
+}
+
+/// Gives a constraint to each service that only its paths place. `earlier` has the specs of the deployed services, then of the removed ones.
+pub(crate) async fn place<E: CallError>(
+    client: &Client<E>,
+    out: &impl Messages,
+    converted: &mut Converted,
+    earlier: &[Arc<ServiceSpec>],
+) -> Result<(), E> {
+    if converted.path_nodes.is_empty() {
+        return Ok(());
+    }
+    let nodes = client.nodes(&[]).await?;
+    let hosts: BTreeMap<NodeId, String> = (nodes.iter())
+        .map(|(node, _)| (node.id, node.description.hostname.clone()))
+        .collect();
+    for spec in &mut converted.stack.services {
+        let Some(&here) = converted.path_nodes.get(&spec.name) else {
+            continue;
+        };
+        let node = choose_and_tell(out, spec, here, earlier, &hosts);
+        spec.task.placement.constraints = Vec::from_iter(node.map(|id| format!("node.id=={id}")));
+    }
+    Ok(())
+}
+
+/// Like [`choose`], but `here` replaces a node that `hosts` lacks. Tells the user of a choice that may surprise.
+fn choose_and_tell(
+    out: &impl Messages,
+    spec: &ServiceSpec,
+    here: Option<NodeId>,
+    earlier: &[Arc<ServiceSpec>],
+    hosts: &BTreeMap<NodeId, String>,
+) -> Option<NodeId> {
+    let mut node = choose(spec, here, earlier);
+    let (name, paths) = (&spec.name, spec.task.host_paths().join(", "));
+    match node.map(|id| hosts.get(&id)) {
+        Some(None) if here.is_some() => {
+            out.warn(&format!(
+                "service {name}: its node was removed from the cluster, so this deploy asks for {paths:.200} of this node"
+            ));
+            node = here;
+        }
+        Some(None) => out.warn(&format!(
+            "service {name}: the node with {paths:.200} was removed from the cluster, so it waits: choose another node with deploy.placement.constraints"
+        )),
+        Some(Some(host)) if node != here => out.note(&format!(
+            "Service {name} stays on {host}, as an earlier deploy chose, and uses {paths:.200} there. deploy.placement.constraints chooses other nodes"
+        )),
+        None if hosts.len() > 1 => out.warn(&format!(
+            "service {name} may run on any node, and uses {paths:.200} of that node: name the right nodes in deploy.placement.constraints"
+        )),
+        Some(Some(_)) | None => {}
+    }
+    node
+}
+
+/// The node of a service. `here` is the project's node, if it has one of the paths. Earlier specs come first, because their tasks have
+/// written the files.
+fn choose(spec: &ServiceSpec, here: Option<NodeId>, earlier: &[Arc<ServiceSpec>]) -> Option<NodeId> {
+    let paths = spec.task.host_paths();
+    let overlaps = |old: &String| {
+        (paths.iter()).any(|new| Path::new(new).starts_with(old) || Path::new(old).starts_with(new))
+    };
+    let shares = |old: &&Arc<ServiceSpec>| old.task.host_paths().iter().any(overlaps);
+    let pin = |old: &Arc<ServiceSpec>| old.task.placement.bound_node()?.parse::<NodeId>().ok();
+    let own = earlier.iter().find(|old| old.name == spec.name);
+    if let Some(own) = own.filter(shares) {
+        // A service without a node may have its files anywhere, so it stays as it is.
+        return pin(own);
+    }
+    let of_others = || earlier.iter().filter(shares).find_map(pin);
+    own.and_then(pin).or_else(of_others).or(here)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct KeptNotes(RefCell<String>);
+
+    impl Messages for KeptNotes {
+        fn note(&self, text: &str) {
+            self.0.borrow_mut().push_str(text);
+        }
+
+        fn warn(&self, text: &str) {
+            panic!("unexpected warning: {text}");
+        }
+    }
+
+    fn spec((name, path, node): (&str, &str, Option<u128>)) -> Arc<ServiceSpec> {
+        let mut spec = ServiceSpec {
+            name: name.into(),
+            ..ServiceSpec::default()
+        };
+        let mount = deploy::grammar::parse_mount(&format!("type=bind,src={path},dst=/d"));
+        spec.task.container.mounts.push(mount.unwrap());
+        spec.task
+            .placement
+            .constraints
+            .extend(node.map(|id| format!("node.id=={}", NodeId(id))));
+        Arc::new(spec)
+    }
+
+    #[test]
+    fn the_note_on_another_node_names_the_earlier_deploy_as_its_reason() {
+        let hosts = BTreeMap::from([1, 2].map(|id| (NodeId(id), format!("h{id}"))));
+        let (web, earlier) = (spec(("web", "/new", None)), [spec(("web", "/old", Some(1)))]);
+        for (here, wanted) in [
+            (1, ""),
+            (
+                2,
+                "Service web stays on h1, as an earlier deploy chose, and uses /new there",
+            ),
+        ] {
+            let notes = KeptNotes::default();
+            let node = choose_and_tell(&notes, &web, Some(NodeId(here)), &earlier, &hosts);
+            assert_eq!(node, Some(NodeId(1)));
+            assert_eq!(notes.0.into_inner().split(". ").next(), Some(wanted));
+        }
+    }
+
+    #[test]
+    fn a_service_stays_on_the_node_on_which_the_stack_has_used_its_path() {
+        for (earlier, here, wanted) in [
+            (("db", "/other", Some(1)), Some(2), Some(2)),
+            (("db", "/other", Some(1)), None, None),
+            (("db", "/srv", Some(1)), Some(2), Some(1)),
+            (("web", "/srv/a", Some(1)), Some(2), Some(1)),
+            (("web", "/srv/a", Some(1)), None, Some(1)),
+            (("web", "/srv/a", None), Some(2), None),
+            (("web", "/etc/localtime", None), Some(2), Some(2)),
+        ] {
+            let chosen = choose(&spec(("web", "/srv/a", None)), here.map(NodeId), &[spec(earlier)]);
+            assert_eq!(chosen, wanted.map(NodeId), "{earlier:?} {here:?}");
+        }
+    }
+}
