@@ -685,9 +685,9 @@ fn restrictions_stay_while_the_files_do_and_only_an_administrator_names_a_truste
         ("admin", "first", 1, true, true),
         ("admin", "first", 1, true, true),
         ("deploy:shop", "first", 1, true, true),
-        ("admin", "second", 2, false, true),
-        ("deploy:shop", "second", 3, true, false),
-        ("admin", "second", 3, true, true),
+        ("admin", "second", 1, false, true),
+        ("deploy:shop", "second", 1, true, false),
+        ("admin", "second", 1, true, true),
     ] {
         let mut shop = stack("shop");
         shop.source = Some(std::sync::Arc::new(model::spec::StackSource {
@@ -709,7 +709,7 @@ fn restrictions_stay_while_the_files_do_and_only_an_administrator_names_a_truste
                 ],
                 source.trusted_owner.is_some()
             ),
-            (version, [is_restricted; 2], is_trusted),
+            (version, [true, is_restricted], is_trusted),
             "{grant} {text}"
         );
     }
@@ -757,4 +757,33 @@ fn a_token_adds_exposed_ports_and_replaces_no_task() {
     assert_eq!(sim.deploy_as("deploy:shop", &shop), "");
     assert_eq!(sim.stored_spec("shop_web").exposed_ports, [80]);
     assert_eq!(service_named(&sim.state, "shop_web").unwrap().spec_version, 1);
+}
+
+#[test]
+fn a_token_and_an_administrator_in_turn_replace_no_task() {
+    for grants in [["admin", "deploy:shop"], ["deploy:shop", "admin"]] {
+        let (mut sim, mut shop) = (cluster(), stack("shop"));
+        for grant in grants.repeat(2) {
+            assert_eq!(sim.deploy_as(grant, &shop), "");
+            let unmarked = |spec: &mut ServiceSpec| spec.task.container.mounts = vec![volume("shop_data")];
+            assert_eq!(sim.update_as(grant, "shop_web", unmarked), "");
+            assert_eq!(service_named(&sim.state, "shop_web").unwrap().spec_version, 1);
+        }
+        shop.services[0].task.container.env = vec!["A=1".into()];
+        assert_eq!(sim.deploy_as("deploy:shop", &shop), "");
+        says(format!("{:?}", sim.stored_spec("shop_web")), VOLUME_OWNER_LABEL);
+    }
+}
+
+#[test]
+fn a_visitor_in_the_network_of_a_stack_forbids_only_new_aliases() {
+    let (mut sim, mut shop, mut monitor) = (cluster(), stack("shop"), stack("monitor"));
+    shop.services[0].task.networks[0].aliases = vec!["web".into()];
+    assert_eq!(sim.deploy_as("deploy:shop", &shop), "");
+    monitor.services[0].task.networks.push(joined("shop_net"));
+    assert_eq!(sim.deploy_as("admin", &monitor), "");
+    shop.services[0].task.container.env = vec!["A=1".into()];
+    assert_eq!(sim.deploy_as("deploy:shop", &shop), "");
+    shop.services[0].task.networks[0].aliases.push("alerts".into());
+    says(sim.deploy_as("deploy:shop", &shop), "--alias alerts");
 }

@@ -43,6 +43,11 @@ pub fn confine(
     if !is_confined(state, rights, stack) && spec.is_confined && chooses_managers(state, spec) {
         spec.is_confined = stored.is_some_and(|stored| stored.spec.task.placement == spec.task.placement);
     }
+    if !is_confined(state, rights, stack)
+        && let Some(stored) = stored
+    {
+        name_owners(&Neighbourhood::new(state, state, stack), spec, Some(&stored.spec));
+    }
     // A restart or scaling must stay one.
     let is_same = || stored.is_some_and(|stored| is_same_for_policy(&stored.spec, spec));
     if !is_confined(state, rights, stack) || !rights.has(Role::Deploy, stack) || is_same() {
@@ -50,13 +55,15 @@ pub fn confine(
     }
     let around = Neighbourhood::new(state, state, stack);
     check_callers(&around, rights, stored.map(|stored| &*stored.spec), spec)?;
-    restrict(&around, spec, None);
+    name_owners(&around, spec, None);
+    keep_off_managers(&around, spec, None);
     Ok(())
 }
 
 /// As [`confine`], for a whole deploy. It also writes the rights of that deploy into the source.
 ///
-/// An administrator's deploy of the same files keeps the restrictions that the services have, so that it replaces no task.
+/// An administrator's deploy keeps the owners in the mounts, so that it replaces no task. With the same files, the services also stay
+/// off managers.
 ///
 /// # Errors
 /// As for [`confine`].
@@ -71,8 +78,12 @@ pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> R
         spec.is_confined = false;
         if has_policy {
             confine(state, rights, name, spec)?;
-        } else if was_confined && let Some(stored) = service_named(state, &spec.name) {
-            restrict(&Neighbourhood::new(state, state, name), spec, Some(&stored.spec));
+        } else if let Some(stored) = service_named(state, &spec.name) {
+            let around = Neighbourhood::new(state, state, name);
+            name_owners(&around, spec, Some(&stored.spec));
+            if was_confined {
+                keep_off_managers(&around, spec, Some(&stored.spec));
+            }
         }
     }
     if let Some(source) = stack.source.as_mut().map(Arc::make_mut) {
@@ -83,8 +94,8 @@ pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> R
     Ok(())
 }
 
-/// Adds the owner of the volumes, and what keeps the tasks off managers. With `only_of`, it adds only those that this spec has.
-fn restrict(around: &Neighbourhood<'_>, spec: &mut ServiceSpec, only_of: Option<&ServiceSpec>) {
+/// Adds the owner of the volumes. With `only_of`, it adds only those that this spec has.
+fn name_owners(around: &Neighbourhood<'_>, spec: &mut ServiceSpec, only_of: Option<&ServiceSpec>) {
     let (state, stack) = (around.state, around.stack);
     let has_owner = |mount: &Mount, volume: &str| matches!(&mount.kind, MountKind::Volume { name, labels, .. } if name == volume && labels.contains_key(VOLUME_OWNER_LABEL));
     for mount in spec.task.mounts_mut() {
@@ -97,6 +108,11 @@ fn restrict(around: &Neighbourhood<'_>, spec: &mut ServiceSpec, only_of: Option<
             labels.insert(VOLUME_OWNER_LABEL.to_owned(), stack.to_owned());
         }
     }
+}
+
+/// Adds what keeps the tasks off managers. With `only_of`, it does so only if this spec has it.
+fn keep_off_managers(around: &Neighbourhood<'_>, spec: &mut ServiceSpec, only_of: Option<&ServiceSpec>) {
+    let (state, stack) = (around.state, around.stack);
     // A service keeps the constraint of a lower level, because its removal would replace the tasks.
     let has_constraint = service_named(state, &spec.name).is_some_and(|old| {
         !old.spec.is_confined

@@ -8,7 +8,7 @@ use model::NetworkId;
 use model::object::{Key, NodeRole, Object, Service};
 use model::spec::{ATTACHMENT_LABEL, ImageId, ImageRef, LOGIN_PREFIX, Route, ServiceSpec, template_prefix};
 
-use crate::network::routes::logins;
+use crate::network::routes::{logins, service_named};
 use crate::state::volumes::{owner, with_service_name};
 use crate::state::{Kind, State, stack_by_name, stack_of_service};
 
@@ -209,6 +209,22 @@ impl<'a> Neighbourhood<'a> {
                 .collect()
         };
         !self.has(Key::Network(network)) || self.visited.get_or_init(visited).contains(&network)
+    }
+
+    /// Whether a service had this name in a network of its own stack before the request. A visitor does not take it away.
+    pub(super) fn had_alias(&self, service: &str, network: NetworkId, alias: &str) -> bool {
+        let stored = service_named(self.before, service).filter(|old| self.has_service(old));
+        self.has(Key::Network(network))
+            && stored.is_some_and(|old| {
+                let task = &old.spec.task;
+                let is_hostname = task
+                    .containers()
+                    .next()
+                    .is_some_and(|first| first.hostname == alias);
+                (task.networks.iter()).any(|n| {
+                    n.network == network && (is_hostname || n.aliases.iter().any(|own| own == alias))
+                })
+            })
     }
 
     pub(super) fn has_workers(&self) -> bool {

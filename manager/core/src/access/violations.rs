@@ -500,7 +500,9 @@ impl<'a> Inspection<'a> {
             self.need(S::Alias, &address);
         }
         for alias in aliases.iter().chain(hostname).filter(|name| !name.is_empty()) {
-            if let Err(name) = self.around.has_template(self.name, alias) {
+            if let Err(name) = self.around.has_template(self.name, alias)
+                && !self.around.had_alias(self.name, *network, alias)
+            {
                 self.need_if(self.around.shares(*network), S::Alias, &name);
             }
         }

@@ -291,7 +291,11 @@ pub(super) fn change(
     resolve(scratch, &mut spec)?;
     let old = &service.spec;
     keep_scaled(&mut spec, old, warnings);
-    if spelling::means_the_same(&spec.task, &old.task) {
+    // Only the request for a whole stack has a cause, and its platform is the key of a file.
+    let has_written_platform = scratch.occasion.cause.is_some() && !spec.task.placement.platforms.is_empty();
+    if spelling::means_the_same(&spec.task, &old.task)
+        || (!has_written_platform && spelling::only_restates_platforms(scratch, &spec.task, &old.task))
+    {
         spec.task.clone_from(&old.task);
     }
     if spec.task.life() == model::spec::Life::Compose && spec.task.start_rules() != old.task.start_rules() {

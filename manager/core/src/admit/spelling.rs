@@ -2,12 +2,43 @@
 
 use std::collections::BTreeMap;
 
+use model::policy::VOLUME_OWNER_LABEL;
 use model::signal;
-use model::spec::{ContainerSpec, FileTarget, ImageRef, MountKind, TaskSpec, is_local_driver};
+use model::spec::{ContainerSpec, FileTarget, ImageRef, Life, MountKind, TaskSpec, is_local_driver};
 
-/// Whether two specs give the same task.
-pub(super) fn means_the_same(one: &TaskSpec, other: &TaskSpec) -> bool {
-    one == other || uniform(one) == uniform(other)
+use crate::schedule::filter::suits;
+use crate::state::State;
+
+/// Whether a `new` spec gives the same task as the `old` one.
+pub(super) fn means_the_same(new: &TaskSpec, old: &TaskSpec) -> bool {
+    if new == old {
+        return true;
+    }
+    let (mut new, old) = (uniform(new), uniform(old));
+    // A token that repeats a task gains nothing, so its volumes get their owner with the next real change.
+    for (is, was) in new.mounts_mut().zip(old.mounts()) {
+        if let (MountKind::Volume { labels, .. }, MountKind::Volume { labels: known, .. }) =
+            (&mut is.kind, &was.kind)
+            && !known.contains_key(VOLUME_OWNER_LABEL)
+        {
+            labels.remove(VOLUME_OWNER_LABEL);
+        }
+    }
+    new == old
+}
+
+/// Whether two specs differ only in platforms that choose the same nodes. Docker's clients copy them from the image whenever they ask
+/// its registry, and other clients send none.
+pub(super) fn only_restates_platforms(state: &State, new: &TaskSpec, old: &TaskSpec) -> bool {
+    if new.life() != Life::Swarm || new.placement.platforms == old.placement.platforms {
+        return false;
+    }
+    let mut restated = old.clone();
+    restated.placement.platforms.clone_from(&new.placement.platforms);
+    means_the_same(new, &restated)
+        && state
+            .nodes()
+            .all(|node| suits(node, &restated) == suits(node, old))
 }
 
 /// The spec with its defaults written out, and its lists sorted where their order has no effect.
@@ -51,6 +82,14 @@ fn container(c: &mut ContainerSpec) {
             *name = name.to_ascii_uppercase().trim_start_matches("CAP_").to_owned();
         }
         as_set(list);
+    }
+    // Docker's clients send `ALL` alone.
+    if !c.cap_add.iter().any(|name| c.cap_drop.contains(name)) {
+        for list in [&mut c.cap_add, &mut c.cap_drop] {
+            if list.iter().any(|name| name == "ALL") {
+                list.retain(|name| name == "ALL");
+            }
+        }
     }
     as_set(&mut c.groups);
     // These sorts are stable: the order among entries of one name has an effect.
