@@ -36,6 +36,8 @@ pub struct Stack {
     pub history: Vec<Arc<StackRevision>>,
     /// Networks, secrets and configs that the files no longer have. Each goes when nothing uses it.
     pub pruned: Vec<Key>,
+    /// Secrets and configs that were created one by one, and that no deploy has declared since. No prune removes them.
+    pub manual_files: Vec<Key>,
 }
 
 /// One change of a stack. It stores what the change replaced, so the managers find an earlier stack by undoing the

@@ -12,7 +12,7 @@ use crate::control::{StackPoint, stack_point::Point};
 use crate::types as w;
 
 checked_messages! {
-    s: m::Stack, w::Stack { id, meta, name, oldest, history, pruned };
+    s: m::Stack, w::Stack { id, meta, name, oldest, history, pruned, manual_files };
 
     f: ProjectFacts, w::ProjectFacts { is_named, services, empty, elsewhere };
 

@@ -4,10 +4,12 @@ use std::sync::Arc;
 
 use model::job::{JobStatus, RunState};
 use model::object::{Endpoint, Key, Service};
-use model::spec::{Concurrency, RUNS_ACTIVE_MAX, ServiceSpec};
+use model::spec::{Concurrency, RUNS_ACTIVE_MAX, Reading, ServiceSpec, StackSpec};
 use model::{Level, Timestamp};
 
 use super::{Admitted, Refusal, RefusalKind};
+use crate::network::routes::service_named;
+use crate::orchestrate::shortfall::has_failed_for_good;
 use crate::orchestrate::{job, revision};
 use crate::state::{Kind, Scratch, State};
 
@@ -22,6 +24,31 @@ pub(super) fn begins(
     now: Timestamp,
 ) -> Result<Option<JobStatus>, Refusal> {
     job::begins(state, spec, now).map_err(|e| at(spec, &e))
+}
+
+/// Whether a service is a job without a schedule whose last run has failed, and that nobody has stopped.
+pub(super) fn awaits_retry(state: &State, service: &Service) -> bool {
+    service.spec.mode.is_job() && !service.is_stopped && has_failed_for_good(state, service)
+}
+
+/// The names of the failed jobs that a deploy in Swarm's reading runs again. A commit, an edit and `compose run` ask for something else.
+pub(super) fn retried(state: &State, stack: &StackSpec) -> Vec<String> {
+    let is_incidental = stack
+        .source
+        .as_ref()
+        .is_some_and(|source| source.is_edited || source.commit().is_some())
+        || stack.services.iter().any(|spec| spec.one_off_of().is_some());
+    if stack.reading != Reading::Swarm || is_incidental {
+        return Vec::new();
+    }
+    let failed = stack.services.iter().filter(|spec| {
+        stack
+            .starts
+            .as_ref()
+            .is_none_or(|starts| starts.started.contains(&spec.name))
+            && service_named(state, &spec.name).is_some_and(|old| awaits_retry(state, old))
+    });
+    failed.map(|spec| spec.name.clone()).collect()
 }
 
 /// Replaces the spec of a job.

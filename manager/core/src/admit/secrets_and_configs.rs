@@ -35,6 +35,7 @@ where
     spec.generated = spec.generated.map(|_| Default::default());
     let mut scratch = Scratch::new(state);
     let key = add::<Id, IS_SECRET>(&mut scratch, spec, now, ids)?;
+    super::manual_files::record(&mut scratch, key);
     Ok(Admitted::new(scratch, vec![key]))
 }
 

@@ -229,6 +229,15 @@ pub fn update_service(
     let mut scratch = Scratch::new(state);
     let mut warnings = Vec::new();
     change(&mut scratch, id, spec, now, &mut warnings)?;
+    // A repeated `docker stack deploy` sends each job of the stack as it is.
+    if service.owner.is_some()
+        && job::awaits_retry(state, service)
+        && let Some(repeated) = scratch.service(id).filter(|is| is.spec == service.spec)
+    {
+        let mut again = (*repeated.spec).clone();
+        again.task.force_update = again.task.force_update.wrapping_add(1);
+        change(&mut scratch, id, again, now, &mut warnings)?;
+    }
     dependencies::restart_dependents(state, &mut scratch, [id], &[], now, &mut warnings)?;
     let is_same = scratch.service(id).is_some_and(|s| s.spec == service.spec);
     let version = service.spec_version;

@@ -107,6 +107,9 @@ pub fn deploy_stack(
             }
         }
     }
+    let retried = super::job::retried(state, &stack);
+    change.again.extend(retried.into_iter().map(|name| (name, false)));
+    change.spared = super::manual_files::outside_of(&mut change.scratch, &stack);
     super::deploy_phases::narrow(state, &mut stack);
     change.scratch.occasion.continues_revision = stack.release.is_some();
     change.deploy(stack, prune, now, ids)?;
@@ -228,6 +231,8 @@ pub(super) struct StackUpdate<'a> {
     pub(super) warnings: Vec<String>,
     /// The services that get new tasks in any case, each with whether the user asked for it.
     pub(super) again: BTreeMap<String, bool>,
+    /// The secrets and configs that no prune removes.
+    spared: Vec<Key>,
 }
 
 impl<'a> StackUpdate<'a> {
@@ -241,6 +246,7 @@ impl<'a> StackUpdate<'a> {
             changes: Vec::new(),
             warnings: Vec::new(),
             again: BTreeMap::new(),
+            spared: Vec::new(),
         }
     }
 
@@ -693,6 +699,10 @@ impl<'a> StackUpdate<'a> {
             let is_of_project = !matches!(key, Key::Network(_))
                 && (object.heading()).is_some_and(|h| h.labels.contains_key(PROJECT_FILE_LABEL));
             if is_kept || !(prune || is_of_project || waiting.contains(&key)) {
+                continue;
+            }
+            if self.spared.contains(&key) && !waiting.contains(&key) {
+                self.warnings.push(super::manual_files::stays(&object));
                 continue;
             }
             let user = (self.scratch.services()).find(|s| refers_to(&s.spec, &object));

@@ -39,9 +39,16 @@ pub fn take_down_stacks(
     purge: bool,
     leaving: &[String],
 ) -> Result<Admitted, Refusal> {
-    let mut admitted = remove(state, namespaces, purge, leaving)?;
-    admitted.leaving_volumes = leaving.to_vec();
-    Ok(admitted)
+    remove(state, namespaces, purge, leaving, &[])
+}
+
+/// As [`take_down_stacks`], for the last manifests of a stack. The secrets and configs that were created separately stay.
+///
+/// # Errors
+/// As for [`remove_stacks`].
+pub fn take_down_manifests(state: &State, name: &str, leaving: &[String]) -> Result<Admitted, Refusal> {
+    let spared = state.stack(name).map_or(&[][..], |stack| &stack.manual_files);
+    remove(state, &[name.to_owned()], false, leaving, spared)
 }
 
 /// Removes the given stacks and forgets their histories, also those of stacks that are removed already.
@@ -57,6 +64,7 @@ fn remove(
     namespaces: &[String],
     purge: bool,
     leaving: &[String],
+    spared: &[Key],
 ) -> Result<Admitted, Refusal> {
     let mut change = StackUpdate::new(state, "rm");
     let mut removed = Vec::new();
@@ -75,6 +83,16 @@ fn remove(
         let kept = generated::kept_for_data(state, namespace, &[]);
         let has_generated = !generated::kept_for_data(state, namespace, leaving).is_empty();
         for object in state.stack_objects(namespace) {
+            if spared.contains(&object.key()) && !object.is_earlier() {
+                change.warnings.push(super::manual_files::stays(&object));
+                // The stack goes on, so its next deploy would bring the stored manifests back.
+                let occasion = &mut change.scratch.occasion;
+                occasion.reading = state
+                    .stack(namespace)
+                    .map(|stack| (namespace.clone(), stack.reading()));
+                occasion.release = super::releases::for_rollback(state, namespace, None);
+                continue;
+            }
             if kept.contains(&object.key()) && !purge {
                 stacks::retire(&mut change.scratch, object.key());
             } else {
@@ -112,5 +130,7 @@ fn remove(
     change
         .warnings
         .extend(crate::network::floating::loss_warning(state, &change.scratch));
-    change.finish()
+    let mut admitted = change.finish()?;
+    admitted.leaving_volumes = leaving.to_vec();
+    Ok(admitted)
 }

@@ -87,6 +87,7 @@ impl State {
             oldest: 1,
             history: Vec::new(),
             pruned: Vec::new(),
+            manual_files: Vec::new(),
         };
         self.stack(name).map_or_else(new, |known| (**known).clone())
     }

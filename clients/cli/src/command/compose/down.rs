@@ -174,6 +174,7 @@ pub(crate) async fn run(
                 project: origin,
                 leaving_volumes: stack::preview_volumes(client, name, volumes.as_ref(), &NoMessages).await?,
                 is_down: true,
+                names_manifests: manifests.is_some(),
             };
             match removal::send(client, request).await {
                 Err(error) if error.code == Some(tonic::Code::NotFound) => {

@@ -162,6 +162,12 @@ pub(super) fn removal_decision(request: wire::RemoveStacksRequest, rights: Right
         if !request.is_down && !request.purge && request.leaving_volumes.is_empty() {
             return admit::remove_stacks(state, &request.namespaces);
         }
+        if let [name] = &request.namespaces[..]
+            && request.names_manifests
+            && !request.purge
+        {
+            return admit::take_down_manifests(state, name, &request.leaving_volumes);
+        }
         admit::take_down_stacks(
             state,
             &request.namespaces,

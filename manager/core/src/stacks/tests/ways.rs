@@ -1,0 +1,63 @@
+//! The same stack through other tools: single calls, retries and separately created secrets.
+
+use model::spec::{Platform, RestartCondition, STACK_LABEL};
+
+use super::*;
+
+#[test]
+fn platforms_replace_a_task_only_if_they_choose_other_nodes() {
+    for (os, version) in [("", 1), ("windows", 2)] {
+        let mut sim = running();
+        let platform = Platform {
+            os: os.into(),
+            arch: String::new(),
+        };
+        sim.changes_service("shop_db", |spec| spec.task.placement.platforms = vec![platform]);
+        let db = sim.state.services().find(|s| s.spec.name == "shop_db").unwrap();
+        assert_eq!(db.spec_version, version, "{os}");
+    }
+    let (mut sim, mut stack) = (Sim::new(2), shop("one", "first"));
+    stack.services[1].task.placement.platforms = vec![Platform::default()];
+    sim.deploys(stack, false);
+    assert_eq!(told(&sim.deploys(shop("one", "first"), false)), "");
+}
+
+#[test]
+fn a_repeated_deploy_runs_only_a_failed_job_again() {
+    for (image, runs) in [("exit", 1), ("crash", 3)] {
+        let (mut sim, mut stack) = (Sim::new(2), shop("one", "first"));
+        let job = &mut stack.services[0];
+        job.mode = ServiceMode::ReplicatedJob {
+            completions: 1,
+            max_concurrent: 0,
+        };
+        job.task.container.image = image.into();
+        job.task.restart.condition = RestartCondition::None;
+        (job.update, job.rollback) = Default::default();
+        sim.deploys(stack.clone(), false);
+        sim.deploys(stack, false);
+        sim.changes_service("shop_web", |_| {});
+        let job = sim.state.services().find_map(|s| s.job.as_ref()).unwrap();
+        assert_eq!(job.iteration, runs, "{image}");
+    }
+}
+
+#[test]
+fn a_separately_created_secret_stays_until_a_file_has_declared_it() {
+    let mut sim = running();
+    let next = SecretSpec {
+        name: "shop_next".into(),
+        data: "k".into(),
+        labels: [(STACK_LABEL.to_owned(), "shop".to_owned())].into(),
+        ..SecretSpec::default()
+    };
+    let created = admit::create_file::<SecretId, true>(&sim.state, next.clone(), sim.now, &mut sim.ids);
+    sim.finishes(created);
+    assert_eq!(told(&sim.deploys(shop("one", "first"), true)), "");
+    let down = told(&admit::take_down_manifests(&sim.state, "shop", &[]).unwrap());
+    assert!(down.contains("-key") && !down.contains("-next"), "{down}");
+    let mut declaring = shop("one", "first");
+    declaring.secrets.push(next);
+    sim.deploys(declaring, true);
+    assert_eq!(told(&sim.deploys(shop("one", "first"), true)), "-next");
+}
