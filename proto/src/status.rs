@@ -21,6 +21,8 @@ pub const BAD_TOKEN: &str = "rswarm-bad-token";
 pub const OLD: &str = "rswarm-old";
 /// Key of the gRPC metadata with the service whose stop or unfinished run is the cause of a refusal.
 pub const WAITS_FOR: &str = "rswarm-waits-for";
+/// Key of the gRPC metadata with a random number that all calls of one `docker stack deploy` share.
+pub const DOCKER_DEPLOY: &str = "rswarm-docker-deploy";
 
 /// Creates the error of a manager that is not the leader.
 pub fn not_leader(text: impl Into<String>, leader: Option<(NodeId, String)>) -> Status {

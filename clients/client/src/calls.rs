@@ -135,6 +135,7 @@ pub struct Transport {
     channel: Arc<OnceCell<Channel>>,
     /// ID of the node that must answer; absent: this node.
     node: Option<HeaderValue>,
+    docker_deploy: Option<u64>,
 }
 
 impl Transport {
@@ -158,6 +159,11 @@ impl Transport {
         (request.headers_mut()).insert(release::CLIENT_LEVEL, Level::OURS.number().into());
         if let Some(node) = &self.node {
             request.headers_mut().insert(proto::status::NODE, node.clone());
+        }
+        if let Some(id) = self.docker_deploy {
+            request
+                .headers_mut()
+                .insert(proto::status::DOCKER_DEPLOY, id.into());
         }
         match &*self.route {
             Route::Socket(path) => {
@@ -237,6 +243,8 @@ pub struct Client<E> {
     kept: Option<Arc<OnceCell<Channel>>>,
     /// The node that answers the calls to this host; absent: that of the daemon.
     node: Option<NodeId>,
+    /// ID of the `docker stack deploy` for which the calls are made.
+    docker_deploy: Option<u64>,
     error: PhantomData<fn() -> E>,
 }
 
@@ -252,6 +260,7 @@ impl<E> Client<E> {
         Client {
             kept: self.kept.clone(),
             node: self.node,
+            docker_deploy: self.docker_deploy,
             route: self.route.clone(),
             old_state: self.old_state.clone(),
             is_remote: self.is_remote,
@@ -307,6 +316,7 @@ impl<E: CallError> Client<E> {
             is_remote: false,
             kept: None,
             node: None,
+            docker_deploy: None,
             error: PhantomData,
         }
     }
@@ -333,6 +343,14 @@ impl<E: CallError> Client<E> {
     pub fn keeping_connection(&self) -> Self {
         Self {
             kept: Some(Arc::default()),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a client whose changes of a stack are one revision with all others that have this ID.
+    pub fn in_docker_deploy(&self, id: Option<u64>) -> Self {
+        Self {
+            docker_deploy: id,
             ..self.clone()
         }
     }
@@ -371,6 +389,7 @@ impl<E: CallError> Client<E> {
             route: self.route.clone(),
             channel: self.kept.clone().unwrap_or_default(),
             node: node.and_then(|node| node.to_string().try_into().ok()),
+            docker_deploy: self.docker_deploy,
         }
     }
 

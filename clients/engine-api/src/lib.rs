@@ -18,6 +18,7 @@ mod other_hosts;
 mod platform;
 mod prune;
 mod server;
+mod stack_deploy;
 mod streams;
 mod sys;
 mod system;

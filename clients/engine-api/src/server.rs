@@ -23,6 +23,7 @@ use crate::error::ApiError;
 use crate::http::hijack::HijackListener;
 use crate::http::request::{BODY_MAX, Version, take_version};
 use crate::old_state::OldState;
+use crate::stack_deploy::DeployWatch;
 use crate::{buildkit, containers, images, networks, streams, system, volumes};
 
 /// Maximum size of a body that is read before its request is handled, in bytes.
@@ -59,8 +60,10 @@ fn answer_all(
         let user = client.remote_addr().clone();
         let (router, daemon) = (router.clone(), Daemon::inside(services.clone(), user));
         let hijack = client.io().hijack.clone();
+        let deploys = DeployWatch::default();
         let answer = move |mut request: Request<Body>| {
             request.extensions_mut().insert(hijack.clone());
+            request.extensions_mut().insert(deploys.clone());
             answer(router.clone(), daemon.clone(), entrance, request)
         };
         std::future::ready(Ok::<_, Infallible>(tower::service_fn(answer)))
@@ -161,6 +164,8 @@ async fn answer(
 ) -> Result<Response, Infallible> {
     let response = match prepare(request).await {
         Ok(mut request) => {
+            let deploys = request.extensions().get::<DeployWatch>();
+            let daemon = daemon.in_docker_deploy(deploys.and_then(|watch| watch.note(request.uri())));
             let old_state = OldState::for_request(&request);
             request.extensions_mut().insert(match old_state.clone() {
                 Some(old_state) => daemon.accepting_old(move |warning| old_state.note(warning)),

@@ -51,6 +51,8 @@ pub(crate) struct RequestOrigin {
     /// The least role for the method; absent: the method may change only records about access.
     needs: Option<Role>,
     id: Option<RequestId>,
+    /// ID of the `docker stack deploy` that makes the call.
+    docker_deploy: Option<u64>,
     /// The objects that the request names, for the audit record of a refusal.
     named: Vec<(Kind, String)>,
 }
@@ -73,6 +75,8 @@ impl RequestOrigin {
         let level = request.metadata().get(proto::release::CLIENT_LEVEL);
         Self {
             id: request_id(request),
+            docker_deploy: (request.metadata().get(status::DOCKER_DEPLOY))
+                .and_then(|text| text.to_str().ok()?.parse().ok()),
             client_level: level.and_then(|text| text.to_str().ok()?.parse().ok().map(Level::new)),
             ..request.extensions().get().cloned().unwrap_or_default()
         }
@@ -244,6 +248,9 @@ impl Manager {
                     }
                 }
                 let mut admitted = admitted.signed(&user.actor.name, now);
+                if let Some(id) = user.docker_deploy {
+                    admit::join_docker_deploy(state, &mut admitted.txn, id, now);
+                }
                 let warning = admit::level::warning_below_first_release(state, &admitted.txn);
                 admitted.warnings.extend(warning);
                 if !admitted.txn.is_empty() {

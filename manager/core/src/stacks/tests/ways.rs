@@ -61,3 +61,27 @@ fn a_separately_created_secret_stays_until_a_file_has_declared_it() {
     sim.deploys(declaring, true);
     assert_eq!(told(&sim.deploys(shop("one", "first"), true)), "-next");
 }
+
+#[test]
+fn a_rollback_takes_back_the_calls_of_one_docker_deploy() {
+    for (id, user, service, pause, undone) in [
+        (7, "ann", "shop_db", 15, "~db ~web"),
+        (8, "ann", "shop_db", 15, "~db"),
+        (7, "bob", "shop_db", 15, "~db"),
+        (7, "ann", "shop_db", 301, "~db"),
+        (7, "ann", "shop_web", 15, "~web"),
+    ] {
+        let mut sim = running();
+        for (id, user, name) in [(7, "ann", "shop_web"), (id, user, service)] {
+            let mut spec = sim.spec_of(name);
+            spec.task.container.args.push("x".into());
+            let update = admit::update_service(&sim.state, name, None, spec, sim.now);
+            let mut update = update.unwrap().signed(user, sim.now);
+            admit::join_docker_deploy(&sim.state, &mut update.txn, id, sim.now);
+            sim.admit(Ok(update));
+            sim.run(pause);
+        }
+        assert_eq!(sim.causes().len(), if undone == "~db ~web" { 2 } else { 3 });
+        assert_eq!(sim.goes_back(None), undone);
+    }
+}

@@ -1,0 +1,43 @@
+//! Makes one revision of the calls of one `docker stack deploy`, which sends a stack object by object.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::object::Object;
+use model::{Level, Timestamp};
+
+use crate::state::State;
+use crate::txn::{Action, Txn};
+
+/// Longest time between two changes of one deploy. It asks a registry for each service, and does not say when it has ended.
+const PAUSE_MAX: Duration = Duration::from_mins(5);
+
+/// Marks the revisions of a signed transaction as part of the deploy `id`. Each continues the last revision of its stack, if the same
+/// user has made that in the same deploy. A deploy changes no object twice.
+pub fn join_docker_deploy(state: &State, txn: &mut Txn, id: u64, now: Timestamp) {
+    if state.level() < Level::DOCKER_DEPLOYS || id == 0 {
+        return;
+    }
+    for action in &mut txn.actions {
+        let Action::Put(Object::Stack(stack)) = action else {
+            continue;
+        };
+        let stack = Arc::make_mut(stack);
+        let Some(new) = stack.history.last_mut().map(Arc::make_mut) else {
+            continue;
+        };
+        new.docker_deploy = id;
+        new.origin.cause = "deploy".into();
+        if let Some(begun) = state.stack(&stack.name).and_then(|known| known.history.last())
+            && (begun.docker_deploy, &begun.origin.by) == (id, &new.origin.by)
+            && begun.number >= stack.oldest
+            && (begun.source.is_none() && begun.release.is_none())
+            && now <= begun.origin.at + PAUSE_MAX
+            && !new.changed.iter().any(|key| begun.changed.contains(key))
+        {
+            new.number = begun.number;
+            new.changed.extend(&begun.changed);
+            new.bytes += begun.bytes;
+        }
+    }
+}
