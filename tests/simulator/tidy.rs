@@ -366,6 +366,8 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("clients/cli/src/command/compose/config.rs", ""),
     ("clients/cli/src/command/compose/containers.rs", ""),
     ("clients/cli/src/command/compose/one_off.rs", ""),
+    ("clients/client/src/images/renewal.rs", "container.image"),
+    ("manager/server/src/rpc/control/image_pins.rs", "container.image"),
     ("clients/client/src/spec/", ""),
     ("clients/client/src/stack/edit/setting.rs", ""),
     ("clients/console/src/deploy_page/setting.rs", ""),
@@ -429,6 +431,22 @@ fn every_rule_sees_every_container() {
             });
             if !is_listed {
                 problems.push(format!("{path}: read all containers of the task (STYLE.md), or add a row to FIRST_CONTAINER: {used:.60}"));
+            }
+        }
+    }
+    fail_with(&problems);
+}
+
+#[test]
+fn the_decision_of_a_deploy_asks_no_daemon_and_no_disk() {
+    let forbidden = "asyncfn .await Client< crate::calls tokio:: tonic:: Frontend fs:: files:: env:: ::now() \
+        .exists() .is_dir() .is_file() .canonicalize() .metadata()";
+    let mut problems = Vec::new();
+    for (path, text) in sources_in("clients/client/src/stack/decide/") {
+        let code = product_code(&text);
+        for word in forbidden.split(' ') {
+            if !is_for_tests(&path) && code.contains(word) {
+                problems.push(format!("{path}: replace `{word}` with a `ViewQuestion`"));
             }
         }
     }

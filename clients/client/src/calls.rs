@@ -568,7 +568,7 @@ impl<E: CallError> Client<E> {
             reference,
             version,
             spec: Some(Spec { spec: Some(spec) }),
-            no_resolve_image: false,
+            ..UpdateRequest::default()
         };
         self.reply(self.control().update(request).await).await
     }
@@ -611,15 +611,20 @@ impl<E: CallError> Client<E> {
 
     /// Writes the jobs among `specs` as the leader accepts them, which may run an earlier release.
     pub async fn write_jobs_for_leader(&self, specs: &mut [ServiceSpec]) {
-        if !specs.iter().any(|spec| spec.mode.is_job()) {
-            return;
+        if specs.iter().any(|spec| spec.mode.is_job())
+            && let Some(level) = self.leader_level().await
+        {
+            (specs.iter_mut()).for_each(|spec| spec.write_job_for(level));
         }
+    }
+
+    /// The highest level that the release of the leader knows; absent if no leader is seen.
+    pub(crate) async fn leader_level(&self) -> Option<model::Level> {
         // The write that follows meets the same error, and reports it.
         let managers = self.nodes(&["role=manager".into()]).await.unwrap_or_default();
         let mut managers = managers.into_iter();
-        if let Some((leader, _)) = managers.find(|(_, status)| status.as_ref().is_some_and(|s| s.leader)) {
-            (specs.iter_mut()).for_each(|spec| spec.write_job_for(leader.description.level));
-        }
+        let (leader, _) = managers.find(|(_, status)| status.as_ref().is_some_and(|s| s.leader))?;
+        Some(leader.description.level)
     }
 
     /// Whether the release of each manager knows this level. Any of them may be the next leader.

@@ -15,6 +15,10 @@ mod manifest_removal;
 mod prepare;
 mod send;
 pub use decide::convert::check;
+pub use decide::docker_data::{
+    VolumePair, docker_restart_warning, docker_stop_command, hidden_by_options, volume_pairs,
+    volume_with_options,
+};
 pub use decide::left_out::orphan_warning;
 pub use decide::options::{DeployOptions, ImageOptions};
 pub use edit::{OpenedStack, ServiceSetting};
@@ -26,16 +30,13 @@ pub use load::project::{
     shell_removes_orphans,
 };
 pub use load::selection::{ServiceSelection, Start};
-pub use look::docker_data::{
-    VolumePair, docker_restart_warning, docker_stop_command, hidden_by_options, volume_pairs,
-    volume_with_options,
-};
 pub use look::facts::last_source;
 pub use look::folder_facts::real_paths_of_rollback;
 pub use look::node_volumes::{cluster_volumes, list_volumes};
 pub use manifest_removal::{ManifestRemoval, manifest_removal};
 pub use prepare::prepare;
 pub use send::image_commands::{NewerImages, PullOptions, build, chosen_services, pull};
+pub(crate) use send::images::older_build;
 pub use send::with_images::judge;
 
 // Before and after a deploy.

@@ -11,26 +11,29 @@ use std::sync::Arc;
 use deploy::export::{SwarmSpecs, divide, stack_file};
 use deploy::{Converted, ProjectNode};
 use model::object::Object;
-use model::spec::{ImageRef, Reading, Route, ServiceSpec, StackOrigin, StackSource, Starts};
+use model::spec::{ImageRef, Reading, Route, ServiceSpec, StackOrigin, StackSource, StackSpec, Starts};
 use proto::control::{DeployStackRequest, GetStackSourceRequest, StackHistoryRequest};
 use proto::types::Kind;
 
 use super::decide::convert::check;
+use super::decide::decision::DeployDecision;
 use super::decide::options::{DeployOptions, ImageOptions};
+use super::decide::view::{ClusterView, Halt};
+use super::decide::{host_paths, levels, volumes};
 use super::frontend::{Frontend, Messages, NoMessages, StackError};
 use super::load::machine::Machine;
 use super::load::project::{FoundProject, ProjectOptions};
 use super::load::selection::ServiceSelection;
+use super::look::answers::until_decided;
 use super::look::removed::removed_services;
-use super::look::{host_paths, node_volumes};
-use super::prepare::check_level;
-use super::send::with_images::Deploy;
+use super::send::request::make_request;
 use crate::calls::{CallError, Client};
 pub use setting::ServiceSetting;
 use stand_ins::{STAND_IN, SourceFiles, StandIns};
 
 const NO_BUILDS: ImageOptions = ImageOptions {
     build: Some(false),
+    builds_only_missing: false,
     pull: None,
     resolve: None,
     share_logins: false,
@@ -327,15 +330,6 @@ impl OpenedStack {
         check_index: Option<u64>,
     ) -> Result<DeployStackRequest, F::Error> {
         let [opened, edited] = self.convert(edited, frontend)?;
-        let (mut was, mut is, stored) = (opened.converted, edited.converted, self.services());
-        let removed = removed_services(client, &is.stack, &stored).await?;
-        let earlier = [stored.as_slice(), &removed].concat();
-        host_paths::place(client, &NoMessages, &mut was, &earlier).await?;
-        host_paths::place(client, frontend, &mut is, &earlier).await?;
-        let mut stack = change::apply(&was.stack, &is.stack, &self.live)?;
-        stack.reading = self.reading;
-        stack.starts = (self.reading == Reading::Compose).then(Starts::default);
-        stack.source = (!self.is_export).then(|| Arc::new(edited.source));
         let options = DeployOptions {
             images: NO_BUILDS,
             prune: true,
@@ -343,85 +337,118 @@ impl OpenedStack {
             is_dry_run: true,
             ..DeployOptions::default()
         };
-        check_level(&client.info().await?, &stack, &options)?;
-        client.write_jobs_for_leader(&mut stack.services).await;
+        let removed = removed_services(client, &edited.converted.stack, &self.services()).await?;
+        let info = client.info().await?;
+        let mut view = ClusterView {
+            info,
+            removed,
+            ..ClusterView::default()
+        };
         for object in &self.live {
-            if let Object::Service(service) = object
-                && service.is_stopped
-            {
-                frontend.warn(&format!(
-                    "service {} is stopped, and an edit does not start it",
-                    service.spec.name
-                ));
+            if let Object::Service(service) = object {
+                view.deployed.push(service.clone());
             }
+        }
+        let decided = until_decided(client, frontend, &mut view, |view, out| {
+            self.decide(&opened, &edited, &options, view, out)
+        });
+        let decision = decided.await?;
+        make_request(client, frontend, decision, &view, &options, false).await
+    }
+
+    /// Decides as a deploy does, but about the difference of two versions, and without the facts that need the project's folder.
+    fn decide(
+        &self,
+        opened: &ConvertedSource,
+        edited: &ConvertedSource,
+        options: &DeployOptions,
+        view: &ClusterView,
+        out: &impl Messages,
+    ) -> Result<DeployDecision, Halt> {
+        let (mut was, mut is, stored) = (opened.converted.clone(), edited.converted.clone(), view.stored());
+        let earlier = [stored.as_slice(), &view.removed].concat();
+        host_paths::place(view, &NoMessages, &mut was, &earlier)?;
+        host_paths::place(view, out, &mut is, &earlier)?;
+        let mut stack = change::apply(&was.stack, &is.stack, &self.live)?;
+        stack.reading = self.reading;
+        stack.starts = (self.reading == Reading::Compose).then(Starts::default);
+        stack.source = (!self.is_export).then(|| Arc::new(edited.source.clone()));
+        levels::check_level(&view.info, &stack, options)?;
+        levels::write_jobs(view, &mut stack.services)?;
+        for service in view.deployed.iter().filter(|service| service.is_stopped) {
+            out.warn(&format!(
+                "service {} is stopped, and an edit does not start it",
+                service.spec.name
+            ));
         }
         if self.is_changed {
-            frontend.warn("commands have changed the services since these files were deployed, and each such setting stays unless the plan lists it");
+            out.warn("commands have changed the services since these files were deployed, and each such setting stays unless the plan lists it");
         }
-        // Only services with another image or other mounts go through the lookups, so a tag that has moved changes nothing.
-        let (mut settled, mut images, mut image_mounts) = (Vec::new(), Vec::new(), Vec::new());
-        for mut spec in std::mem::take(&mut stack.services) {
-            let is_same = stored.iter().any(|old| {
-                old.name == spec.name
-                    && spec.task.paired_with(&old.task).all(|(new, old)| {
-                        old.is_some_and(|old| old.image == new.image && old.mounts == new.mounts)
-                    })
-            });
-            let Some(number) = is
-                .images
-                .iter()
-                .position(|image| !is_same && image.service == spec.name)
-            else {
-                settled.push(spec);
-                continue;
-            };
-            // The service may have companions that the files lack, or in another order.
-            let written = &is.stack.services[number].task.companions;
-            if !written
-                .iter()
-                .map(|own| &own.name)
-                .eq(spec.task.companions.iter().map(|own| &own.name))
-            {
-                return Err(StackError::Refused(format!("service {} has other companions than these files: write them into the text, or deploy with the command line", spec.name)).into());
-            }
-            if let Some(mounts) = is.image_mounts.get(number) {
-                for new in spec.task.containers_mut() {
-                    new.mounts.retain(|mount| !mount.is_of_image());
-                }
-                image_mounts.push(mounts.clone());
-            }
-            images.push(is.images[number].clone());
-            stack.services.push(spec);
-        }
+        let (converted, settled) = split_settled(stack, &is, &stored)?;
         if is.stack.reading == Reading::Compose {
-            node_volumes::check_external(
-                client,
-                frontend,
-                &stack.services,
-                &edited.compose.external_volumes(),
-            )
-            .await?;
+            let external = edited.compose.external_volumes();
+            volumes::check_external(view, out, &converted.stack.services, &external)?;
         }
-        let deploy = Deploy {
-            client,
-            frontend,
-            options: &options,
-            strict: false,
-            image_mounts: &image_mounts,
-            removed: &removed,
-            stack,
-        };
-        let mut request = deploy.with_images(&images, &stored).await?;
-        request
-            .keep_images
-            .extend(settled.iter().map(|spec| spec.name.clone()));
-        if let Some(stack) = &mut request.stack {
-            stack
-                .services
-                .extend(settled.iter().map(proto::types::ServiceSpec::from));
-        }
-        Ok(request)
+        Ok(DeployDecision {
+            converted,
+            only_scaled: Vec::new(),
+            settled,
+            earlier,
+        })
     }
+}
+
+/// Only services with another image or other mounts go through the lookups, so a tag that has moved changes nothing. Returns the stack
+/// with these, and the other services.
+fn split_settled(
+    mut stack: StackSpec,
+    is: &Converted,
+    stored: &[Arc<ServiceSpec>],
+) -> Result<(Converted, Vec<ServiceSpec>), StackError> {
+    let (mut settled, mut images, mut image_mounts) = (Vec::new(), Vec::new(), Vec::new());
+    for mut spec in std::mem::take(&mut stack.services) {
+        let is_same = stored.iter().any(|old| {
+            old.name == spec.name
+                && spec.task.paired_with(&old.task).all(|(new, old)| {
+                    old.is_some_and(|old| old.image == new.image && old.mounts == new.mounts)
+                })
+        });
+        let Some(number) = is
+            .images
+            .iter()
+            .position(|image| !is_same && image.service == spec.name)
+        else {
+            settled.push(spec);
+            continue;
+        };
+        // The service may have companions that the files lack, or in another order.
+        let written = &is.stack.services[number].task.companions;
+        if !written
+            .iter()
+            .map(|own| &own.name)
+            .eq(spec.task.companions.iter().map(|own| &own.name))
+        {
+            return Err(StackError::Refused(format!(
+                "service {} has other companions than these files: write them into the text, or deploy with the command line",
+                spec.name
+            )));
+        }
+        if let Some(mounts) = is.image_mounts.get(number) {
+            for new in spec.task.containers_mut() {
+                new.mounts.retain(|mount| !mount.is_of_image());
+            }
+            image_mounts.push(mounts.clone());
+        }
+        images.push(is.images[number].clone());
+        stack.services.push(spec);
+    }
+    let converted = Converted {
+        stack,
+        images,
+        image_mounts,
+        path_nodes: is.path_nodes.clone(),
+    };
+    Ok((converted, settled))
 }
 
 /// Gives a service the name that its image had in the file, unless it has got another image since.

@@ -12,9 +12,10 @@ use proto::types::Kind;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
+use super::decide::view::NodeVolumeList;
 use super::frontend::Messages;
 use super::load::declared::StackVolumes;
-use super::look::node_volumes::{NodeVolumeList, POLL_INTERVAL, cluster_volumes, node_volumes};
+use super::look::node_volumes::{POLL_INTERVAL, cluster_volumes, node_volumes};
 use crate::calls::{CallError, Client};
 
 /// Longest wait for the nodes to remove the last containers of a volume, or to report that a volume is gone.
@@ -333,6 +334,7 @@ async fn remove_until<E: CallError>(
 
 #[cfg(test)]
 mod tests {
+    use deploy::ProjectVolumes;
     use proto::host::Volume;
 
     use super::*;

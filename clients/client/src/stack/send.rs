@@ -5,4 +5,5 @@ pub(super) mod image_commands;
 pub(super) mod image_volumes;
 pub(super) mod images;
 pub(super) mod outcome;
+pub(super) mod request;
 pub(super) mod with_images;

@@ -37,11 +37,11 @@ pub async fn timeout_warning<E: CallError>(
     client: &Client<E>,
     timeout: Option<Duration>,
 ) -> Result<Option<String>, E> {
-    let is_ignored =
-        timeout.is_some() && (1..model::Level::STOP_TIMEOUTS.number()).contains(&client.info().await?.level);
-    Ok(is_ignored.then(|| {
-        "-t has no effect below feature level 7, so stop_grace_period holds: upgrade all hosts, and run `rswarm swarm update --level newest`".to_owned()
-    }))
+    if timeout.is_none() {
+        return Ok(None);
+    }
+    let info = client.info().await?;
+    Ok(super::decide::levels::timeout_warning(&info).map(str::to_owned))
 }
 
 /// Switches services. Those that start get the files of `copies`, from [`super::read_copies`]. `timeout` replaces the grace periods.

@@ -1,9 +1,14 @@
-//! Converts a project, and judges its files.
+//! Converts a project, and judges its files. A conversion reads the files that the project names, through its `Machine`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use deploy::{BuildWhen, Converted, Problem, ProjectNode};
-use model::spec::{Mount, Reading};
+use model::spec::{Mount, ProjectFacts, Reading, ServiceSpec, StackSource};
 
-use super::options::ImageOptions;
+use super::options::{DeployOptions, ImageOptions};
+use super::unnamed_workloads::{self, WorkloadFate, keep_replicas};
+use super::view::ClusterView;
 use super::{builds, per_container};
 use crate::stack::frontend::{Messages, StackError};
 use crate::stack::load::project::LoadedProject;
@@ -67,4 +72,70 @@ fn convert_part(project: &mut LoadedProject<'_>, node: ProjectNode, stored: &[Mo
     keys.retain(|key| kept.contains(&deploy::service_name(&project.name, key)));
     project.compose.spare_env_files(keys);
     project.convert(node, stored).ok()
+}
+
+/// Whether all active services are deployed, and the files are those of the `known` source, as far as it has them.
+pub(crate) fn is_deployed_as_it_is(
+    project: &LoadedProject<'_>,
+    stored: &[Arc<ServiceSpec>],
+    known: Option<&StackSource>,
+) -> bool {
+    let here = project.source(ProjectNode::Unknown, "");
+    let mut texts = known.iter().flat_map(|known| &known.files);
+    let mut names = project
+        .compose
+        .service_names()
+        .into_iter()
+        .map(|key| deploy::service_name(&project.name, &key));
+    texts.all(|(path, was)| here.files.get(path).is_none_or(|is| is == was))
+        && names.all(|name| stored.iter().any(|old| old.name == name))
+}
+
+/// A converted project, with all else that a decision needs of its files.
+pub(crate) struct ProjectDraft {
+    pub(super) converted: Converted,
+    pub(super) unnamed: BTreeMap<String, WorkloadFate>,
+    pub(super) source: Arc<StackSource>,
+    /// Absent in Swarm's reading.
+    pub(super) facts: Option<ProjectFacts>,
+    pub(super) link_advice: Option<String>,
+}
+
+impl ProjectDraft {
+    /// Completes the conversion of a project for this `node`.
+    pub(crate) fn new(
+        project: &LoadedProject<'_>,
+        (mut converted, node): (Converted, ProjectNode),
+        view: &ClusterView,
+        options: &DeployOptions,
+    ) -> Result<Self, StackError> {
+        let (whole, stored) = ((&converted.stack, node), view.stored());
+        let mut unnamed = unnamed_workloads::decide(project, whole, &view.deployed, options.force_recreate)?;
+        let changed = unnamed.values_mut().filter_map(|fate| match fate {
+            WorkloadFate::Changed { spec, .. } => Some(&mut **spec),
+            WorkloadFate::Untouched | WorkloadFate::Kept => None,
+        });
+        for spec in converted.stack.services.iter_mut().chain(changed) {
+            if project
+                .compose
+                .manifest_gaps()
+                .without_replicas
+                .contains(&spec.name)
+            {
+                keep_replicas(spec, &stored);
+            }
+        }
+        let local = match node {
+            ProjectNode::Local(id) => Some(id),
+            ProjectNode::Unknown | ProjectNode::Remote | ProjectNode::Repository => None,
+        };
+        let is_compose = project.reading() == Reading::Compose;
+        Ok(Self {
+            source: Arc::new(project.source(node, &view.info.hostname)),
+            facts: is_compose.then(|| project.facts(&converted.stack.services, local)),
+            link_advice: project.link_advice(),
+            converted,
+            unnamed,
+        })
+    }
 }

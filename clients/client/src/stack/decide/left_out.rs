@@ -4,6 +4,45 @@ use std::sync::Arc;
 
 use model::spec::{Route, ServiceSpec, StackSpec};
 
+use crate::stack::frontend::{Messages, StackError};
+use crate::stack::load::project::LoadedProject;
+
+/// Refuses to lose a live route for lack of `--host`, and warns about other losses.
+pub(super) fn check(
+    project: &LoadedProject<'_>,
+    stored: &[Arc<ServiceSpec>],
+    new: &[ServiceSpec],
+    prune: bool,
+    out: &impl Messages,
+) -> Result<(), StackError> {
+    // A command tells this with its outcome.
+    if project.is_commit()
+        && !prune
+        && let Some(text) = orphan_warning(&orphans(stored, new), "`stack follow` with --prune")
+    {
+        out.warn(&text);
+    }
+    let lost = routes(stored, new, prune).join(", ");
+    if !lost.is_empty() && project.compose.manifest_gaps().lacks_host {
+        return Err(StackError::Refused(format!(
+            "nothing was deployed: a rule has no host, and these routes would end or lose their protection: {lost:.1000}. Add --host NAME, or leave the object of that rule out with --skip KIND/NAME"
+        )));
+    }
+    let unlisted = stored.iter().filter(|old| project.may_lack_objects_of(&old.name));
+    let names = objects(&Vec::from_iter(unlisted.cloned()), new).join(", ");
+    if !prune && !names.is_empty() {
+        return Err(StackError::Refused(format!(
+            "nothing was deployed: the files lack {names:.1000}, and the cluster has not stored the earlier manifests. Give all files of the stack, or add --prune to remove what they lack"
+        )));
+    }
+    if !lost.is_empty() && project.has_manifests() {
+        out.warn(&format!(
+            "these routes end or lose their protection: {lost:.1000}"
+        ));
+    }
+    Ok(())
+}
+
 /// The warning about services that stay although the files lack them. `option` removes them.
 pub fn orphan_warning(names: &[&str], option: &str) -> Option<String> {
     (!names.is_empty()).then(|| {

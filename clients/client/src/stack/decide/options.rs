@@ -41,6 +41,8 @@ pub struct DeployOptions {
 pub struct ImageOptions {
     /// `true`: builds each service that has `build`. `false`: builds none. Absent: the files decide.
     pub build: Option<bool>,
+    /// Whether the files cause only the builds of missing images, as for `compose run`.
+    pub builds_only_missing: bool,
     /// Replaces the `pull_policy` of all services.
     pub pull: Option<PullPolicy>,
     /// When names are resolved. Only `Never` wins over a `pull_policy`; absent: the reading decides.
@@ -55,6 +57,9 @@ impl ImageOptions {
         match (&image.build, self.build) {
             (None, _) | (_, Some(false)) => BuildWhen::Never,
             (Some(_), Some(true)) => BuildWhen::Always,
+            (Some(build), None) if self.builds_only_missing && build.when == BuildWhen::Always => {
+                BuildWhen::Missing
+            }
             (Some(build), None) => build.when,
         }
     }

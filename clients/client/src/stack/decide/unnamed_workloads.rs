@@ -19,7 +19,7 @@ use crate::stack::load::project::LoadedProject;
 use crate::stack::load::selection::keep_services;
 
 /// What happens to a workload of an earlier deploy.
-#[derive(Debug, PartialEq)]
+#[derive(Debug, Clone, PartialEq)]
 pub(crate) enum WorkloadFate {
     /// It is not sent.
     Untouched,
@@ -67,30 +67,7 @@ pub(crate) fn decide(
     if keys.is_empty() {
         return Ok(fates);
     }
-    let neutral = stored
-        .iter()
-        .filter_map(|old| match named.iter().any(|own| own.title() == old.title()) {
-            true => old.without_effect(),
-            false => Some(old.clone()),
-        });
-    let mounts = Vec::from_iter(deployed.iter().flat_map(|live| live.spec.task.mounts().cloned()));
-    let specs = |objects: &[StoredObject]| {
-        project.specs_of(objects, node, &mounts).map_err(|problems| {
-            let first = problems.first().map(ToString::to_string).unwrap_or_default();
-            StackError::Refused(format!(
-                "nothing was changed: the stored manifests do not load any more, so deploy all files of the stack together. {first}"
-            ))
-        })
-    };
-    let neutral = Vec::from_iter(neutral);
-    let bases = [
-        specs(stored)?,
-        if neutral == *stored {
-            Vec::new()
-        } else {
-            specs(&neutral)?
-        },
-    ];
+    let bases = bases(project, node, deployed)?;
     for (key, (is, live)) in keys.iter().filter_map(|key| Some((key, find(key)?))) {
         let (secrets, configs) = (is.task.secrets(), is.task.configs());
         let mut files = secrets
@@ -117,6 +94,40 @@ pub(crate) fn decide(
         fates.insert(is.name.clone(), fate);
     }
     Ok(fates)
+}
+
+/// The specs that the stored manifests give, and those that they give without the named objects.
+fn bases(
+    project: &LoadedProject<'_>,
+    node: ProjectNode,
+    deployed: &[Arc<Service>],
+) -> Result<[Vec<ServiceSpec>; 2], StackError> {
+    let next = project.next_release();
+    let (stored, named) = (&next.known.content.objects, Vec::from_iter(next.named_objects()));
+    let neutral = stored
+        .iter()
+        .filter_map(|old| match named.iter().any(|own| own.title() == old.title()) {
+            true => old.without_effect(),
+            false => Some(old.clone()),
+        });
+    let mounts = Vec::from_iter(deployed.iter().flat_map(|live| live.spec.task.mounts().cloned()));
+    let specs = |objects: &[StoredObject]| {
+        project.specs_of(objects, node, &mounts).map_err(|problems| {
+            let first = problems.first().map(ToString::to_string).unwrap_or_default();
+            StackError::Refused(format!(
+                "nothing was changed: the stored manifests do not load any more, so deploy all files of the stack together. {first}"
+            ))
+        })
+    };
+    let neutral = Vec::from_iter(neutral);
+    Ok([
+        specs(stored)?,
+        if neutral == *stored {
+            Vec::new()
+        } else {
+            specs(&neutral)?
+        },
+    ])
 }
 
 /// Sends a completed job with its present spec, and so with the old content of its secrets and configs.

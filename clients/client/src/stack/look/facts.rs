@@ -1,15 +1,18 @@
-//! Gathers the facts for the planner that the leader cannot see: the whole project, and empty volumes.
+//! Reads what every deploy needs of its stack, and gives a project the parts that only the cluster has.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::spec::{Mount, ServiceMode, ServiceSpec, StackSource, StackSpec};
-use model::{ServiceId, template};
-use proto::control::GetStackSourceRequest;
+use futures::future::OptionFuture;
+use model::Level;
+use model::object::Service;
+use model::spec::{Reading, StackSource};
+use proto::control::{GetStackSourceRequest, Info};
 
-use super::node_volumes::{node_volumes, wait_until_known};
 use crate::calls::{CallError, Client};
+use crate::stack::decide::manifest_gaps::found_secrets;
 use crate::stack::frontend::StackError;
+use crate::stack::load::project::LoadedProject;
+use crate::stack::load::selection::Start;
 
 /// The source of a stack, also of a removed one. It is empty if the last revision has none, and absent if the stack has no history.
 pub async fn last_source<E: CallError>(client: &Client<E>, name: &str) -> Result<Option<StackSource>, E> {
@@ -23,51 +26,79 @@ pub async fn last_source<E: CallError>(client: &Client<E>, name: &str) -> Result
     }
 }
 
-/// The names of those volumes of a service that all its tasks share.
-fn volume_names(spec: &ServiceSpec) -> impl Iterator<Item = String> {
-    let is_single = spec.mode == ServiceMode::Replicated { replicas: 1 };
-    let volumes = spec.task.mounts().filter_map(Mount::disk_volume);
-    volumes
-        .filter(move |volume| is_single || !volume.is_named_by_slot())
-        .filter_map(|volume| template::volume_name_in(volume.name, ServiceId::NIL, spec, 1))
+/// The first answers of the daemon. Their errors wait, because the problems of the files come first.
+pub(crate) struct FirstRead<E> {
+    pub info: Result<Info, E>,
+    pub deployed: Result<Vec<Arc<Service>>, E>,
+    pub source: Option<StackSource>,
 }
 
-/// The volumes that the services of a deploy mount, and did not mount with the `earlier` specs.
-pub(crate) fn new_volumes(stack: &StackSpec, earlier: &[Arc<ServiceSpec>]) -> BTreeSet<String> {
-    let mut names = BTreeSet::new();
-    for new in &stack.services {
-        let old = earlier.iter().filter(|old| old.name == new.name);
-        let had = Vec::from_iter(old.flat_map(|old| volume_names(old)));
-        names.extend(volume_names(new).filter(|name| !had.contains(name)));
-    }
-    names
-}
-
-/// The old and new volumes that have no files on any node. Waits until the managers know a new volume that the user has just filled.
-pub(crate) async fn empty_volumes<E: CallError + From<StackError>>(
+/// Reads the stack of a project. The project gets the secrets and the running sidecars that its conversion needs.
+pub(crate) async fn read<E: CallError + From<StackError>>(
     client: &Client<E>,
-    stack: &StackSpec,
-    earlier: &[Arc<ServiceSpec>],
-) -> Result<Vec<String>, E> {
-    let new = new_volumes(stack, earlier);
-    if new.is_empty() || earlier.is_empty() {
-        return Ok(Vec::new());
+    project: &mut LoadedProject<'_>,
+    start: Start,
+) -> Result<FirstRead<E>, E> {
+    let has_folder = project.reading() == Reading::Compose && !project.is_commit();
+    let (info, deployed, source) = tokio::join!(
+        client.info(),
+        crate::stack::services_on_manager(client, &project.name),
+        OptionFuture::from(has_folder.then(|| last_source(client, &project.name)))
+    );
+    let has_sources = deployed.is_ok()
+        && info
+            .as_ref()
+            .is_ok_and(|info| info.level >= Level::SOURCES.number());
+    let source = source.filter(|_| has_sources).transpose()?.flatten();
+    // After an error, only a host without a cluster, and so without secrets, goes on.
+    let services = deployed.as_deref().ok();
+    if let Some(services) = services {
+        let gaps = project.compose.manifest_gaps();
+        if !gaps.certificates.is_empty() || !gaps.secrets.is_empty() {
+            let secrets = client.list(proto::types::Kind::Secret, &[]).await?;
+            let stored = Vec::from_iter(services.iter().map(|service| service.spec.clone()));
+            let names = found_secrets(project, &secrets, &stored);
+            project.use_certificates(&names)?;
+        }
+        if matches!(start, Start::All | Start::Nothing) {
+            keep_sidecars(client, project, services).await?;
+        }
     }
-    let nodes = node_volumes(client).await?;
-    let has_files = |name: &str| {
-        let all = nodes.iter().flat_map(|node| node.volumes.iter().flatten());
-        all.filter(|volume| volume.name == name)
-            .map(|volume| volume.is_reported)
-            .max()
-    };
-    let filled = new
-        .iter()
-        .map(String::as_str)
-        .filter(|name| has_files(name) == Some(true));
-    wait_until_known(client, filled.collect()).await?;
-    let have_all_answered = nodes.iter().all(|node| node.volumes.is_some());
-    let names = earlier.iter().flat_map(|old| volume_names(old)).chain(new);
-    Ok(names
-        .filter(|name| have_all_answered && has_files(name) == Some(false))
-        .collect())
+    Ok(FirstRead {
+        info,
+        deployed,
+        source,
+    })
+}
+
+/// Enables the running sidecars of active services. As in Compose, `up` ends no service of an inactive profile.
+async fn keep_sidecars<E: CallError + From<StackError>>(
+    client: &Client<E>,
+    project: &mut LoadedProject<'_>,
+    deployed: &[Arc<Service>],
+) -> Result<(), E> {
+    let (inactive, mut keys) = (project.inactive_services(), Vec::new());
+    if inactive.is_empty() {
+        return Ok(());
+    }
+    for own in project.outline().into_iter().filter(|own| !own.is_active) {
+        let host = own.host.filter(|host| !inactive.contains(host));
+        let name = host.map(|host| deploy::service_name(&project.name, &host));
+        if let Some(host) = deployed.iter().find(|s| Some(&s.spec.name) == name.as_ref())
+            && host
+                .spec
+                .task
+                .joined_services()
+                .any(|joined| joined.name == own.key)
+        {
+            let tasks = client.tasks(&[format!("service={}", host.id)]).await?;
+            if tasks
+                .iter()
+                .any(|t| t.is_live() && !t.ended_companions().contains(&own.key))
+            {
+                keys.push(own.key);
+            }
+        }
+    }
+    Ok(project.enable(keys)?)
 }

@@ -1,99 +1,34 @@
-//! Looks at the folders that a project mounts on this node: where their links lead, and which are empty.
+//! Looks at the folders that a project mounts on this node: where their links lead, and where their data went.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 
 use model::NodeId;
 use model::object::{Object, StackPoint};
-use model::spec::{Mount, ServiceSpec, StackOrigin, StackSource, StackSpec};
+use model::spec::StackSource;
 use proto::control::CompareStackRequest;
 
 use crate::calls::{CallError, Client};
-use crate::stack::frontend::{Messages, StackError};
+use crate::stack::decide::view::EarlierFolder;
 
-/// Adds these facts to a deploy. The `earlier` specs are those of the `stored` and of removed services, and `known` is the last source.
-pub(crate) async fn add<E: CallError + From<StackError>>(
+/// Finds out what became of a `path` on this `node` when a copy replaced the project's `folder`.
+pub(super) async fn earlier_folder<E: CallError>(
     client: &Client<E>,
-    out: &impl Messages,
-    stack: &mut StackSpec,
-    (stored, earlier): (&[Arc<ServiceSpec>], &[Arc<ServiceSpec>]),
-    known: Option<&StackSource>,
-) -> Result<(), E> {
-    let here = stack.source.clone().unwrap_or_default();
-    let StackOrigin::Node { id: node, .. } = here.origin else {
-        return Ok(());
-    };
-    // A clone may have made the last deploy.
-    let first = known.map(StackSource::place_of_data);
-    let known = known
-        .into_iter()
-        .chain(&first)
-        .find(|known| known.has_place_of(&here));
-    let facts = stack.facts.get_or_insert_default();
-    let new = BTreeSet::from_iter(stack.services.iter().flat_map(|spec| spec.task.host_paths()));
-    let of_this_node = earlier.iter().filter(|spec| {
-        spec.task
-            .placement
-            .bound_node()
-            .is_none_or(|id| id == node.to_string())
-    });
-    let old = BTreeSet::from_iter(of_this_node.clone().flat_map(|spec| spec.task.host_paths()));
-    for path in new.union(&old) {
-        // A moved project has taken its folders along.
-        let inside = known.and_then(|known| Path::new(path).strip_prefix(&known.folder).ok());
-        let now =
-            Path::new(&here.folder).join(inside.filter(|_| !new.contains(path)).unwrap_or(Path::new(path)));
-        let real = now.canonicalize().unwrap_or(now);
-        // The data of a folder that has vanished may be anywhere.
-        if files::lacks_data(&real) && (!old.contains(path) || real.exists()) {
-            facts.empty.push(path.clone());
-        }
-        stack.real_paths.insert(path.clone(), real.display().to_string());
+    (node, path): (NodeId, &str),
+    folder: &str,
+    known: &StackSource,
+) -> Result<EarlierFolder, E> {
+    if !is_fresh(Path::new(path), Path::new(folder)) {
+        return Ok(EarlierFolder::InPlace);
     }
-    let Some(known) = known.filter(|known| !known.folder_id.is_empty() && known.folder_id != here.folder_id)
-    else {
-        return Ok(());
-    };
-    // A fresh copy has replaced the folder of the project, so its paths are the same and its folders are not.
-    for old in of_this_node {
-        let (name, written) = (&old.name, old.task.mounts().filter(|mount| !mount.read_only));
-        let is_declared = facts.services.iter().any(|own| own.name == *name);
-        let is_deployed = stored.iter().any(|spec| spec.name == *name);
-        let mut paths = Vec::from_iter(written.filter_map(Mount::node_path));
-        paths.retain(|path| {
-            (is_declared || new.contains(path)) && is_fresh(Path::new(path), Path::new(&here.folder))
-        });
-        for path in paths {
-            // A running container would go on with the earlier folder.
-            for same in stack.services.iter_mut().filter(|new| new.name == *name) {
-                same.task.force_update = 1;
-            }
-            let aside = files::data_set_aside(Path::new(&path), Path::new(&known.folder), &known.folder_id);
-            let aside = aside.ok().flatten().filter(|data| data.exists());
-            let fact = format!(
-                "its folder was replaced, and the new one has no files in {path}, where service {name} has its data. Move the data there from {}",
-                aside
-                    .as_ref()
-                    .map_or("the earlier folder".into(), |data| data.to_string_lossy())
-            );
-            match aside {
-                Some(data) if files::lacks_data(&data) => {}
-                // No option passes: the node would refuse the new task after the old one has stopped.
-                Some(_) if is_deployed && new.contains(&path) => {
-                    return Err(StackError::Refused(format!(
-                        "stack {} was not changed: {fact}. To start without that data, run `rswarm down` first, and add --start-empty",
-                        stack.namespace
-                    )).into());
-                }
-                None if was_deleted(client, node, &path).await? => out.warn(&format!(
-                    "service {name} starts with an empty {path}, because the earlier folder was deleted"
-                )),
-                _ => facts.elsewhere.extend((!stack.changes_origin).then_some(fact)),
-            }
-        }
-    }
-    Ok(())
+    let aside = files::data_set_aside(Path::new(path), Path::new(&known.folder), &known.folder_id);
+    let aside = aside.ok().flatten().filter(|data| data.exists());
+    Ok(match aside {
+        Some(data) if files::lacks_data(&data) => EarlierFolder::Empty,
+        Some(data) => EarlierFolder::MovedTo(data),
+        None if was_deleted(client, node, path).await? => EarlierFolder::Deleted,
+        None => EarlierFolder::Unknown,
+    })
 }
 
 /// The targets of the existing paths on this node that a stack mounts before or after a rollback to the `revision`.

@@ -5,28 +5,24 @@ use std::sync::Arc;
 use model::object::Object;
 use model::spec::ServiceSpec;
 
-use crate::calls::{CallError, Client};
+use super::view::{ClusterView, Halt, ViewQuestion, need};
 use crate::stack::frontend::{Messages, StackError};
 use crate::stack::load::project::LoadedProject;
 
-/// Gives manifests the secrets that the user keeps in the cluster.
-pub(crate) async fn find_secrets<E: CallError + From<StackError>>(
-    client: &Client<E>,
-    project: &mut LoadedProject<'_>,
+/// The names of those `secrets` of the cluster that stand for Secrets which the manifests lack.
+pub(crate) fn found_secrets(
+    project: &LoadedProject<'_>,
+    secrets: &[Object],
     stored: &[Arc<ServiceSpec>],
-) -> Result<(), E> {
+) -> Vec<String> {
     let gaps = project.compose.manifest_gaps();
-    if gaps.certificates.is_empty() && gaps.secrets.is_empty() {
-        return Ok(());
-    }
-    let secrets = client.list(proto::types::Kind::Secret, &[]).await?;
     let is_key = |name: &&str| gaps.secrets.iter().any(|(prefix, _)| name.starts_with(prefix));
     let keys = secrets.iter().map(Object::name).filter(is_key);
     let mut names = Vec::from_iter(gaps.certificates.iter().cloned().chain(keys.map(str::to_owned)));
-    names.retain(|name| has_secret(&project.name, name, &secrets, stored));
+    names.retain(|name| has_secret(&project.name, name, secrets, stored));
     names.sort();
     names.dedup();
-    Ok(project.use_certificates(&names)?)
+    names
 }
 
 /// Whether the cluster has this secret for a stack. A live route also proves a secret that the caller may not see.
@@ -43,24 +39,27 @@ fn has_secret(stack: &str, name: &str, secrets: &[Object], stored: &[Arc<Service
 }
 
 /// Warns of the names that the stacks which `specs` reach do not resolve, or do not let them use.
-pub(crate) async fn check_names<E: CallError + From<StackError>>(
-    client: &Client<E>,
+pub(crate) fn check_names(
+    view: &ClusterView,
     out: &impl Messages,
     project: &LoadedProject<'_>,
     specs: &[ServiceSpec],
-) -> Result<(), E> {
+) -> Result<(), Halt> {
     let names = &project.compose.manifest_gaps().names;
     if names.is_empty() {
         return Ok(());
     }
     let mut reached = Vec::new();
     for stack in std::collections::BTreeSet::from_iter(specs.iter().flat_map(|spec| &spec.discovery.reach)) {
-        let services = crate::stack::services_on_manager(client, stack).await?;
+        let services = need(
+            view.services_of.get(stack),
+            ViewQuestion::ServicesOf(stack.clone()),
+        )?;
         // The manager refuses a stack that does not exist. One that the caller may not see can have any name.
         if services.is_empty() {
             return Ok(());
         }
-        reached.extend(services.iter().map(|service| service.spec.clone()));
+        reached.extend(services.iter().cloned());
     }
     let warnings = deploy::kubernetes::unresolved(names, &project.name, &reached);
     if project.options().strict && !warnings.is_empty() {

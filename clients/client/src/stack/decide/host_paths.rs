@@ -7,98 +7,90 @@ use std::sync::Arc;
 use deploy::Converted;
 use model::NodeId;
 use model::object::{Availability, Service};
-use model::spec::{MountKind, ServiceMode, ServiceSpec};
+use model::spec::{Mount, MountKind, ServiceMode, ServiceSpec};
 use model::task_state::TaskState;
-use proto::control::Info;
 
-use crate::calls::{CallError, Client};
+use super::view::{ClusterView, Halt, ViewQuestion, need};
 use crate::stack::frontend::Messages;
 
 /// Finds the nodes that have the paths of a commit, whose conversion sees no host. The leader takes the place of the node where `up` runs.
-pub(crate) async fn find_for_commit<E: CallError>(
-    client: &Client<E>,
-    leader: &Info,
-    converted: &mut Converted,
-) -> Result<(), E> {
+pub(super) fn find_for_commit(view: &ClusterView, converted: &mut Converted) -> Result<(), Halt> {
     if converted.path_nodes.is_empty() {
         return Ok(());
     }
-    let nodes = client.nodes(&[]).await?;
-    let active = nodes
-        .iter()
-        .filter(|(node, _)| node.spec.availability == Availability::Active);
+    let nodes = view.need_nodes()?.iter();
+    let active = nodes.filter(|node| node.spec.availability == Availability::Active);
     let here = active
-        .map(|(node, _)| node.id)
-        .find(|id| id.to_string() == leader.node_id);
+        .map(|node| node.id)
+        .find(|id| id.to_string() == view.info.node_id);
+    let is_made = |mount: &Mount| {
+        matches!(
+            mount.kind,
+            MountKind::Bind {
+                create_source: true,
+                ..
+            }
+        )
+    };
     for spec in &converted.stack.services {
-        let Some(node) = converted.path_nodes.get_mut(&spec.name) else {
-            continue;
-        };
-        let is_made = spec.task.mounts().any(|m| {
-            matches!(
-                m.kind,
-                MountKind::Bind {
-                    create_source: true,
-                    ..
-                }
-            )
-        });
-        *node =
-            here.filter(|_| is_made || spec.task.host_paths().iter().any(|path| Path::new(path).exists()));
+        if let Some(node) = converted.path_nodes.get_mut(&spec.name) {
+            let has_path = here.is_some()
+                && (spec.task.mounts().any(is_made)
+                    || view
+                        .need_real_paths(spec.task.host_paths())?
+                        .iter()
+                        .any(Option::is_some));
+            *node = here.filter(|_| has_path);
+        }
     }
     Ok(())
 }
 
-/// The specs of the `deployed` services. A single replica that writes to a path and has no constraint gets one for the node of its last task.
-pub(crate) async fn tied_to_their_nodes<E: CallError>(
-    client: &Client<E>,
-    deployed: &[Arc<Service>],
-) -> Result<Vec<Arc<ServiceSpec>>, E> {
-    let mut specs = Vec::new();
-    for service in deployed {
-        let mut spec = service.spec.clone();
-        let paths = spec.task.host_paths();
-        let writes = spec
-            .task
-            .mounts()
-            .any(|mount| !mount.read_only && mount.node_path().is_some_and(|path| paths.contains(&path)));
-        if writes
-            && spec.task.placement.constraints.is_empty()
-            && spec.mode == (ServiceMode::Replicated { replicas: 1 })
-        {
-            let tasks = client.tasks(&[format!("service={}", service.id)]).await?;
-            let last = tasks
+/// Whether a service is a single replica that writes to a path and has no constraint.
+fn is_untied_writer(service: &Service) -> bool {
+    let (spec, paths) = (&service.spec, service.spec.task.host_paths());
+    let writes =
+        |mount: &Mount| !mount.read_only && mount.node_path().is_some_and(|path| paths.contains(&path));
+    spec.task.mounts().any(writes)
+        && spec.task.placement.constraints.is_empty()
+        && spec.mode == (ServiceMode::Replicated { replicas: 1 })
+}
+
+/// The specs of the deployed services. An untied writer gets a constraint for the node of its last task.
+pub(super) fn tied_to_their_nodes(view: &ClusterView) -> Result<Vec<Arc<ServiceSpec>>, Halt> {
+    let writers = view.deployed.iter().filter(|service| is_untied_writer(service));
+    let writers = Vec::from_iter(writers.map(|service| service.id));
+    let mut specs = view.stored();
+    for (service, spec) in view.deployed.iter().zip(&mut specs) {
+        if writers.contains(&service.id) {
+            let last = need(view.tasks.as_ref(), ViewQuestion::Tasks(writers.clone()))?
                 .iter()
-                .filter(|task| task.running_at.is_some())
+                .filter(|task| task.service == service.id && task.running_at.is_some())
                 .max_by_key(|task| task.running_at);
             // A new constraint would repeat a finished migration.
             let node = last
                 .filter(|task| service.is_stopped || task.status.state != TaskState::Complete)
                 .and_then(|task| task.node);
-            Arc::make_mut(&mut spec)
-                .task
-                .placement
-                .constraints
-                .extend(node.map(|id| format!("node.id=={id}")));
+            let constraints = &mut Arc::make_mut(spec).task.placement.constraints;
+            constraints.extend(node.map(|id| format!("node.id=={id}")));
         }
-        specs.push(spec);
     }
     Ok(specs)
 }
 
 /// Gives a constraint to each service that only its paths place. `earlier` has the specs of the deployed services, then of the removed ones.
-pub(crate) async fn place<E: CallError>(
-    client: &Client<E>,
+pub(crate) fn place(
+    view: &ClusterView,
     out: &impl Messages,
     converted: &mut Converted,
     earlier: &[Arc<ServiceSpec>],
-) -> Result<(), E> {
+) -> Result<(), Halt> {
     if converted.path_nodes.is_empty() {
         return Ok(());
     }
-    let nodes = client.nodes(&[]).await?;
+    let nodes = view.need_nodes()?;
     let hosts: BTreeMap<NodeId, String> = (nodes.iter())
-        .map(|(node, _)| (node.id, node.description.hostname.clone()))
+        .map(|node| (node.id, node.description.hostname.clone()))
         .collect();
     for spec in &mut converted.stack.services {
         let Some(&here) = converted.path_nodes.get(&spec.name) else {

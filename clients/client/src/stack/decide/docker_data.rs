@@ -1,15 +1,9 @@
-//! Asks the nodes what Docker has of a project, and pairs the volumes of Docker with those of the stack.
+//! Pairs the volumes of Docker with those of a stack.
 
 use std::path::Path;
-use std::time::Duration;
 
 use model::spec::{Mount, MountKind};
-use proto::host::{DockerProject, DockerVolume, InspectDockerRequest};
-use tokio::time::timeout;
-use tonic::{Code, Status};
-
-use super::node_volumes::ANSWER_LIMIT;
-use crate::calls::{CallError, Client};
+use proto::host::{DockerProject, DockerVolume};
 
 /// A volume of Docker, and its place in a stack.
 #[derive(Debug)]
@@ -114,76 +108,6 @@ pub fn docker_restart_warning(docker: &DockerProject) -> Option<String> {
 
 /// The name of a host, and what Docker has there or why its files cannot be read.
 pub(crate) type DockerAnswer = (String, Result<DockerProject, String>);
-
-/// The answer of each host. Hosts of earlier releases are left out. So is each silent host but
-/// the called one, because a lost node must not stop all deploys. A host with copies then gets the `comparison` time to look for changes
-/// in Docker. If that fails, its first answer is followed by an error.
-pub(crate) async fn ask_hosts<E: CallError>(
-    client: &Client<E>,
-    project: &str,
-    names: &[String],
-    comparison: Option<Duration>,
-) -> Result<Vec<DockerAnswer>, E> {
-    let (called, mut questions) = (client.info().await?.node_id, Vec::new());
-    for (node, _) in client.nodes(&[]).await? {
-        if node.status.is_away() {
-            continue;
-        }
-        let request = InspectDockerRequest {
-            project: project.into(),
-            volumes: names.to_vec(),
-            ..InspectDockerRequest::default()
-        };
-        let (host, hostname) = (client.host_of(Some(node.id)), node.description.hostname.clone());
-        let is_called = node.id.to_string() == called;
-        let ask = move |limit: Duration, skips_comparison: bool| {
-            let (mut host, request) = (
-                host.clone(),
-                InspectDockerRequest {
-                    skips_comparison,
-                    ..request.clone()
-                },
-            );
-            async move {
-                let late = |_| {
-                    Status::deadline_exceeded(format!("its files were not read within {}s", limit.as_secs()))
-                };
-                let reply = timeout(limit, host.inspect_docker(request))
-                    .await
-                    .map_err(late)??;
-                Ok::<_, Status>(reply.into_inner())
-            }
-        };
-        questions.push(async move {
-            let counts = |status: &Status| match status.code() {
-                Code::DataLoss => true,
-                Code::Unimplemented | Code::PermissionDenied => false,
-                _ => is_called,
-            };
-            let answers = match (ask(ANSWER_LIMIT, true).await, comparison) {
-                (Err(status), _) if !counts(&status) => Vec::new(),
-                (Ok(first), Some(limit)) if first.volumes.iter().any(|volume| !volume.copies.is_empty()) => {
-                    match ask(limit, false).await {
-                        Ok(compared) => vec![Ok(compared)],
-                        failed => vec![Ok(first), failed],
-                    }
-                }
-                (first, _) => vec![first],
-            };
-            Vec::from_iter(answers.into_iter().map(|answer| {
-                (
-                    hostname.clone(),
-                    answer.map_err(|status| status.message().to_owned()),
-                )
-            }))
-        });
-    }
-    Ok(futures::future::join_all(questions)
-        .await
-        .into_iter()
-        .flatten()
-        .collect())
-}
 
 /// Describes the data that Docker has, or may have, for the volumes with these `names` and the anonymous ones, and that no copy has.
 /// A volume without a copy counts only if it `is_new` to the cluster.

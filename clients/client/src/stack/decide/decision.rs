@@ -1,0 +1,166 @@
+//! Decides what a deploy sends, as a function of the project, the command and the view.
+
+use std::sync::Arc;
+
+use deploy::Converted;
+use model::Level;
+use model::spec::{RELEASE_BYTES, Reading, ServiceSpec, StackSource, StackSpec};
+use prost::Message;
+use proto::control::Info;
+
+use super::convert::ProjectDraft;
+use super::options::{DeployOptions, REQUEST_BYTES};
+use super::view::{ClusterView, Halt};
+use super::{
+    external_networks, folders, host_paths, left_out, levels, manifest_gaps, takeover, unnamed_workloads,
+    volumes,
+};
+use crate::stack::frontend::{Messages, StackError};
+use crate::stack::load::project::LoadedProject;
+use crate::stack::load::selection::{self, Start};
+
+/// The request of a deploy, but for its images.
+#[derive(Debug, PartialEq)]
+pub(crate) struct DeployDecision {
+    /// The stack, with those services that still need their images, and their builds.
+    pub converted: Converted,
+    /// Deployed specs that get only another number of replicas.
+    pub only_scaled: Vec<ServiceSpec>,
+    /// Specs that keep their images.
+    pub settled: Vec<ServiceSpec>,
+    /// The specs of the deployed services, then of the removed ones.
+    pub earlier: Vec<Arc<ServiceSpec>>,
+}
+
+/// Decides, refuses, or names the first answer that the `view` lacks. With that answer, it repeats its messages and gets further.
+pub(crate) fn decide(
+    project: &LoadedProject<'_>,
+    draft: &ProjectDraft,
+    options: &DeployOptions,
+    view: &ClusterView,
+    out: &impl Messages,
+) -> Result<DeployDecision, Halt> {
+    let (mut converted, stored) = (draft.converted.clone(), view.stored());
+    let is_compose = project.reading() == Reading::Compose;
+    let mut earlier = if project.is_commit() {
+        host_paths::find_for_commit(view, &mut converted)?;
+        host_paths::tied_to_their_nodes(view)?
+    } else {
+        stored.clone()
+    };
+    earlier.extend_from_slice(&view.removed);
+    host_paths::place(view, out, &mut converted, &earlier)?;
+    let job = project.options().selection.job.as_ref().and_then(|key| {
+        let keys = project.compose.service_names();
+        let at = keys.iter().position(|own| own == key)?;
+        Some(converted.stack.services.get(at)?.name.clone())
+    });
+    add_release(project, out, &mut converted.stack);
+    let mut only_scaled = Vec::new();
+    if is_compose {
+        only_scaled = select(project, draft, options, &stored, out, &mut converted)?;
+    }
+    let stack = &mut converted.stack;
+    let reached = left_out::reached(&stored, stack, job.as_ref());
+    left_out::check(project, &reached, &stack.services, options.prune, out)?;
+    levels::check_level(&view.info, stack, options)?;
+    stack.source = Some(draft.source.clone());
+    if is_compose {
+        if stored.is_empty() {
+            check_link(out, &view.info, view.source.as_ref(), draft.link_advice.clone())?;
+        }
+        takeover::add_facts(view, out, stack, &earlier, options.start == Start::All)?;
+    }
+    manifest_gaps::check_names(view, out, project, &stack.services)?;
+    external_networks::check(view, &stack.external_networks)?;
+    levels::write_jobs(view, &mut stack.services)?;
+    if is_compose {
+        if let Some(text) = options.stop_timeout.and(levels::timeout_warning(&view.info)) {
+            out.warn(text);
+        }
+        levels::keep_restarts(view, out, stack)?;
+        stack.changes_origin = options.change_origin;
+        let empty = volumes::empty_volumes(view, stack, &earlier)?;
+        stack.facts.get_or_insert_default().empty = empty;
+        folders::add_facts(view, out, stack, &earlier)?;
+        // The advice to create a missing external volume would hide its data in Docker.
+        if !levels::has_data_elsewhere(&view.info, stack, options)? {
+            volumes::check_external(view, out, &stack.services, &project.compose.external_volumes())?;
+        }
+    }
+    let settled = unnamed_workloads::take_changed(&mut converted, draft.unnamed.clone());
+    Ok(DeployDecision {
+        converted,
+        only_scaled,
+        settled,
+        earlier,
+    })
+}
+
+/// Adds the manifests that the cluster stores for later deploys.
+fn add_release(project: &LoadedProject<'_>, out: &impl Messages, stack: &mut StackSpec) {
+    if project.has_manifests() {
+        let room = REQUEST_BYTES.saturating_sub(proto::types::StackSpec::from(&*stack).encoded_len());
+        stack.release = project.release(stack, RELEASE_BYTES.min(room / 2));
+    }
+    if stack
+        .release
+        .as_ref()
+        .is_some_and(|release| !release.knows_objects())
+        && !stack.services.is_empty()
+    {
+        out.warn("the cluster does not store these manifests, because they are too large: give all files to each deploy");
+    }
+}
+
+/// Declares all services of a Compose project, and keeps those that the command means. Returns those that it only scales.
+fn select(
+    project: &LoadedProject<'_>,
+    draft: &ProjectDraft,
+    options: &DeployOptions,
+    stored: &[Arc<ServiceSpec>],
+    out: &impl Messages,
+    converted: &mut Converted,
+) -> Result<Vec<ServiceSpec>, StackError> {
+    let stack = &mut converted.stack;
+    stack.facts.clone_from(&draft.facts);
+    // The services have got their nodes since the draft.
+    for declared in stack.facts.iter_mut().flat_map(|facts| &mut facts.services) {
+        if let Some(spec) = stack.services.iter().find(|spec| spec.name == declared.name) {
+            declared.constraints.clone_from(&spec.task.placement.constraints);
+        }
+    }
+    let keys = project.compose.service_names();
+    let how = (options.start, options.force_recreate);
+    let only_scaled = project.options().selection.apply(converted, &keys, stored, how)?;
+    for spec in only_scaled
+        .iter()
+        .filter(|spec| selection::adds_replicas(stored, spec))
+    {
+        out.warn(&format!(
+            "the new replicas of service {} get its deployed image and settings, also if the files have changed. To update it without a gap, write `order: start-first` under deploy.update_config, and run `up` without --no-recreate",
+            spec.name
+        ));
+    }
+    unnamed_workloads::spare(converted, &draft.unnamed);
+    // A followed stack has only the profiles of its record, so `--prune` removes the others.
+    if !project.is_commit() {
+        selection::keep_inactive(&mut converted.stack, stored);
+    }
+    Ok(only_scaled)
+}
+
+/// Refuses a new stack that is named after the target of a link. A removed stack may return under such a name.
+fn check_link(
+    out: &impl Messages,
+    info: &Info,
+    known: Option<&StackSource>,
+    advice: Option<String>,
+) -> Result<(), StackError> {
+    let Some(advice) = advice else { return Ok(()) };
+    if info.level >= Level::SOURCES.number() && known.is_none() {
+        return Err(StackError::Refused(format!("nothing was deployed: {advice}")));
+    }
+    out.warn(&advice);
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Gives a deploy the facts about the folders that it mounts on this node: their targets, and which lack their data.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+
+use model::spec::{Mount, ServiceSpec, StackOrigin, StackSource, StackSpec};
+
+use super::view::{ClusterView, EarlierFolder, Halt, ViewQuestion, need};
+use crate::stack::frontend::{Messages, StackError};
+
+/// Adds these facts. The `earlier` specs are those of the deployed and of removed services.
+pub(super) fn add_facts(
+    view: &ClusterView,
+    out: &impl Messages,
+    stack: &mut StackSpec,
+    earlier: &[Arc<ServiceSpec>],
+) -> Result<(), Halt> {
+    let here = stack.source.clone().unwrap_or_default();
+    let StackOrigin::Node { id: node, .. } = here.origin else {
+        return Ok(());
+    };
+    // A clone may have made the last deploy.
+    let first = view.source.as_ref().map(StackSource::place_of_data);
+    let known = view
+        .source
+        .iter()
+        .chain(&first)
+        .find(|known| known.has_place_of(&here));
+    let new = BTreeSet::from_iter(stack.services.iter().flat_map(|spec| spec.task.host_paths()));
+    let of_this_node = earlier.iter().filter(|spec| {
+        let bound = spec.task.placement.bound_node();
+        bound.is_none_or(|id| id == node.to_string())
+    });
+    let old = BTreeSet::from_iter(of_this_node.clone().flat_map(|spec| spec.task.host_paths()));
+    let places = Vec::from_iter(new.union(&old).map(|path| {
+        // A moved project has taken its folders along.
+        let inside = known.and_then(|known| Path::new(path).strip_prefix(&known.folder).ok());
+        Path::new(&here.folder).join(inside.filter(|_| !new.contains(path)).unwrap_or(Path::new(path)))
+    }));
+    let targets = view.need_real_paths(&places)?;
+    let pairs = targets.iter().zip(places);
+    let reals = Vec::from_iter(pairs.map(|(target, place)| target.clone().unwrap_or(place)));
+    for ((path, real), target) in new.union(&old).zip(&reals).zip(&targets) {
+        let empty = need(
+            view.empty_folders.as_ref(),
+            ViewQuestion::EmptyFolders(reals.clone()),
+        )?;
+        // The data of a folder that has vanished may be anywhere.
+        if empty.contains(real) && (!old.contains(path) || target.is_some()) {
+            stack.facts.get_or_insert_default().empty.push(path.clone());
+        }
+        stack.real_paths.insert(path.clone(), real.display().to_string());
+    }
+    let Some(known) = known.filter(|known| !known.folder_id.is_empty() && known.folder_id != here.folder_id)
+    else {
+        return Ok(());
+    };
+    // A fresh copy has replaced the folder of the project, so its paths are the same and its folders are not.
+    for old in of_this_node {
+        let declared = &stack.facts.get_or_insert_default().services;
+        let is_declared = declared.iter().any(|own| own.name == old.name);
+        let is_deployed = view.deployed.iter().any(|live| live.spec.name == old.name);
+        let written = old.task.mounts().filter(|mount| !mount.read_only);
+        let paths = written.filter_map(Mount::node_path);
+        for path in paths.filter(|path| is_declared || new.contains(path)) {
+            let question = ViewQuestion::EarlierFolder {
+                path: path.clone(),
+                node,
+                folder: here.folder.clone(),
+                known: Box::new(known.clone()),
+            };
+            let folder = need(view.earlier_folder.get(&path), question)?;
+            let stays_mounted = is_deployed && new.contains(&path);
+            judge_replaced(out, stack, &old.name, &path, folder, stays_mounted)?;
+        }
+    }
+    Ok(())
+}
+
+/// Decides about one `path` of the service `name` in a project whose folder was replaced.
+fn judge_replaced(
+    out: &impl Messages,
+    stack: &mut StackSpec,
+    name: &str,
+    path: &str,
+    folder: &EarlierFolder,
+    stays_mounted: bool,
+) -> Result<(), StackError> {
+    let fact = |from: &str| {
+        format!(
+            "its folder was replaced, and the new one has no files in {path}, where service {name} has its data. Move the data there from {from}"
+        )
+    };
+    let elsewhere = match folder {
+        EarlierFolder::InPlace => return Ok(()),
+        EarlierFolder::Empty => None,
+        // No option passes: the node would refuse the new task after the old one has stopped.
+        EarlierFolder::MovedTo(data) if stays_mounted => {
+            return Err(StackError::Refused(format!(
+                "stack {} was not changed: {}. To start without that data, run `rswarm down` first, and add --start-empty",
+                stack.namespace,
+                fact(&data.to_string_lossy())
+            )));
+        }
+        EarlierFolder::MovedTo(data) => Some(fact(&data.to_string_lossy())),
+        EarlierFolder::Deleted => {
+            out.warn(&format!(
+                "service {name} starts with an empty {path}, because the earlier folder was deleted"
+            ));
+            None
+        }
+        EarlierFolder::Unknown => Some(fact("the earlier folder")),
+    };
+    if !stack.changes_origin {
+        stack.facts.get_or_insert_default().elsewhere.extend(elsewhere);
+    }
+    // A running container would go on with the earlier folder.
+    for same in stack.services.iter_mut().filter(|new| new.name == name) {
+        same.task.force_update = 1;
+    }
+    Ok(())
+}

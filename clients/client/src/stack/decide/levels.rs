@@ -1,0 +1,103 @@
+//! What a deploy does only for clusters and leaders of older releases.
+
+use model::spec::{ServiceSpec, StackSpec};
+use model::{Level, level_needs};
+use proto::control::Info;
+
+use super::options::DeployOptions;
+use super::view::{ClusterView, Halt, ViewQuestion, need};
+use crate::stack::frontend::{Messages, StackError};
+
+/// Whether the planner will refuse a deploy for data that lies elsewhere. An older leader would drop that fact, so the refusal comes here.
+pub(crate) fn has_data_elsewhere(
+    info: &Info,
+    stack: &StackSpec,
+    options: &DeployOptions,
+) -> Result<bool, StackError> {
+    let facts = stack.facts.iter().filter(|_| !options.start_empty);
+    let reasons = Vec::from_iter(facts.flat_map(|facts| facts.reasons_against_empty_start()));
+    if reasons.is_empty() || info.level >= Level::PROJECT_FACTS.number() {
+        return Ok(!reasons.is_empty());
+    }
+    Err(StackError::Refused(format!(
+        "stack {} was not changed: {}",
+        stack.namespace,
+        reasons.join("\n")
+    )))
+}
+
+/// Writes the jobs among `specs` as the leader accepts them.
+pub(crate) fn write_jobs(view: &ClusterView, specs: &mut [ServiceSpec]) -> Result<(), Halt> {
+    if specs.iter().any(|spec| spec.mode.is_job())
+        && let Some(level) = need(view.leader_level, ViewQuestion::LeaderLevel)?
+    {
+        specs.iter_mut().for_each(|spec| spec.write_job_for(level));
+    }
+    Ok(())
+}
+
+/// The warning for a command with a timeout, if the cluster ignores it.
+pub(crate) fn timeout_warning(info: &Info) -> Option<&'static str> {
+    (1..Level::STOP_TIMEOUTS.number()).contains(&info.level).then_some(
+        "-t has no effect below feature level 7, so stop_grace_period holds: upgrade all hosts, and run `rswarm swarm update --level newest`",
+    )
+}
+
+/// The leader applies this rule. An older one would replace each container that loses its policy.
+pub(super) fn keep_restarts(
+    view: &ClusterView,
+    out: &impl Messages,
+    stack: &mut StackSpec,
+) -> Result<(), Halt> {
+    let stored = view.stored();
+    if (1..Level::UNWRITTEN_RESTART.number()).contains(&view.info.level)
+        && !need(view.managers_know_restarts, ViewQuestion::ManagersKnowRestarts)?
+        && let Some(text) =
+            stack.keep_restarts(|name| stored.iter().find(|old| old.name == name).map(|old| &old.task))
+    {
+        out.warn(text);
+    }
+    Ok(())
+}
+
+/// Refuses what a leader of an older release would drop without a word.
+pub(crate) fn check_level(info: &Info, stack: &StackSpec, options: &DeployOptions) -> Result<(), StackError> {
+    let highest = level_needs::beyond_first_release(level_needs::of_stack(stack));
+    let (what, needed) = if let Some(need) = &highest {
+        (need.setting.as_str(), need.level)
+    } else if options.check_index.is_some() {
+        ("--check-index", Level::PROJECTS)
+    } else {
+        return Ok(());
+    };
+    let needed = needed.number();
+    if info.level >= needed {
+        return Ok(());
+    }
+    Err(StackError::Refused(format!(
+        "E_LEVEL: {what} needs a cluster of feature level {needed}, and this one has level {}: upgrade all hosts, and raise the level with `rswarm swarm update --level newest`",
+        info.level
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_that_would_drop_allow_from_gets_no_stack_with_it() {
+        let mut stack = StackSpec::default();
+        stack.services.push(ServiceSpec::default());
+        let is_sent = |stack: &StackSpec, level| {
+            let info = Info {
+                level,
+                ..Info::default()
+            };
+            check_level(&info, stack, &DeployOptions::default()).is_ok()
+        };
+        let needed = Level::ROUTES.number();
+        assert!(is_sent(&stack, needed - 1));
+        stack.services[0].allow_from = Some(Vec::new());
+        assert!(!is_sent(&stack, needed - 1) && is_sent(&stack, needed));
+    }
+}

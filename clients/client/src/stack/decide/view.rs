@@ -1,0 +1,165 @@
+//! All that a deploy knows of the cluster and its hosts, and the questions that add to it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use model::object::{Node, Service, Task};
+use model::spec::{ServiceSpec, StackSource};
+use model::{Level, NodeId, ServiceId};
+use proto::control::Info;
+use proto::host::{Container, Volume};
+
+use super::docker_data::DockerAnswer;
+use crate::stack::frontend::StackError;
+
+/// What a deploy has read. A part never changes once it is there.
+#[derive(Default)]
+pub(crate) struct ClusterView {
+    pub info: Info,
+    pub deployed: Vec<Arc<Service>>,
+    /// The last specs of the services that the stack had.
+    pub removed: Vec<Arc<ServiceSpec>>,
+    /// The source of the last deploy.
+    pub source: Option<StackSource>,
+
+    // Each of these is absent until the question of the same name is answered.
+    pub nodes: Option<Vec<Arc<Node>>>,
+    pub tasks: Option<Vec<Arc<Task>>>,
+    pub services_of: BTreeMap<String, Vec<Arc<ServiceSpec>>>,
+    pub networks: Option<Vec<String>>,
+    pub volumes: Option<Vec<String>>,
+    pub reported: BTreeSet<String>,
+    pub leader_level: Option<Option<Level>>,
+    pub managers_know_restarts: Option<bool>,
+    pub host_networks: Option<Vec<String>>,
+    pub node_volumes: Option<Vec<NodeVolumeList>>,
+    pub compose: Option<Vec<ComposeAnswer>>,
+    pub docker: Option<Vec<DockerAnswer>>,
+    pub real_paths: BTreeMap<PathBuf, Option<PathBuf>>,
+    pub empty_folders: Option<BTreeSet<PathBuf>>,
+    pub earlier_folder: BTreeMap<String, EarlierFolder>,
+}
+
+/// A part of the view that only some deploys need.
+#[derive(Debug)]
+pub(crate) enum ViewQuestion {
+    // For the managers.
+    Nodes,
+    /// The tasks of these services.
+    Tasks(Vec<ServiceId>),
+    /// The services of another stack.
+    ServicesOf(String),
+    Networks,
+    Volumes,
+    /// The answer comes when the managers know these volumes. Only then do tasks go to their data.
+    Reported(BTreeSet<String>),
+    LeaderLevel,
+    /// Whether all managers know [`Level::UNWRITTEN_RESTART`].
+    ManagersKnowRestarts,
+
+    // For the nodes.
+    /// The networks for the single containers of the called host.
+    HostNetworks,
+    NodeVolumes,
+    /// What Compose has made of this project through rswarm.
+    Compose(String),
+    /// What Docker has of a project and of some volumes and paths. A host that `compares` looks for changes since their copy.
+    Docker {
+        project: String,
+        places: Vec<String>,
+        compares: bool,
+    },
+
+    // For the disk of this machine.
+    /// Where these paths lead, if they exist.
+    RealPaths(Vec<PathBuf>),
+    /// Which of these paths have no data.
+    EmptyFolders(Vec<PathBuf>),
+    /// What became of a `path` on this `node` when a copy replaced the project's `folder`, which the source `known` describes.
+    EarlierFolder {
+        path: String,
+        node: NodeId,
+        folder: String,
+        known: Box<StackSource>,
+    },
+}
+
+/// Why there is no decision.
+#[derive(Debug)]
+pub(crate) enum Halt {
+    /// The view lacks this answer.
+    Ask(ViewQuestion),
+    Refused(StackError),
+}
+
+impl From<StackError> for Halt {
+    fn from(error: StackError) -> Self {
+        Self::Refused(error)
+    }
+}
+
+/// Returns a part of the view, or the question for it.
+pub(super) fn need<T>(part: Option<T>, question: ViewQuestion) -> Result<T, Halt> {
+    part.ok_or(Halt::Ask(question))
+}
+
+impl ClusterView {
+    /// The specs of the deployed services.
+    pub(crate) fn stored(&self) -> Vec<Arc<ServiceSpec>> {
+        self.deployed.iter().map(|service| service.spec.clone()).collect()
+    }
+
+    pub(super) fn need_nodes(&self) -> Result<&[Arc<Node>], Halt> {
+        need(self.nodes.as_deref(), ViewQuestion::Nodes)
+    }
+
+    pub(super) fn need_reported<'a>(&self, volumes: impl IntoIterator<Item = &'a str>) -> Result<(), Halt> {
+        let names = BTreeSet::from_iter(volumes.into_iter().map(str::to_owned));
+        need(
+            names.is_subset(&self.reported).then_some(()),
+            ViewQuestion::Reported(names),
+        )
+    }
+
+    /// The target of each path, if it exists.
+    pub(super) fn need_real_paths(
+        &self,
+        paths: impl IntoIterator<Item = impl Into<PathBuf>>,
+    ) -> Result<Vec<Option<PathBuf>>, Halt> {
+        let paths: Vec<PathBuf> = paths.into_iter().map(Into::into).collect();
+        let targets: Option<Vec<_>> = paths
+            .iter()
+            .map(|path| self.real_paths.get(path).cloned())
+            .collect();
+        need(targets, ViewQuestion::RealPaths(paths))
+    }
+}
+
+/// The volumes of one node.
+pub(crate) struct NodeVolumeList {
+    pub(crate) id: NodeId,
+    pub(crate) host: String,
+    /// Absent: the node does not answer.
+    pub(crate) volumes: Option<Vec<Volume>>,
+}
+
+/// The name of a host, and its answer if it gave one.
+pub(crate) type ComposeAnswer = (String, Option<ComposeObjects>);
+
+/// The containers of a project on one host, and all volumes there or why they cannot be listed.
+pub(crate) struct ComposeObjects {
+    pub containers: Vec<Container>,
+    pub volumes: Result<Vec<Volume>, String>,
+}
+
+/// What became of a mounted folder when a copy replaced the folder of its project.
+pub(crate) enum EarlierFolder {
+    /// The path has data, came along, or lies outside of the project.
+    InPlace,
+    /// It was moved away, and has no data.
+    Empty,
+    MovedTo(PathBuf),
+    Deleted,
+    Unknown,
+}
