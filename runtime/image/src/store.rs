@@ -15,6 +15,7 @@ mod prune;
 mod prune_plan;
 mod share;
 mod spare_file;
+mod task_names;
 mod unlisted_folders;
 
 use std::collections::BTreeMap;
@@ -453,10 +454,11 @@ impl ImageStore {
                 Some(_) | None => Err(missing()),
             };
         }
-        if let Ok(reference) = text.parse::<Reference>()
-            && let Some(id) = self.references().get(&reference.to_string())
-        {
-            return Ok(id.clone());
+        if let Ok(reference) = text.parse::<Reference>() {
+            let (name, known) = (reference.to_string(), self.references());
+            if let Some(id) = known.get(&name).or_else(|| known.get(&task_names::key(&name))) {
+                return Ok(id.clone());
+            }
         }
         let digits = text.strip_prefix("sha256:").unwrap_or(text);
         if digits.len() < 4 || !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
@@ -610,11 +612,11 @@ impl ImageStore {
     ) -> Result<Vec<Removed>, StoreError> {
         let id = self.lookup(reference)?;
         let mut known = self.references();
-        let (digests, names): (Vec<String>, Vec<String>) = known
-            .iter()
-            .filter(|(_, i)| **i == id)
-            .map(|(r, _)| r.clone())
-            .partition(|name| name.contains('@'));
+        let names: Vec<String> = task_names::shown(&known)
+            .into_iter()
+            .filter(|(name, of)| *of == id && !name.contains('@'))
+            .map(|(name, _)| name)
+            .collect();
         // A reference with a digest identifies an image, not a name.
         let named = (!reference.contains('@'))
             .then(|| reference.parse::<Reference>().ok())
@@ -623,7 +625,7 @@ impl ImageStore {
             .filter(|r| names.contains(r));
         let untag: Vec<String> = match named {
             Some(name) => vec![name],
-            None if names.len() > 1 && !force => {
+            None if names.iter().filter(|name| known.contains_key(*name)).count() > 1 && !force => {
                 return Err(StoreError::SeveralReferences(reference.to_owned()));
             }
             None => names.clone(),
@@ -638,7 +640,11 @@ impl ImageStore {
             self.needed_layers()?;
         }
         let mut next = known.clone();
-        next.retain(|name, _| !(untag.contains(name) || deleted && digests.contains(name)));
+        for name in &untag {
+            next.remove(name);
+            next.remove(&task_names::key(name));
+        }
+        next.retain(|_, of| !deleted || *of != id);
         self.save_names(&next)?;
         *known = next;
         let mut gone = None;

@@ -170,7 +170,7 @@ impl ImageStore {
         if let Some(wanted) = &wanted
             && !last.contains([':', '@'])
         {
-            let known = self.references().clone();
+            let known = self.shown_names();
             let same: Vec<_> = known
                 .into_iter()
                 .filter_map(|(name, id)| Some((id, Some(name.parse::<Reference>().ok()?))))
@@ -184,7 +184,7 @@ impl ImageStore {
             }
         }
         let id = self.lookup(text)?;
-        let known = self.references();
+        let known = self.shown_names();
         let name = wanted.filter(|w| w.digest().is_none() && known.get(&w.to_string()) == Some(&id));
         Ok(vec![(id, name)])
     }

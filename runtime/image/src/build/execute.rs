@@ -202,7 +202,8 @@ impl Build<'_> {
             };
             d.architecture.is_empty() || image.platform.rank(&own).is_some()
         };
-        let here = find().ok();
+        // The deploy of another stack must not change the base of a build.
+        let here = find().ok().filter(|_| !self.store.is_task_name(&image.name));
         if let Some(document) = here
             .clone()
             .filter(|d| fits(d) && !(self.request.pull && is_pulled()))

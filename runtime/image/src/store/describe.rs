@@ -42,7 +42,7 @@ type TagsAndDigests = (Vec<String>, Vec<String>);
 impl ImageStore {
     fn names_by_id(&self) -> BTreeMap<String, TagsAndDigests> {
         let mut by_id: BTreeMap<String, TagsAndDigests> = BTreeMap::new();
-        for (name, id) in self.references().clone() {
+        for (name, id) in self.shown_names() {
             let (tags, digests) = by_id.entry(id).or_default();
             match name.find('@') {
                 None => tags.push(name),

@@ -52,7 +52,7 @@ impl ImageStore {
 
     /// Returns the names of all images in one repository that have a tag. `name` is any name in this repository.
     pub fn tags_of(&self, name: &Reference) -> Vec<Reference> {
-        let references = self.references();
+        let references = self.shown_names();
         let all = references.keys().filter_map(|key| key.parse::<Reference>().ok());
         all.filter(|r| r.digest().is_none() && r.name() == name.name())
             .collect()

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
-use super::{ImageStore, StoreError, at, parse};
+use super::{ImageStore, StoreError, at, parse, task_names};
 use crate::config::milliseconds;
 use crate::digest::{HashingWriter, is_digest};
 use crate::layer::compress;
@@ -69,7 +69,9 @@ impl ImageStore {
     pub fn inventory(&self) -> Result<Vec<InventoryImage>, StoreError> {
         let mut names: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (name, id) in self.references().clone() {
-            names.entry(id).or_default().push(name);
+            if !name.ends_with(task_names::MARK) {
+                names.entry(id).or_default().push(name);
+            }
         }
         let held = |id: String| {
             let architecture = match self.document(&id) {
@@ -122,7 +124,7 @@ impl ImageStore {
             };
             layers.push(OfferedLayer { diff_id, bytes });
         }
-        let references = self.references();
+        let references = self.shown_names();
         let names = references.iter().filter(|(_, i)| **i == id);
         Ok(ImageOffer {
             references: names.map(|(name, _)| name.clone()).collect(),

@@ -1,6 +1,6 @@
 //! Fetches the image of a task if this host does not have it, and reports the progress in the status of the task.
 
-use image::{Image, RegistryLogin, StoreError};
+use image::{Image, ImageStore, RegistryLogin, StoreError};
 use model::assignment::AssignmentSet;
 use model::object::Activity;
 use model::spec::ContainerSpec;
@@ -21,7 +21,7 @@ impl Worker {
         let reference = self.task.spec.container.image.clone();
         let earlier = self.earlier_image();
         blocking(move || match earlier.map(|id| images.resolve(&id)) {
-            None | Some(Err(StoreError::NotFound(_))) => images.resolve(&reference),
+            None | Some(Err(StoreError::NotFound(_))) => find_and_name(&images, &reference),
             Some(found) => found,
         })
         .await
@@ -80,6 +80,18 @@ impl Worker {
             }
         }
     }
+}
+
+/// Finds the image of a task, and gives it its name on this host. The name that another task has given does not count.
+fn find_and_name(images: &ImageStore, reference: &str) -> Result<Image, StoreError> {
+    if images.is_task_name(reference) {
+        return Err(StoreError::NotFound(reference.to_owned()));
+    }
+    let image = images.resolve(reference)?;
+    if let Err(error) = images.name_for_task(reference, &image.id) {
+        tracing::warn!(image = %reference, error = chain(error), "cannot store the name of an image: the task runs without it");
+    }
+    Ok(image)
 }
 
 /// The login for the registry of a container's image, if the cluster stores one as a secret. The error is the name of a damaged one.
