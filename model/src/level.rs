@@ -159,6 +159,8 @@ impl Level {
     pub const CROWDED_MEMBERS: Self = Self(8);
     /// Lowest level at which a seal can lie outside the disk of its volume. An older agent would not read it there.
     pub const SPARE_SEALS: Self = Self(8);
+    /// An update that replaces tasks takes the newest image of a name that was sent without a digest.
+    pub const RENEWED_IMAGES: Self = Self(8);
     /// Lowest level at which a stack knows its separately created secrets and configs. An older manager would lose the list.
     pub const MANUAL_FILES: Self = Self(8);
     /// Lowest level at which the calls of one `docker stack deploy` are one revision. An older manager would lose their ID.

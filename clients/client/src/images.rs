@@ -1,5 +1,7 @@
 //! Registries, logins and platforms of images.
 
+mod renewal;
+
 use std::time::Duration;
 
 use model::Level;
@@ -13,6 +15,7 @@ use serde_json::Value;
 use tonic::{Code, Status};
 
 use crate::calls::{CallError, Client};
+pub use renewal::{ImageRenewal, name_to_renew, renew};
 
 /// The registry of image names without a registry.
 pub const HUB: &str = "docker.io";
@@ -66,6 +69,15 @@ impl ResolvedImage {
         }
     }
 
+    /// The error for a command that would store the login which the registry has refused.
+    pub fn login_error(&self, service: &str) -> String {
+        format!(
+            "service {service}: cannot get the image {}: {}\nNo service was changed: log in again, or leave out --with-registry-auth",
+            ImageRef::shown(&self.image),
+            self.warning.as_deref().unwrap_or_default()
+        )
+    }
+
     /// The warning for a command that goes on.
     pub fn notice(&self) -> Option<String> {
         let why = self.warning.as_ref()?;
@@ -94,13 +106,16 @@ pub async fn covers_all_nodes<E: CallError>(client: &Client<E>, architectures: &
     Ok(nodes.iter().all(|(node, _)| has(&node.description.platform.arch)))
 }
 
-async fn ask<E: CallError>(client: &Client<E>, request: ResolveImageRequest) -> Result<ResolvedImage, E> {
+async fn ask<E: CallError>(
+    client: &Client<E>,
+    request: ResolveImageRequest,
+) -> Result<ResolvedImage, Status> {
     let mut image = request.reference.clone();
     let reply = match client.host().resolve_image(request).await {
         Ok(reply) => reply.into_inner(),
         // An older daemon cannot resolve names.
         Err(status) if status.code() == Code::Unimplemented => ResolveImageReply::default(),
-        Err(status) => return Err(status.into()),
+        Err(status) => return Err(status),
     };
     let digest = [&reply.digest, &reply.fallback_digest]
         .into_iter()
@@ -125,7 +140,7 @@ pub async fn find_in_cluster<E: CallError>(client: &Client<E>, image: &str) -> R
         cluster_only: true,
         ..ResolveImageRequest::default()
     };
-    ask(client, request).await
+    Ok(ask(client, request).await?)
 }
 
 /// Asks the registry which image a name means now. An image that was built or loaded in the cluster comes first.
@@ -153,18 +168,52 @@ pub async fn resolve_again<E: CallError>(
     auth: Option<RegistryAuth>,
     present: Option<&str>,
 ) -> Result<ResolvedImage, E> {
+    resolve_in(client, None, image, auth, present).await
+}
+
+/// The stack whose stored login serves a service; empty: it has no stack, so only that of the cluster does.
+pub fn login_stack(service: &ServiceSpec) -> &str {
+    service.labels.get(STACK_LABEL).map_or("", String::as_str)
+}
+
+/// As [`resolve_again`]. Without `auth`, the daemon uses the stored login of `stack`; see [`login_stack`].
+pub async fn resolve_in<E: CallError>(
+    client: &Client<E>,
+    stack: Option<&str>,
+    image: &str,
+    auth: Option<RegistryAuth>,
+    present: Option<&str>,
+) -> Result<ResolvedImage, E> {
+    let found = ask(client, question(stack, image, auth, present)).await?;
+    or_copy_of_service(client, image, found).await
+}
+
+fn question(
+    stack: Option<&str>,
+    image: &str,
+    auth: Option<RegistryAuth>,
+    present: Option<&str>,
+) -> ResolveImageRequest {
     let present = present.and_then(|image| ImageRef::parse(image).digest);
-    let request = ResolveImageRequest {
+    ResolveImageRequest {
         reference: image.to_owned(),
         auth,
         present_digest: present.unwrap_or_default().to_owned(),
+        stack: stack.map(str::to_owned),
         ..ResolveImageRequest::default()
-    };
-    let found = ask(client, request).await?;
+    }
+}
+
+/// If the registry has failed, returns the image that another service has under this name.
+async fn or_copy_of_service<E: CallError>(
+    client: &Client<E>,
+    image: &str,
+    found: ResolvedImage,
+) -> Result<ResolvedImage, E> {
     if found.is_found || found.warning.is_none() {
         return Ok(found);
     }
-    // Nodes do not store the tag of an image that they pulled by its digest, but another service may have the digest for this name.
+    // Nodes do not report the tag of an image that they pulled for a task.
     let services = client.services(&[]).await?;
     let present = services.iter().map(|(service, ..)| &service.spec);
     let previous = services

@@ -263,13 +263,16 @@ pub(crate) async fn update_service(
         }
         let mut new = (*service.spec).clone();
         edit(&mut new);
+        let keeps_images = new.task.images().eq(service.spec.task.images());
+        new.renews_image &= keeps_images;
         let request = wire::UpdateRequest {
             reference: service.id.to_string(),
             version: service.meta.version,
             spec: Some(wire::Spec {
                 spec: Some(spec::Spec::Service((&new).into())),
             }),
-            no_resolve_image: new.task.images().eq(service.spec.task.images()),
+            no_resolve_image: keeps_images,
+            ..wire::UpdateRequest::default()
         };
         match daemon.control().update(request).await {
             Err(status) if status.code() == Code::Aborted => {}

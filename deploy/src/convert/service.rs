@@ -97,6 +97,7 @@ pub(super) fn service<'a>(service: &'a ComposeService, stack: &mut StackContext<
         discovery: service.discovery.clone(),
         slots: deploy.slots.clone(),
         is_confined: false,
+        renews_image: false,
     }
 }
 

@@ -14,6 +14,7 @@ pub fn comparable(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     spec.labels
         .retain(|name, _| name != STACK_LABEL && name != IMAGE_LABEL);
+    spec.renews_image = false;
     let task = &mut spec.task;
     // Docker's client copies the platforms from the image, and so does a deploy.
     task.placement.platforms.clear();

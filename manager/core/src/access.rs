@@ -59,7 +59,7 @@ pub use lasting::needed_tokens;
 pub(crate) use policy::is_guest;
 pub use policy_update::{PolicyChanges, update_policy};
 pub use quotas::describe_quota_parts;
-pub use registries::{check_lookup, check_registry};
+pub use registries::{check_lookup, check_registry, login_for_lookup};
 pub use rights::{authenticate, rights, roles};
 pub use tokens::{
     TokenOrder, accept_invitation, certificate_token, command_line_token, is_use_news, issue_token, log_out,

@@ -67,7 +67,7 @@ pub use join::{
 pub use network::{advice as network_advice, create_network, network_user, remove_networks, update_network};
 pub use node::{remove_nodes, update_node};
 pub(crate) use pin::record_architecture;
-pub use pin::{Pinning, ResolveImage};
+pub use pin::{Pinning, ResolveImage, changes_containers};
 pub use planner::{ProjectRequest, judge_project};
 pub use rebalance::rebalance_service;
 pub use rollout::{Steer, follow_ruling, rollback_service, steer_rollout};

@@ -102,7 +102,7 @@ impl Cluster {
             spec: Some(control::Spec {
                 spec: Some(control::spec::Spec::Service(spec(name, image))),
             }),
-            no_resolve_image: false,
+            ..Default::default()
         };
         self.control.update(request).await.unwrap().into_inner().warnings
     }
@@ -281,4 +281,28 @@ async fn a_manager_tells_nodes_with_a_session_who_belongs_to_the_cluster() {
         let request = dispatch::VouchRequest { session, node_id };
         assert_eq!(cluster.dispatcher.vouch(request).await.unwrap_err().code(), code);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_an_update_that_replaces_tasks_takes_the_image_for_new_tasks() {
+    let mut c = Cluster::start().await;
+    c.create("a", "web:1", true).await;
+    c.report(&[(1, "web:1")]).await.unwrap();
+    for (force_update, wanted) in [(0, "web:1".to_owned()), (1, pinned("web:1", 1))] {
+        let mut sent = spec("a", "web:1");
+        sent.labels.insert("team".into(), "shop".into());
+        sent.task.as_mut().unwrap().force_update = force_update;
+        let request = control::UpdateRequest {
+            reference: "a".into(),
+            spec: Some(control::Spec {
+                spec: Some(control::spec::Spec::Service(sent)),
+            }),
+            no_resolve_image: true,
+            image_for_new_tasks: "web:1".into(),
+            ..Default::default()
+        };
+        c.control.update(request).await.unwrap();
+        assert_eq!(c.image("a").await, wanted);
+    }
+    c.manager.close().await;
 }

@@ -103,7 +103,7 @@ structs! {
     ServiceSpec {
         name, labels: "deploy.labels", task: "", mode with replicas, update: "update_config", rollback: "rollback_config", endpoint: "",
         schedule, autoscale, rebalance, routes, logins, allow_from with allowed, discovery: "", slots: "",
-        is_confined: "under_policy", exposed_ports: "expose"
+        is_confined: "under_policy", renews_image: "renews_image", exposed_ports: "expose"
     }
     TaskSpec {
         container: "", resources, restart: "restart_policy", placement, networks, host_network, no_network, available_at_start,

@@ -18,7 +18,7 @@ const MONITOR_NOT_SET: u64 = 5_000_000_001;
 checked_messages! {
     s: m::ServiceSpec, w::ServiceSpec {
         name, labels, task, mode, update, rollback, endpoint, autoscale, schedule, routes, logins, allow_from, is_confined,
-        exposed_ports;
+        renews_image, exposed_ports;
         rebalance: rebalance_on_join
     }
     write {

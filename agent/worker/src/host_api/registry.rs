@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use image::{
     LayerProgress, OnProgress, Progress, PullRequest, PulledImage, PushRequest, PushedImage, Reference,
-    Registries, RegistryError,
+    Registries, RegistryError, RegistryLogin,
 };
 use parking_lot::Mutex;
 use proto::host as w;
@@ -326,19 +326,16 @@ pub(super) async fn resolve(
             ..w::ResolveImageReply::default()
         });
     }
-    let credentials = credentials(request.auth);
-    let (registries, login, present) = (
-        &images.registries,
-        credentials.as_ref(),
-        request.present_digest.as_str(),
-    );
-    let ask = async {
-        let found = registries.resolve(&name, login).await?;
+    let (own, stored) = (credentials(request.auth), credentials(request.stored_auth));
+    let has_login = own.is_some();
+    let (registries, name, present) = (&images.registries, &name, request.present_digest.as_str());
+    let ask = with_login(own, stored, |login| async move {
+        let found = registries.resolve(name, login.as_ref()).await?;
         let unchanged = registries
-            .unchanged_architectures(&images.store, &name, (present, &found), login)
+            .unchanged_architectures(&images.store, name, (present, &found), login.as_ref())
             .await?;
         Ok::<_, RegistryError>((found, unchanged))
-    };
+    });
     let (failure, warning) = match tokio::time::timeout(RESOLVE_LIMIT, ask).await {
         Ok(Ok((found, unchanged_architectures))) => {
             let platforms = Vec::from_iter(found.platforms.iter().map(ToString::to_string));
@@ -352,7 +349,7 @@ pub(super) async fn resolve(
                 ..w::ResolveImageReply::default()
             });
         }
-        Ok(Err(error)) => (failure_of(&error, login.is_some()), error.to_string()),
+        Ok(Err(error)) => (failure_of(&error, has_login), error.to_string()),
         Err(_) => (
             w::RegistryFailure::Silent,
             format!(
@@ -371,6 +368,20 @@ pub(super) async fn resolve(
         fallback_digest: fallback.unwrap_or_default().to_owned(),
         ..w::ResolveImageReply::default()
     })
+}
+
+/// Asks a registry with the user's `own` login, or else with the `stored` one. If that has expired, a public image is still found.
+async fn with_login<T, F: Future<Output = Result<T, RegistryError>>>(
+    own: Option<RegistryLogin>,
+    stored: Option<RegistryLogin>,
+    ask: impl Fn(Option<RegistryLogin>) -> F,
+) -> Result<T, RegistryError> {
+    let is_stored = own.is_none() && stored.is_some();
+    let refusal = match ask(own.or(stored)).await {
+        Err(error) if is_stored && !error.is_outage() => error,
+        answer => return answer,
+    };
+    ask(None).await.or(Err(refusal))
 }
 
 fn failure_of(error: &RegistryError, has_login: bool) -> w::RegistryFailure {
@@ -415,10 +426,13 @@ async fn volumes(images: &Images, request: w::ResolveImageRequest) -> Result<w::
         Ok(image) => Ok(image.config.volumes.unwrap_or_default().into_keys().collect()),
         Err(error) if request.cluster_only => Err(chain(&error)),
         Err(_) => {
-            let (name, login) = (reference(&request.reference)?, credentials(request.auth));
+            let name = &reference(&request.reference)?;
+            let (own, stored) = (credentials(request.auth), credentials(request.stored_auth));
             let platform = request.volumes_for.and_then(|text| text.parse().ok());
-            let platform = platform.unwrap_or_else(image::Platform::host);
-            let asked = images.registries.volumes(&name, &platform, login.as_ref());
+            let platform = &platform.unwrap_or_else(image::Platform::host);
+            let asked = with_login(own, stored, |login| async move {
+                images.registries.volumes(name, platform, login.as_ref()).await
+            });
             match tokio::time::timeout(RESOLVE_LIMIT, asked).await {
                 Ok(answer) => answer.map_err(|error| error.to_string()),
                 Err(_) => Err(format!("the registry {} did not answer", name.registry())),

@@ -130,6 +130,24 @@ pub(crate) async fn prepare(
     Ok(())
 }
 
+/// Prepares an update that names no image. Returns the image for the case that it replaces the tasks; empty: none.
+pub(crate) async fn renew(
+    client: &Client,
+    old: &ServiceSpec,
+    new: &mut ServiceSpec,
+    share_login: bool,
+) -> Result<String, Fail> {
+    let Some(name) = images::name_to_renew(Some(old), new) else {
+        return Ok(String::new());
+    };
+    let auth = login_for(name).await?;
+    let renewal = images::renew(client, Some(old), new, auth, share_login).await?;
+    if let Some(warning) = renewal.warning {
+        render::warn(&format!("service {}: {warning}", new.name));
+    }
+    Ok(renewal.for_new_tasks)
+}
+
 /// Adds its digest to the name of an image.
 async fn pin(
     client: &Client,
@@ -139,13 +157,9 @@ async fn pin(
     (auth, share_login): (Option<RegistryAuth>, bool),
 ) -> Result<(), Fail> {
     let present = old.and_then(|old| images::pinned_in(old, image));
-    let found = images::resolve_again(client, image, auth, present).await?;
+    let found = images::resolve_in(client, Some(images::login_stack(service)), image, auth, present).await?;
     if found.is_refused(false, share_login) {
-        return Err(Fail::new(format!(
-            "service {}: cannot get the image {image}: {}\nNo service was changed: log in again, or leave out --with-registry-auth",
-            service.name,
-            found.warning.unwrap_or_default()
-        )));
+        return Err(Fail::new(found.login_error(&service.name)));
     }
     if let Some(notice) = found.notice() {
         render::warn(&format!("service {}: {notice}", service.name));

@@ -219,16 +219,17 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
             args.budget.check(client).await?;
             let mut new = from_update(&args, &old.spec)?;
             client.check_managers_know(&new).await?;
-            let resolve = !args.spec.no_resolve_image;
-            registry::prepare(
-                client,
-                &mut new,
-                Some(&*old.spec),
-                resolve,
-                args.spec.with_registry_auth,
-            )
-            .await?;
-            let image = new.task.container.image.clone();
+            let shares = args.spec.with_registry_auth;
+            let resolve = args.image.is_some() && !args.spec.no_resolve_image;
+            let image_for_new_tasks = if args.image.is_none() && !args.spec.no_resolve_image {
+                registry::renew(client, &old.spec, &mut new, shares).await?
+            } else {
+                String::new()
+            };
+            new.renews_image &= args.image.is_none();
+            registry::prepare(client, &mut new, Some(&*old.spec), resolve, shares).await?;
+            let (image, renews_image) = (new.task.container.image.clone(), new.renews_image);
+            let keeps_image = !resolve && image == old.spec.task.container.image;
             let spec = Some(Spec {
                 spec: Some(client.service_message(&new).await),
             });
@@ -236,7 +237,8 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 reference: old.id.to_string(),
                 version: old.meta.version,
                 spec,
-                no_resolve_image: args.spec.no_resolve_image,
+                no_resolve_image: args.spec.no_resolve_image || keeps_image,
+                image_for_new_tasks,
             };
             let mut result = client.control().update(request.clone()).await;
             // An active rollout changes the service all the time, so the version can be outdated. Apply the options to the
@@ -248,6 +250,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 let now = get(client, &args.service).await?;
                 let mut new = from_update(&args, &now.spec)?;
                 new.task.container.image.clone_from(&image);
+                new.renews_image = renews_image;
                 let spec = Some(Spec {
                     spec: Some(client.service_message(&new).await),
                 });

@@ -39,7 +39,7 @@ fn removed_port(text: &str) -> Result<RemovedPort, String> {
 pub(crate) struct UpdateArgs {
     /// Service image, as [REGISTRY/]NAME[:TAG] or [REGISTRY/]NAME@DIGEST
     #[arg(long, value_name = "IMAGE")]
-    image: Option<String>,
+    pub(super) image: Option<String>,
     /// Command to run, or arguments for the entrypoint, in one text; quote words that contain spaces
     #[arg(long, value_name = "ARGS")]
     args: Option<String>,

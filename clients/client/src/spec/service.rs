@@ -163,6 +163,7 @@ pub fn service(
             .or(Some(old.exposed_ports.clone()), Ok)?
             .unwrap_or_default(),
         is_confined: old.is_confined,
+        renews_image: old.renews_image,
     };
     keep_equal_parts(&mut spec, old);
     Ok(spec)

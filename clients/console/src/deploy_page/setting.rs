@@ -168,7 +168,9 @@ async fn plan(
         ),
         None => {
             let present = client::images::pinned_in(&service.spec, &setting.value);
-            let found = client::images::resolve_again(&visit.daemon, &setting.value, None, present).await?;
+            let stack = Some(client::images::login_stack(&service.spec));
+            let found =
+                client::images::resolve_in(&visit.daemon, stack, &setting.value, None, present).await?;
             let notice = found.notice();
             let typed = std::mem::replace(&mut setting.value, found.image);
             (format!("--image {}", quoted(&typed)), notice)

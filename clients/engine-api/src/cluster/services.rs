@@ -7,7 +7,7 @@ use axum::response::Response;
 use axum::{Extension, Json};
 use model::object::{Config, Network, Object, Secret};
 use model::spec::ContainerSpec;
-use proto::control::RollbackServiceRequest;
+use proto::control::{RollbackServiceRequest, Spec, UpdateRequest};
 use proto::types::{self, Kind};
 use serde_json::{Value, json};
 
@@ -195,8 +195,10 @@ pub(crate) async fn create(
 ) -> Result<(StatusCode, Json<Value>), ApiError> {
     let mut wanted = client::spec::service(&body, None, &known(&daemon, &body).await?.names())?;
     check_managers_know(&daemon, &wanted).await?;
+    let renewal = client::images::renew(&daemon, None, &mut wanted, images::login(&headers), true).await?;
     share_login(&daemon, &headers, &mut wanted).await?;
     let mut reply = daemon.create(daemon.service_message(&wanted).await).await?;
+    reply.warnings.extend(renewal.warning);
     reply.warnings.extend(wanted.task.log.warning());
     let shown = json!({"ID": reply.id, "Warnings": reply.warnings});
     Ok((StatusCode::CREATED, Json(shown)))
@@ -227,9 +229,19 @@ pub(crate) async fn update(
             client::spec::service(&body, Some(&stored.spec), &known(&daemon, &body).await?.names())?;
         keep_newer_settings(api, &stored.spec.task.container, &mut wanted.task.container);
         check_managers_know(&daemon, &wanted).await?;
+        let login = images::login(&headers);
+        let renewal = client::images::renew(&daemon, Some(&*stored.spec), &mut wanted, login, true).await?;
         share_login(&daemon, &headers, &mut wanted).await?;
         let spec = daemon.service_message(&wanted).await;
-        let mut reply = daemon.update(stored.id.to_string(), version, spec).await?;
+        let request = UpdateRequest {
+            reference: stored.id.to_string(),
+            version,
+            spec: Some(Spec { spec: Some(spec) }),
+            no_resolve_image: wanted.task.container.image == stored.spec.task.container.image,
+            image_for_new_tasks: renewal.for_new_tasks,
+        };
+        let mut reply = daemon.reply(daemon.control().update(request).await).await?;
+        reply.warnings.extend(renewal.warning);
         reply.warnings.extend(wanted.task.log.warning());
         reply
     };

@@ -92,7 +92,7 @@ fn has_run(state: &State, stack: Option<&str>, is_wanted: &dyn Fn(&str) -> bool)
 }
 
 /// The login of the stack, else that of the cluster. The policy decides for which repositories a stack may use the latter.
-fn login_of(state: &State, stack: Option<&str>, image: &str) -> Option<(String, Vec<u8>)> {
+pub(super) fn login_of(state: &State, stack: Option<&str>, image: &str) -> Option<(String, Vec<u8>)> {
     let parts = ImageRef::parse(image);
     let own = stack.map(|stack| parts.login_secret_of(stack));
     own.into_iter().chain([parts.login_secret()]).find_map(|name| {

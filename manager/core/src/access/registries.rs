@@ -4,7 +4,9 @@ use model::access::{Rights, Role};
 use model::policy::PolicySetting;
 use model::spec::ImageRef;
 
+use super::image_proofs::login_of;
 use super::neighbours::is_of_host;
+use super::policy::is_confined;
 use super::verdict::check_image;
 use super::visible::Sight;
 use crate::admit::Refusal;
@@ -56,6 +58,16 @@ pub fn check_lookup(sight: Sight<'_>, image: &str) -> Result<(), Refusal> {
     first.or_else(|refusal| verdicts.find(Result::is_ok).unwrap_or(Err(refusal)))
 }
 
+/// The name and the content of the stored login with which the nodes would fetch an image, if the user may deploy that image in `stack`.
+pub fn login_for_lookup(sight: Sight<'_>, stack: Option<&str>, image: &str) -> Option<(String, Vec<u8>)> {
+    sight.require(Role::Deploy, stack).ok()?;
+    let login = login_of(sight.state, stack, image)?;
+    if is_confined(sight.state, sight.rights, stack) {
+        check_image(sight.state, stack?, image).ok()?;
+    }
+    Some(login)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -77,6 +89,23 @@ mod tests {
             "1.example",
         ] {
             assert!(!is_of_host(registry), "{registry}");
+        }
+    }
+
+    #[test]
+    fn a_lookup_gets_only_a_login_with_which_its_user_may_deploy() {
+        let sim = super::super::check_write_tests::cluster();
+        for row @ (role, stack, image, wanted) in [
+            (Role::Deploy, Some("blog"), "registry.test/blog/web:1", true),
+            (Role::Operate, Some("blog"), "registry.test/blog/web:1", false),
+            (Role::Admin, Some("shop"), "registry.test/blog/web:1", false),
+            (Role::Deploy, Some("blog"), "company.test/a", false),
+            (Role::Deploy, None, "company.test/a", false),
+            (Role::Admin, None, "company.test/a", true),
+        ] {
+            let rights = Rights::everywhere(role);
+            let login = login_for_lookup(Sight::new(&sim.state, &rights), stack, image);
+            assert_eq!(login.is_some(), wanted, "{row:?}");
         }
     }
 }

@@ -236,6 +236,7 @@ impl<'a> Inspection<'a> {
             // They open no port.
             exposed_ports: _,
             is_confined: _,
+            renews_image: _,
         } = spec;
         self.need_if(wants_managers(self.around, spec), S::Managers, "");
         self.labels(

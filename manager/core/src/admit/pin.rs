@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::object::{ObjectKind, Service};
+use model::object::{Object, ObjectKind, Service};
 use model::spec::{ImageId, ImageRef, ServiceSpec, TaskSpec};
 use model::{Level, NodeId};
 
@@ -12,6 +12,7 @@ use crate::images::Inventory;
 use crate::images::architectures::architecture_of;
 use crate::schedule::filter::suits;
 use crate::state::{Kind, State};
+use crate::txn::{Action, Txn};
 
 /// When the manager replaces image names by exact images.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +42,20 @@ pub struct Pinning {
 fn stored(state: &State, name: &str) -> Option<Arc<ServiceSpec>> {
     let key = state.named(Kind::Service, name)?;
     Some(Service::of(state.object(key)?)?.spec.clone())
+}
+
+/// The name and the digest of the image that Docker's clients know.
+fn first_image(spec: &ServiceSpec) -> Option<(String, Option<&str>)> {
+    let parts = ImageRef::parse(spec.task.images().next()?);
+    Some((parts.key(), parts.digest))
+}
+
+/// Whether a transaction gives an existing service other containers.
+pub fn changes_containers(state: &State, txn: &Txn) -> bool {
+    txn.actions.iter().any(|action| {
+        matches!(action, Action::Put(Object::Service(new))
+            if state.service(new.id).is_some_and(|old| !new.spec.task.runs_like(&old.spec.task)))
+    })
 }
 
 /// The digest in a reference, or the ID that it is.
@@ -141,6 +156,11 @@ impl Pinning {
                 .filter(|text| !warnings.contains(text));
             warnings.extend(warning);
         }
+        // The same image from another client is no change.
+        spec.renews_image = match &existing {
+            Some(old) if first_image(old) == first_image(spec) => old.renews_image,
+            _ => spec.renews_image && state.level() >= Level::RENEWED_IMAGES,
+        };
         let digests = Vec::from_iter(spec.task.images().filter_map(digest_of));
         let mut known = digests
             .iter()
@@ -199,11 +219,11 @@ impl Pinning {
 
 #[cfg(test)]
 mod tests {
-    use model::object::{Meta, Object, Service};
+    use model::object::Meta;
     use model::{ServiceId, Timestamp};
 
     use super::*;
-    use crate::txn::{Action, Entry, Txn};
+    use crate::txn::Entry;
 
     fn spec(image: &str) -> ServiceSpec {
         let mut spec = ServiceSpec {

@@ -96,7 +96,7 @@ impl History<'_> {
             .filter_map(|aspects| aspects.get("file /in/code"));
         let built = Vec::from_iter(built.flatten());
         let is_outdated = !built.is_empty() && built.iter().all(|old| *old != code);
-        let builds = matches!(line.verb, "up" | "create" | "run") && !line.flags.contains(&"--build");
+        let builds = matches!(line.verb, "up" | "create") && !line.flags.contains(&"--build");
         (is_outdated && builds && is_listed(BUILDS)).then_some((BUILDS, "--no-build"))
     }
 

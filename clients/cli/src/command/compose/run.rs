@@ -168,6 +168,7 @@ pub(super) async fn run(
         }
     }
     args.change.start = Start::All;
+    args.change.builds_only_missing = true;
     let mode = DeployMode {
         quiet: args.quiet > 0,
         ..DeployMode::default()

@@ -205,6 +205,8 @@ pub(crate) struct ChangeArgs {
     #[arg(skip)]
     pub(crate) is_up: bool,
     #[arg(skip)]
+    pub(crate) builds_only_missing: bool,
+    #[arg(skip)]
     pub(crate) stop_timeout: Option<std::time::Duration>,
     /// Build the image of each service that has `build`, also if it has `image` and that image exists
     #[arg(long)]
@@ -287,6 +289,7 @@ impl ChangeArgs {
         let mut options = DeployOptions {
             images: ImageOptions {
                 build: (self.build || self.no_build).then_some(self.build),
+                builds_only_missing: self.builds_only_missing,
                 pull: self.pull,
                 resolve: self.resolve_image,
                 share_logins: self.with_registry_auth,

@@ -132,7 +132,8 @@ pub async fn pull<F: Frontend>(
         let pulled: Result<(), F::Error> = match client.host().pull_image(request).await {
             Ok(events) => frontend.follow_pull(events.into_inner()).await,
             Err(status) if status.code() == tonic::Code::PermissionDenied => {
-                let found = images::resolve(client, name, auth).await?;
+                let found =
+                    images::resolve_in(client, Some(&project.stack.namespace), name, auth, None).await?;
                 match found.warning {
                     Some(why) => Err(StackError::Refused(format!("pull {name}: {why}")).into()),
                     None => {

@@ -17,6 +17,7 @@ use crate::stack::look::node_volumes::ANSWER_LIMIT;
 /// The question about the volumes of one image.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Question {
+    stack: String,
     image: String,
     platform: String,
     asks_registry: bool,
@@ -57,6 +58,7 @@ async fn ask<F: Frontend>(
     }
     let request = ResolveImageRequest {
         auth: frontend.login(&question.image).await?,
+        stack: Some(question.stack.clone()),
         cluster_only: false,
         ..request
     };
@@ -90,6 +92,7 @@ impl ImageVolumes<'_> {
             let is_new =
                 (stored.get(service.name.as_str())).is_none_or(|old| old.task.container.image != image);
             Question {
+                stack: crate::images::login_stack(service).to_owned(),
                 platform: crate::stack::platform(service).unwrap_or_default(),
                 asks_registry: self.asks_registry && is_new && !self.unbuilt.contains(&number),
                 image,

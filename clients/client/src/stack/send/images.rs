@@ -22,6 +22,7 @@ pub(crate) const HOLDERS_MAX: usize = 3;
 /// The question about the image of one service. Services with the same question get the same answer.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Question<'a> {
+    stack: &'a str,
     name: &'a str,
     policy: PullPolicy,
     /// The exact image that the stack runs under this name.
@@ -70,6 +71,7 @@ pub(crate) async fn look_up<F: Frontend>(
             let running = running.filter(|image| !images::is_open(image));
             questions
                 .entry(Question {
+                    stack: &stack.namespace,
                     name,
                     policy,
                     running,
@@ -136,9 +138,13 @@ async fn build_of<E: CallError>(client: &Client<E>, image: &str) -> Option<(Stri
     None
 }
 
-/// Returns the ID of the image that `name` means now, if a node is absent and this image is older than the running one. A name means its
+/// Returns why the running image stays, if a node is absent and the image that `name` means now is older. A name means its
 /// newest build on the nodes that answer, so it goes back to an older build while the node with the newest one is off.
-async fn older_build<E: CallError>(client: &Client<E>, name: &str, running: &str) -> Option<String> {
+pub(crate) async fn older_build<E: CallError>(
+    client: &Client<E>,
+    name: &str,
+    running: &str,
+) -> Option<String> {
     let nodes = client.nodes(&[]).await.ok()?;
     if (nodes.iter()).all(|(node, _)| node.status.state == NodeState::Ready) {
         return None;
@@ -155,7 +161,12 @@ async fn older_build<E: CallError>(client: &Client<E>, name: &str, running: &str
             since.min()?.0
         }
     };
-    goes_back((id.as_str(), built_ms), (running, running_ms)).then_some(id)
+    goes_back((id.as_str(), built_ms), (running, running_ms)).then(|| {
+        format!(
+            "the image stays, because a node is not ready and the others have only an older build of {name}. To run that build, \
+             write {name}@{id} as the image"
+        )
+    })
 }
 
 /// Whether the image with an ID is another and older one than the running image. Reproducible builds all have the same time.
@@ -176,15 +187,12 @@ async fn answer<F: Frontend>(
     let (name, found) = (question.name, find(client, frontend, question).await?);
     if let Some(running) = question.running
         && images::is_open(&found.image)
-        && let Some(older) = older_build(client, name, running).await
+        && let Some(why) = older_build(client, name, running).await
     {
         return Ok(ResolvedImage {
             image: running.to_owned(),
             is_found: true,
-            warning: Some(format!(
-                "the image stays, because a node is not ready and the others have only an older build of {name}. To run that build, \
-                 write {name}@{older} in the file"
-            )),
+            warning: Some(why),
             ..found
         });
     }
@@ -197,7 +205,7 @@ async fn find<F: Frontend>(
     frontend: &F,
     question: &Question<'_>,
 ) -> Result<ResolvedImage, F::Error> {
-    let name = question.name;
+    let (stack, name) = (Some(question.stack), question.name);
     let present = match question.running {
         Some(ran) if question.is_removed && !images::find_in_cluster(client, ran).await?.is_found => None,
         running => running,
@@ -220,7 +228,7 @@ async fn find<F: Frontend>(
                         if question.policy != PullPolicy::Never {
                             // The deploy needs no registry, so a failure only keeps the running image.
                             let login = frontend.login(name).await.ok().flatten();
-                            let newest = images::resolve(client, name, login).await.ok();
+                            let newest = images::resolve_in(client, stack, name, login, None).await.ok();
                             if newest.is_some_and(|newest| confirms(&newest, &found.image)) {
                                 return Ok(found);
                             }
@@ -238,7 +246,7 @@ async fn find<F: Frontend>(
             return Ok(found);
         }
     }
-    let mut found = images::resolve_again(client, name, frontend.login(name).await?, present).await?;
+    let mut found = images::resolve_in(client, stack, name, frontend.login(name).await?, present).await?;
     if let Some(present) = present.filter(|_| question.ignores_other_platforms)
         && images::covers_all_nodes(client, &found.unchanged_architectures).await?
     {
@@ -359,6 +367,12 @@ mod tests {
                 companions: Vec::new(),
             };
             assert_eq!(options.policy(&image, reading, is_same), wanted, "{row:?}");
+            let of_run = ImageOptions {
+                builds_only_missing: true,
+                ..options
+            };
+            assert_eq!(of_run.policy(&image, reading, is_same), wanted, "{row:?}");
+            assert_ne!(of_run.build_when(&image), BuildWhen::Always, "{row:?}");
         }
     }
 }

@@ -309,6 +309,11 @@ impl<F: Frontend> Deploy<'_, F> {
     fn request(&self, built: &BTreeSet<usize>) -> DeployStackRequest {
         let mut stack = self.stack.clone();
         stack.services = per_container::joined(stack.services);
+        // An edit begins with the stored specs, but a deploy resolves its names itself.
+        stack
+            .services
+            .iter_mut()
+            .for_each(|spec| spec.renews_image = false);
         stack.stop_grace = self.options.stop_timeout;
         let mut request = DeployStackRequest {
             stack: Some(proto::types::StackSpec {

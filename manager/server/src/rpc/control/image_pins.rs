@@ -20,6 +20,21 @@ impl ControlRpc {
         }
     }
 
+    /// Returns the service in `spec` with another image for its first container. None if `image` is empty.
+    pub(super) fn with_image(
+        &self,
+        spec: &ObjectSpec,
+        image: String,
+    ) -> Result<Option<(ServiceSpec, Pinning)>, Status> {
+        let mut spec = match spec {
+            ObjectSpec::Service(spec) if !image.is_empty() => (**spec).clone(),
+            _ => return Ok(None),
+        };
+        spec.task.container.image = image;
+        let pinning = self.pinning([&spec], Some(ResolveImage::Always))?;
+        Ok(Some((spec, pinning)))
+    }
+
     /// Returns the exact images for several services, as the nodes reported them.
     pub(super) fn pinning<'a>(
         &self,

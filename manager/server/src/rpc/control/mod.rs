@@ -259,6 +259,7 @@ impl Control for ControlRpc {
         };
         let (reference, version) = (request.reference, expected(request.version));
         let pinning = self.pinning_of(&spec, request.no_resolve_image)?;
+        let renewed = self.with_image(&spec, request.image_for_new_tasks)?;
         let may_promote = matches!(&spec, ObjectSpec::Node(node) if node.role == NodeRole::Manager);
         let (kind, rights, client) = (spec.heading().0, id.rights.clone(), id.client_level);
         let id = id.naming(kind, [&reference]);
@@ -281,12 +282,23 @@ impl Control for ControlRpc {
                     if let Some(spec) = shown::with_hidden_values(sight, reference, spec)? {
                         return admit::update_service(state, reference, version, spec, now);
                     }
-                    let mut spec = (**spec).clone();
-                    let kept = admit::older_client::complete_update(state, client, reference, &mut spec)?;
-                    let warning = pinning.as_ref().and_then(|p| p.apply(state, &mut spec));
-                    access::confine(state, &rights, None, &mut spec)?;
-                    let admitted = admit::update_service(state, reference, version, spec, now);
-                    image_pins::with_warnings(admitted, warning.into_iter().chain(kept))
+                    let update = |spec: &model::spec::ServiceSpec,
+                                  pinning: Option<&admit::Pinning>|
+                     -> Result<Admitted, Refusal> {
+                        let mut spec = spec.clone();
+                        let kept = admit::older_client::complete_update(state, client, reference, &mut spec)?;
+                        let warning = pinning.and_then(|p| p.apply(state, &mut spec));
+                        access::confine(state, &rights, None, &mut spec)?;
+                        let admitted = admit::update_service(state, reference, version, spec, now);
+                        image_pins::with_warnings(admitted, warning.into_iter().chain(kept))
+                    };
+                    let admitted = update(spec, pinning.as_ref())?;
+                    match &renewed {
+                        Some((spec, pinning)) if admit::changes_containers(state, &admitted.txn) => {
+                            update(spec, Some(pinning))
+                        }
+                        _ => Ok(admitted),
+                    }
                 }
                 ObjectSpec::Secret(spec) => admit::relabel_file(state, reference, version, spec),
                 ObjectSpec::Config(spec) => admit::relabel_file(state, reference, version, spec),

@@ -179,8 +179,9 @@ pub(super) fn with_hidden_values(
     {
         *replicas = *new;
     }
-    // An older client does not send this field back.
+    // An older client does not send these fields back.
     let mut sent = sent.clone();
+    sent.renews_image = wanted.renews_image;
     (sent.task.placement.image_architecture).clone_from(&wanted.task.placement.image_architecture);
     if types::ServiceSpec::from(&wanted).for_viewer() == types::ServiceSpec::from(&sent) {
         return Ok(Some(wanted));

@@ -100,7 +100,7 @@ impl Gateway {
             .expect("only the calls of host.proto go to a named host");
         let is_confined = origin.actor.token.is_some() && !origin.rights.is_admin();
         let audited = audited(rpc);
-        if !is_confined && audited.flatten().is_none() {
+        if !is_confined && audited.flatten().is_none() && name != HostRpc::ResolveImage {
             if audited.is_some() {
                 (self.manager.audit_start(&origin.actor, rpc.path, Vec::new())).await?;
             }
@@ -152,6 +152,10 @@ impl Gateway {
             let objects = call.objects(kind, message);
             self.manager.audit_start(&origin.actor, rpc.path, objects).await?;
         }
+        // A stored login goes to another node only with a task that needs it.
+        let is_lookup = name == HostRpc::ResolveImage && node == self.manager.node_id();
+        let lookup = is_lookup.then(|| call.with_stored_login(message)).transpose()?;
+        let message = lookup.as_deref().unwrap_or(message);
         let request = Request::from_parts(parts, messages::join(message, rest));
         let response = self.forward(rpc, request, inner).await?;
         Ok(match rpc.hide_secrets.filter(|_| is_confined) {
@@ -186,6 +190,19 @@ impl Gateway {
 }
 
 impl HostCall<'_> {
+    /// Gives the lookup of an image the login of its stack, if the user has sent none.
+    fn with_stored_login(&self, message: &[u8]) -> Result<Vec<u8>, Status> {
+        edit(message, |r: &mut w::ResolveImageRequest| {
+            if let Some(stack) = r.stack.as_deref().filter(|_| r.auth.is_none() && !r.cluster_only) {
+                let stack = (!stack.is_empty()).then_some(stack);
+                let login = access::login_for_lookup(self.sight, stack, &r.reference);
+                // A public image needs no login, and the task of a private one reports a damaged login.
+                r.stored_auth = login.and_then(|(_, data)| decode(&data).ok());
+            }
+            Ok(())
+        })
+    }
+
     /// Returns the request with which the call stays inside the stacks of its user.
     fn confine(&self, message: &[u8]) -> Result<Vec<u8>, Status> {
         let same = |checked: Result<(), Status>| checked.map(|()| message.to_vec());
