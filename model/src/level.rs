@@ -165,6 +165,8 @@ impl Level {
     pub const MANUAL_FILES: Self = Self(8);
     /// Lowest level at which the calls of one `docker stack deploy` are one revision. An older manager would lose their ID.
     pub const DOCKER_DEPLOYS: Self = Self(8);
+    /// Lowest level at which the revisions of a stack have results. An older manager would lose them.
+    pub const DEPLOY_RESULTS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

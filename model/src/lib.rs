@@ -21,6 +21,7 @@ pub mod job;
 pub mod object;
 pub mod problem;
 pub mod route_ports;
+pub mod standing;
 mod task_containers;
 pub mod task_state;
 

@@ -3,6 +3,7 @@
 mod access;
 mod certificate;
 mod cluster;
+mod deploy_result;
 mod follow;
 mod follow_change;
 mod kind;
@@ -20,6 +21,7 @@ mod volume_owner;
 pub use access::*;
 pub use certificate::*;
 pub use cluster::*;
+pub use deploy_result::*;
 pub use follow::*;
 pub use follow_change::*;
 pub use kind::*;

@@ -197,6 +197,8 @@ kinds! {
     RunsMissed = "runs_missed", 60;
     /// A rollout has paused, was rolled back or cannot go on, because of its failures.
     RolloutFailed = "rollout_failed", 60;
+    /// The newest deploy of a stack has failed, and no other problem tells it.
+    DeployFailed = "deploy_failed", 60;
     /// A task is near its memory limit, or loses processes at it.
     MemoryNearLimit = "memory_near_limit", 600;
     /// A new commit or image cannot be fetched or deployed.

@@ -281,7 +281,8 @@ classify! {
     types::Network { id, meta, spec, subnets, vni, owner }
     types::Secret { id, meta, spec, owner, is_earlier }
     types::Config { id, meta, spec, owner, is_earlier }
-    types::Stack { id, meta, name, oldest, history: nothing, pruned, manual_files }
+    types::DeployRecord { revision, index, result, started_at_ms, ended_at_ms, cause, awaited, blamed }
+    types::Stack { id, meta, name, oldest, results, history: nothing, pruned, manual_files }
     types::Certificate {
         id, meta, name, issued: nothing, order: nothing, dns_value: nothing, method, failure: nothing, is_renewal_requested,
         unused_since_ms, spares: nothing
@@ -301,7 +302,7 @@ classify! {
     control::ListReply { objects, index, total }
     control::ServiceHistoryReply { revisions, previous }
     control::StackHistoryReply { revisions, target }
-    control::StackRevisionSummary { namespace, number, made, reading, changes, more_changes, kept_until_ms, origin, commit }
+    control::StackRevisionSummary { namespace, number, made, reading, changes, more_changes, kept_until_ms, origin, commit, deploy, phrases }
     control::StackChange { kind, name, id, change }
     control::CompareStackReply { revision, objects }
     control::ObjectVersions { before, after }

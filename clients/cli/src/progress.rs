@@ -4,6 +4,7 @@ mod display;
 mod exit_code;
 mod followed;
 mod job;
+pub(crate) mod own_change;
 mod reason;
 mod waiting;
 mod warned;

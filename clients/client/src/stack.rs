@@ -49,6 +49,7 @@ pub use copies::{compare_copies, outdated_copies, read_copies, read_deployed_cop
 pub use load::declared::{StackVolumes, declared_volumes};
 pub use remove::{preview_volumes, remove_from_cluster, remove_volumes, wait_until_gone};
 pub use send::outcome::{ServiceAddress, TaskLogTail, addresses, last_lines};
+pub use send::result::{results, wait_for_result};
 pub use shown_plan::ShownPlan;
 pub use switch::{
     drop_files, is_kill, kill, restart, start, stop, stop_with, switch_with_copies, timeout_warning,

@@ -133,6 +133,14 @@ pub fn manager_status(node: &Node, manager: Option<&ManagerStatus>) -> &'static 
     }
 }
 
+/// How long a deploy took, in whole seconds; empty while it runs.
+pub fn deploy_duration(record: &proto::types::DeployRecord) -> String {
+    let Some(ms) = record.ended_at_ms.checked_sub(record.started_at_ms) else {
+        return String::new();
+    };
+    model::units::format_duration(std::time::Duration::from_secs(ms.div_ceil(1000)))
+}
+
 /// The changed objects of a revision in one line, without the name of the stack before each.
 pub fn stack_changes(revision: &StackRevisionSummary) -> String {
     let prefix = format!("{}_", revision.namespace);

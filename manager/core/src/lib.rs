@@ -26,6 +26,9 @@ pub mod certificates;
 // A request becomes a transaction, or a refusal.
 pub mod admit;
 
+// The revisions of stacks get their results.
+pub mod deploys;
+
 // The leader's loop: changes of the state become the next transaction.
 pub mod plan;
 

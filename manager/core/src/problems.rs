@@ -9,6 +9,7 @@ mod timing;
 // The rules.
 mod certificates;
 mod crowding;
+mod failed_deploys;
 mod hosts;
 mod jobs;
 mod nodes;
@@ -92,6 +93,7 @@ impl ProblemTracker {
         let mut findings = self.costly.clone();
         nodes::find(state, observed, &mut findings);
         services::find(state, observed, &self.surveys, &mut findings);
+        failed_deploys::find(state, now, &mut findings);
         outside::find(state, &mut findings);
         // The first reports to a new leader can show a problem, but not that one has ended.
         if now.since(*self.first_review.get_or_insert(now)) < INFORMED_AFTER {

@@ -5,6 +5,7 @@ mod apply;
 mod budget;
 mod certificates;
 mod dependencies;
+pub(crate) mod deploy_records;
 mod find;
 pub(crate) mod login_moves;
 pub(crate) mod members;

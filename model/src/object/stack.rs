@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Key, Meta, Object, RevisionOrigin};
+use super::{DeployRecord, Key, Meta, Object, RevisionOrigin};
 use crate::spec::{Reading, Release, StackSource};
 use crate::{StackId, Timestamp};
 
@@ -36,6 +36,8 @@ pub struct Stack {
     pub history: Vec<Arc<StackRevision>>,
     /// Networks, secrets and configs that the files no longer have. Each goes when nothing uses it.
     pub pruned: Vec<Key>,
+    /// The results of the revisions, oldest first. A transaction contains only those that it changes.
+    pub results: Vec<DeployRecord>,
     /// Secrets and configs that were created one by one, and that no deploy has declared since. No prune removes them.
     pub manual_files: Vec<Key>,
 }
@@ -91,6 +93,11 @@ pub enum StackPoint {
 }
 
 impl Stack {
+    /// The result of a revision; `None` if it was made at a level without results.
+    pub fn result(&self, revision: u64) -> Option<&DeployRecord> {
+        self.results.iter().rfind(|record| record.revision == revision)
+    }
+
     /// The reading of the last deploy.
     pub fn reading(&self) -> Reading {
         self.history.last().map(|r| r.reading).unwrap_or_default()
@@ -173,6 +180,7 @@ impl Stack {
         let count = self.history.iter().take_while(|r| r.number < number).count();
         let inherited = (self.source_at(number).cloned(), self.release_at(number).cloned());
         self.history.drain(..count);
+        self.results.retain(|record| record.revision >= number);
         if let Some(first) = self.history.first_mut().filter(|_| count > 0) {
             let first = Arc::make_mut(first);
             (first.source, first.release) = inherited;

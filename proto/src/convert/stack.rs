@@ -12,7 +12,9 @@ use crate::control::{StackPoint, stack_point::Point};
 use crate::types as w;
 
 checked_messages! {
-    s: m::Stack, w::Stack { id, meta, name, oldest, history, pruned, manual_files };
+    s: m::Stack, w::Stack { id, meta, name, oldest, history, results, pruned, manual_files };
+
+    d: m::DeployRecord, w::DeployRecord, in "results" { revision, index, result, cause, awaited, blamed; started_at: started_at_ms, ended_at: ended_at_ms };
 
     f: ProjectFacts, w::ProjectFacts { is_named, services, empty, elsewhere };
 
@@ -22,6 +24,9 @@ checked_messages! {
 }
 
 enums! {
+    m::DeployResult, w::DeployResult {
+        Running: Running, Succeeded: Succeeded, Failed: Failed, Paused: Paused, RolledBack: RolledBack, Superseded: Superseded
+    }
     m::SourceRole, w::SourceRole { Bypassed: Bypassed, Deployed: Deployed, Reworded: Reworded }
 }
 

@@ -60,6 +60,12 @@ pub(crate) fn a_stack_changes_goes_back_and_returns(bed: &Bed) -> Outcome {
         "changed config shop_site",
     )?;
     bed.ok(1, "stack rollback -q shop")?;
+    let results = bed.ok(1, "stack history --format {{.Result}} shop")?;
+    equal(
+        "the result of the rollback",
+        results.lines().last(),
+        Some("succeeded"),
+    )?;
     has(bed, "web", "/site", "one")?;
 
     let specs = "service inspect --format '{{json .Spec}}' shop_web shop_db";

@@ -145,6 +145,28 @@ pub(crate) async fn wait_for_service(
     wait_unless_detached(client, &target, wait, &ProgressOutput::new(wait.quiet)).await
 }
 
+/// Waits for an update of `old` that was based on the spec number `base`. It fails if a later change has replaced it.
+async fn wait_for_update(
+    client: &Client,
+    service: &str,
+    old: &Service,
+    base: u64,
+    wait: &Wait,
+) -> Result<u8, Fail> {
+    if wait.detach {
+        return Ok(0);
+    }
+    let updated = get(client, service).await?;
+    match wait_for_service(client, service, last_rollout(old), wait).await? {
+        0 => Ok(progress::own_change::of_update(
+            base,
+            &updated,
+            &*get(client, service).await?,
+        )),
+        code => Ok(code),
+    }
+}
+
 /// Waits until a service has converged, except with `--detach`. Returns the exit code.
 pub(crate) async fn wait_unless_detached(
     client: &Client,
@@ -240,6 +262,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 no_resolve_image: args.spec.no_resolve_image || keeps_image,
                 image_for_new_tasks,
             };
+            let mut base = old.spec_version;
             let mut result = client.control().update(request.clone()).await;
             // An active rollout changes the service all the time, so the version can be outdated. Apply the options to the
             // current spec and try again.
@@ -248,6 +271,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                     break;
                 }
                 let now = get(client, &args.service).await?;
+                base = now.spec_version;
                 let mut new = from_update(&args, &now.spec)?;
                 new.task.container.image.clone_from(&image);
                 new.renews_image = renews_image;
@@ -270,7 +294,7 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
                 .for_each(|w| render::progress(&format!("Warning: {w}")));
             args.budget.apply(client, &args.service).await?;
             render::line(&args.service);
-            return wait_for_service(client, &args.service, last_rollout(&old), &args.spec.wait).await;
+            return wait_for_update(client, &args.service, &old, base, &args.spec.wait).await;
         }
         Command::Ls(args) => ls(client, &args).await?,
         Command::Ps { mut list, services } => {

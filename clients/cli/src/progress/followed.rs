@@ -1,22 +1,21 @@
-//! One service that a command waits for: what the command knows about it, and whether it has a result.
+//! One service that a command waits for: what the command knows about it, and the words for its result.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::object::{Activity, CheckStanding, Service, SlotKey, Task, UpdateState};
-use model::route_ports::{PortStanding, checked_ports};
-use model::spec::{FailureAction, Life, LoginAddress, RestartCondition, ServiceSpec};
+use model::object::{Activity, CheckStanding, Service, Task, UpdateState};
+use model::route_ports::checked_ports;
+use model::spec::{FailureAction, Life, LoginAddress, ServiceSpec};
+use model::standing::{
+    CRASHES_MAX, ServiceFault, ServiceStanding, ServiceView, SlotCrashes, has_crashed, has_failed,
+};
 use model::task_state::TaskState;
 use model::{NodeId, TaskId, Timestamp};
 
 use super::exit_code::{FAILED, PAUSED, ROLLED_BACK, TIMED_OUT};
 use super::job::{self, Outcome};
 use super::reason::reason;
-
-/// Number of failed tasks in one slot that make a crash loop. With the default restart delay they take 20 s or more.
-const CRASHES_MAX: usize = 5;
-/// Time between two failures of a slot that makes a crash loop, too. Failed health checks take minutes each.
-const CRASHING_MAX: Duration = Duration::from_secs(60);
+use crate::render::one_line;
 
 /// A service that a command waits for.
 pub(crate) struct Target<'a> {
@@ -61,7 +60,7 @@ pub(super) struct Followed {
     any_spec: bool,
     by_hand: bool,
     /// The ends of the tasks that have failed while the command watched them, by slot.
-    crashes: BTreeMap<SlotKey, BTreeSet<(Timestamp, TaskId)>>,
+    crashes: SlotCrashes,
 }
 
 impl Followed {
@@ -107,8 +106,7 @@ impl Followed {
             .tasks
             .get(&task.id)
             .is_some_and(|t| !t.status.state.is_terminal());
-        let is_repeated = task.status.state == TaskState::Complete && !task.is_done();
-        if was_alive && (has_failed(&task) || is_repeated) && self.service.is_current(&task) {
+        if was_alive && has_crashed(&task) && self.service.is_current(&task) {
             let ends = self.crashes.entry(task.slot).or_default();
             // The first crash stays, because the patience counts from it.
             if ends.len() == CRASHES_MAX {
@@ -134,35 +132,19 @@ impl Followed {
         self.tasks.insert(task.id, task);
     }
 
-    /// Whether the tasks of a slot fail again and again, and none of them runs at present.
+    fn view(&self) -> ServiceView<'_> {
+        ServiceView {
+            service: &self.service,
+            tasks: self.tasks.values().collect(),
+            rollout: self.service.update.as_ref(),
+            counts_any_spec: self.any_spec,
+            awaits_scheduled_run: self.by_hand,
+        }
+    }
+
+    /// Whether the command has watched a crash loop.
     pub(super) fn is_crashing(&self) -> bool {
-        let deadline = self.service.spec.update.progress_deadline;
-        let limit = if self.takes_routes() && !deadline.is_zero() {
-            deadline.min(CRASHING_MAX)
-        } else {
-            CRASHING_MAX
-        };
-        let is_loop = |ends: &BTreeSet<(Timestamp, TaskId)>| {
-            let span = ends
-                .first()
-                .zip(ends.last())
-                .map(|(first, last)| last.0.since(first.0));
-            if self.service.spec.is_patient(&self.service.spec.update) {
-                return span >= Some(deadline);
-            }
-            ends.len() >= CRASHES_MAX || span >= Some(limit)
-        };
-        let runs = |slot: SlotKey| {
-            let has_begun = |t: &Task| {
-                t.is_live()
-                    && t.status.state >= TaskState::Starting
-                    && (t.crashed_at.is_none() || t.is_fully_ready())
-            };
-            (self.tasks.values()).any(|t| t.slot == slot && has_begun(t) && self.service.is_current(t))
-        };
-        self.crashes
-            .iter()
-            .any(|(slot, ends)| is_loop(ends) && !runs(*slot))
+        !self.crashes.is_empty() && self.view().is_crash_loop(&self.crashes)
     }
 
     /// Whether a route of another service waits for the tasks of this one.
@@ -287,196 +269,94 @@ impl Followed {
             .map(|t| t.id)
     }
 
-    /// Returns the number of tasks that run or are done with the current spec, and the number of wanted tasks.
+    /// See [`ServiceView::count`].
     pub(super) fn count(&self) -> (usize, usize) {
-        let (service, tasks) = (&self.service, || self.tasks.values());
-        let completion = (service.completion(tasks())).map(|(done, all)| (done as usize, all as usize));
-        if service.spec.mode.is_job() {
-            return completion.unwrap_or_default();
-        }
-        let whole = tasks().filter(|t| t.broken_companion().is_none());
-        let (running, _) = service.count(whole.filter(|t| self.any_spec || service.is_current(t)));
-        let (done, wanted) = completion.unwrap_or_else(|| (0, service.count(tasks()).1));
-        (running + done, wanted)
+        self.view().count()
     }
 
+    /// Puts the standing of the service into words and an exit code.
     pub(super) fn standing(&self) -> Standing {
-        let (service, name) = (&self.service, self.name());
-        let ended = |code, text| Standing::Ended(Outcome { text, code });
-        if service.is_stopped {
-            return ended(
+        let name = self.name();
+        let (code, text) = match self.view().standing() {
+            ServiceStanding::Busy => return Standing::Busy,
+            ServiceStanding::Running => return Standing::Running,
+            ServiceStanding::Converged => return Standing::Ended(self.converged()),
+            ServiceStanding::Stopped => (
                 0,
                 format!("Service {name} is stopped: `rswarm compose start` or `rswarm up` starts it"),
-            );
-        }
-        if service.spec.mode.is_job() {
-            return match job::outcome(service, self.by_hand) {
-                None => Standing::Busy,
-                Some(end) if end.code == 0 => Standing::Ended(end),
-                Some(end) => ended(end.code, format!("service {name}: {}{}", end.text, self.reason())),
-            };
-        }
-        if let Some(update) = &service.update {
-            match update.state {
-                UpdateState::Paused | UpdateState::RollbackPaused => {
-                    // The result must not depend on whether the task or the pause is seen first.
-                    if !update.timed_out
-                        && let unhealthy @ Standing::Ended(_) = self.busy_or_unhealthy()
-                    {
-                        return unhealthy;
-                    }
-                    let code = if update.timed_out { TIMED_OUT } else { PAUSED };
-                    return ended(code, format!("service {name}: {}", update.message));
-                }
-                UpdateState::Canary if service.is_judged() => return Standing::Busy,
-                UpdateState::Canary => {
-                    let next = format!("`rswarm service promote {name}` or `rswarm service abort {name}`");
-                    return ended(0, format!("{}: {next}", update.message));
-                }
-                UpdateState::Updating if service.spec.update.failure_action == FailureAction::Rollback => {
-                    return Standing::Busy;
-                }
-                UpdateState::Updating | UpdateState::RollbackStarted => return self.busy_or_unhealthy(),
-                UpdateState::Completed | UpdateState::RollbackCompleted => {}
+            ),
+            ServiceStanding::Scheduled => (0, job::scheduled(&self.service)),
+            ServiceStanding::Skipped => (0, "job skipped: it has 0 replicas".to_owned()),
+            ServiceStanding::Completed(run) => (0, job::ending(&self.service, run)),
+            ServiceStanding::AwaitsPromotion(update) => {
+                let next = format!("`rswarm service promote {name}` or `rswarm service abort {name}`");
+                (0, format!("{}: {next}", update.message))
             }
-        }
-        if let Some(task) = self.failed_for_good() {
-            let (result, advice) = match service.spec.task.life() {
-                Life::Compose if !task.has_started() => {
-                    ("cannot start", "it is tried again in the background".to_owned())
-                }
-                Life::Compose => (
-                    "has failed and is not restarted",
-                    "`rswarm up` starts it again".to_owned(),
-                ),
-                Life::Swarm => (
-                    "has failed and is not restarted",
-                    format!("`rswarm service update --force {name}` starts it again"),
-                ),
-            };
-            let why = crate::render::one_line(&task.status.error);
-            let text = format!("service {name} {result} ({}: {why}): {advice}", task.name());
-            return ended(
-                if self.was_rolled_back() {
-                    ROLLED_BACK
-                } else {
-                    FAILED
-                },
-                text,
-            );
-        }
-        let has_lost_one = |t: &&Task| {
-            let cannot_start = t
-                .crashes()
-                .is_some_and(|(_, name)| t.unstarted_companions().iter().any(|own| own == name));
-            t.is_live() && service.is_current(t) && (t.failed_sidecar().is_some() || cannot_start)
+            ServiceStanding::Paused(update) => (
+                if update.timed_out { TIMED_OUT } else { PAUSED },
+                format!("service {name}: {}", update.message),
+            ),
+            ServiceStanding::Failed(fault @ (ServiceFault::Ended(_) | ServiceFault::Partial(_)))
+                if self.was_rolled_back() =>
+            {
+                (ROLLED_BACK, self.described(fault))
+            }
+            ServiceStanding::Failed(fault) => (FAILED, self.described(fault)),
         };
-        if let Some(task) = self.tasks.values().find(has_lost_one) {
-            let why = crate::render::one_line(&task.status.message);
-            let code = if self.was_rolled_back() {
-                ROLLED_BACK
-            } else {
-                FAILED
-            };
-            return ended(
-                code,
+        Standing::Ended(Outcome { text, code })
+    }
+
+    fn described(&self, fault: ServiceFault<'_>) -> String {
+        let name = self.name();
+        match fault {
+            ServiceFault::Run(run) => format!(
+                "service {name}: {}{}",
+                job::ending(&self.service, run),
+                self.reason()
+            ),
+            ServiceFault::Ended(task) => {
+                let (result, advice) = match self.service.spec.task.life() {
+                    Life::Compose if !task.has_started() => {
+                        ("cannot start", "it is tried again in the background".to_owned())
+                    }
+                    Life::Compose => (
+                        "has failed and is not restarted",
+                        "`rswarm up` starts it again".to_owned(),
+                    ),
+                    Life::Swarm => (
+                        "has failed and is not restarted",
+                        format!("`rswarm service update --force {name}` starts it again"),
+                    ),
+                };
+                let why = one_line(&task.status.error);
+                format!("service {name} {result} ({}: {why}): {advice}", task.name())
+            }
+            ServiceFault::Partial(task) => {
+                let why = one_line(&task.status.message);
                 format!(
                     "service {name} runs only in part ({why}): correct that container, and run `rswarm up`"
-                ),
-            );
-        }
-        let (running, wanted) = self.count();
-        if running != wanted {
-            return self.busy_or_unhealthy();
-        }
-        if self.has_begun_move() {
-            return Standing::Busy;
-        }
-        if let Some(standing) = self.standing_of_routes() {
-            return standing;
-        }
-        if let Some(moving) = service.login_moves.iter().max_by_key(|m| m.has_failed)
-            && !self.was_rolled_back()
-        {
-            if !moving.has_failed {
-                return Standing::Busy;
+                )
             }
-            let kind = if moving.is_of_route {
-                "the login of route"
-            } else {
-                "the login"
-            };
-            let (login, url) = (&moving.name, &moving.url);
-            let text = format!(
-                "service {name}: cannot change {kind} {login}: no task accepts connections at {url}: listen at that port, or correct the login"
-            );
-            return ended(FAILED, text);
-        }
-        if self.takes_routes() && running > 0 && !self.was_rolled_back() {
-            return Standing::Busy;
-        }
-        // The manager has already monitored a completed update for the `monitor` period.
-        if self.is_done() || service.update.is_some() {
-            return Standing::Ended(self.converged());
-        }
-        Standing::Running
-    }
-
-    /// Whether a task is being evened out, and its successor has a node.
-    fn has_begun_move(&self) -> bool {
-        let placed = || self.tasks.values().filter(|t| t.is_live() && t.node.is_some());
-        let moving = BTreeSet::from_iter(placed().filter(|t| t.moving > 0).map(|t| t.slot));
-        placed().any(|t| t.moving == 0 && moving.contains(&t.slot))
-    }
-
-    /// The standing of a service that lacks ready tasks. Nothing replaces an unhealthy task of Compose, so the wait ends with it.
-    fn busy_or_unhealthy(&self) -> Standing {
-        let Some(task) = self
-            .tasks
-            .values()
-            .find(|t| t.is_unhealthy() && self.service.is_current(t))
-        else {
-            return Standing::Busy;
-        };
-        let why = crate::render::one_line(&task.status.quoted_message().whole());
-        Standing::Ended(Outcome {
-            text: format!(
-                "service {} keeps running, but is not healthy ({}: {why})",
-                self.name(),
-                task.name()
-            ),
-            code: FAILED,
-        })
-    }
-
-    /// How far the routes are, once all tasks run; `None` if they serve. A new route has no rollout that could fail.
-    fn standing_of_routes(&self) -> Option<Standing> {
-        let service = &self.service;
-        let ports = checked_ports(&service.spec.effective_routes());
-        let ready = self
-            .tasks
-            .values()
-            .filter(|t| t.is_live() && t.is_ready() && service.is_current(t));
-        let results = ready.map(|task| (service.port_standing(task, &ports), &task.status.error));
-        // One task serves a route, but a handover waits for all.
-        let (standing, error) = if self.takes_routes() {
-            results.max()?
-        } else {
-            results.min()?
-        };
-        match standing {
-            PortStanding::Open | PortStanding::Unreported => None,
-            PortStanding::Pending => Some(Standing::Busy),
-            PortStanding::Faulty(_) if self.was_rolled_back() => None,
-            PortStanding::Faulty(fault) => Some(Standing::Ended(Outcome {
-                // The error of a running task says why a handshake fails.
-                text: if error.is_empty() {
-                    format!("service {}: {fault}", self.name())
+            ServiceFault::Unhealthy(task) => {
+                let why = one_line(&task.status.quoted_message().whole());
+                format!(
+                    "service {name} keeps running, but is not healthy ({}: {why})",
+                    task.name()
+                )
+            }
+            ServiceFault::Route(fault, "") => format!("service {name}: {fault}"),
+            ServiceFault::Route(_, error) => format!("service {name}: {}", one_line(error)),
+            ServiceFault::Login(moving) => {
+                let kind = if moving.is_of_route {
+                    "the login of route"
                 } else {
-                    format!("service {}: {}", self.name(), crate::render::one_line(error))
-                },
-                code: FAILED,
-            })),
+                    "the login"
+                };
+                let (login, url) = (&moving.name, &moving.url);
+                format!(
+                    "service {name}: cannot change {kind} {login}: no task accepts connections at {url}: listen at that port, or correct the login"
+                )
+            }
         }
     }
 
@@ -547,8 +427,7 @@ impl Followed {
 
     /// Whether all tasks of the service have done their work.
     pub(super) fn is_done(&self) -> bool {
-        let completion = self.service.completion(self.tasks.values());
-        completion.is_some_and(|(done, all)| done == all)
+        self.view().is_done()
     }
 
     fn was_rolled_back(&self) -> bool {
@@ -576,30 +455,6 @@ impl Followed {
         Outcome { text, code }
     }
 
-    /// A failed task whose restart policy allows no successor.
-    fn failed_for_good(&self) -> Option<&Task> {
-        let is_final = |task: &&Task| {
-            let policy = &task.spec.restart;
-            let is_attempt =
-                |t: &&Task| (t.slot, t.spec_version) == (task.slot, task.spec_version) && has_failed(t);
-            // The entry that retires a failed task also makes its successor. That of a rejected one comes later.
-            let is_last = || match task.status.state {
-                TaskState::Rejected => {
-                    policy.window.is_zero()
-                        && self.tasks.values().filter(is_attempt).count() as u64 > policy.max_attempts
-                }
-                _ => !task.desired.is_live(),
-            };
-            has_failed(task)
-                && (policy.condition == RestartCondition::None || (policy.max_attempts > 0 && is_last()))
-        };
-        // A global service needs no task on a node that is gone, and a move has another task in the slot.
-        let (running, wanted) = self.count();
-        let is_short = running < wanted || wanted == 0;
-        let newest = self.service.newest_tasks(self.tasks.values());
-        newest.into_iter().find(is_final).filter(|_| is_short)
-    }
-
     /// Returns the time since the last state change of a live task. A service that was stable before the command has then
     /// already passed its monitoring period.
     pub(super) fn stable_for(&self, now: Timestamp) -> Duration {
@@ -611,8 +466,4 @@ impl Followed {
 /// Whether a task still runs, although it is not wanted any more.
 pub(super) fn must_stop(task: &Task) -> bool {
     !task.desired.is_live() && task.status.state == TaskState::Running
-}
-
-fn has_failed(task: &Task) -> bool {
-    matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
 }

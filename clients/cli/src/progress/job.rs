@@ -2,10 +2,8 @@
 
 use model::job::{JobRun, RunState};
 use model::object::Service;
-use model::spec::ServiceMode;
 use model::units::format_duration;
 
-use super::exit_code::FAILED;
 use crate::render;
 
 /// The result of a run, or of the wait for a service.
@@ -17,40 +15,16 @@ pub(super) struct Outcome {
     pub(super) code: u8,
 }
 
-/// Returns the result of the run that a command waits for; absent while the run continues.
-///
-/// For a scheduled job, only a command that started a run (`by_hand`) waits for it. Other commands get the time of the
-/// next run at once.
-pub(super) fn outcome(service: &Service, by_hand: bool) -> Option<Outcome> {
-    let name = &service.spec.name;
-    let job = service.job.as_ref()?;
-    let waits = by_hand || service.spec.schedule.is_none();
-    let Some(run) = job.runs.last().filter(|_| waits) else {
-        let next = (job.next_at).map_or_else(String::new, |at| format!(": it runs at {}", at.rfc3339()));
-        return Some(Outcome {
-            text: format!("job {name} is scheduled{next}"),
-            code: 0,
-        });
-    };
-    let ended = run.ended_at?;
-    if matches!(
-        service.spec.mode,
-        ServiceMode::ReplicatedJob { completions: 0, .. }
-    ) && run.state == RunState::Failed
-        && !by_hand
-    {
-        return Some(Outcome {
-            text: "job skipped: it has 0 replicas".into(),
-            code: 0,
-        });
-    }
-    if let (ServiceMode::ReplicatedJob { completions, .. }, None) =
-        (&service.spec.mode, &service.spec.schedule)
-        && run.completed + run.failed < *completions
-    {
-        // The number of completions was increased after the run ended, so the run continues.
-        return None;
-    }
+/// Says when a job runs next.
+pub(super) fn scheduled(service: &Service) -> String {
+    let next = service.job.as_ref().and_then(|job| job.next_at);
+    let next = next.map_or_else(String::new, |at| format!(": it runs at {}", at.rfc3339()));
+    format!("job {} is scheduled{next}", service.spec.name)
+}
+
+/// Says how a run has ended.
+pub(super) fn ending(service: &Service, run: &JobRun) -> String {
+    let ended = run.ended_at.unwrap_or(run.started_at);
     let took = format_duration(ended.since(run.started_at));
     let limit = service.spec.slots.run_timeout;
     let late = if !limit.is_zero() && ended.since(run.started_at) >= limit {
@@ -61,27 +35,15 @@ pub(super) fn outcome(service: &Service, by_hand: bool) -> Option<Outcome> {
     } else {
         String::new()
     };
-    Some(match run.state {
-        RunState::Completed => Outcome {
-            text: format!(
-                "job complete: {} in {took}",
-                render::tasks(run.completed as usize)
-            ),
-            code: 0,
-        },
-        RunState::Active | RunState::Failed => Outcome {
-            text: format!(
-                "job failed: {} completed, {} failed for good{late}",
-                render::tasks(run.completed as usize),
-                run.failed
-            ),
-            code: FAILED,
-        },
-        RunState::Replaced => Outcome {
-            text: "another run took its place".into(),
-            code: FAILED,
-        },
-    })
+    let completed = render::tasks(run.completed as usize);
+    match run.state {
+        RunState::Completed => format!("job complete: {completed} in {took}"),
+        RunState::Active | RunState::Failed => format!(
+            "job failed: {completed} completed, {} failed for good{late}",
+            run.failed
+        ),
+        RunState::Replaced => "another run took its place".into(),
+    }
 }
 
 /// Returns the newest run of a job.

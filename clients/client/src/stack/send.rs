@@ -6,4 +6,5 @@ pub(super) mod image_volumes;
 pub(super) mod images;
 pub(super) mod outcome;
 pub(super) mod request;
+pub(super) mod result;
 pub(super) mod with_images;

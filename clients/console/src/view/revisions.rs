@@ -3,12 +3,31 @@
 use client::stack::diff;
 use maud::{Markup, html};
 use model::Timestamp;
-use model::object::Object;
+use model::object::{DeployResult, Object};
 use proto::control::{Change, StackRevisionSummary};
 
 use super::actions::quoted;
 use super::parts::{Tone, ago, badge, command, cut, heading, path};
 use super::service::author;
+
+/// How a revision has ended, after which time, and why.
+pub(crate) fn result(revision: &StackRevisionSummary) -> Markup {
+    let Some(deploy) = &revision.deploy else {
+        return html! {};
+    };
+    let result = DeployResult::from(deploy.result());
+    let tone = match result {
+        DeployResult::Running => Tone::Busy,
+        DeployResult::Succeeded => Tone::Good,
+        DeployResult::Failed => Tone::Bad,
+        DeployResult::Paused | DeployResult::RolledBack => Tone::Warn,
+        DeployResult::Superseded => Tone::Idle,
+    };
+    html! {
+        (badge(tone, result.as_str())) " " (client::status::deploy_duration(deploy))
+        @if !deploy.cause.is_empty() { div.muted { (deploy.cause) } }
+    }
+}
 
 /// The changed objects in words, and the link to their differences.
 pub(crate) fn summary(revision: &StackRevisionSummary) -> Markup {
@@ -22,9 +41,11 @@ pub(crate) fn summary(revision: &StackRevisionSummary) -> Markup {
         cut(&Vec::from_iter(names).join(", "))
     };
     html! {
+        @for phrase in &revision.phrases { div { (phrase) } }
+        // A daemon before level 8 sends no phrases.
         @for (change, word) in [(Change::Created, "Created "), (Change::Updated, "Changed "), (Change::Removed, "Removed ")] {
             @let names = objects(change);
-            @if !names.is_empty() { div { strong { (word) } (names) } }
+            @if revision.phrases.is_empty() && !names.is_empty() { div { strong { (word) } (names) } }
         }
         @if revision.more_changes > 0 { div { "and " (revision.more_changes) " more" } }
         @if revision.changes.is_empty() {

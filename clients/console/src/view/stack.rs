@@ -155,11 +155,12 @@ pub(crate) fn history(history: &StackHistoryReply, rights: &Rights, now: Timesta
                 td { (ago(Timestamp(made.at_ms), now)) }
                 td { (author(&made.by)) }
                 td { (made.cause) }
+                td.wrap { (super::revisions::result(revision)) }
                 td.wrap { (cut(&revision.origin)) " " (commit(&revision.commit)) }
                 td.wrap { (super::revisions::summary(revision)) }
                 td.num { @if age > 0 { (actions::to_stack_revision(&revision.namespace, revision.number, rights)) } }
             }
         }
     };
-    html! { @if !history.revisions.is_empty() { (card("History", table(&["Revision", "Made", "By", "Cause", "Origin", "Changes", ""], rows))) } }
+    html! { @if !history.revisions.is_empty() { (card("History", table(&["Revision", "Made", "By", "Cause", "Result", "Origin", "Changes", ""], rows))) } }
 }

@@ -19,6 +19,7 @@ use model::object::{
 };
 use model::policy::PolicySetting;
 use model::spec::{ImageRef, check_name};
+use model::standing::{ServiceFault, ServiceStanding};
 use model::{AccessId, Level};
 
 use super::lasting;
@@ -26,7 +27,7 @@ use super::policy::{allows, is_confined};
 use super::visible::Sight;
 use crate::admit::{Admitted, Refusal, RefusalKind, level};
 use crate::orchestrate::is_paused_by_failure;
-use crate::orchestrate::shortfall::has_failed_for_good;
+use crate::state::deploy_records::goes_back;
 use crate::state::{AGE_SEED_ID, Kind, State, follow_id, stack_of_service};
 use crate::txn::Action;
 
@@ -136,14 +137,6 @@ pub fn tries_again(state: &State, seen: &Follow) -> bool {
         && failed(state, seen).iter().any(|s| !s.is_stopped && !is_held(s))
 }
 
-/// Whether a task of the current spec goes on, although it has never passed its health check or has lost a container.
-fn runs_broken(state: &State, service: &Service) -> bool {
-    let mut current = state
-        .tasks_of_service(service.id)
-        .filter(|t| service.is_current(t));
-    current.any(|t| (t.is_unhealthy() && t.running_at.is_none()) || t.lost_sidecar().is_some())
-}
-
 fn failed<'a>(state: &'a State, follow: &Follow) -> Vec<&'a Arc<Service>> {
     let is_part = |service: &Service| match follow.repository {
         Some(_) => {
@@ -151,15 +144,22 @@ fn failed<'a>(state: &'a State, follow: &Follow) -> Vec<&'a Arc<Service>> {
         }
         None => service.spec.name == follow.name,
     };
+    let since = follow.deployed_at.unwrap_or_default();
     let has_failed = |service: &Service| {
-        let update = (service.update.as_ref()).filter(|update| Some(update.started_at) >= follow.deployed_at);
-        update.is_some_and(|u| {
-            !matches!(
-                u.state,
-                UpdateState::Updating | UpdateState::Canary | UpdateState::Completed
-            )
-        }) || has_failed_for_good(state, service)
-            || runs_broken(state, service)
+        let stack = stack_of_service(service).and_then(|name| state.stack(name));
+        let mut results = stack.into_iter().flat_map(|stack| &stack.results);
+        let is_blamed = results.any(|r| r.is_open() && r.started_at >= since && r.blamed == Some(service.id));
+        // A result names one service, and tells nothing of the time after a success.
+        let view = state.view_since(service, since);
+        let standing = view.standing();
+        let is_broken = if let ServiceStanding::Failed(ServiceFault::Unhealthy(task)) = standing {
+            // A task that was healthy has proven the version.
+            task.running_at.is_none() || task.lost_sidecar().is_some() || service.rollout_waits()
+        } else {
+            matches!(standing, ServiceStanding::Failed(_))
+        };
+        let has_halted = goes_back(service) || matches!(standing, ServiceStanding::Paused(_));
+        is_blamed || is_broken || (has_halted && view.rollout.is_some_and(|u| u.started_at >= since))
     };
     let failed = state
         .services()

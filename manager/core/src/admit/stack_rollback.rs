@@ -180,6 +180,7 @@ pub fn rollback_with(
     }
     let objects = stacks::objects_at(state, record, number);
     let mut change = StackUpdate::new(state, &format!("rollback to {number}"));
+    change.scratch.occasion.back_to = Some(number);
     change.scratch.occasion.bypasses_source = stacks::differs_from_source(state, record, number);
     let mut stack = StackSpec {
         namespace: name.to_owned(),

@@ -1,22 +1,19 @@
 //! Finds the deploys of stacks and of single services, and waits for their results.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::Timestamp;
 use model::notify::{Notice, NoticeEvent, NoticeOutbox};
-use model::object::{Service, UpdateState};
-use model::task_state::DesiredState;
+use model::object::{DeployRecord, DeployResult, Key, Service, UpdateState};
 
 use super::outbox::{NAMED_MAX, NOTICES_MAX};
-use crate::orchestrate::shortfall::has_failed_for_good;
-use crate::orchestrate::wanted_slots;
+use crate::deploys::{ServiceResult, of_service};
+use crate::state::deploy_records::goes_back;
 use crate::state::{State, stack_of_service};
 
 /// Age from which a change is noticed. By then its entry is applied, and its first tasks are planned.
 const CHANGE_AGE: Duration = Duration::from_secs(1);
-/// Time in which the tasks of a new service must be ready. It has no rollout that could fail.
-const START_TIME_MAX: Duration = Duration::from_secs(10 * 60);
 /// Maximum number of deploys whose results a receiver waits for. Further ones are not told.
 const DEPLOYS_MAX: usize = 200;
 
@@ -98,56 +95,44 @@ pub(super) fn note(state: &State, scope: &[&Service], outbox: &mut NoticeOutbox,
     }
 }
 
-/// The result for one service; `None`: it has none yet. The message of a rollout is left out, because it can quote a health check.
-fn outcome(state: &State, service: &Service, now: Timestamp) -> Option<Result<(), &'static str>> {
-    let has_failures = service.update.iter().any(|u| !u.failed_slots.is_empty());
-    match service.update.as_ref().map(|update| update.state) {
-        Some(UpdateState::Updating | UpdateState::Canary | UpdateState::RollbackStarted) => None,
-        Some(UpdateState::Paused) => Some(Err("its rollout is paused")),
-        Some(UpdateState::RollbackPaused) => Some(Err("its rollback is paused")),
-        Some(UpdateState::RollbackCompleted) if author(service).is_none() => {
-            Some(Err("the cluster has rolled it back"))
-        }
-        Some(UpdateState::Completed) if has_failures && !has_started(state, service, now) => {
-            Some(Err("its rollout has ended with failures"))
-        }
-        Some(UpdateState::Completed | UpdateState::RollbackCompleted) => Some(Ok(())),
-        None if has_failed_for_good(state, service) => Some(Err("a task has failed, and none follows")),
-        None if service.spec.mode.is_job() => {
-            let runs = service
-                .job
-                .as_ref()
-                .is_some_and(|job| job.active().next().is_some());
-            (!runs || service.spec.schedule.is_some()).then_some(Ok(()))
-        }
-        None if has_started(state, service, now) => Some(Ok(())),
-        None => (now.since(changed_at(service)?) >= START_TIME_MAX)
-            .then_some(Err("its tasks are not ready after 10 minutes")),
-    }
+/// The stored result of the revision that has brought the present spec of a service.
+fn stored<'a>(state: &'a State, service: &Service) -> Option<&'a DeployRecord> {
+    let stack = state.stack(stack_of_service(service)?)?;
+    let mut later = stack
+        .history
+        .iter()
+        .filter(|r| Some(r.origin.at) >= changed_at(service));
+    stack.result(
+        later
+            .find(|r| r.changed.contains(&Key::Service(service.id)))?
+            .number,
+    )
 }
 
-/// Whether each slot has a task that is done, or has been ready for some seconds. A program that crashes is ready for a moment.
-/// The old tasks that a rollout has left do not count.
-fn has_started(state: &State, service: &Service, now: Timestamp) -> bool {
-    const STEADY: Duration = Duration::from_secs(5);
-    let tasks = state.tasks_of_service(service.id).filter(|task| {
-        task.desired != DesiredState::Remove
-            && (service.update.is_none() || service.is_current(task))
-            && (task.is_done() || task.is_ready() && now.since(task.meta.updated_at) >= STEADY)
-    });
-    let started = BTreeSet::from_iter(tasks.map(|task| task.slot));
-    service.is_stopped
-        || wanted_slots(state, service)
-            .iter()
-            .all(|slot| started.contains(slot))
+/// The result for one service; `None`: it has none yet. A failure has the name of the service to blame, and the cause.
+fn outcome(state: &State, service: &Service, now: Timestamp) -> Option<Result<(), (String, String)>> {
+    let name = &service.spec.name;
+    let failure = |why: &str| Err((name.clone(), format!("service {name}: {why}")));
+    if goes_back(service) && !service.is_between_specs() && author(service).is_none() {
+        return Some(failure("the cluster has rolled it back"));
+    }
+    match stored(state, service) {
+        Some(record) if record.result == DeployResult::Succeeded => Some(Ok(())),
+        Some(record) if record.is_open() => {
+            let blamed = state.service(record.blamed?)?;
+            Some(Err((blamed.spec.name.clone(), record.cause.clone())))
+        }
+        // No deploy awaits the service: it is outside of stacks, was only restarted, or its deploy was overtaken.
+        Some(_) | None => {
+            let result = of_service(state, service, changed_at(service)?, now);
+            (result.trouble().map(failure)).or((result == ServiceResult::Succeeded).then_some(Ok(())))
+        }
+    }
 }
 
 /// The notice about a deploy. The first failure ends it, because other services may wait for the failed one for ever.
 fn result(state: &State, deploy: &Notice, services: &[&Service], now: Timestamp) -> Option<Notice> {
-    let outcomes: Vec<_> = services
-        .iter()
-        .map(|s| (&s.spec.name, outcome(state, s, now)))
-        .collect();
+    let outcomes: Vec<_> = services.iter().map(|s| outcome(state, s, now)).collect();
     let by = services
         .iter()
         .find_map(|s| author(s))
@@ -162,13 +147,10 @@ fn result(state: &State, deploy: &Notice, services: &[&Service], now: Timestamp)
         ended_at: Some(now),
         ..deploy.clone()
     };
-    if let Some((name, why)) = outcomes
-        .iter()
-        .find_map(|&(name, outcome)| Some((name, outcome?.err()?)))
-    {
+    if let Some((name, cause)) = outcomes.iter().find_map(|outcome| outcome.clone()?.err()) {
         notice.event = NoticeEvent::DeployFailed;
         notice.summary = format!("The deploy of {}{by} has failed", deploy.subject);
-        notice.cause = format!("service {name}: {why}");
+        notice.cause = cause;
         notice.command = format!("rswarm service ps --no-trunc {name}");
         return Some(notice);
     }
@@ -180,8 +162,5 @@ fn result(state: &State, deploy: &Notice, services: &[&Service], now: Timestamp)
     let verb = if is_back { "rolled back" } else { "deployed" };
     notice.event = NoticeEvent::Deployed;
     notice.summary = format!("The {} was {verb}{by}", deploy.subject);
-    outcomes
-        .iter()
-        .all(|(_, outcome)| outcome.is_some())
-        .then_some(notice)
+    outcomes.iter().all(Option::is_some).then_some(notice)
 }

@@ -189,6 +189,12 @@ impl Findings {
         self.found.last_mut().expect("a problem was just added")
     }
 
+    /// Whether a problem names this service.
+    pub(super) fn affects(&self, service: &Service) -> bool {
+        let mut all = self.found.iter().flat_map(|raw| &raw.problem.affected);
+        all.any(|object| object.kind == "service" && object.name == service.spec.name)
+    }
+
     pub(super) fn cannot_tell(&mut self, kind: ProblemKind, subject: &str) {
         self.unknown.insert((kind, subject.to_owned()));
     }

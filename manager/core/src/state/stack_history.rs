@@ -16,7 +16,7 @@ use model::object::{
 use model::spec::{RUNS_LABEL, Reading, Release, ServiceMode, ServiceSpec, StackSource};
 use model::{StackId, Timestamp};
 
-use super::{State, name_key};
+use super::{State, deploy_records, name_key};
 use crate::txn::Change;
 
 /// Upper bound of the size of a key, and of the fields of an object beside its spec, in bytes.
@@ -39,6 +39,8 @@ pub(crate) struct Occasion {
     pub(crate) changes_origin: bool,
     /// Whether the changes belong to the last revision, if that is an unfinished upgrade.
     pub(crate) continues_revision: bool,
+    /// The revision to which the whole stack returns.
+    pub(crate) back_to: Option<u64>,
     /// Whether no user asked for the changes.
     pub(crate) is_automatic: bool,
 }
@@ -87,6 +89,7 @@ impl State {
             oldest: 1,
             history: Vec::new(),
             pruned: Vec::new(),
+            results: Vec::new(),
             manual_files: Vec::new(),
         };
         self.stack(name).map_or_else(new, |known| (**known).clone())
@@ -216,7 +219,12 @@ pub(super) fn next(
         bytes <= STACK_HISTORY_BYTES
     });
     stack.oldest = stack.oldest.max(number - newer.count() as u64);
-    Some(stack)
+    Some(deploy_records::with_new_result(
+        (before, after),
+        stack,
+        changes,
+        occasion.back_to,
+    ))
 }
 
 /// Whether a fresh copy has replaced a folder in which the stack writes. The next `up` finds the data by the id of that copy.
@@ -285,6 +293,7 @@ fn size(object: &Object) -> u64 {
 pub(super) fn for_log(stack: &Stack, state: &State) -> Stack {
     let known = state.stack(&stack.name).and_then(|s| s.history.last());
     let mut stack = stack.clone();
+    stack.results = deploy_records::for_log(&stack, state);
     // A revision that this transaction continues has no time yet.
     let is_continued = |r: &Arc<StackRevision>, last: &Arc<StackRevision>| {
         r.number == last.number && r.origin.at == Timestamp::default() && r != last
@@ -297,6 +306,7 @@ pub(super) fn for_log(stack: &Stack, state: &State) -> Stack {
 /// revision. `state` must still have these objects. A revision with the number of the last one continues that.
 pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stack {
     let mut stack = logged.clone();
+    stack.results = deploy_records::remembering(state, logged, now);
     let mut earlier = state.stack(&stack.name).map_or(Vec::new(), |s| s.history.clone());
     if let Some(last) = stack.history.last_mut() {
         let last = Arc::make_mut(last);

@@ -34,7 +34,9 @@ use crate::ca::{self, CaError};
 use crate::dispatcher::Dispatcher;
 use crate::leader::problem_loop::ProblemWatch;
 use crate::leader::write_queue::{WriteError, WriteQueue};
-use crate::leader::{certificates, control_loop, member_changes, notify_loop, traffic_loop, volume_loop};
+use crate::leader::{
+    certificates, control_loop, deploy_loop, member_changes, notify_loop, traffic_loop, volume_loop,
+};
 use crate::membership::{Membership, NEEDS_UNLOCKING, NOT_IN_CLUSTER};
 use crate::raft::{
     BackupError, KeyError, KeyRing, KeyRingState, LockedRing, Log, LogOpenError, NodeConnections, Route,
@@ -581,6 +583,7 @@ impl Manager {
         tasks.spawn(member_changes::run(writer.clone(), dispatcher.sessions.clone()));
         tasks.spawn(traffic_loop::run(writer.clone(), dispatcher.traffic.clone()));
         tasks.spawn(certificates::run(writer.clone(), dispatcher.assignments.clone()));
+        tasks.spawn(deploy_loop::run(writer.clone()));
         tasks.spawn(notify_loop::run(writer.clone()));
         tasks.spawn(log.clone().watch_leaders());
         tasks.spawn(log.clone().watch_calendar());

@@ -379,6 +379,9 @@ async fn ask_and_wait(
             change: change.into(),
         });
     }
+    let results = client::stack::results(client, &of.name).await?;
+    let own = (record.deployed_at).and_then(|at| results.iter().find(|result| result.started_at >= at));
+    reply.revision = own.map_or(0, |result| result.revision);
     outcome::follow(client, &before, &reply, &wait).await
 }
 

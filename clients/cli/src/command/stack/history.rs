@@ -3,7 +3,7 @@
 use client::stack::diff::{self, FieldChange};
 use client::time;
 use model::Timestamp;
-use model::object::{Object, StackPoint};
+use model::object::{DeployResult, Object, StackPoint};
 use model::spec::Reading;
 use proto::control::{
     Change, CompareStackRequest, ObjectVersions, RollbackStackRequest, StackHistoryReply,
@@ -90,6 +90,13 @@ pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), F
         return match args.format.as_deref() {
             None | Some("table") => {
                 shown.print(&format!("Stack {stack}, {}", described(&shown.revision)));
+                if let Some(own) = shown.revision.deploy.as_ref().filter(|own| !own.cause.is_empty()) {
+                    render::line(format!(
+                        "Result: {} ({})",
+                        DeployResult::from(own.result()).as_str(),
+                        own.cause
+                    ));
+                }
                 Ok(())
             }
             format => render::formatted(&[shown.json()], format),
@@ -121,8 +128,10 @@ pub(crate) async fn history(client: &Client, args: &HistoryArgs) -> Result<(), F
             ("CREATED", "Created"),
             ("BY", "By"),
             ("CAUSE", "Cause"),
+            ("RESULT", "Result"),
+            ("TOOK", "Duration"),
             ("DIALECT", "Dialect"),
-            ("CHANGES", "Changes"),
+            ("CHANGES", "Summary"),
             ("ORIGIN", "Origin"),
             ("COMMIT", "Commit"),
         ],
@@ -139,7 +148,19 @@ fn row(revision: &StackRevisionSummary, is_whole: bool) -> Value {
     let made = revision.made.clone().unwrap_or_default();
     let dialect = Reading::from(revision.reading()).as_str();
     let changes = client::status::stack_changes(revision);
+    let summary = match (revision.phrases.join(", "), revision.more_changes) {
+        // A daemon before level 8 sends no phrases.
+        (text, _) if text.is_empty() => changes.clone(),
+        (text, 0) => text,
+        (text, more) => format!("{text}, {more} more"),
+    };
+    let deploy = revision.deploy.as_ref();
     json!({
+        "Result": deploy.map_or("", |own| DeployResult::from(own.result()).as_str()),
+        "Reason": deploy.map_or("", |own| own.cause.as_str()),
+        "Duration": deploy.map(client::status::deploy_duration).unwrap_or_default(),
+        "EndedAt": deploy.filter(|own| own.ended_at_ms > 0).map(|own| Timestamp(own.ended_at_ms).rfc3339()),
+        "Summary": if is_whole { summary } else { render::shorten(&summary, CHANGES_MAX) },
         "Name": revision.namespace,
         "Revision": revision.number,
         "CreatedAt": Timestamp(made.at_ms).rfc3339(),

@@ -12,7 +12,7 @@ use proto::types::{Kind, Starts};
 use crate::client::{Client, Fail};
 use crate::command::service;
 use crate::command::service_flags::Wait;
-use crate::progress::{OnCrashes, Target, last_rollout};
+use crate::progress::{OnCrashes, Target, last_rollout, own_change};
 use crate::render;
 
 /// Maximum number of failed services whose logs are shown. More would push the first cause off the screen.
@@ -135,7 +135,12 @@ pub(crate) async fn follow(
     } else {
         OnCrashes::KeepWaiting
     };
-    let code = wait_for_changes(client, before, reply, wait, on_crashes).await?;
+    let services = Box::pin(wait_for_changes(client, before, reply, wait, on_crashes));
+    let code = if wait.detach || reply.revision == 0 {
+        services.await?
+    } else {
+        own_change::of_revision(client, (&before.name, reply.revision), until_started, services).await?
+    };
     if code != 0 {
         return Ok(code);
     }

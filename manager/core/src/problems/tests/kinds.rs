@@ -312,6 +312,11 @@ fn provoke(w: &mut Watch, kind: K) {
             running(w, |s| Arc::make_mut(&mut s.spec).task.resources.limits.memory = Bytes(100 << 20));
             w.observed.memory = Some([(ServiceId(1), Bytes(91 << 20))].into());
         }
+        K::DeployFailed => {
+            let mut stack = w.state.stack_or_new("shop");
+            stack.results.push(model::object::DeployRecord { revision: 1, result: model::object::DeployResult::Failed, ..Default::default() });
+            w.put(Object::Stack(stack.into()));
+        }
         K::FollowFailed => {
             let follow = Follow { name: "web".into(), poll_error: "no answer".into(), ..Follow::default() };
             record(w, AccessEntry::Follow(Box::new(follow)));

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use manager_core::access::{self, Sight};
 use manager_core::admit::{self, Pinning, ResolveImage, StackVerdict};
-use manager_core::{Change, Refusal, State, preview, stacks};
+use manager_core::{Action, Admitted, Change, Refusal, State, deploys, preview, stacks};
 use model::access::{Rights, Role};
 use model::object::{Key, Object, REMOVED_STACK_AGE, SourceRole, Stack, StackPoint, StackRevision};
 use model::spec::DeployPhase;
@@ -28,16 +28,29 @@ impl ControlRpc {
     pub(super) async fn change_stacks(
         &self,
         origin: RequestOrigin,
-        decision: Decision,
+        mut decision: Decision,
     ) -> RpcResult<wire::DeployStackReply> {
+        // One log entry can have several revisions of a stack, so only the decision knows its own.
+        let (tell, decided) = tokio::sync::watch::channel(None);
+        let decision: Decision = Box::new(move |state, now, ids| {
+            let admitted = decision(state, now, ids)?;
+            tell.send_replace(Some(new_revision(&admitted).unwrap_or(0)));
+            Ok(admitted)
+        });
         crash::point("stack.before_commit");
         let (admitted, version) = self.write(origin, decision).await?;
         crash::point("stack.after_commit");
+        let decided: Option<u64> = *decided.borrow();
+        let revision = decided.or_else(|| {
+            let state = self.manager.require_cluster().ok()?.log.read();
+            repeated_revision(&state, &admitted, version)
+        });
         let changes = admitted.changes.into_iter();
         Ok(Response::new(wire::DeployStackReply {
             changes: changes.map(|c| stack_change(c.key, c.name, c.verdict)).collect(),
             version,
             warnings: admitted.warnings,
+            revision: revision.unwrap_or(0),
         }))
     }
 
@@ -119,6 +132,23 @@ impl ControlRpc {
             Ok(admitted)
         }))
     }
+}
+
+/// The revision whose result a decision opens.
+fn new_revision(admitted: &Admitted) -> Option<u64> {
+    admitted.txn.actions.iter().find_map(|action| match action {
+        Action::Put(Object::Stack(stack)) => stack.results.last().map(|record| record.revision),
+        _ => None,
+    })
+}
+
+/// The revision that a repeated request has made at its first attempt, in the log entry `index`.
+fn repeated_revision(state: &State, admitted: &Admitted, index: u64) -> Option<u64> {
+    state.stacks().find_map(|stack| {
+        let record = stack.results.iter().find(|record| record.index == index)?;
+        let changed = &stack.revision(StackPoint::Revision(record.revision))?.changed;
+        (admitted.keys.iter().any(|key| changed.contains(key))).then_some(record.revision)
+    })
 }
 
 /// Asks the planner about a command that deploys nothing.
@@ -232,6 +262,8 @@ fn summary(stack: &Stack, revision: &StackRevision, changes: &[Change]) -> wire:
         made: Some((&revision.origin).into()),
         reading: types::Reading::from(revision.reading).into(),
         changes: named.collect(),
+        deploy: stack.result(revision.number).map(Into::into),
+        phrases: deploys::phrases(stack, revision.number, &changes[..changes.len().min(CHANGES_MAX)]),
         more_changes: changes.len().saturating_sub(CHANGES_MAX) as u64,
         kept_until_ms: (stack.removed_at().filter(|_| is_last)).map(|at| (at + REMOVED_STACK_AGE).0),
     }

@@ -1,0 +1,94 @@
+//! Keeps a command from taking the success of a later change for its own.
+
+use std::time::Duration;
+
+use client::stack::wait_for_result;
+use model::object::{DeployRecord, DeployResult, Service};
+
+use super::exit_code::{FAILED, INTERRUPTED, ROLLED_BACK};
+use crate::client::{Client, Fail};
+use crate::render;
+
+/// Longest wait for the leader to store a success that the command has seen. It may watch the tasks for 5 s more.
+const SUCCESS_LAG: Duration = Duration::from_secs(7);
+/// The same for a failure. The leader may have more patience than the command.
+const FAILURE_LAG: Duration = Duration::from_secs(1);
+
+/// Runs `services`, the wait for the services of a revision, and returns the exit code for that revision. With `until_started`, the
+/// command leaves while the deploy runs.
+pub(crate) async fn of_revision(
+    client: &Client,
+    (stack, revision): (&str, u64),
+    until_started: bool,
+    services: impl Future<Output = Result<u8, Fail>>,
+) -> Result<u8, Fail> {
+    // A rollback is followed to its end, so that the command can show its cause.
+    let superseded = async {
+        let record = wait_for_result(client, stack, revision, Duration::MAX, |_| false).await;
+        record
+            .ok()
+            .flatten()
+            .filter(|r| r.result == DeployResult::Superseded)
+    };
+    let code = tokio::select! {
+        code = services => code?,
+        Some(record) = superseded => return Ok(tell(stack, &record)),
+    };
+    if code == INTERRUPTED {
+        return Ok(code);
+    }
+    if code != 0 {
+        let stored = wait_for_result(client, stack, revision, FAILURE_LAG, |r| {
+            r.result != DeployResult::Running
+        });
+        let _ = tokio::time::timeout(FAILURE_LAG, stored).await;
+        return Ok(code);
+    }
+    let is_enough =
+        |r: &DeployRecord| until_started || (r.result == DeployResult::Paused && r.blamed.is_none());
+    let record = tokio::select! {
+        record = wait_for_result(client, stack, revision, SUCCESS_LAG, is_enough) => record?,
+        _ = tokio::signal::ctrl_c() => return Ok(INTERRUPTED),
+    };
+    Ok(match record {
+        Some(record) if !record.is_open() && record.result != DeployResult::Succeeded => tell(stack, &record),
+        Some(record) if record.result == DeployResult::Failed && !until_started => {
+            render::warn(&format!(
+                "revision {revision} of stack {stack} counts as failed: {}",
+                record.cause
+            ));
+            0
+        }
+        _ => 0,
+    })
+}
+
+/// Shows a final result that is no success, and returns its exit code.
+fn tell(stack: &str, record: &DeployRecord) -> u8 {
+    let (revision, result, cause) = (record.revision, record.result.as_str(), &record.cause);
+    render::progress(&format!(
+        "revision {revision} of stack {stack} has ended as {result} ({cause}): `rswarm stack history {stack}` shows the later changes"
+    ));
+    if record.result == DeployResult::RolledBack {
+        ROLLED_BACK
+    } else {
+        FAILED
+    }
+}
+
+/// The exit code of an update that was based on the spec number `base`. `updated` is the service right after the update, and `service`
+/// is the one that has converged. A scaling or a restart supersedes nothing.
+pub(crate) fn of_update(base: u64, updated: &Service, service: &Service) -> u8 {
+    let mut task = updated.spec.task.clone();
+    task.force_update = service.spec.task.force_update;
+    if updated.spec_version == base
+        || (updated.spec_version == base + 1 && task.runs_like(&service.spec.task))
+    {
+        return 0;
+    }
+    let name = &service.spec.name;
+    render::progress(&format!(
+        "service {name}: a later change has superseded this update: `rswarm service history {name}` shows it"
+    ));
+    FAILED
+}

@@ -1,0 +1,47 @@
+//! The problem of a stack whose newest deploy has failed.
+
+use std::time::Duration;
+
+use model::Timestamp;
+use model::object::DeployResult;
+use model::problem::ProblemKind as K;
+
+use super::findings::{Findings, object};
+use crate::deploys::of_service;
+use crate::state::State;
+
+/// Time in which the rules for services may find a more exact problem.
+const HEAD_START: Duration = Duration::from_secs(30);
+
+/// `out` must have the problems of the services.
+pub(super) fn find(state: &State, now: Timestamp, out: &mut Findings) {
+    for stack in state.stacks() {
+        // A failed deploy stays open after a scaling.
+        let open = stack.results.iter().filter(|record| record.is_open());
+        let Some(record) = open
+            .chain(stack.results.last())
+            .rfind(|r| r.result == DeployResult::Failed)
+        else {
+            continue;
+        };
+        let (name, since) = (stack.name.as_str(), record.ended_at.unwrap_or(now));
+        if let Some(service) = record.blamed.and_then(|id| state.service(id))
+            && (now < since + HEAD_START
+                || out.affects(service)
+                || of_service(state, service, record.started_at, now)
+                    .trouble()
+                    .is_none())
+        {
+            continue;
+        }
+        let summary = format!("Revision {} of stack {name} has failed", record.revision);
+        out.add(
+            K::DeployFailed,
+            object("stack", name, Some(name)),
+            summary,
+            format!("rswarm stack history {name}"),
+        )
+        .because(&record.cause)
+        .since(since);
+    }
+}

@@ -1,0 +1,166 @@
+//! Opens the result of each new revision, and closes those that it overtakes, in the entry of the change.
+
+use std::collections::BTreeMap;
+
+use model::object::{DeployRecord, DeployResult, Key, Object, Service, Stack, StackPoint, UpdateState};
+use model::spec::DependencyCondition;
+use model::standing::ServiceView;
+use model::{Level, ServiceId, Timestamp};
+
+use super::State;
+use crate::txn::Change;
+
+impl State {
+    /// A service, as a change of the time `since` sees it.
+    pub(crate) fn view_since<'a>(&'a self, service: &'a Service, since: Timestamp) -> ServiceView<'a> {
+        let tasks = self.tasks_of_service(service.id).map(|task| &**task);
+        ServiceView::since(service, tasks.collect(), since)
+    }
+}
+
+/// Whether a part of a deploy has yet to be applied.
+pub(crate) fn has_steps_left(stack: &Stack, record: &DeployRecord) -> bool {
+    let revision = stack.revision(StackPoint::Revision(record.revision));
+    (revision.and_then(|r| r.release.as_ref())).is_some_and(|release| release.is_unfinished)
+}
+
+/// Whether a service that is no job still runs, although another one needs its completion.
+pub(crate) fn still_migrates(state: &State, service: &Service) -> bool {
+    let name = &service.spec.name;
+    let dependents = state
+        .dependents(name)
+        .into_iter()
+        .filter_map(|id| state.service(id));
+    let mut needs = dependents.flat_map(|s| &s.spec.task.depends_on);
+    service.job.is_none()
+        && needs.any(|d| d.service == *name && d.condition == DependencyCondition::Completed && !d.optional)
+        && state.tasks_of_service(service.id).any(|t| t.is_live())
+}
+
+/// Whether an open deploy is a success. A failed service is not healed by its stop.
+pub(crate) fn has_succeeded(state: &State, stack: &Stack, record: &DeployRecord, now: Timestamp) -> bool {
+    let mut services = record.awaited.iter().filter_map(|id| state.service(*id));
+    !has_steps_left(stack, record)
+        && services.all(|service| {
+            let is_off = service.is_stopped || service.spec.mode.replicas() == Some(0);
+            let at = state.view_since(service, record.started_at).succeeds_at();
+            at.is_some_and(|at| at <= now)
+                && !still_migrates(state, service)
+                && !(is_off && record.blamed == Some(service.id))
+        })
+}
+
+/// Whether the last rollout of a service goes, or went, back to an earlier spec.
+pub(crate) fn goes_back(service: &Service) -> bool {
+    use UpdateState::{RollbackCompleted, RollbackPaused, RollbackStarted};
+    (service.update.as_ref())
+        .is_some_and(|u| matches!(u.state, RollbackStarted | RollbackPaused | RollbackCompleted))
+}
+
+/// The name of a changed service, and the result of the deploys that await it; `None` for a scaling or a restart.
+fn replacement(change: &Change) -> Option<(ServiceId, (&str, DeployResult))> {
+    let Key::Service(id) = change.key else { return None };
+    let name = change.after.as_ref().or(change.before.as_ref())?.name();
+    if let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after) {
+        let mut scaled = (*was.spec).clone();
+        (scaled.mode, scaled.task.force_update) = (is.spec.mode.clone(), is.spec.task.force_update);
+        if scaled == *is.spec {
+            return None;
+        }
+        if is.spec_version != was.spec_version && goes_back(is) {
+            return Some((id, (name, DeployResult::RolledBack)));
+        }
+    }
+    Some((id, (name, DeployResult::Superseded)))
+}
+
+/// Completes a stack whose last revision the `changes` have made or continued. `back_to` is the target of a rollback of the stack.
+pub(super) fn with_new_result(
+    (before, after): (&State, &State),
+    mut stack: Stack,
+    changes: &[Change],
+    back_to: Option<u64>,
+) -> Stack {
+    let last = stack.history.last().cloned();
+    let Some(revision) = last.filter(|_| before.level() >= Level::DEPLOY_RESULTS) else {
+        return stack;
+    };
+    let replaced = BTreeMap::from_iter(changes.iter().filter_map(replacement));
+    // A new spec has the time of this decision.
+    let times = replaced
+        .keys()
+        .filter_map(|id| Some(after.service(*id)?.origin.as_ref()?.at));
+    let (now, number) = (times.fold(before.time(), Timestamp::max), revision.number);
+    let mut results = std::mem::take(&mut stack.results);
+    let begun = results.pop_if(|record| record.revision == number);
+    for record in results.iter_mut().filter(|record| record.is_open()) {
+        let is_undone = back_to.is_some_and(|target| target < record.revision);
+        let own = record.awaited.iter().filter_map(|id| replaced.get(id).copied());
+        let own = own.min_by_key(|(_, result)| *result != DeployResult::RolledBack);
+        if has_succeeded(before, &stack, record, now) {
+            record.close(DeployResult::Succeeded, String::new());
+        } else if record.result == DeployResult::Failed {
+            // If its services heal from now on, that is the work of the new revision.
+            if is_undone || !replaced.is_empty() {
+                record.awaited.clear();
+            }
+        } else if is_undone {
+            record.close(
+                DeployResult::RolledBack,
+                format!("revision {number} has taken the stack back"),
+            );
+        } else if let Some((name, result)) = own {
+            let verb = if result == DeployResult::RolledBack {
+                "taken back"
+            } else {
+                "replaced or removed"
+            };
+            record.close(result, format!("revision {number} has {verb} service {name}"));
+        } else if has_steps_left(&stack, record) && !replaced.is_empty() {
+            record.close(
+                DeployResult::Superseded,
+                format!("revision {number} came before its last step"),
+            );
+        }
+    }
+    // The entry of an automatic rollback also has the progress of other rollouts.
+    let awaited = Vec::from_iter(revision.changed.iter().filter_map(|key| {
+        let Key::Service(id) = *key else { return None };
+        (after.service(id).is_some() && (!revision.is_automatic || replaced.contains_key(&id))).then_some(id)
+    }));
+    results.push(DeployRecord {
+        revision: number,
+        result: if awaited.is_empty() {
+            DeployResult::Succeeded
+        } else {
+            DeployResult::Running
+        },
+        started_at: begun.map(|record| record.started_at).unwrap_or_default(),
+        awaited,
+        ..DeployRecord::default()
+    });
+    Stack { results, ..stack }
+}
+
+/// The results of a stack that the state lacks.
+pub(super) fn for_log(stack: &Stack, state: &State) -> Vec<DeployRecord> {
+    let known = state.stack(&stack.name);
+    let is_new = |record: &&DeployRecord| known.and_then(|s| s.result(record.revision)) != Some(*record);
+    stack.results.iter().filter(is_new).cloned().collect()
+}
+
+/// The stored results with those of a transaction, which get their times and their index.
+pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Vec<DeployRecord> {
+    let known = state.stack(&logged.name).into_iter().flat_map(|s| &s.results);
+    let mut all = BTreeMap::from_iter(known.map(|record| (record.revision, record.clone())));
+    for mut record in logged.results.iter().cloned() {
+        let same = all.get(&record.revision);
+        record.started_at = same.map_or(now, |same| same.started_at);
+        record.index = same
+            .filter(|_| record.index > 0)
+            .map_or(state.index(), |same| same.index);
+        record.ended_at = (record.result != DeployResult::Running).then_some(record.ended_at.unwrap_or(now));
+        all.insert(record.revision, record);
+    }
+    all.into_values().collect()
+}

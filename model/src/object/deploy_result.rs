@@ -1,0 +1,70 @@
+//! The results of the revisions of a stack.
+
+use crate::{ServiceId, Timestamp};
+
+/// How a change of a stack has ended.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum DeployResult {
+    /// Services have yet to converge.
+    #[default]
+    Running,
+    /// All services that it changed or started have converged.
+    Succeeded,
+    /// A service has failed, or has missed its deadline.
+    Failed,
+    /// It waits for a user, and nothing has failed.
+    Paused,
+    /// A user or the cluster took all or a part of it back before its end.
+    RolledBack,
+    /// A later change replaced one of its specs before its end.
+    Superseded,
+}
+
+impl DeployResult {
+    /// The result in lower case.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Succeeded => "succeeded",
+            Self::Failed => "failed",
+            Self::Paused => "paused",
+            Self::RolledBack => "rolled back",
+            Self::Superseded => "superseded",
+        }
+    }
+}
+
+/// The course of one revision, from [`Level::DEPLOY_RESULTS`](crate::Level::DEPLOY_RESULTS) on. The managers add the index and the
+/// times when they apply a log entry. Every reader of the stack sees all fields.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct DeployRecord {
+    /// Number of the revision.
+    pub revision: u64,
+    /// Index of the last log entry that made or continued the revision.
+    pub index: u64,
+    /// The result so far.
+    pub result: DeployResult,
+    /// Time of the first change.
+    pub started_at: Timestamp,
+    /// Time of the result; absent while the deploy runs.
+    pub ended_at: Option<Timestamp>,
+    /// Why it has not succeeded. It quotes no task.
+    pub cause: String,
+    /// The services that decide the result; empty once that is final.
+    pub awaited: Vec<ServiceId>,
+    /// The service that has failed, or whose rollout is paused.
+    pub blamed: Option<ServiceId>,
+}
+
+impl DeployRecord {
+    /// Whether the result can still change.
+    pub fn is_open(&self) -> bool {
+        !self.awaited.is_empty()
+    }
+
+    /// Sets a final result.
+    pub fn close(&mut self, result: DeployResult, cause: String) {
+        (self.result, self.cause, self.ended_at, self.blamed) = (result, cause, None, None);
+        self.awaited.clear();
+    }
+}
