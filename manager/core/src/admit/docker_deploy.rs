@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::object::Object;
 use model::{Level, Timestamp};
 
-use crate::state::State;
+use crate::state::{State, deploy_records};
 use crate::txn::{Action, Txn};
 
 /// Longest time between two changes of one deploy. It asks a registry for each service, and does not say when it has ended.
@@ -38,6 +38,7 @@ pub fn join_docker_deploy(state: &State, txn: &mut Txn, id: u64, now: Timestamp)
             new.number = begun.number;
             new.changed.extend(&begun.changed);
             new.bytes += begun.bytes;
+            deploy_records::continue_result(state, &mut stack.results, begun);
         }
     }
 }

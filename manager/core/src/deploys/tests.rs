@@ -83,6 +83,30 @@ fn each_revision_gets_its_own_result() {
 }
 
 #[test]
+fn a_continued_revision_opens_its_result_again() {
+    let mut sim = Sim::new(2);
+    for (name, awaited) in [("shop_web", 1), ("shop_db", 2)] {
+        let mut service = spec("a", 1);
+        service.name = name.into();
+        service
+            .labels
+            .insert(model::spec::STACK_LABEL.into(), "shop".into());
+        let mut txn = admit::create_service(&sim.state, service, sim.now, &mut sim.ids)
+            .unwrap()
+            .txn;
+        admit::join_docker_deploy(&sim.state, &mut txn, 7, sim.now);
+        sim.commit(txn);
+        let results = sim.state.stack("shop").unwrap().results.iter();
+        assert_eq!(
+            Vec::from_iter(results.map(|r| (r.revision, r.result, r.awaited.len()))),
+            [(1, Running, awaited)]
+        );
+        (0..20).for_each(|_| second(&mut sim));
+        assert_eq!(open(&sim.state).count(), 0);
+    }
+}
+
+#[test]
 fn the_history_names_versions_and_replicas() {
     let sim = after(Level::OURS, "app:1.4 three app:1.5");
     let stack = sim.state.stack("shop").unwrap();

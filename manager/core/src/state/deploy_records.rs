@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use model::object::{DeployRecord, DeployResult, Key, Object, Service, Stack, StackPoint, UpdateState};
+use model::object::{
+    DeployRecord, DeployResult, Key, Object, Service, Stack, StackPoint, StackRevision, UpdateState,
+};
 use model::spec::DependencyCondition;
 use model::standing::ServiceView;
 use model::{Level, ServiceId, Timestamp};
@@ -140,6 +142,20 @@ pub(super) fn with_new_result(
         ..DeployRecord::default()
     });
     Stack { results, ..stack }
+}
+
+/// Gives the new result of a transaction to the revision `begun`, which the transaction continues. It awaits the services of both.
+pub(crate) fn continue_result(state: &State, logged: &mut Vec<DeployRecord>, begun: &StackRevision) {
+    logged.retain(|record| record.revision != begun.number);
+    let Some(record) = logged.last_mut() else { return };
+    record.revision = begun.number;
+    record.awaited.extend(begun.changed.iter().filter_map(|key| {
+        let Key::Service(id) = *key else { return None };
+        state.service(id).map(|service| service.id)
+    }));
+    if record.is_open() {
+        record.result = DeployResult::Running;
+    }
 }
 
 /// The results of a stack that the state lacks.
