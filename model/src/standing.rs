@@ -284,12 +284,12 @@ impl<'a> ServiceView<'a> {
             let is_attempt =
                 |t: &&Task| (t.slot, t.spec_version) == (task.slot, task.spec_version) && has_failed(t);
             // The entry that retires a failed task also makes its successor. That of a rejected one comes later.
-            let is_last = || match task.status.state {
-                TaskState::Rejected => {
-                    policy.window.is_zero()
-                        && self.tasks().filter(is_attempt).count() as u64 > policy.max_attempts
+            let is_last = || {
+                if task.status.state != TaskState::Rejected {
+                    return !task.desired.is_live();
                 }
-                _ => !task.desired.is_live(),
+                policy.window.is_zero()
+                    && self.tasks().filter(is_attempt).count() as u64 > policy.max_attempts
             };
             has_failed(task)
                 && (policy.condition == RestartCondition::None || (policy.max_attempts > 0 && is_last()))
