@@ -67,6 +67,8 @@ pub struct StackRevision {
     pub release: Option<Arc<Release>>,
     /// What the change has to do with the source.
     pub source_role: SourceRole,
+    /// ID of the `docker stack deploy` that made the revision, and may continue it; 0: another command made it.
+    pub docker_deploy: u64,
     /// An upper bound of the size of `changed`, `before`, `source` and `release`, in bytes.
     pub bytes: u64,
 }

@@ -18,7 +18,7 @@ checked_messages! {
 
     f: ProjectFacts, w::ProjectFacts { is_named, services, empty, elsewhere };
 
-    r: m::StackRevision, w::StackRevision, in "history" { number, reading, is_automatic, is_removed, changed, before, source, release, source_role, bytes }
+    r: m::StackRevision, w::StackRevision, in "history" { number, reading, is_automatic, is_removed, changed, before, source, release, source_role, docker_deploy, bytes }
     write { made: r.origin.to_wire() }
     read { origin: need(r.made, "history.made")?.into() };
 }

@@ -30,14 +30,14 @@ pub fn join_docker_deploy(state: &State, txn: &mut Txn, id: u64, now: Timestamp)
         new.origin.cause = "deploy".into();
         if let Some(begun) = state.stack(&stack.name).and_then(|known| known.history.last())
             && (begun.docker_deploy, &begun.origin.by) == (id, &new.origin.by)
-            && begun.number >= stack.oldest
-            && (begun.source.is_none() && begun.release.is_none())
+            && (begun.number > stack.oldest || stack.oldest == 1)
             && now <= begun.origin.at + PAUSE_MAX
             && !new.changed.iter().any(|key| begun.changed.contains(key))
         {
             new.number = begun.number;
             new.changed.extend(&begun.changed);
             new.bytes += begun.bytes;
+            deploy_records::reopen(state, &mut stack.results, begun);
             deploy_records::continue_result(state, &mut stack.results, begun);
         }
     }

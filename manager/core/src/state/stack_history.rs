@@ -211,6 +211,7 @@ pub(super) fn next(
         source,
         release,
         source_role,
+        docker_deploy: 0,
     }));
     // A revision is of use only together with all later ones. The oldest one needs no objects.
     let mut bytes = 0;

@@ -79,6 +79,9 @@ fn a_rollback_takes_back_the_calls_of_one_docker_deploy() {
             let mut update = update.unwrap().signed(user, sim.now);
             admit::join_docker_deploy(&sim.state, &mut update.txn, id, sim.now);
             sim.admit(Ok(update));
+            let stack = sim.state.stack("shop").unwrap();
+            let result = stack.results.last().unwrap();
+            assert!(result.is_open() && result.revision == stack.history.last().unwrap().number);
             sim.run(pause);
         }
         assert_eq!(sim.causes().len(), if undone == "~db ~web" { 2 } else { 3 });
