@@ -37,7 +37,6 @@ pub fn join_docker_deploy(state: &State, txn: &mut Txn, id: u64, now: Timestamp)
             new.number = begun.number;
             new.changed.extend(&begun.changed);
             new.bytes += begun.bytes;
-            deploy_records::reopen(state, &mut stack.results, begun);
             deploy_records::continue_result(state, &mut stack.results, begun);
         }
     }

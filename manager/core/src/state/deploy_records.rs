@@ -158,22 +158,6 @@ pub(crate) fn continue_result(state: &State, logged: &mut Vec<DeployRecord>, beg
     }
 }
 
-/// Turns the new result of a transaction into that of the `begun` revision, which the transaction continues. It awaits the services of both.
-pub(crate) fn reopen(state: &State, logged: &mut Vec<DeployRecord>, begun: &StackRevision) {
-    logged.retain(|record| record.revision != begun.number);
-    let Some(record) = logged.last_mut().filter(|record| record.revision > begun.number) else {
-        return;
-    };
-    record.revision = begun.number;
-    record.awaited.extend(begun.changed.iter().filter_map(|key| {
-        let Key::Service(id) = *key else { return None };
-        state.service(id).map(|_| id)
-    }));
-    if !record.awaited.is_empty() {
-        record.result = DeployResult::Running;
-    }
-}
-
 /// The results of a stack that the state lacks.
 pub(super) fn for_log(stack: &Stack, state: &State) -> Vec<DeployRecord> {
     let known = state.stack(&stack.name);
