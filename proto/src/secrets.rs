@@ -281,7 +281,7 @@ classify! {
     types::Network { id, meta, spec, subnets, vni, owner }
     types::Secret { id, meta, spec, owner, is_earlier }
     types::Config { id, meta, spec, owner, is_earlier }
-    types::DeployRecord { revision, index, result, started_at_ms, ended_at_ms, cause, awaited, blamed }
+    types::DeployRecord { revision, index, result, started_at_ms, ended_at_ms, cause, author: nothing, awaited, blamed }
     types::Stack { id, meta, name, oldest, results, history: nothing, pruned, manual_files }
     types::Certificate {
         id, meta, name, issued: nothing, order: nothing, dns_value: nothing, method, failure: nothing, is_renewal_requested,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::audit::Actor;
 use model::object::{Key, Object};
 use model::spec::NameError;
 use model::{Level, Timestamp};
@@ -46,6 +47,20 @@ impl Admitted {
                 && let Some(revision) = Arc::make_mut(stack).history.last_mut()
             {
                 Arc::make_mut(revision).origin.by = by.chars().take(BY_MAX).collect();
+            }
+        }
+        self
+    }
+
+    /// Lets the leader go on with the deploy that this request opens, with the rights of `author`.
+    #[must_use]
+    pub fn authored(mut self, author: &Actor) -> Self {
+        for action in &mut self.txn.actions {
+            if let Action::Put(Object::Stack(stack)) = action
+                && let Some(record) = Arc::make_mut(stack).results.last_mut()
+                && record.is_open()
+            {
+                record.author = Some(author.clone());
             }
         }
         self

@@ -1,5 +1,6 @@
 //! The results of the revisions of a stack.
 
+use crate::audit::Actor;
 use crate::{ServiceId, Timestamp};
 
 /// How a change of a stack has ended.
@@ -35,7 +36,7 @@ impl DeployResult {
 }
 
 /// The course of one revision, from [`Level::DEPLOY_RESULTS`](crate::Level::DEPLOY_RESULTS) on. The managers add the index and the
-/// times when they apply a log entry. Every reader of the stack sees all fields.
+/// times when they apply a log entry. Every reader of the stack sees all fields but the author.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct DeployRecord {
     /// Number of the revision.
@@ -54,6 +55,8 @@ pub struct DeployRecord {
     pub awaited: Vec<ServiceId>,
     /// The service that has failed, or whose rollout is paused.
     pub blamed: Option<ServiceId>,
+    /// The user with whose present rights the leader goes on; absent: it has nothing to do for this deploy.
+    pub author: Option<Actor>,
 }
 
 impl DeployRecord {
@@ -66,5 +69,6 @@ impl DeployRecord {
     pub fn close(&mut self, result: DeployResult, cause: String) {
         (self.result, self.cause, self.ended_at, self.blamed) = (result, cause, None, None);
         self.awaited.clear();
+        self.author = None;
     }
 }

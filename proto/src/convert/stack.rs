@@ -14,7 +14,7 @@ use crate::types as w;
 checked_messages! {
     s: m::Stack, w::Stack { id, meta, name, oldest, history, results, pruned, manual_files };
 
-    d: m::DeployRecord, w::DeployRecord, in "results" { revision, index, result, cause, awaited, blamed; started_at: started_at_ms, ended_at: ended_at_ms };
+    d: m::DeployRecord, w::DeployRecord, in "results" { revision, index, result, cause, author, awaited, blamed; started_at: started_at_ms, ended_at: ended_at_ms };
 
     f: ProjectFacts, w::ProjectFacts { is_named, services, empty, elsewhere };
 

@@ -1,4 +1,4 @@
-//! Receivers and followings outlast the login of their author. The record of that token stays for them, with a secret that has ended.
+//! Receivers, followings and open deploys outlast the login of their author. The record of that token stays for them, with a secret that has ended.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +46,9 @@ pub fn needed_tokens(state: &State) -> BTreeSet<AccessId> {
     let line = |author: &Actor| {
         std::iter::successors(author.token, |id| state.token(*id)?.parent).take(1 + ANCESTORS_MAX)
     };
-    authors.flat_map(line).collect()
+    let deploys = state.stacks().flat_map(|stack| &stack.results);
+    let deployers = deploys.filter_map(|record| record.author.as_ref().filter(|_| record.is_open()));
+    authors.chain(deployers).flat_map(line).collect()
 }
 
 /// One warning for each receiver and following that a change of tokens or grants ends.

@@ -208,21 +208,44 @@ impl Manager {
         origin: RequestOrigin,
         decide: impl FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send + 'static,
     ) -> Result<(Admitted, u64), Status> {
-        let write = UserWrite {
-            decide: Box::new(decide),
-            confirmed: BTreeSet::new(),
-            open: Vec::new(),
+        let written = self.carry_out(Arc::new(origin), Box::new(decide)).await?;
+        written.map_err(|refusal| WriteError::Refused(refusal).into())
+    }
+
+    /// As [`Self::write`], for a change that the leader makes for the author of a deploy. It has the author's present rights, and the
+    /// checks and the audit record of the rpc at `path`. The inner error is a refusal, also for a revoked token.
+    ///
+    /// # Errors
+    /// A fault that may pass: this node no longer leads, or the audit log or a registry does not answer.
+    pub(crate) async fn write_as_author(
+        &self,
+        author: &Actor,
+        (stack, path): (&str, &str),
+        decide: impl FnMut(&State, Timestamp, &mut RandomIds) -> Result<Admitted, Refusal> + Send + 'static,
+    ) -> Result<Result<(Admitted, u64), Refusal>, Status> {
+        let state = self.require_cluster()?.log.read();
+        let rights = match author.token.map(|token| access::roles(&state, token)) {
+            None => Rights::everywhere(Role::Admin),
+            Some(Ok(rights)) => self.audit_ready().map(|()| rights)?,
+            Some(Err(refusal)) => return Ok(Err(refusal)),
         };
-        self.carry_out(Arc::new(origin), Arc::new(Mutex::new(write)))
-            .await
+        drop(state);
+        let rpc = proto::authz::rpc(path).expect("the callers name rpcs of the table");
+        let origin = RequestOrigin::new(author.clone(), rights, rpc).naming(Kind::Stack, [&stack.to_owned()]);
+        self.carry_out(Arc::new(origin), Box::new(decide)).await
     }
 
     /// A decision cannot wait for a registry. So it is made again when the registries have answered its questions.
     async fn carry_out(
         &self,
         origin: Arc<RequestOrigin>,
-        write: Arc<Mutex<UserWrite>>,
-    ) -> Result<(Admitted, u64), Status> {
+        decide: Decision,
+    ) -> Result<Result<(Admitted, u64), Refusal>, Status> {
+        let write = Arc::new(Mutex::new(UserWrite {
+            decide,
+            confirmed: BTreeSet::new(),
+            open: Vec::new(),
+        }));
         let cluster = self.require_cluster()?;
         let end = tokio::time::Instant::now() + CONFIRM_LIMIT;
         let refusal = loop {
@@ -260,7 +283,7 @@ impl Manager {
                 Ok(admitted)
             });
             let refusal = match written.await {
-                Ok(written) => return Ok(written),
+                Ok(written) => return Ok(Ok(written)),
                 Err(WriteError::Refused(refusal)) => refusal,
                 Err(error @ WriteError::Log(ProposeError::NotLeader { .. })) => {
                     return Err(status::not_leader(error.to_string(), cluster.log.leader()));
@@ -277,7 +300,7 @@ impl Manager {
             write.lock().confirmed.extend(open);
         };
         self.audit_if_about_rights(&origin, &cluster.log.read(), &refusal);
-        Err(WriteError::Refused(refusal).into())
+        Ok(Err(refusal))
     }
 }
 

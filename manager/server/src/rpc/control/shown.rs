@@ -24,7 +24,7 @@ pub(super) fn without_secrets(object: &Object) -> types::Object {
     match &mut wire.object {
         Some(Wire::Secret(secret)) => secret.spec.iter_mut().for_each(|spec| spec.data.clear()),
         Some(Wire::Service(service)) => service.history.clear(),
-        Some(Wire::Stack(stack)) => stack.history.clear(),
+        Some(Wire::Stack(stack)) => *stack = std::mem::take(stack).for_viewer(),
         Some(Wire::Cluster(cluster)) => cluster.security.iter_mut().for_each(hide_keys),
         Some(Wire::Certificate(all)) => {
             *all = types::Certificate {

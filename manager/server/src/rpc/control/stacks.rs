@@ -262,7 +262,9 @@ fn summary(stack: &Stack, revision: &StackRevision, changes: &[Change]) -> wire:
         made: Some((&revision.origin).into()),
         reading: types::Reading::from(revision.reading).into(),
         changes: named.collect(),
-        deploy: stack.result(revision.number).map(Into::into),
+        deploy: stack
+            .result(revision.number)
+            .map(|record| types::DeployRecord::from(record).for_viewer()),
         phrases: deploys::phrases(stack, revision.number, &changes[..changes.len().min(CHANGES_MAX)]),
         more_changes: changes.len().saturating_sub(CHANGES_MAX) as u64,
         kept_until_ms: (stack.removed_at().filter(|_| is_last)).map(|at| (at + REMOVED_STACK_AGE).0),
