@@ -301,7 +301,7 @@ classify! {
     }
     control::ListReply { objects, index, total }
     control::ServiceHistoryReply { revisions, previous }
-    control::StackHistoryReply { revisions, target }
+    control::StackHistoryReply { revisions, target, good }
     control::StackRevisionSummary { namespace, number, made, reading, changes, more_changes, kept_until_ms, origin, commit, deploy, phrases }
     control::StackChange { kind, name, id, change }
     control::CompareStackReply { revision, objects }

@@ -147,10 +147,11 @@ async fn stack_plan(daemon: &Daemon, order: &mut ActionOrder) -> Result<(Markup,
         survive: None,
     };
     let plan = daemon.control().plan_stack(request).await?.into_inner();
-    let index = plan.check_index;
+    let (index, warnings) = (plan.check_index, plan.warnings.clone());
     let plan = ShownPlan::new::<PageError>(plan, Vec::new())?;
     let shown = html! {
         (revision)
+        @for warning in &warnings { (parts::notice(Tone::Warn, parts::sentence(warning))) }
         pre tabindex="0" { @for line in plan.details() { (line.replace('\n', "\\n")) "\n" } (plan.summary()) }
         input type="hidden" name="index" value=(index);
     };

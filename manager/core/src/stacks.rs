@@ -1,6 +1,7 @@
 //! Reads earlier revisions of stacks, and forgets the revisions and versions that nothing needs.
 
 pub mod generated;
+pub mod way_back;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -244,6 +244,10 @@ fn a_deploy_applies_the_plan_that_was_shown(tour: &Tour) -> Outcome {
     browser.click("#deploy-apply")?;
     browser.wait("location.pathname == '/stacks/blog'")?;
     contains(&bed.ok(1, "service inspect blog_web")?, "\"SEEN=mine-\"")?;
+    until("the first deploy has succeeded", PATIENCE, || {
+        let results = bed.ok(1, "stack history --format {{.Result}} blog")?;
+        Ok(is(results.trim(), "succeeded"))
+    })?;
 
     tour.open("/deploy?stack=blog")?.click("#deploy-plan")?;
     browser.shows("main", "nothing to do")?;
@@ -262,7 +266,15 @@ fn a_deploy_applies_the_plan_that_was_shown(tour: &Tour) -> Outcome {
     browser.wait("location.pathname == '/stacks/blog'")?;
     let service = bed.ok(1, "service inspect blog_web")?;
     contains(&service, "OTHER=1")?;
-    contains(&service, "SEEN=new-")
+    contains(&service, "SEEN=new-")?;
+
+    browser.shows("#back-to-good", "last good")?;
+    browser.click("#back-to-good")?;
+    browser.shows("main", "new- → mine-")?;
+    contains(&bed.ok(1, "service inspect blog_web")?, "SEEN=new-")?;
+    browser.click(".confirm button.danger")?;
+    browser.shows("main", "The rollback of blog has begun")?;
+    contains(&bed.ok(1, "service inspect blog_web")?, "SEEN=mine-")
 }
 
 fn a_renamed_volume_needs_the_check_box(tour: &Tour) -> Outcome {

@@ -306,12 +306,13 @@ pub(crate) fn to_service_revision(service: &Service, number: u64, rights: &Right
     }
 }
 
-/// The buttons of a stack. A rollback has a page of its own, which shows its plan.
-pub(crate) fn of_stack(name: &str, rights: &Rights) -> Markup {
+/// The buttons of a stack. A rollback has a page of its own, which shows its plan. `good` is the last good deploy; 0: none.
+pub(crate) fn of_stack(name: &str, good: u64, rights: &Rights) -> Markup {
     let order = ActionOrder::new(PageAction::RollBackStack, name, None);
     html! { @if rights.has(Role::Deploy, Some(name)) { .actions {
         a.button href={ (order.page()) "/source" } { "Source" }
-        a.button href=(order.path()) { (order.words.label) }
+        @if good > 0 { a.button id="back-to-good" href={ (order.path()) "?to=" (good) } { "Roll back to last good" } }
+        @else { a.button href=(order.path()) { (order.words.label) } }
         a.button.danger href={ (order.page()) "/remove" } { "Remove" }
     } } }
 }

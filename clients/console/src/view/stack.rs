@@ -61,10 +61,10 @@ pub(crate) fn list(stacks: &[(String, Vec<CountedService>)], now: Timestamp) -> 
 }
 
 /// The top of the page of a stack.
-pub(crate) fn head(name: &str, services: &[CountedService], rights: &Rights) -> Markup {
+pub(crate) fn head(name: &str, services: &[CountedService], good: u64, rights: &Rights) -> Markup {
     let beside = html! {
         (state(services))
-        .actions { @if !services.is_empty() && rights.has(Role::Deploy, Some(name)) { a.button href={ "/deploy?stack=" (encoded(name)) } { "Edit" } } (actions::of_stack(name, rights)) }
+        .actions { @if !services.is_empty() && rights.has(Role::Deploy, Some(name)) { a.button href={ "/deploy?stack=" (encoded(name)) } { "Edit" } } (actions::of_stack(name, good, rights)) }
     };
     heading(&[("Stacks", "/stacks")], name, beside)
 }

@@ -64,7 +64,7 @@ pub fn deploy_stack(
     externals(state, &stack)?;
     super::releases::admit(state, &mut stack)?;
     super::planner::admit_deploy(state, &mut stack, prune)?;
-    let mut change = StackUpdate::new(state, "deploy");
+    let mut change = StackUpdate::new(state, stacks::way_back::DEPLOY);
     change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;
     change.warnings.extend(dependencies::skip(state, &mut stack));
     let skipped = super::hook_jobs::choose(state, &mut change.scratch, &mut stack);

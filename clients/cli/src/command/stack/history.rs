@@ -42,9 +42,9 @@ pub(crate) struct HistoryArgs {
     after_help = "Services, networks, secrets and configs become as they were, and those that came later are removed. The data in volumes stays as it is. The command waits until all services have converged, unless --detach is given."
 )]
 pub(crate) struct RollbackArgs {
-    /// Return to this revision of `rswarm stack history` [default: the one before the last change]
-    #[arg(long, value_name = "NUMBER")]
-    to: Option<u64>,
+    /// Return to this revision of `rswarm stack history`, or with `good` to the last deploy that succeeded before the present version [default: the one before the last change]
+    #[arg(long, value_name = "REVISION", value_parser = parse_target)]
+    to: Option<RollbackGoal>,
     /// Return to the stack as it was at this time, such as 2h (ago) or 2024-05-01T12:00:00Z
     #[arg(long, value_name = "TIME", conflicts_with = "to")]
     at: Option<String>,
@@ -59,6 +59,31 @@ pub(crate) struct RollbackArgs {
     budget: BudgetFlag,
     /// Stack to roll back
     stack: String,
+}
+
+#[derive(Clone, Copy)]
+enum RollbackGoal {
+    Good,
+    Revision(u64),
+}
+
+fn parse_target(text: &str) -> Result<RollbackGoal, &'static str> {
+    if text == "good" {
+        return Ok(RollbackGoal::Good);
+    }
+    text.parse()
+        .map(RollbackGoal::Revision)
+        .map_err(|_| "expected the number of a revision, or `good`")
+}
+
+async fn last_good(client: &Client, stack: &str) -> Result<u64, Fail> {
+    super::atomic::require_results(client, "--to good").await?;
+    match revisions(client, stack, None).await?.good {
+        0 => Err(Fail::new(format!(
+            "stack {stack} was not changed, because its history has no deploy that succeeded before the present version: choose a revision from `rswarm stack history {stack}` with --to"
+        ))),
+        number => Ok(number),
+    }
 }
 
 fn failed(status: Status) -> Fail {
@@ -195,7 +220,12 @@ fn described(revision: &StackRevisionSummary) -> String {
 pub(crate) async fn rollback(client: &Client, args: &RollbackArgs) -> Result<u8, Fail> {
     let stack = &args.stack;
     let at = args.at.as_deref().map(point_at).transpose()?;
-    let known = revisions(client, stack, at.or(args.to.map(StackPoint::Revision))).await?;
+    let to = match args.to {
+        Some(RollbackGoal::Good) => Some(last_good(client, stack).await?),
+        Some(RollbackGoal::Revision(number)) => Some(number),
+        None => None,
+    };
+    let known = revisions(client, stack, at.or(to.map(StackPoint::Revision))).await?;
     let target = known.revisions.iter().find(|r| r.number == known.target);
     // With the number, a change by somebody else in this moment cannot move the target.
     let request = RollbackStackRequest {

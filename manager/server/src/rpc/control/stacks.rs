@@ -125,7 +125,12 @@ impl ControlRpc {
         };
         Ok(Box::new(move |state, now, ids| {
             Sight::new(state, &rights).require(Role::Deploy, Some(&request.namespace))?;
-            let admitted = admit::rollback_with(state, &request.namespace, to, &options, now, ids)?;
+            let mut admitted = admit::rollback_with(state, &request.namespace, to, &options, now, ids)?;
+            let stack = admit::stack_record(state, &request.namespace)?;
+            let number = admit::find_revision(state, stack, to)?.number;
+            admitted
+                .warnings
+                .splice(..0, stacks::way_back::warnings(state, stack, number));
             if let Some(shown) = request.check_index {
                 preview::check(state, &admitted, &request.namespace, &[], shown)?;
             }
@@ -285,7 +290,11 @@ pub(super) fn history(
         let last = removed.filter_map(|stack| Some(summary(stack, stack.history.last()?, &[])));
         let mut revisions: Vec<_> = last.collect();
         revisions.sort_by_key(|r| r.kept_until_ms);
-        return Ok(wire::StackHistoryReply { revisions, target: 0 });
+        return Ok(wire::StackHistoryReply {
+            revisions,
+            target: 0,
+            good: 0,
+        });
     }
     let stack = record(sight, &request.namespace)?;
     let target = match request.to.map(StackPoint::try_from).transpose()? {
@@ -301,6 +310,7 @@ pub(super) fn history(
             .map(|(revision, changes)| summary(stack, revision, &changes))
             .collect(),
         target: target.map_or(0, |revision| revision.number),
+        good: stacks::way_back::last_good(state, stack).unwrap_or(0),
     })
 }
 

@@ -1,0 +1,110 @@
+//! Finds the last good deploy of a stack, and the risks of a rollback.
+
+use std::path::Path;
+
+use model::object::{DeployResult, Key, Object, ObjectKind, Service, Stack, StackRevision};
+use model::spec::ServiceSpec;
+
+use super::{changes_by_revision, differences, objects_at};
+use crate::state::State;
+use crate::txn::Change;
+
+/// The command of a revision that a deploy has made, by whichever way.
+pub(crate) const DEPLOY: &str = "deploy";
+
+/// Whether a change leaves all of a service but its number of replicas.
+fn only_scales(change: &Change) -> bool {
+    let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after) else {
+        return false;
+    };
+    let mut scaled = (*was.spec).clone();
+    (scaled.mode, scaled.is_confined) = (is.spec.mode.clone(), is.spec.is_confined);
+    scaled == *is.spec
+}
+
+/// The last revision in which a user has changed a service or deployed something new. Scalings do not count.
+pub(crate) fn present_version(state: &State, stack: &Stack) -> Option<u64> {
+    let mut all = stack.history.iter().zip(changes_by_revision(state, stack));
+    let found = all.rfind(|(revision, changes)| {
+        let counts = |c: &Change| revision.origin.cause == DEPLOY || matches!(c.key, Key::Service(_));
+        !revision.is_automatic && changes.iter().any(|c| counts(c) && !only_scales(c))
+    });
+    found.map(|(revision, _)| revision.number)
+}
+
+/// The last deploy or rollback before the present version that has left all services working. One that a user has left for an
+/// earlier success does not count, so a repeated command does not bring the bad version back.
+pub fn last_good(state: &State, stack: &Stack) -> Option<u64> {
+    let present = present_version(state, stack)?;
+    let success = |number: u64| {
+        stack
+            .result(number)
+            .filter(|r| r.result == DeployResult::Succeeded && !r.leaves_faults)
+    };
+    let is_rejected = |number: u64| {
+        let later = stack.results.iter().filter(|r| r.revision > number);
+        later
+            .filter_map(|r| r.back_to)
+            .any(|target| target < number && success(target).is_some())
+    };
+    let is_good = |r: &StackRevision| {
+        success(r.number).is_some_and(|own| own.back_to.is_some() || r.origin.cause == DEPLOY)
+            && !(r.is_automatic || r.is_removed || is_rejected(r.number))
+    };
+    let found = stack.history.iter().rfind(|r| r.number < present && is_good(r));
+    found.map(|r| r.number)
+}
+
+/// The volumes and folders to which the containers of a service can write. Paths such as `/etc/localtime` hold no data.
+pub(crate) fn written_places(spec: &ServiceSpec) -> Vec<String> {
+    let paths = spec.task.host_paths();
+    let mounts = spec.task.mounts().filter(|mount| mount.is_shared_and_writable());
+    Vec::from_iter(mounts.filter_map(|mount| match mount.node_path() {
+        Some(path) => paths.contains(&path).then_some(path),
+        None => Some(mount.written_source().unwrap_or(&mount.target).to_owned()),
+    }))
+}
+
+/// A place of `one` to which `other` can write too.
+pub(crate) fn common_place(one: &ServiceSpec, other: &ServiceSpec) -> Option<String> {
+    let others = written_places(other);
+    let overlap = |a: &str, b: &str| Path::new(a).starts_with(b) || Path::new(b).starts_with(a);
+    written_places(one)
+        .into_iter()
+        .find(|own| others.iter().any(|place| overlap(own, place)))
+}
+
+/// What a user must know about the return to the revision `number`. Risks for data come first.
+pub fn warnings(state: &State, stack: &Stack, number: u64) -> Vec<String> {
+    let at = |number| objects_at(state, stack, number).into_values();
+    let (name, changes) = (&stack.name, differences(at(u64::MAX), at(number)));
+    let replaced = Vec::from_iter(changes.iter().filter_map(|c| Service::of(c.before.clone()?)));
+    let returning = Vec::from_iter(changes.iter().filter_map(|c| Service::of(c.after.clone()?)));
+    let mut all = Vec::from_iter(returning.iter().filter_map(|old| {
+        // The service may have another name today.
+        let namesake = replaced.iter().find(|new| new.spec.name == old.spec.name);
+        let new = namesake.or_else(|| replaced.iter().find(|new| common_place(&old.spec, &new.spec).is_some()))?;
+        let place = common_place(&old.spec, &new.spec)?;
+        let mut images = old.spec.task.containers().map(|own| &own.image);
+        let image = images.find(|image| new.spec.task.containers().all(|own| own.image != **image))?;
+        Some(format!(
+            "service {} returns to the image {}, but its data in {place} does not go back: if the later image has converted the data, restore a snapshot or a backup",
+            old.spec.name,
+            image.split('@').next().unwrap_or_default()
+        ))
+    }));
+    let good = last_good(state, stack);
+    let result = stack.result(number).map(|record| record.result);
+    let doubt = if matches!(result, Some(DeployResult::Failed | DeployResult::RolledBack)) {
+        format!("revision {number} of stack {name} did not succeed")
+    } else if good != Some(number) && !changes.is_empty() && changes.iter().all(only_scales) {
+        format!("this rollback of stack {name} changes only numbers of replicas")
+    } else {
+        return all;
+    };
+    all.push(match good {
+        Some(_) => format!("{doubt}: `rswarm stack rollback --to good {name}` returns to the last good deploy"),
+        None => format!("{doubt}, and no earlier deploy counts for `--to good`: `rswarm stack history {name}` lists the revisions"),
+    });
+    all
+}
