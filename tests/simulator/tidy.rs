@@ -350,6 +350,7 @@ const FIRST_CONTAINER: &[(&str, &str)] = &[
     ("clients/client/src/stack/send/image_volumes.rs", ""),
     ("clients/client/src/stack/decide/builds.rs", "container.image"),
     ("clients/client/src/stack/edit/change.rs", "container.image"),
+    ("clients/client/src/stack/send/finished_builds.rs", "container.image"),
     ("clients/client/src/stack/send/image_commands.rs", "container.image"),
     ("clients/client/src/stack/send/images.rs", "container.image"),
     ("clients/client/src/stack/send/with_images.rs", "container.image"),

@@ -113,7 +113,11 @@ impl From<proto::convert::WireError> for Fail {
     }
 }
 
-impl CallError for Fail {}
+impl CallError for Fail {
+    fn is_stale(&self) -> bool {
+        self.code == Some(tonic::Code::Aborted)
+    }
+}
 
 #[cfg(test)]
 mod tests {

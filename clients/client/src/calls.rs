@@ -224,10 +224,19 @@ pub trait CallError: From<Status> + From<WireError> + Send + 'static {
     fn explain(_: &Client<Self>, status: Status) -> impl Future<Output = Self> + Send {
         async { status.into() }
     }
+
+    /// Whether the request was based on a state that has changed since: the code is [`Code::Aborted`].
+    fn is_stale(&self) -> bool {
+        false
+    }
 }
 
 /// For callers that decide by the code of an error.
-impl CallError for Status {}
+impl CallError for Status {
+    fn is_stale(&self) -> bool {
+        self.code() == Code::Aborted
+    }
+}
 
 /// Receives the warning that a reply was made from the last known state.
 type Warn = Box<dyn Fn(&str) + Send + Sync>;
@@ -503,7 +512,7 @@ impl<E: CallError> Client<E> {
 
     /// Lists objects of the cluster as messages, which also have the fields that only clients get.
     pub async fn list_wire(&self, kind: Kind, filters: Vec<Filter>) -> Result<Vec<types::Object>, E> {
-        self.list_pages(kind, filters, kind != Kind::Task).await
+        Ok(self.list_pages(kind, filters, kind != Kind::Task).await?.0)
     }
 
     /// Asks for a list until it is complete. Only a compact list of hundreds of megabytes needs more than one call.
@@ -512,8 +521,8 @@ impl<E: CallError> Client<E> {
         kind: Kind,
         filters: Vec<Filter>,
         is_compact: bool,
-    ) -> Result<Vec<types::Object>, E> {
-        let mut all = Vec::new();
+    ) -> Result<(Vec<types::Object>, u64), E> {
+        let (mut all, mut index) = (Vec::new(), 0);
         loop {
             let request = self.read_request(ListRequest {
                 kind: kind.into(),
@@ -525,12 +534,12 @@ impl<E: CallError> Client<E> {
             let page = self.reply(self.control().list(request).await).await?;
             let is_last = page.objects.is_empty() || all.len() + page.objects.len() >= page.total as usize;
             if all.is_empty() {
-                all = page.objects;
+                (all, index) = (page.objects, page.index);
             } else {
                 all.extend(page.objects);
             }
             if is_last {
-                return Ok(all);
+                return Ok((all, index));
             }
         }
     }
@@ -544,8 +553,17 @@ impl<E: CallError> Client<E> {
 
     /// Returns the objects of a kind that match the filters. Each filter is `key=value`.
     pub async fn list(&self, kind: Kind, filters: &[String]) -> Result<Vec<Object>, E> {
-        let objects = self.list_pages(kind, read_filters(filters)?, true).await?;
-        Ok(SharedSpecs::read_all(objects)?)
+        Ok(self.list_with_index(kind, filters).await?.0)
+    }
+
+    /// As [`Self::list`], with the index of the log at which the list was begun.
+    pub(crate) async fn list_with_index(
+        &self,
+        kind: Kind,
+        filters: &[String],
+    ) -> Result<(Vec<Object>, u64), E> {
+        let (objects, index) = self.list_pages(kind, read_filters(filters)?, true).await?;
+        Ok((SharedSpecs::read_all(objects)?, index))
     }
 
     /// Returns one object by its ID, its name, or a unique prefix of its ID.

@@ -7,6 +7,7 @@ pub use load::machine::{Disk, Machine};
 pub use load::render::{RenderCall, Renderer};
 
 // From files to a request.
+mod attempts;
 mod decide;
 mod edit;
 mod load;
@@ -14,6 +15,7 @@ mod look;
 mod manifest_removal;
 mod prepare;
 mod send;
+pub use attempts::DeployAttempts;
 pub use decide::convert::check;
 pub use decide::docker_data::{
     VolumePair, docker_restart_warning, docker_stop_command, hidden_by_options, volume_pairs,
@@ -57,7 +59,7 @@ pub use switch::{
 
 use std::sync::Arc;
 
-use model::object::Service;
+use model::object::{ObjectKind, Service};
 use model::spec::{STACK_LABEL, ServiceSpec};
 use proto::control::{GetStackSourceRequest, RemovedProject};
 use tonic::Code;
@@ -77,8 +79,19 @@ pub async fn services_on_manager<E>(client: &Client<E>, stack: &str) -> Result<V
 where
     E: CallError + From<StackError>,
 {
-    let error = match client.services(&[label(stack)]).await {
-        Ok(services) => return Ok(services.into_iter().map(|(service, ..)| service).collect()),
+    Ok(services_with_index(client, stack).await?.0)
+}
+
+/// As [`services_on_manager`], with the index of the log at which they were read.
+async fn services_with_index<E>(client: &Client<E>, stack: &str) -> Result<(Vec<Arc<Service>>, u64), E>
+where
+    E: CallError + From<StackError>,
+{
+    let error = match client
+        .list_with_index(proto::types::Kind::Service, &[label(stack)])
+        .await
+    {
+        Ok((all, index)) => return Ok((all.into_iter().filter_map(Service::of).collect(), index)),
         Err(error) => error,
     };
     let info = client.info().await?;

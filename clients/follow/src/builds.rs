@@ -270,8 +270,9 @@ impl Frontend for CommitFrontend<'_> {
         is_own && self.may_build
     }
 
-    async fn login(&self, image: &str) -> Result<Option<RegistryAuth>, Setback> {
-        Ok(self.follower.registry_login(self.seen, image)?)
+    /// The daemon adds the stored login of the stack to each lookup.
+    async fn login(&self, _: &str) -> Result<Option<RegistryAuth>, Setback> {
+        Ok(None)
     }
 
     async fn build(

@@ -14,6 +14,8 @@ pub(crate) struct Setback {
     pub(crate) is_passing: bool,
     /// The service that must start or finish before another attempt.
     pub(crate) waits_for: Option<String>,
+    /// See [`CallError::is_stale`].
+    pub(crate) is_stale: bool,
 }
 
 impl Setback {
@@ -22,6 +24,7 @@ impl Setback {
             cause: cause.to_string(),
             is_passing: false,
             waits_for: None,
+            is_stale: false,
         }
     }
 
@@ -30,6 +33,7 @@ impl Setback {
             cause: cause.to_string(),
             is_passing: true,
             waits_for: None,
+            is_stale: false,
         }
     }
 }
@@ -40,6 +44,7 @@ impl From<GitError> for Setback {
             cause: error.to_string(),
             is_passing: error.is_passing,
             waits_for: None,
+            is_stale: false,
         }
     }
 }
@@ -67,6 +72,7 @@ impl From<Status> for Setback {
                     .metadata()
                     .get(proto::status::WAITS_FOR)
                     .map(|name| String::from_utf8_lossy(name.as_bytes()).into_owned()),
+                is_stale: status.is_stale(),
                 ..Self::passing(status.message())
             },
         }
@@ -79,4 +85,8 @@ impl From<WireError> for Setback {
     }
 }
 
-impl CallError for Setback {}
+impl CallError for Setback {
+    fn is_stale(&self) -> bool {
+        self.is_stale
+    }
+}

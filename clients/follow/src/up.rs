@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use base64::Engine;
 use client::calls::Client;
 use client::stack::{
-    ChartChoices, DeployOptions, FoundProject, ImageOptions, LoadedProject, Machine, ManifestChoices,
-    NoMessages, ProjectOptions, StackError, Start, prepare,
+    ChartChoices, DeployAttempts, DeployOptions, FoundProject, ImageOptions, LoadedProject, Machine,
+    ManifestChoices, NoMessages, ProjectOptions, StackError, Start,
 };
 use deploy::{Converted, ProjectNode, PullPolicy, ReadError};
 use model::Level;
@@ -152,6 +152,23 @@ pub(crate) async fn deploy(
     commit: &str,
     check_out: impl AsyncFnOnce(String) -> Result<Checkout, Setback>,
 ) -> Result<(), Setback> {
+    let mut check_out = Some(check_out);
+    let attempt = async |attempts: &mut DeployAttempts| {
+        frontend.warnings.borrow_mut().clear();
+        try_deploy(client, frontend, repository, commit, check_out.take(), attempts).await
+    };
+    DeployAttempts::run(frontend, attempt).await
+}
+
+/// One attempt of [`deploy()`]. Only the first has `check_out`, and checks the variables.
+async fn try_deploy(
+    client: &Client<Setback>,
+    frontend: &CommitFrontend<'_>,
+    repository: &FollowedRepository,
+    commit: &str,
+    check_out: Option<impl AsyncFnOnce(String) -> Result<Checkout, Setback>>,
+    attempts: &mut DeployAttempts,
+) -> Result<(), Setback> {
     let (seen, machine) = (frontend.seen, machine(repository, commit, frontend.checkout));
     let project = project_options(&seen.name, repository);
     check_env_files(&machine, &repository.env_files)?;
@@ -165,7 +182,9 @@ pub(crate) async fn deploy(
         }
         setback
     })?;
-    check_variables(blanks(&mut project), Box::pin(deployed_blanks(seen, check_out))).await?;
+    if let Some(check_out) = check_out {
+        check_variables(blanks(&mut project), Box::pin(deployed_blanks(seen, check_out))).await?;
+    }
     let options = DeployOptions {
         images: ImageOptions {
             build: repository.build.then_some(true),
@@ -179,7 +198,7 @@ pub(crate) async fn deploy(
         start_empty: seen.starts_empty(),
         ..DeployOptions::default()
     };
-    let request = prepare(client, frontend, &mut project, &options).await?;
+    let request = attempts.prepare(client, frontend, &mut project, &options).await?;
     let mut request = request.ok_or_else(|| Setback::passing("this node is in no cluster"))?;
     let mut prepared = StackSpec::try_from(request.stack.clone().unwrap_or_default())?;
     let mut warnings = settle_restarts(client, &mut prepared).await?;
@@ -205,7 +224,7 @@ pub(crate) async fn deploy(
             "read the files of the commit on the leader: {error}"
         )));
     }
-    let builds = frontend.built.take().by_inputs;
+    let builds = frontend.built.borrow().by_inputs.clone();
     warnings.extend(
         frontend
             .warnings

@@ -55,6 +55,8 @@ pub struct ServiceBuild {
     pub inputs: Build,
     /// When a deploy builds.
     pub when: BuildWhen,
+    /// Whether the service has `pull_policy: build`.
+    pub is_by_policy: bool,
     /// The place of the key, without a message.
     pub place: Problem,
     /// Problems that count only if the deploy builds the image.
@@ -139,7 +141,8 @@ pub(super) fn image_name(service: &ComposeService, stack: &mut StackContext<'_>)
 pub(super) fn service_image(service: &ComposeService, stack: &mut StackContext<'_>) -> ServiceImage {
     let policy = service.source.pull_policy.as_ref();
     let pull = pull_policy(service, stack.report);
-    let when = if service.image.is_empty() || policy.is_some_and(|word| word.value == "build") {
+    let is_by_policy = policy.is_some_and(|word| word.value == "build");
+    let when = if service.image.is_empty() || is_by_policy {
         BuildWhen::Always
     } else if stack.report.reading == Reading::Compose || policy.is_some() {
         BuildWhen::Missing
@@ -159,6 +162,7 @@ pub(super) fn service_image(service: &ComposeService, stack: &mut StackContext<'
         ServiceBuild {
             inputs,
             when,
+            is_by_policy,
             place: entry((build.at, path, String::new())),
             problems: problems.into_iter().map(entry).collect(),
         }

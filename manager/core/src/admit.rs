@@ -44,6 +44,7 @@ mod spelling;
 mod stack;
 mod stack_removal;
 mod stack_rollback;
+mod stale;
 mod switch;
 mod validate;
 
@@ -81,6 +82,7 @@ pub use stack_rollback::{
     RollbackOptions, find_revision, require_stack_history, require_stack_sources, rollback_stack,
     rollback_with, stack_record,
 };
+pub use stale::DeployBasis;
 pub use switch::{Switch, switch_services};
 
 pub use crate::decision::{Admitted, Refusal, RefusalKind};

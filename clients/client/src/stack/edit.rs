@@ -26,6 +26,7 @@ use super::load::project::{FoundProject, ProjectOptions};
 use super::load::selection::ServiceSelection;
 use super::look::answers::until_decided;
 use super::look::removed::removed_services;
+use super::send::finished_builds::FinishedBuilds;
 use super::send::request::make_request;
 use crate::calls::{CallError, Client};
 pub use setting::ServiceSetting;
@@ -353,7 +354,8 @@ impl OpenedStack {
             self.decide(&opened, &edited, &options, view, out)
         });
         let decision = decided.await?;
-        make_request(client, frontend, decision, &view, &options, false).await
+        let mut builds = FinishedBuilds::default();
+        make_request(client, frontend, decision, &view, &options, false, &mut builds).await
     }
 
     /// Decides as a deploy does, but about the difference of two versions, and without the facts that need the project's folder.

@@ -4,6 +4,7 @@ use deploy::ProjectNode;
 use model::spec::Reading;
 use proto::control::{DeployStackRequest, InitClusterRequest};
 
+use super::attempts::DeployAttempts;
 use super::decide::convert::{ProjectDraft, check, is_deployed_as_it_is};
 use super::decide::decision::decide;
 use super::decide::options::DeployOptions;
@@ -27,22 +28,54 @@ pub async fn prepare<F: Frontend>(
     project: &mut LoadedProject<'_>,
     options: &DeployOptions,
 ) -> Result<Option<DeployStackRequest>, F::Error> {
-    project.check_name()?;
-    project.check_stack_of_manifests(options.change_origin)?;
-    if options.force_recreate && project.reading() == Reading::Swarm {
-        let text = "--force-recreate is for Compose projects: `rswarm service update --force SERVICE` replaces the tasks of a service";
-        return Err(StackError::Refused(text.into()).into());
+    DeployAttempts::default()
+        .prepare(client, frontend, project, options)
+        .await
+}
+
+impl DeployAttempts {
+    /// As [`prepare()`], with the first read and the builds of the earlier attempts.
+    ///
+    /// # Errors
+    /// Those of [`prepare()`].
+    pub async fn prepare<F: Frontend>(
+        &mut self,
+        client: &Client<F::Error>,
+        frontend: &F,
+        project: &mut LoadedProject<'_>,
+        options: &DeployOptions,
+    ) -> Result<Option<DeployStackRequest>, F::Error> {
+        project.check_name()?;
+        project.check_stack_of_manifests(options.change_origin)?;
+        if options.force_recreate && project.reading() == Reading::Swarm {
+            let text = "--force-recreate is for Compose projects: `rswarm service update --force SERVICE` replaces the tasks of a service";
+            return Err(StackError::Refused(text.into()).into());
+        }
+        let Some((draft, mut view)) = read(client, frontend, project, options).await? else {
+            return Ok(None);
+        };
+        let (project, strict) = (&*project, project.options().strict);
+        let decided = until_decided(client, frontend, &mut view, |view, out| {
+            decide(project, &draft, options, view, out)
+        });
+        let decision = decided.await?;
+        let mut request = make_request(
+            client,
+            frontend,
+            decision,
+            &view,
+            options,
+            strict,
+            &mut self.builds,
+        )
+        .await?;
+        // The ID of a plan stands for the whole stack, before and after.
+        if !options.is_dry_run && options.check_index.is_none() {
+            let has_services = view.deployed.iter().any(|own| own.spec.one_off_of().is_none());
+            request.basis = Some(self.note_read(view.index, has_services));
+        }
+        Ok(Some(request))
     }
-    let Some((draft, mut view)) = read(client, frontend, project, options).await? else {
-        return Ok(None);
-    };
-    let (project, strict) = (&*project, project.options().strict);
-    let decided = until_decided(client, frontend, &mut view, |view, out| {
-        decide(project, &draft, options, view, out)
-    });
-    let decision = decided.await?;
-    let request = make_request(client, frontend, decision, &view, options, strict).await?;
-    Ok(Some(request))
 }
 
 /// Reads the stack, and converts the project for it. A Compose project gets a cluster if there is none; a dry run then returns nothing.
@@ -87,6 +120,7 @@ async fn read<F: Frontend>(
     let removed = removed_services(client, &converted.stack, &stored).await?;
     let view = ClusterView {
         info,
+        index: first.index,
         deployed,
         removed,
         source: first.source,

@@ -196,24 +196,13 @@ pub fn secret(sight: Sight<'_>, stack: &str, name: &str) -> Result<Option<Vec<u8
     Ok(Some(secret.spec.data.clone()))
 }
 
-/// The stored login with which a following asks the registry of an image: that of its stack, else that of the cluster. A confined
+/// The stored login with which a following polls an image, or gets the base of a build: that of its stack, else that of the cluster. A confined
 /// user gets the latter only for the image that their service has. Returns the name and the content of its secret.
 pub fn registry_login(sight: Sight<'_>, follow: &Follow, image: &str) -> Option<(String, Vec<u8>)> {
     let (state, stack, parts) = (sight.state, follow.stack.as_deref(), ImageRef::parse(image));
     let may_share = image == follow.image || !is_confined(state, sight.rights, stack);
-    let names = [
-        stack.map(|stack| parts.login_secret_of(stack)),
-        may_share.then(|| parts.login_secret()),
-    ];
-    let Key::Secret(id) = names
-        .iter()
-        .flatten()
-        .find_map(|name| state.named(Kind::Secret, name))?
-    else {
-        return None;
-    };
-    let secret = &state.secret(id)?.spec;
-    Some((secret.name.clone(), secret.data.clone()))
+    super::image_proofs::login_of(state, stack, image)
+        .filter(|(name, _)| may_share || *name != parts.login_secret())
 }
 
 /// Whether the repository of a stack may be at an address that only the host reaches. A task in the network of its node gets there too.

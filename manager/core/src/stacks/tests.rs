@@ -3,6 +3,7 @@
 mod first_deploy;
 mod passwords;
 mod releases;
+mod stale;
 mod ways;
 
 use std::collections::BTreeMap;

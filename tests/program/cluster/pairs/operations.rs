@@ -89,6 +89,8 @@ impl Pair {
             (Canary | Rebalance, Loss) | (Move, Drain) => true,
             (Move, Move) => has_same_app,
             (Drain, _) => false,
+            // Each deploy has its own version, so one would undo or supersede the other.
+            (Update | Resize, Update | Resize) => has_same_app && code == 1,
             (Rebalance, other) => has_same_app && other.is_rollout(),
             (Canary, other) if other.is_rollout() => has_same_app,
             (_, other) => has_same_app && matches!(other, Rollback | Canary),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::detach_keys::DetachKeys;
-use client::stack::{self, FoundProject, Machine, NoMessages, ProjectOptions, Start};
+use client::stack::{self, DeployAttempts, FoundProject, Machine, NoMessages, ProjectOptions, Start};
 use model::Level;
 use model::compose_names::CONTAINER_NAME_LABEL;
 use model::object::Service;
@@ -21,6 +21,7 @@ use crate::client::{Client, Fail};
 use crate::command::container::attached::Attachment;
 use crate::command::container::job::{self, Follow};
 use crate::command::stack::args::{ChangeArgs, DeployMode};
+use crate::command::stack::terminal::Terminal;
 use crate::command::up::UpOptions;
 use crate::locate::running_tasks;
 use crate::process_streams::View;
@@ -169,11 +170,32 @@ pub(super) async fn run(
     }
     args.change.start = Start::All;
     args.change.builds_only_missing = true;
+    let volumes = named
+        .map(|(volumes, _)| volumes)
+        .map_err(|unread| unread.error.to_string());
+    let attempt = async |attempts: &mut DeployAttempts| {
+        run_from_files(client, &options, &args, key.clone(), volumes.clone(), attempts).await
+    };
+    DeployAttempts::run(&Terminal::default(), attempt).await
+}
+
+/// One attempt to deploy the job, which it then follows. The errors of the deploy come before that of `volumes`.
+async fn run_from_files(
+    client: &Client,
+    options: &ProjectOptions,
+    args: &ComposeRunArgs,
+    key: String,
+    volumes: Result<Vec<(String, String)>, String>,
+    attempts: &mut DeployAttempts,
+) -> Result<u8, Fail> {
     let mode = DeployMode {
         quiet: args.quiet > 0,
         ..DeployMode::default()
     };
-    let request = args.change.request(client, options.clone(), &mode).await?;
+    let (request, _) = args
+        .change
+        .request_and_notes(client, options.clone(), &mode, attempts)
+        .await?;
     let mut request = request.expect("only a dry run goes on without a cluster");
     let wanted = request.stack.as_mut().expect("a deploy has a stack");
     let service = deploy::service_name(&wanted.namespace, &key);
@@ -207,7 +229,7 @@ pub(super) async fn run(
         service: known.iter().find(|s| s.spec.name == service).map(|s| &**s),
         task: tasks.first().map(|task| &**task),
         node: (!client.is_remote()).then_some(node.as_str()),
-        volumes: named.map_err(|unread| unread.error)?.0,
+        volumes: volumes?,
     };
     let how = args.follow();
     let mut spec = args.job(ServiceSpec::try_from(sent.clone())?, name.clone(), &around);
@@ -219,6 +241,7 @@ pub(super) async fn run(
     *sent = (&spec).into();
 
     let reply = client.control().deploy_stack(request).await?.into_inner();
+    attempts.note_admitted();
     reply.warnings.iter().for_each(|text| render::warn(text));
     let services =
         (reply.changes.iter()).filter(|c| c.kind() == Kind::Service && c.change() != Change::Removed);

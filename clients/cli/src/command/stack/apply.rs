@@ -2,13 +2,14 @@
 
 use std::ops::ControlFlow;
 
-use client::stack::ProjectOptions;
+use client::stack::{DeployAttempts, ProjectOptions};
 use proto::control::{DeployStackReply, DeployStackRequest};
 use proto::types::DeployPhase;
 
 use super::args::{ChangeArgs, DeployMode};
 use super::outcome::{self, Before};
 use super::preview::{self, Output, PreviewArgs};
+use super::terminal::Terminal;
 use crate::client::{Client, Fail};
 use crate::command::budget::BudgetFlag;
 use crate::command::service_flags::Wait;
@@ -125,12 +126,27 @@ pub(crate) async fn deploy(
     }
     args.budget.check(client).await?;
     args.waiting.detach &= !args.wait;
+    let attempt =
+        async |attempts: &mut DeployAttempts| try_deploy(client, project.clone(), &args, attempts).await;
+    DeployAttempts::run(&Terminal::default(), attempt).await
+}
+
+/// One attempt of [`deploy()`].
+async fn try_deploy(
+    client: &Client,
+    project: ProjectOptions,
+    args: &DeployArgs,
+    attempts: &mut DeployAttempts,
+) -> Result<u8, Fail> {
     let mode = DeployMode {
         is_dry_run: false,
         quiet: args.waiting.quiet,
         check_index: args.preview.check_index,
     };
-    let (request, notes) = args.change.request_and_notes(client, project, &mode).await?;
+    let (request, notes) = args
+        .change
+        .request_and_notes(client, project, &mode, attempts)
+        .await?;
     let request = request.expect("only a dry run goes on without a cluster");
     let name = request.stack.as_ref().map_or("", |stack| &stack.namespace);
     let stack = name.to_owned();
@@ -151,6 +167,7 @@ pub(crate) async fn deploy(
         ControlFlow::Continue(reply) => reply,
         ControlFlow::Break(code) => return Ok(code),
     };
+    attempts.note_admitted();
     args.budget.apply_to_stack(client, &reply).await?;
     let code = outcome::follow(client, &before, &reply, &args.waiting).await?;
     if code == 0 && !args.waiting.quiet {

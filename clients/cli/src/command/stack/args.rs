@@ -3,7 +3,8 @@
 use std::io::Read;
 
 use client::stack::{
-    self, ChartChoices, DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices, ProjectOptions,
+    self, ChartChoices, DeployAttempts, DeployOptions, FoundProject, ImageOptions, Machine, ManifestChoices,
+    ProjectOptions,
 };
 use deploy::PullPolicy;
 use model::spec::Reading;
@@ -272,15 +273,17 @@ impl ChangeArgs {
         project: ProjectOptions,
         mode: &DeployMode,
     ) -> Result<Option<DeployStackRequest>, Fail> {
-        Ok(self.request_and_notes(client, project, mode).await?.0)
+        let attempts = &mut DeployAttempts::default();
+        Ok(self.request_and_notes(client, project, mode, attempts).await?.0)
     }
 
     /// As [`Self::request`], with the notes of the charts.
-    pub(super) async fn request_and_notes(
+    pub(crate) async fn request_and_notes(
         &self,
         client: &Client,
         mut project: ProjectOptions,
         mode: &DeployMode,
+        attempts: &mut DeployAttempts,
     ) -> Result<(Option<DeployStackRequest>, String), Fail> {
         if project.reading == Reading::Swarm && project.name.is_none() {
             return Err(no_name());
@@ -305,14 +308,16 @@ impl ChangeArgs {
             check_index: mode.check_index,
             is_dry_run: mode.is_dry_run,
         };
-        let (machine, terminal) = (Machine::of_process()?, Terminal::new(mode.quiet));
+        let (machine, terminal) = (attempts.machine()?, Terminal::new(mode.quiet));
         let found = FoundProject::find(&machine, &project, &terminal)?;
         let mut project = found
             .for_deploy(client, &terminal)
             .await?
             .load(self.prune, &terminal)?;
         options.prune |= self.is_up && project.removes_orphans();
-        let request = stack::prepare(client, &terminal, &mut project, &options).await?;
+        let request = attempts
+            .prepare(client, &terminal, &mut project, &options)
+            .await?;
         Ok((request, project.notes().to_owned()))
     }
 }

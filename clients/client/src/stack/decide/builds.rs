@@ -190,6 +190,7 @@ mod tests {
                 ..Build::default()
             },
             when: BuildWhen::Always,
+            is_by_policy: false,
             place: Problem {
                 file: "compose.yaml".into(),
                 line: 1,

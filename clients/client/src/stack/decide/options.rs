@@ -41,7 +41,7 @@ pub struct DeployOptions {
 pub struct ImageOptions {
     /// `true`: builds each service that has `build`. `false`: builds none. Absent: the files decide.
     pub build: Option<bool>,
-    /// Whether the files cause only the builds of missing images, as for `compose run`.
+    /// Whether the files cause only the builds of missing images and those of `pull_policy: build`, as for `compose run`.
     pub builds_only_missing: bool,
     /// Replaces the `pull_policy` of all services.
     pub pull: Option<PullPolicy>,
@@ -57,11 +57,20 @@ impl ImageOptions {
         match (&image.build, self.build) {
             (None, _) | (_, Some(false)) => BuildWhen::Never,
             (Some(_), Some(true)) => BuildWhen::Always,
-            (Some(build), None) if self.builds_only_missing && build.when == BuildWhen::Always => {
+            (Some(build), None)
+                if self.builds_only_missing && build.when == BuildWhen::Always && !build.is_by_policy =>
+            {
                 BuildWhen::Missing
             }
             (Some(build), None) => build.when,
         }
+    }
+
+    /// Whether a forced update of the service asks its registry again.
+    pub(crate) fn renews(&self, image: &ServiceImage) -> bool {
+        image.pull == Some(PullPolicy::Always)
+            && image.build.is_none()
+            && self.resolve != Some(ResolveImage::Never)
     }
 
     /// How the image of a service is looked up; absent: its name goes to the manager as it is.

@@ -17,6 +17,8 @@ use crate::stack::frontend::StackError;
 #[derive(Default)]
 pub(crate) struct ClusterView {
     pub info: Info,
+    /// The index of the log at which the stack was read.
+    pub index: u64,
     pub deployed: Vec<Arc<Service>>,
     /// The last specs of the services that the stack had.
     pub removed: Vec<Arc<ServiceSpec>>,

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use deploy::{EntryKind, Files, FolderEntry, ReadError};
 use model::spec::StackOrigin;
@@ -130,6 +131,34 @@ impl Files for Disk {
 
     fn entry(&self, path: &str) -> Result<FolderEntry, ReadError> {
         entry(Path::new(path))
+    }
+}
+
+/// As [`Disk`], but it keeps what can be read only once, such as `/dev/stdin`. Its clones share that.
+#[derive(Clone, Default)]
+pub(crate) struct DiskWithPipes(Arc<Mutex<BTreeMap<String, Vec<u8>>>>);
+
+impl Files for DiskWithPipes {
+    fn read(&self, path: &str, max: usize) -> Result<Vec<u8>, ReadError> {
+        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(bytes) = kept.get(path) {
+            return (bytes.len() <= max)
+                .then(|| bytes.clone())
+                .ok_or(ReadError::TooLarge(max));
+        }
+        let bytes = Disk.read(path, max)?;
+        if path.starts_with("/dev/") || !Path::new(path).is_file() {
+            kept.insert(path.to_owned(), bytes.clone());
+        }
+        Ok(bytes)
+    }
+
+    fn list(&self, path: &str) -> Result<Vec<FolderEntry>, ReadError> {
+        Disk.list(path)
+    }
+
+    fn entry(&self, path: &str) -> Result<FolderEntry, ReadError> {
+        Disk.entry(path)
     }
 }
 

@@ -654,6 +654,11 @@ impl LoadedProject<'_> {
         !self.has_manifests() && is_on(self.found.variable(ORPHANS_VARIABLE))
     }
 
+    /// See [`KnownRelease::index`].
+    pub(crate) fn release_index(&self) -> Option<u64> {
+        self.found.texts.next.known.index
+    }
+
     /// Whether the files are for Kubernetes.
     pub fn has_manifests(&self) -> bool {
         self.found.texts.are_manifests

@@ -64,6 +64,8 @@ pub(crate) struct KnownRelease {
     /// Whether the next deploy is an upgrade.
     pub(crate) is_installed: bool,
     pub(crate) release: Release,
+    /// The index of the log before the release was read; absent: none was read.
+    pub(crate) index: Option<u64>,
     /// The names of the services whose manifests are not stored: an older rswarm, a cluster below level 7 or a stack file has made them.
     pub(crate) unlisted: BTreeSet<String>,
     /// The content of the release. Its Secrets have the present values, and its values are those in force.
@@ -96,7 +98,7 @@ impl KnownRelease {
                 ..Self::default()
             });
         }
-        let services = crate::stack::services_on_manager(client, stack).await?;
+        let (services, index) = crate::stack::services_with_index(client, stack).await?;
         let request = GetReleaseRequest {
             namespace: stack.to_owned(),
             wants_earlier: false,
@@ -109,6 +111,7 @@ impl KnownRelease {
             reply => client.reply(reply).await?,
         };
         let mut known = Self::of(stack, reply, info.level >= Level::RELEASES.number())?;
+        known.index = Some(index);
         let own = services.iter().filter(|own| own.spec.one_off_of().is_none());
         let names = own.map(|service| &service.spec.name);
         known.unlisted = names
@@ -134,6 +137,7 @@ impl KnownRelease {
             object.set_secrets(stack, &passwords);
         }
         Ok(Self {
+            index: None,
             is_stored,
             is_installed: reply.is_installed,
             release,

@@ -30,6 +30,8 @@ pub async fn last_source<E: CallError>(client: &Client<E>, name: &str) -> Result
 pub(crate) struct FirstRead<E> {
     pub info: Result<Info, E>,
     pub deployed: Result<Vec<Arc<Service>>, E>,
+    /// The index of the log at the earliest read; 0 without a cluster.
+    pub index: u64,
     pub source: Option<StackSource>,
 }
 
@@ -42,9 +44,11 @@ pub(crate) async fn read<E: CallError + From<StackError>>(
     let has_folder = project.reading() == Reading::Compose && !project.is_commit();
     let (info, deployed, source) = tokio::join!(
         client.info(),
-        crate::stack::services_on_manager(client, &project.name),
+        crate::stack::services_with_index(client, &project.name),
         OptionFuture::from(has_folder.then(|| last_source(client, &project.name)))
     );
+    let listed_at = deployed.as_ref().map_or(0, |(_, index)| *index);
+    let deployed = deployed.map(|(services, _)| services);
     let has_sources = deployed.is_ok()
         && info
             .as_ref()
@@ -67,6 +71,7 @@ pub(crate) async fn read<E: CallError + From<StackError>>(
     Ok(FirstRead {
         info,
         deployed,
+        index: project.release_index().unwrap_or(listed_at),
         source,
     })
 }

@@ -137,7 +137,7 @@ pub async fn pull<F: Frontend>(
                 match found.warning {
                     Some(why) => Err(StackError::Refused(format!("pull {name}: {why}")).into()),
                     None => {
-                        denied.insert(name, found.image);
+                        denied.insert(name.clone(), found.image);
                         Ok(())
                     }
                 }
@@ -154,9 +154,23 @@ pub async fn pull<F: Frontend>(
     if denied.is_empty() {
         return Ok(NewerImages::new());
     }
+    newer_images(client, frontend, project, &denied).await
+}
+
+/// Pairs the images that a deploy would choose with those that the registries have for the `denied` names.
+async fn newer_images<F: Frontend>(
+    client: &Client<F::Error>,
+    frontend: &F,
+    project: &Converted,
+    denied: &BTreeMap<String, String>,
+) -> Result<NewerImages, F::Error> {
+    let services = per_container::services(&project.stack.services);
+    let sources = per_container::images(&project.images);
     let stored = crate::stack::services_on_manager(client, &project.stack.namespace).await?;
     let stored = per_container::stored(&Vec::from_iter(stored.iter().map(|service| service.spec.clone())));
-    let asked = all()
+    let asked = services
+        .iter()
+        .zip(&sources)
         .enumerate()
         .map(|(number, (spec, image))| (number, spec, image));
     let removed = removed_services(client, &project.stack, &stored).await?;

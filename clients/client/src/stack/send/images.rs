@@ -317,6 +317,7 @@ mod tests {
         let build = |when| ServiceBuild {
             inputs: Build::default(),
             when,
+            is_by_policy: false,
             place: Problem {
                 file: String::new(),
                 line: 0,
@@ -360,7 +361,7 @@ mod tests {
                 resolve,
                 ..ImageOptions::default()
             };
-            let image = ServiceImage {
+            let mut image = ServiceImage {
                 service: "web".into(),
                 pull: of_file,
                 build: when.map(build),
@@ -373,6 +374,18 @@ mod tests {
             };
             assert_eq!(of_run.policy(&image, reading, is_same), wanted, "{row:?}");
             assert_ne!(of_run.build_when(&image), BuildWhen::Always, "{row:?}");
+            assert!(!options.renews(&image), "{row:?}");
+            image.pull = Some(Always);
+            assert_eq!(
+                options.renews(&image),
+                when.is_none() && resolve != never,
+                "{row:?}"
+            );
+            image.build = Some(ServiceBuild {
+                is_by_policy: true,
+                ..build(BuildWhen::Always)
+            });
+            assert_eq!(of_run.build_when(&image), BuildWhen::Always, "{row:?}");
         }
     }
 }

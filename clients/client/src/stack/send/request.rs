@@ -3,6 +3,7 @@
 use model::spec::StackSpec;
 use proto::control::DeployStackRequest;
 
+use super::finished_builds::FinishedBuilds;
 use super::with_images::Deploy;
 use crate::calls::Client;
 use crate::stack::decide::decision::DeployDecision;
@@ -19,6 +20,7 @@ pub(crate) async fn make_request<F: Frontend>(
     view: &ClusterView,
     options: &DeployOptions,
     strict: bool,
+    finished: &mut FinishedBuilds,
 ) -> Result<DeployStackRequest, F::Error> {
     let (converted, stored) = (decision.converted, view.stored());
     let deploy = Deploy {
@@ -28,6 +30,7 @@ pub(crate) async fn make_request<F: Frontend>(
         frontend,
         options,
         strict,
+        finished,
         stack: converted.stack,
     };
     let mut request = deploy.with_images(&converted.images, &stored).await?;

@@ -1,6 +1,6 @@
 //! Gives the services of a deploy their images, by lookups, pulls and builds, and makes the request.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use deploy::{BuildWhen, ImageMounts, PullPolicy};
@@ -11,10 +11,11 @@ use proto::control::{DeployStackRequest, PlanStackRequest, ResolveImage};
 use proto::host::{Image, ListImagesRequest, PullImageRequest};
 
 use super::builder_node::last_builder;
+use super::finished_builds::{BuildKey, FinishedBuilds};
 use super::image_volumes::ImageVolumes;
 use super::images::look_up;
 use crate::calls::{CallError, Client};
-use crate::images;
+use crate::images::{self, ResolvedImage};
 use crate::stack::decide::builds::{self, BuildJob};
 use crate::stack::decide::options::{DeployOptions, REQUEST_BYTES};
 use crate::stack::decide::per_container;
@@ -42,6 +43,7 @@ pub(crate) struct Deploy<'a, F: Frontend> {
     pub(crate) frontend: &'a F,
     pub(crate) options: &'a DeployOptions,
     pub(crate) strict: bool,
+    pub(crate) finished: &'a mut FinishedBuilds,
     pub(crate) image_mounts: &'a [ImageMounts],
     /// The last specs of the services that the stack had.
     pub(crate) removed: &'a [Arc<ServiceSpec>],
@@ -57,6 +59,10 @@ impl<F: Frontend> Deploy<'_, F> {
         // `request` joins the containers again.
         self.stack.services = per_container::services(&self.stack.services);
         let (images, stored) = (&per_container::images(images), &per_container::stored(stored));
+        for (spec, image) in self.stack.services.iter_mut().zip(images) {
+            spec.renews_image =
+                self.options.images.renews(image) && images::is_open(&spec.task.container.image);
+        }
         let jobs = self.resolve(images, stored).await?;
         let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
         if self.options.is_dry_run {
@@ -87,7 +93,9 @@ impl<F: Frontend> Deploy<'_, F> {
             if job.built_by_hand(&held, || None).is_some() {
                 held = Self::held_images(&builder).await?;
             }
-            let id = match self.kept_image(name, &job, &held) {
+            let key = BuildKey::of(name, &job, stored);
+            let finished = self.finished.image(name, &key);
+            let id = match finished.or_else(|| self.kept_image(name, &job, &held)) {
                 Some(id) => id,
                 None => {
                     self.frontend
@@ -95,6 +103,7 @@ impl<F: Frontend> Deploy<'_, F> {
                         .await?
                 }
             };
+            self.finished.add(name, key, id);
             for number in job.services {
                 let image = &mut self.stack.services[number].task.container.image;
                 *image = ImageRef::parse(image).pinned(id);
@@ -153,7 +162,7 @@ impl<F: Frontend> Deploy<'_, F> {
         images: &'i [deploy::ServiceImage],
         stored: &[Arc<ServiceSpec>],
     ) -> Result<Vec<BuildJob<'i>>, F::Error> {
-        let (options, reading) = (&self.options.images, self.stack.reading);
+        let options = &self.options.images;
         let services = &self.stack.services;
         let keys: Vec<String> = (services
             .iter()
@@ -177,6 +186,7 @@ impl<F: Frontend> Deploy<'_, F> {
         .await?;
         let wanted = (0..keys.len()).filter(|n| match when(*n) {
             BuildWhen::Always => true,
+            BuildWhen::Missing if self.finished.has(&services[*n].name) => true,
             BuildWhen::Missing => found
                 .get(n)
                 .is_some_and(|(_, image)| !image.is_found || self.frontend.builds_again(&image.image)),
@@ -198,6 +208,25 @@ impl<F: Frontend> Deploy<'_, F> {
         jobs.iter()
             .flat_map(|job| &job.services)
             .for_each(|n| drop(found.remove(n)));
+        // As in Compose, no registry needs to know an image that the project can build.
+        let is_buildable =
+            |number: usize| (0..keys.len()).any(|n| keys[n] == keys[number] && when(n) != BuildWhen::Never);
+        self.use_found(found, is_buildable)?;
+        if self.options.start.takes_pulled_images() {
+            for text in super::images::split_tags(&self.stack.services, stored) {
+                self.frontend.warn(&text);
+            }
+        }
+        Ok(jobs)
+    }
+
+    /// Gives the services the images that were found for their numbers, or names all that are missing.
+    fn use_found(
+        &mut self,
+        found: BTreeMap<usize, (PullPolicy, ResolvedImage)>,
+        is_buildable: impl Fn(usize) -> bool,
+    ) -> Result<(), StackError> {
+        let (options, reading) = (&self.options.images, self.stack.reading);
         let mut missing = Vec::new();
         for (number, (policy, found)) in found {
             let service = &mut self.stack.services[number];
@@ -206,21 +235,18 @@ impl<F: Frontend> Deploy<'_, F> {
             let must_pull = F::CAN_LOG_IN
                 && policy == PullPolicy::Always
                 && (reading == Reading::Compose || options.pull.is_some());
-            // As in Compose, no registry needs to know an image that the project can build.
-            let is_buildable =
-                || (0..keys.len()).any(|n| keys[n] == keys[number] && when(n) != BuildWhen::Never);
             if !found.is_found && policy == PullPolicy::Never {
                 missing.push(format!("service {name}: no node has the image {image}, and this deploy may not pull it: build, load or pull it first"));
             } else if let Some(why) = &found.warning {
                 if (is_needed && !found.is_found)
-                    || (!is_buildable() && found.is_refused(must_pull, options.share_logins))
+                    || (!is_buildable(number) && found.is_refused(must_pull, options.share_logins))
                 {
                     missing.push(format!("service {name}: the image {image} cannot be had: {why}"));
                 } else if let Some(notice) = found.notice() {
                     self.frontend
                         .warn_of_cause(&format!("service {name}: {notice}"), why);
                 }
-            } else if must_pull && images::is_open(&found.image) && !is_buildable() {
+            } else if must_pull && images::is_open(&found.image) && !is_buildable(number) {
                 self.frontend.warn(&format!(
                     "service {name}: {image} was built or loaded in the cluster, so it is not pulled: `rswarm pull {image}` takes that of its registry"
                 ));
@@ -230,15 +256,10 @@ impl<F: Frontend> Deploy<'_, F> {
             service.task.container.image = pulled.filter(|_| takes_pulled).unwrap_or(found.image);
         }
         if missing.is_empty() {
-            if self.options.start.takes_pulled_images() {
-                for text in super::images::split_tags(&self.stack.services, stored) {
-                    self.frontend.warn(&text);
-                }
-            }
-            return Ok(jobs);
+            return Ok(());
         }
         missing.push("nothing was deployed: correct the images or the login, or let the nodes look for them with --resolve-image never".into());
-        Err(StackError::Refused(missing.join("\n")).into())
+        Err(StackError::Refused(missing.join("\n")))
     }
 
     /// Lets the manager refuse the stack before the user waits for its builds.
@@ -309,11 +330,6 @@ impl<F: Frontend> Deploy<'_, F> {
     fn request(&self, built: &BTreeSet<usize>) -> DeployStackRequest {
         let mut stack = self.stack.clone();
         stack.services = per_container::joined(stack.services);
-        // An edit begins with the stored specs, but a deploy resolves its names itself.
-        stack
-            .services
-            .iter_mut()
-            .for_each(|spec| spec.renews_image = false);
         stack.stop_grace = self.options.stop_timeout;
         let mut request = DeployStackRequest {
             stack: Some(proto::types::StackSpec {

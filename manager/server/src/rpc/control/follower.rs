@@ -237,7 +237,7 @@ impl Follower {
         complete(&self.0.require_cluster()?.log.read(), seen, &mut request)
             .map_err(|refusal| refused(&refusal))?;
         let control = ControlRpc::new(self.0.clone());
-        let mut deploy = control.deploy_decision(request, &origin)?;
+        let mut deploy = control.unless_stale(request, &origin, ControlRpc::deploy_decision)?;
         let (seen, commit) = (seen.clone(), commit.to_owned());
         let once: Decision = Box::new(move |state, now, ids| {
             follow::deploy_once(state, &seen, &commit, now, || deploy(state, now, ids))

@@ -13,6 +13,7 @@ mod routes;
 mod shown;
 mod stack_plan;
 mod stacks;
+mod stale;
 mod watch;
 
 use std::collections::BTreeSet;
@@ -531,7 +532,7 @@ impl Control for ControlRpc {
             Kind::Stack,
             request.get_ref().stack.as_ref().map(|stack| &stack.namespace),
         );
-        let decision = self.deploy_decision(request.into_inner(), &origin)?;
+        let decision = self.unless_stale(request.into_inner(), &origin, Self::deploy_decision)?;
         self.change_stacks(origin, decision).await
     }
 

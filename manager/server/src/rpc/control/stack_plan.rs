@@ -42,7 +42,10 @@ impl ControlRpc {
                     services: stack.map(|stack| stack.services.iter().map(|s| s.name.clone()).collect()),
                     built: deploy.built.clone(),
                 };
-                (asked, Some(self.deploy_decision(deploy, &origin)?))
+                (
+                    asked,
+                    Some(self.unless_stale(deploy, &origin, Self::deploy_decision)?),
+                )
             }
             Some(Subject::Rollback(rollback)) => (
                 of(&rollback.namespace),
