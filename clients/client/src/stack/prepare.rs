@@ -1,6 +1,7 @@
 //! The way from a loaded project to the request that deploys it: look, decide, and then build and pull.
 
 use deploy::ProjectNode;
+use model::object::Object;
 use model::spec::Reading;
 use proto::control::{DeployStackRequest, InitClusterRequest};
 
@@ -71,7 +72,9 @@ impl DeployAttempts {
         .await?;
         // The ID of a plan stands for the whole stack, before and after.
         if !options.is_dry_run && options.check_index.is_none() {
-            let has_services = view.deployed.iter().any(|own| own.spec.one_off_of().is_none());
+            let mut listed = view.deployed.iter().cloned().map(Object::Service);
+            let has_services =
+                listed.any(|own| !own.is_one_off() && own.stack() == Some(project.name.as_str()));
             request.basis = Some(self.note_read(view.index, has_services));
         }
         Ok(Some(request))
