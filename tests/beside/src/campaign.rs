@@ -174,6 +174,12 @@ impl<J: Judge> Campaign<J> {
             if verdict.ends_early {
                 note("ended early at a row of the list".to_owned());
             }
+            if verdict.lacks_step {
+                note("ended at a step that this way does not have".to_owned());
+            }
+            if candidate.detour.is_some() {
+                note(format!("sent {} deploys this way", verdict.detours));
+            }
             if let Some(defect) = verdict.unjudged {
                 note(format!("ended without a verdict, because {} {defect}", J::NAME));
             }
@@ -186,6 +192,9 @@ impl<J: Judge> Campaign<J> {
             let Some(difference) = verdict.difference else {
                 let (words, result) = match verdict.unjudged {
                     Some(_) => ("has no verdict after", LifeResult::Unjudged),
+                    None if candidate.detour.is_some() && verdict.detours == 0 => {
+                        ("has not taken this way in", LifeResult::Unjudged)
+                    }
                     None => ("agrees in", LifeResult::Passed),
                 };
                 println!(
@@ -222,7 +231,7 @@ impl<J: Judge> Campaign<J> {
 enum LifeResult {
     Passed,
     Failed,
-    /// A defect of the judge has ended the life.
+    /// A defect of the judge has ended the life, or no step has taken the detour.
     Unjudged,
 }
 

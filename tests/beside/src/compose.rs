@@ -11,6 +11,7 @@ mod docker;
 mod player;
 
 // The comparison.
+mod detour;
 mod excuses;
 mod judge;
 mod replay;

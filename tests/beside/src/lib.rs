@@ -5,6 +5,7 @@
 
 // Hosts with a registry, and the view into their containers.
 mod dice;
+mod entrances;
 mod observation;
 mod process;
 mod registry;
@@ -21,7 +22,9 @@ mod verdict;
 pub mod compose;
 pub mod helm;
 pub mod traefik;
+pub mod ways;
 
 pub use campaign::{Campaign, Judge};
+pub use entrances::Detour;
 pub use record::{Record, Script};
 pub use verdict::{Candidate, Difference, Verdict};

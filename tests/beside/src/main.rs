@@ -9,7 +9,8 @@ use std::{fs, io};
 use beside::compose::Compose;
 use beside::helm::Kubernetes;
 use beside::traefik::{TraefikComparison, Website, serve_task};
-use beside::{Campaign, Candidate, Judge};
+use beside::ways::{self, WaysComparison};
+use beside::{Campaign, Candidate, Detour, Judge};
 use clap::{Args, Parser, Subcommand};
 use serde::de::DeserializeOwned;
 
@@ -27,6 +28,34 @@ enum CommandLine {
     /// Compare Traefik with the routes that its labels become
     #[command(subcommand)]
     Traefik(TraefikCommand),
+    /// Compare the ways by which a stack file is deployed
+    #[command(subcommand)]
+    Ways(WaysCommand),
+}
+
+#[derive(Subcommand)]
+enum WaysCommand {
+    /// Print lives
+    Print(Lives),
+    /// Give lives to a program
+    Compare {
+        /// Program to test
+        rswarm: PathBuf,
+        #[command(flatten)]
+        lives: Lives,
+        /// Run so many managers
+        #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=3))]
+        hosts: u8,
+        /// Run so many lives side by side
+        #[arg(long, default_value_t = 10)]
+        jobs: usize,
+        /// Wait so many seconds for each effect, exit code and result
+        #[arg(long, default_value_t = 45)]
+        patience: u32,
+        /// Leave out what a program before feature level 8 lacks: results, `--to good`, and Swarm files from git
+        #[arg(long)]
+        older: bool,
+    },
 }
 
 #[derive(Subcommand)]
@@ -151,12 +180,15 @@ enum Command<F: Args> {
         /// Try so many smaller lives for each difference
         #[arg(long, default_value_t = 0, value_name = "TRIES", requires = "judge")]
         shrink: usize,
+        /// Deploy this way, and end each life at the first step that the way lacks
+        #[arg(long, value_name = "WAY", conflicts_with = "hosts")]
+        through: Option<Detour>,
     },
 }
 
 #[derive(Args)]
 struct Lives {
-    /// Seeds such as 7 or 1-40, or files as `print` writes them
+    /// Seeds such as 7 or 1-40, files as `print` writes them, or records in the folder of --records
     #[arg(required = true)]
     lives: Vec<String>,
 }
@@ -178,6 +210,14 @@ struct Settings<F: Args> {
     verbose: bool,
 }
 
+/// The life in a record, with the name under which a campaign finds that record.
+fn recorded_life<L: DeserializeOwned>(path: &Path, text: &str) -> Option<(String, L)> {
+    let mut record: serde_json::Value = serde_json::from_str(text).ok()?;
+    let life = serde_json::from_value(record.get_mut("life")?.take()).ok()?;
+    let (name, _fingerprint) = path.file_stem()?.to_str()?.rsplit_once('-')?;
+    Some((name.to_owned(), life))
+}
+
 impl Lives {
     fn read<L: DeserializeOwned>(&self, draw: fn(u64) -> L) -> io::Result<Vec<(String, L)>> {
         let mut lives = Vec::new();
@@ -191,6 +231,10 @@ impl Lives {
                 lives.extend((first..=last).map(|seed| (seed.to_string(), draw(seed))));
             } else {
                 let text = fs::read_to_string(word).map_err(|error| wrong(error.to_string()))?;
+                if let Some(record) = recorded_life(Path::new(word), &text) {
+                    lives.push(record);
+                    continue;
+                }
                 let life = serde_yaml::from_str(&text).map_err(|error| wrong(error.to_string()))?;
                 lives.push((
                     Path::new(word)
@@ -248,12 +292,14 @@ fn execute<F: JudgeFlag>(command: Command<F>) -> io::Result<bool> {
             ignore,
             patience,
             shrink,
+            through,
         } => {
             let candidate = Candidate {
                 rswarm: program(&rswarm)?,
                 hosts,
                 patience: Duration::from_secs(patience.into()),
                 ignored: ignore,
+                detour: through,
             };
             Ok(settings.campaign()?.compare(&candidate, shrink))
         }
@@ -271,11 +317,36 @@ fn execute_beside_traefik(command: TraefikCommand) -> io::Result<bool> {
     }
 }
 
+fn execute_ways(command: WaysCommand) -> io::Result<bool> {
+    match command {
+        WaysCommand::Print(lives) => lives.print(ways::Life::draw),
+        WaysCommand::Compare {
+            rswarm,
+            lives,
+            hosts,
+            jobs,
+            patience,
+            older,
+        } => {
+            let comparison = WaysComparison {
+                rswarm: program(&rswarm)?,
+                lives: lives.read(ways::Life::draw)?,
+                hosts,
+                jobs,
+                patience: Duration::from_secs(patience.into()),
+                is_older: older,
+            };
+            comparison.compare()
+        }
+    }
+}
+
 fn main() -> ExitCode {
     let passed = match CommandLine::parse() {
         CommandLine::Compose(command) => execute(command),
         CommandLine::Helm(command) => execute(command),
         CommandLine::Traefik(command) => execute_beside_traefik(command),
+        CommandLine::Ways(command) => execute_ways(command),
     };
     match passed {
         Ok(true) => ExitCode::SUCCESS,

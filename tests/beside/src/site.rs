@@ -60,12 +60,17 @@ impl Site {
         Self::new(rswarm, count)?.into_cluster(rswarm)
     }
 
+    /// Starts the daemon of a host, with a socket for Docker's clients.
+    pub(crate) fn boot(host: &Host) -> io::Result<()> {
+        let socket = host.dir().join("docker.sock");
+        host.boot_with(&[("RSWARM_DOCKER_SOCKET", &socket.to_string_lossy())])
+            .and_then(|()| host.answers())
+            .map_err(io::Error::other)
+    }
+
     pub(crate) fn into_cluster(self, rswarm: &Path) -> io::Result<Self> {
         for host in self.hosts.all() {
-            let socket = host.dir().join("docker.sock");
-            host.boot_with(&[("RSWARM_DOCKER_SOCKET", &socket.to_string_lossy())])
-                .and_then(|()| host.answers())
-                .map_err(io::Error::other)?;
+            Self::boot(host)?;
         }
         let first = self.hosts.host(1);
         let run = |host, line: &str| succeeded(line, self.run(host, rswarm, line)?);

@@ -7,6 +7,7 @@ use std::{fmt, thread};
 
 use hosts::CommandOutput;
 
+use crate::entrances::Detour;
 use crate::observation::Mismatch;
 use crate::site::POLL_INTERVAL;
 use crate::watch::Watch;
@@ -29,6 +30,8 @@ pub struct Candidate {
     pub patience: Duration,
     /// Kinds that do not count, such as `restart:hostname`, or `hostname` after any step.
     pub ignored: Vec<String>,
+    /// The way of the deploys; absent: the recorded commands.
+    pub detour: Option<Detour>,
 }
 
 /// The result of one life.
@@ -42,6 +45,10 @@ pub struct Verdict {
     pub ends_early: bool,
     /// The defect or act of the judge at which the life has ended without a verdict.
     pub unjudged: Option<&'static str>,
+    /// Whether the life has ended at a step that the detour does not have.
+    pub lacks_step: bool,
+    /// The number of deploys that have taken the detour.
+    pub detours: usize,
     /// The number of steps that have agreed.
     pub agreed_steps: usize,
     /// The commands with their output, and the observations.

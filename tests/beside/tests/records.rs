@@ -10,6 +10,7 @@ use std::{fs, io, thread};
 use beside::compose::Compose;
 use beside::helm::Kubernetes;
 use beside::traefik::{TraefikComparison, Website};
+use beside::ways::{self, WaysComparison};
 use beside::{Candidate, Judge, Record, Verdict};
 use libtest_mimic::{Arguments, Failed, Trial};
 
@@ -18,6 +19,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// So many websites take less than 20 s.
 const WEBSITES: u64 = 24;
+
+/// Together, these lives have each way, a failed job, both kinds of rollback and a killed leader.
+const SEEDS_OF_WAYS: [u64; 3] = [31, 82, 83];
 
 /// The rows of the list that each record needs, by the name of its file. So no excuse grows or falls out of use unnoticed.
 type PinnedExcuses = BTreeMap<String, Vec<String>>;
@@ -116,6 +120,23 @@ fn websites_agree(rswarm: &Path) -> Result<(), Failed> {
         .ok_or_else(|| "the lines above name the differences".into())
 }
 
+fn ways_agree(candidate: &Candidate) -> Result<(), Failed> {
+    let comparison = WaysComparison {
+        rswarm: candidate.rswarm.clone(),
+        lives: SEEDS_OF_WAYS
+            .map(|seed| (seed.to_string(), ways::Life::draw(seed)))
+            .into(),
+        hosts: candidate.hosts,
+        jobs: SEEDS_OF_WAYS.len(),
+        patience: candidate.patience,
+        is_older: false,
+    };
+    comparison
+        .compare()?
+        .then_some(())
+        .ok_or_else(|| "the lines above name the differences".into())
+}
+
 fn main() -> ExitCode {
     let built = Path::new(env!("CARGO_BIN_EXE_beside")).with_file_name("rswarm");
     let rswarm = std::env::var_os("RSWARM_PROGRAM").map_or(built, PathBuf::from);
@@ -127,6 +148,7 @@ fn main() -> ExitCode {
                 hosts,
                 patience: PATIENCE,
                 ignored: Vec::new(),
+                detour: None,
             };
             Trial::test(name, move || check(&candidate, folder)).with_ignored_flag(!can_run)
         };
@@ -146,6 +168,12 @@ fn main() -> ExitCode {
             3,
             "three-hosts",
             all_agree::<Compose>,
+        ),
+        trial(
+            "a stack file has the same effect by each way",
+            1,
+            "",
+            |candidate, _| ways_agree(candidate),
         ),
         // Without helm, `tests/run` skips this test by its name.
         trial(

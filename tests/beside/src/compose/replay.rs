@@ -5,9 +5,11 @@ use std::{io, thread};
 
 use hosts::CommandOutput;
 
+use super::detour::passage;
 use super::excuses::{History, WayOn, deploys};
 use super::life::{Record, Step};
 use super::player::Player;
+use crate::entrances::{Entrances, Passage};
 use crate::observation::{Mismatch, Observation};
 use crate::record::Answer;
 use crate::site::Site;
@@ -20,6 +22,7 @@ struct Replay<'a> {
     candidate: &'a Candidate,
     record: &'a Record,
     player: Player<'a>,
+    entrances: Option<Entrances<'a>>,
     seen: Vec<Observation>,
     /// The managers that have deployed.
     origins: BTreeSet<usize>,
@@ -41,6 +44,10 @@ pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdi
         candidate,
         record,
         player,
+        entrances: candidate
+            .detour
+            .map(|_| Entrances::open(&site, &candidate.rswarm))
+            .transpose()?,
         seen: Vec::new(),
         origins: BTreeSet::new(),
         has_other_origin: false,
@@ -52,7 +59,7 @@ pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdi
             break;
         }
         let Ending::Taken(output) = replay.take(step.clone())? else {
-            replay.verdict.ends_early = true;
+            replay.verdict.ends_early = !replay.verdict.lacks_step;
             break;
         };
         let output = output.as_ref();
@@ -91,6 +98,28 @@ fn add_flag(command: &mut String, verb: &str, flag: &str) {
 }
 
 impl Replay<'_> {
+    /// Takes a step as it is recorded, or by the detour.
+    fn send(&mut self, step: &Step) -> io::Result<Option<CommandOutput>> {
+        let Some((entrances, detour)) = self.entrances.as_ref().zip(self.candidate.detour) else {
+            return self.player.take(step);
+        };
+        let fails = self.record.answers[self.seen.len()].failure.is_some();
+        match passage(entrances, detour, step, fails)? {
+            Passage::Usual => self.player.take(step),
+            Passage::Missing => {
+                self.verdict.lacks_step = true;
+                Ok(None)
+            }
+            Passage::Through(delivery) => {
+                self.verdict.detours += 1;
+                self.player
+                    .watch
+                    .during(|| entrances.deliver(&delivery))
+                    .map(Some)
+            }
+        }
+    }
+
     fn take(&mut self, mut step: Step) -> io::Result<Ending> {
         let before = self.player.observe();
         let (verb, deploys) = (step.line().verb.to_owned(), deploys(&step));
@@ -106,9 +135,12 @@ impl Replay<'_> {
         let mut refusals = 0;
         loop {
             self.verdict.transcript += &format!("  step {}: {step}\n", self.seen.len());
-            let (Some(output), Step::Command { compose, manager }) = (self.player.take(&step)?, &mut step)
-            else {
-                return Ok(Ending::Taken(None));
+            let (Some(output), Step::Command { compose, manager }) = (self.send(&step)?, &mut step) else {
+                return Ok(if self.verdict.lacks_step {
+                    Ending::LifeEnds
+                } else {
+                    Ending::Taken(None)
+                });
             };
             self.verdict
                 .transcript

@@ -44,7 +44,7 @@ pub(super) enum System<'a> {
 pub(super) struct Player<'a> {
     site: &'a Site,
     system: System<'a>,
-    life: &'a Life,
+    pub(super) life: &'a Life,
     /// The namespace, which also names the folder of the files.
     namespace: &'a str,
     /// The random values so far, with their names.

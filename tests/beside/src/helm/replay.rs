@@ -5,9 +5,11 @@ use std::{fs, io, thread};
 
 use hosts::CommandOutput;
 
+use super::detour::passage;
 use super::excuses::{DELETE_HOOK, History, WayOn};
 use super::life::{KUSTOMIZATION, Life, RELEASE, Record, Step};
 use super::player::{OBJECTS, Player, System, folder_of};
+use crate::entrances::{Entrances, Passage};
 use crate::observation::{DISK, Mismatch, Observation, View};
 use crate::process::entries;
 use crate::site::Site;
@@ -17,6 +19,7 @@ struct Replay<'a> {
     candidate: &'a Candidate,
     site: &'a Site,
     player: Player<'a>,
+    entrances: Option<Entrances<'a>>,
     last: Observation,
     /// Whether rswarm has warned of a hook for deletes.
     has_warned: bool,
@@ -42,6 +45,10 @@ pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdi
         candidate,
         site,
         player,
+        entrances: candidate
+            .detour
+            .map(|_| Entrances::open(site, &candidate.rswarm))
+            .transpose()?,
         last: Observation::default(),
         has_warned: false,
         verdict: Verdict::default(),
@@ -60,7 +67,7 @@ pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdi
             has_warned: replay.has_warned,
         };
         let Ending::Taken(output) = replay.take_past_guard(step, &history)? else {
-            replay.verdict.ends_early = true;
+            replay.verdict.ends_early = !replay.verdict.lacks_step;
             break;
         };
         let ending = output.and_then(|output| other_ending(&output, failure));
@@ -124,6 +131,27 @@ fn is_unused_claim(mismatch: &Mismatch) -> bool {
 }
 
 impl Replay<'_> {
+    /// Takes a step as it is recorded, or by the detour.
+    fn send(&mut self, step: &Step) -> io::Result<Option<CommandOutput>> {
+        let Some((entrances, detour)) = self.entrances.as_ref().zip(self.candidate.detour) else {
+            return self.player.take(step);
+        };
+        match passage(entrances, detour, self.player.life, self.player.watch.step, step)? {
+            Passage::Usual => self.player.take(step),
+            Passage::Missing => {
+                self.verdict.lacks_step = true;
+                Ok(None)
+            }
+            Passage::Through(delivery) => {
+                self.verdict.detours += 1;
+                self.player
+                    .watch
+                    .during(|| entrances.deliver(&delivery))
+                    .map(Some)
+            }
+        }
+    }
+
     fn observe(&mut self) -> Observation {
         let volumes = self
             .site
@@ -137,7 +165,7 @@ impl Replay<'_> {
 
     fn take(&mut self, step: &Step) -> io::Result<Option<CommandOutput>> {
         self.verdict.transcript += &format!("  step {}: {step}\n", self.player.watch.step);
-        let output = self.player.take(step)?;
+        let output = self.send(step)?;
         if let Some(output) = &output {
             self.has_warned |= output
                 .err
@@ -155,6 +183,9 @@ impl Replay<'_> {
     fn take_past_guard(&mut self, step: &Step, history: &History) -> io::Result<Ending> {
         let before = self.observe();
         let output = self.take(step)?;
+        if self.verdict.lacks_step {
+            return Ok(Ending::LifeEnds);
+        }
         if output.as_ref().is_some_and(CommandOutput::ok)
             && let Some(row) = history.excuse_success(&self.observe())
         {
