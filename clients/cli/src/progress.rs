@@ -21,7 +21,7 @@ use proto::types::Kind;
 use tonic::Streaming;
 
 pub(crate) use display::ProgressOutput;
-pub(crate) use exit_code::{INTERRUPTED, ROLLED_BACK, TIMED_OUT};
+pub(crate) use exit_code::{FAILED, INTERRUPTED, ROLLED_BACK, TIMED_OUT};
 pub(crate) use followed::{Target, last_rollout};
 pub(crate) use waiting::{OnCrashes, Waited};
 pub(crate) use warned::note_warned;

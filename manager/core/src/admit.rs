@@ -2,6 +2,7 @@
 //! user what to do.
 
 mod anonymous_volumes;
+pub mod atomic;
 mod attachment;
 mod balancer;
 mod claim_sizes;
@@ -45,6 +46,7 @@ mod stack;
 mod stack_removal;
 mod stack_rollback;
 mod stale;
+pub mod steps;
 mod switch;
 mod validate;
 

@@ -14,12 +14,12 @@ use model::task_state::DesiredState;
 
 use crate::decision::Admitted;
 use crate::orchestrate::is_paused_by_failure;
-use crate::state::deploy_records::{has_steps_left, has_succeeded, still_migrates};
+use crate::state::deploy_records::{has_faults, has_steps_left, has_succeeded, still_migrates};
 use crate::state::{Scratch, State};
 pub use phrases::phrases;
 
 /// Longest wait for work that no progress deadline ends, such as a migration.
-const WORK_MAX: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const WORK_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Maximum number of stacks in one log entry.
 const WRITES_MAX: usize = 16;
 
@@ -139,8 +139,13 @@ fn of_busy(view: &ServiceView<'_>, since: Timestamp, now: Timestamp) -> ServiceR
 /// The record of an open deploy with its present result.
 fn judged(state: &State, stack: &Stack, record: &DeployRecord, now: Timestamp) -> DeployRecord {
     let mut next = record.clone();
+    // The hook that it awaits is not its own.
+    if record.stage == model::object::DeployStage::Queued {
+        return next;
+    }
     if has_succeeded(state, stack, record, now) {
         next.close(DeployResult::Succeeded, String::new());
+        next.leaves_faults = has_faults(state, &stack.name, now);
         return next;
     }
     let services = || record.awaited.iter().filter_map(|id| state.service(*id));
@@ -156,7 +161,7 @@ fn judged(state: &State, stack: &Stack, record: &DeployRecord, now: Timestamp) -
     let about = |why: &str| format!("service {}: {why}", service.spec.name);
     let trouble = worst.trouble().map(about).unwrap_or_default();
     (next.result, next.cause) = match worst {
-        ServiceResult::Succeeded if has_steps_left(stack, record) => {
+        ServiceResult::Succeeded if has_steps_left(stack, record) && !record.stage.has_steps() => {
             (DeployResult::Paused, "only its hooks have run".to_owned())
         }
         ServiceResult::Succeeded => return next,
@@ -166,6 +171,9 @@ fn judged(state: &State, stack: &Stack, record: &DeployRecord, now: Timestamp) -
         ServiceResult::Crashes | ServiceResult::Failed(_) => (DeployResult::Failed, trouble),
     };
     next.blamed = worst.trouble().map(|_| service.id);
+    if next.result == DeployResult::Paused {
+        next.time_limit = None;
+    }
     if next != *record {
         next.ended_at = None;
     }

@@ -1,5 +1,7 @@
 //! The results of the revisions of a stack.
 
+use std::time::Duration;
+
 use crate::audit::Actor;
 use crate::{ServiceId, Timestamp};
 
@@ -45,6 +47,8 @@ pub struct DeployRecord {
     pub index: u64,
     /// The result so far.
     pub result: DeployResult,
+    /// How much of the request is applied.
+    pub stage: super::DeployStage,
     /// Time of the first change.
     pub started_at: Timestamp,
     /// Time of the result; absent while the deploy runs.
@@ -57,6 +61,18 @@ pub struct DeployRecord {
     pub blamed: Option<ServiceId>,
     /// The user with whose present rights the leader goes on; absent: it has nothing to do for this deploy.
     pub author: Option<Actor>,
+    /// The target, if the revision is a user's rollback of the stack.
+    pub back_to: Option<u64>,
+    /// Whether, at its success, another service had not recovered from an earlier change.
+    pub leaves_faults: bool,
+    /// Whether the user asked for a rollback after a failure.
+    pub is_atomic: bool,
+    /// Whether the leader has yet to decide about that rollback.
+    pub may_go_back: bool,
+    /// The time after which an atomic deploy has failed if it still runs. A pause lifts it.
+    pub time_limit: Option<Duration>,
+    /// The revisions with which the cluster has taken an atomic deploy back.
+    pub way_back: Vec<u64>,
 }
 
 impl DeployRecord {
@@ -65,10 +81,18 @@ impl DeployRecord {
         !self.awaited.is_empty()
     }
 
+    /// Whether this is an atomic deploy that has failed, whether or not it has gone back.
+    pub fn is_failed_atomic(&self) -> bool {
+        self.is_atomic && matches!(self.result, DeployResult::Failed | DeployResult::RolledBack)
+    }
+
     /// Sets a final result.
     pub fn close(&mut self, result: DeployResult, cause: String) {
         (self.result, self.cause, self.ended_at, self.blamed) = (result, cause, None, None);
         self.awaited.clear();
-        self.author = None;
+        self.may_go_back &= self.is_failed_atomic();
+        if !self.may_go_back {
+            self.author = None;
+        }
     }
 }

@@ -106,6 +106,8 @@ pub struct FollowedRepository {
     pub new_secrets: Vec<String>,
     /// Whether the files are read as `stack deploy` reads them.
     pub has_swarm_dialect: bool,
+    /// Whether the leader takes the deploy of a commit back if it fails.
+    pub is_atomic: bool,
 }
 
 impl FollowedRepository {

@@ -29,6 +29,7 @@ pub enum FollowOption {
     KeepSecrets,
     NewSecrets,
     Dialect,
+    Atomic,
 }
 
 impl FollowOption {
@@ -54,6 +55,7 @@ impl FollowOption {
         ("keep-secrets", Self::KeepSecrets),
         ("new-secrets", Self::NewSecrets),
         ("dialect", Self::Dialect),
+        ("atomic", Self::Atomic),
     ];
 
     /// Finds an option by its name.
@@ -85,12 +87,17 @@ pub struct FollowChange {
 }
 
 impl FollowChange {
-    /// Replaces all options but the pinned keys of the server, and the dialect.
+    /// Replaces all options but the pinned keys of the server, and those that older clients do not know.
     pub fn everything() -> Self {
         let all = FollowOption::ALL.iter().map(|(_, option)| *option);
         Self {
             replaced: all
-                .filter(|option| !matches!(option, FollowOption::KnownHosts | FollowOption::Dialect))
+                .filter(|option| {
+                    !matches!(
+                        option,
+                        FollowOption::KnownHosts | FollowOption::Dialect | FollowOption::Atomic
+                    )
+                })
                 .collect(),
             ..Self::default()
         }
@@ -136,6 +143,7 @@ impl FollowChange {
             O::KeepSecrets => keep(&mut new.keeps_secrets, &was.keeps_secrets),
             O::NewSecrets => keep(&mut new.new_secrets, &was.new_secrets),
             O::Dialect => keep(&mut new.has_swarm_dialect, &was.has_swarm_dialect),
+            O::Atomic => keep(&mut new.is_atomic, &was.is_atomic),
         });
         kept.collect()
     }

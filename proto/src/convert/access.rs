@@ -48,7 +48,7 @@ messages! {
     o: AuditedObject, w::AuditedObject { kind, name, stack, changes };
     r: m::FollowedRepository, w::FollowedRepository {
         url, reference, path, secret, webhook_secret, files, env_files, profiles, variables, prune, build, take_over, start_empty, allow_force_push,
-        values, set, skip, host, reach, keeps_secrets, new_secrets, has_swarm_dialect
+        values, set, skip, host, reach, keeps_secrets, new_secrets, has_swarm_dialect, is_atomic
     };
     f: m::FollowFailure, w::FollowFailure { version, cause, count, is_final, waits_for };
 }

@@ -2,6 +2,7 @@
 
 pub(super) mod apply;
 pub(super) mod args;
+mod atomic;
 mod chart_args;
 mod config;
 pub(super) mod follow;
@@ -12,7 +13,9 @@ mod passwords;
 pub(crate) mod preview;
 pub(super) mod removal;
 mod source;
+mod steps;
 pub(super) mod terminal;
+mod two_phases;
 
 use std::collections::BTreeMap;
 

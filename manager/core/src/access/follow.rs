@@ -33,7 +33,7 @@ use crate::txn::Action;
 
 pub use consequences::add_consequences;
 pub use kept_options::keep_options;
-pub use results::{deploy_once, keep_stopped, must_wait, report, update_image};
+pub use results::{check_version, deploy_once, keep_stopped, must_wait, report, update_image};
 
 /// Maximum number of stacks that follow. The leader polls for all of them.
 const STACKS_MAX: usize = 1_000;
@@ -148,7 +148,14 @@ fn failed<'a>(state: &'a State, follow: &Follow) -> Vec<&'a Arc<Service>> {
     let has_failed = |service: &Service| {
         let stack = stack_of_service(service).and_then(|name| state.stack(name));
         let mut results = stack.into_iter().flat_map(|stack| &stack.results);
-        let is_blamed = results.any(|r| r.is_open() && r.started_at >= since && r.blamed == Some(service.id));
+        let is_blamed = results.any(|r| {
+            // The failed service of an atomic deploy may be gone. Then the whole stack lacks the commit.
+            let is_undone = r.is_failed_atomic()
+                && !follow.is_service()
+                && r.blamed
+                    .is_none_or(|id| id == service.id || state.service(id).is_none());
+            r.started_at >= since && (is_undone || (r.is_open() && r.blamed == Some(service.id)))
+        });
         // A result names one service, and tells nothing of the time after a success.
         let view = state.view_since(service, since);
         let standing = view.standing();
@@ -339,6 +346,14 @@ pub fn follow_stack(sight: Sight<'_>, mut wanted: Follow) -> Result<Admitted, Re
         .map_err(no)?;
     if !repository.reach.is_empty() {
         level::require(state, Level::REACH, &format!("stack {name}: --reach"), "lose it")?;
+    }
+    if repository.is_atomic {
+        level::require(
+            state,
+            Level::DEPLOY_RESULTS,
+            &format!("stack {name}: --atomic"),
+            "lose it",
+        )?;
     }
     if repository.has_swarm_dialect {
         let what = format!("stack {name}: --dialect swarm");

@@ -47,7 +47,12 @@ pub fn needed_tokens(state: &State) -> BTreeSet<AccessId> {
         std::iter::successors(author.token, |id| state.token(*id)?.parent).take(1 + ANCESTORS_MAX)
     };
     let deploys = state.stacks().flat_map(|stack| &stack.results);
-    let deployers = deploys.filter_map(|record| record.author.as_ref().filter(|_| record.is_open()));
+    let deployers = deploys.filter_map(|record| {
+        record
+            .author
+            .as_ref()
+            .filter(|_| record.is_open() || (record.may_go_back && record.is_failed_atomic()))
+    });
     authors.chain(deployers).flat_map(line).collect()
 }
 

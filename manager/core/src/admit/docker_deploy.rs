@@ -22,12 +22,16 @@ pub fn join_docker_deploy(state: &State, txn: &mut Txn, id: u64, now: Timestamp)
         let Action::Put(Object::Stack(stack)) = action else {
             continue;
         };
+        // The call has joined the revision of a running upgrade.
+        if stack.steps.is_some() {
+            continue;
+        }
         let stack = Arc::make_mut(stack);
         let Some(new) = stack.history.last_mut().map(Arc::make_mut) else {
             continue;
         };
         new.docker_deploy = id;
-        new.origin.cause = "deploy".into();
+        new.origin.cause = crate::stacks::way_back::DEPLOY.into();
         if let Some(begun) = state.stack(&stack.name).and_then(|known| known.history.last())
             && (begun.docker_deploy, &begun.origin.by) == (id, &new.origin.by)
             && (begun.number > stack.oldest || stack.oldest == 1)

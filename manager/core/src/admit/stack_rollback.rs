@@ -230,7 +230,7 @@ pub fn rollback_with(
 }
 
 /// Whether the name of a secret or config means the same content today.
-fn has_content_of(state: &State, object: &Object) -> bool {
+pub(super) fn has_content_of(state: &State, object: &Object) -> bool {
     let named = (object.key().parts()).and_then(|(kind, _)| state.named(kind, object.name()));
     match (named.and_then(|key| state.object(key)), object) {
         (Some(Object::Secret(a)), Object::Secret(b)) => has_same_content(&a.spec, &b.spec),
@@ -240,7 +240,7 @@ fn has_content_of(state: &State, object: &Object) -> bool {
 }
 
 /// Adds a service of a revision to `stack`, with references that are valid today.
-fn restore_service(
+pub(super) fn restore_service(
     change: &mut StackUpdate<'_>,
     objects: &StackObjects,
     service: &Service,

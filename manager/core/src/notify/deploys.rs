@@ -147,7 +147,18 @@ fn result(state: &State, deploy: &Notice, services: &[&Service], now: Timestamp)
         ended_at: Some(now),
         ..deploy.clone()
     };
-    if let Some((name, cause)) = outcomes.iter().find_map(|outcome| outcome.clone()?.err()) {
+    // After an atomic rollback, the services tell only of the way back.
+    let undone = services.first().and_then(|first| {
+        let mut results = state.stack(stack_of_service(first)?)?.results.iter();
+        let record = results.rfind(|r| r.is_failed_atomic() && r.ended_at >= Some(deploy.since))?;
+        let blamed = record.blamed.and_then(|id| state.service(id));
+        Some((
+            blamed.map_or(&first.spec.name, |s| &s.spec.name).clone(),
+            format!("{}: {}", record.result.as_str(), record.cause),
+        ))
+    });
+    if let Some((name, cause)) = undone.or_else(|| outcomes.iter().find_map(|outcome| outcome.clone()?.err()))
+    {
         notice.event = NoticeEvent::DeployFailed;
         notice.summary = format!("The deploy of {}{by} has failed", deploy.subject);
         notice.cause = cause;

@@ -18,7 +18,13 @@ pub(super) fn find(state: &State, now: Timestamp, out: &mut Findings) {
     for stack in state.stacks() {
         // A failed deploy stays open after a scaling.
         let open = stack.results.iter().filter(|record| record.is_open());
+        // The rollback of one service does not mend an atomic deploy whose rest could not go back.
+        let by_user = stack.history.iter().rfind(|r| !r.is_automatic);
+        let atomic = by_user
+            .and_then(|r| stack.result(r.number))
+            .filter(|r| r.is_atomic);
         let Some(record) = open
+            .chain(atomic)
             .chain(stack.results.last())
             .rfind(|r| r.result == DeployResult::Failed)
         else {

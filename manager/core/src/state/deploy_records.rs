@@ -52,6 +52,30 @@ pub(crate) fn has_succeeded(state: &State, stack: &Stack, record: &DeployRecord,
         })
 }
 
+/// Whether a service of a stack does not work, and its last change has not succeeded.
+pub(crate) fn has_faults(state: &State, stack: &str, now: Timestamp) -> bool {
+    let Some(stack) = state.stack(stack) else {
+        return false;
+    };
+    let mut last = BTreeMap::new();
+    for revision in &stack.history {
+        let record = stack.result(revision.number);
+        last.extend(revision.changed.iter().map(|key| (*key, record)));
+    }
+    last.into_iter().any(|(key, record)| {
+        let (Key::Service(id), Some(record)) = (key, record) else {
+            return false;
+        };
+        record.result != DeployResult::Succeeded
+            && state.service(id).is_some_and(|service| {
+                state
+                    .view_since(service, record.started_at)
+                    .succeeds_at()
+                    .is_none_or(|at| at > now)
+            })
+    })
+}
+
 /// Whether the last rollout of a service goes, or went, back to an earlier spec.
 pub(crate) fn goes_back(service: &Service) -> bool {
     use UpdateState::{RollbackCompleted, RollbackPaused, RollbackStarted};
@@ -60,7 +84,7 @@ pub(crate) fn goes_back(service: &Service) -> bool {
 }
 
 /// The name of a changed service, and the result of the deploys that await it; `None` for a scaling or a restart.
-fn replacement(change: &Change) -> Option<(ServiceId, (&str, DeployResult))> {
+pub(super) fn replacement(change: &Change) -> Option<(ServiceId, (&str, DeployResult))> {
     let Key::Service(id) = change.key else { return None };
     let name = change.after.as_ref().or(change.before.as_ref())?.name();
     if let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after) {
@@ -101,6 +125,7 @@ pub(super) fn with_new_result(
         let own = own.min_by_key(|(_, result)| *result != DeployResult::RolledBack);
         if has_succeeded(before, &stack, record, now) {
             record.close(DeployResult::Succeeded, String::new());
+            record.leaves_faults = has_faults(before, &stack.name, now);
         } else if record.result == DeployResult::Failed {
             // If its services heal from now on, that is the work of the new revision.
             if is_undone || !replaced.is_empty() {
@@ -118,7 +143,7 @@ pub(super) fn with_new_result(
                 "replaced or removed"
             };
             record.close(result, format!("revision {number} has {verb} service {name}"));
-        } else if has_steps_left(&stack, record) && !replaced.is_empty() {
+        } else if record.stage.has_steps() || (has_steps_left(&stack, record) && !replaced.is_empty()) {
             record.close(
                 DeployResult::Superseded,
                 format!("revision {number} came before its last step"),
@@ -132,6 +157,8 @@ pub(super) fn with_new_result(
     }));
     results.push(DeployRecord {
         revision: number,
+        back_to,
+        leaves_faults: awaited.is_empty() && has_faults(after, &stack.name, now),
         result: if awaited.is_empty() {
             DeployResult::Succeeded
         } else {
@@ -171,6 +198,8 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Vec<
     let mut all = BTreeMap::from_iter(known.map(|record| (record.revision, record.clone())));
     for mut record in logged.results.iter().cloned() {
         let same = all.get(&record.revision);
+        // A new attempt of a failed upgrade continues its revision, but has its own time.
+        let same = same.filter(|_| !record.stage.has_steps() || record.started_at != Timestamp::default());
         record.started_at = same.map_or(now, |same| same.started_at);
         record.index = same
             .filter(|_| record.index > 0)

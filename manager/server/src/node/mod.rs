@@ -13,7 +13,9 @@ mod superseded;
 mod lock;
 
 pub(crate) mod address;
+mod atomic_loop;
 mod log_folder;
+mod step_loop;
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -584,6 +586,8 @@ impl Manager {
         tasks.spawn(traffic_loop::run(writer.clone(), dispatcher.traffic.clone()));
         tasks.spawn(certificates::run(writer.clone(), dispatcher.assignments.clone()));
         tasks.spawn(deploy_loop::run(writer.clone()));
+        tasks.spawn(atomic_loop::run(self.clone(), writer.clone()));
+        tasks.spawn(step_loop::run(self.clone(), writer.clone()));
         tasks.spawn(notify_loop::run(writer.clone()));
         tasks.spawn(log.clone().watch_leaders());
         tasks.spawn(log.clone().watch_calendar());

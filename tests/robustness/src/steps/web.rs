@@ -45,6 +45,13 @@ pub(crate) const STEPS: &[Action] = &[
         ..WEB
     },
     Action {
+        name: "web-way-back",
+        variants: &["atomic", "good"],
+        commands: &["stack deploy", "stack rollback"],
+        run: go_back,
+        ..WEB
+    },
+    Action {
         name: "web-canary",
         variants: &["promote", "abort"],
         commands: &[
@@ -142,6 +149,38 @@ fn roll_back(turn: &Turn) -> Outcome {
             .map(|answers| (("site_web", VERSION), answers)),
     );
     Ok(())
+}
+
+/// The last good version returns: by itself after an atomic deploy that fails in one service, or on request after a scaling.
+fn go_back(turn: &Turn) -> Outcome {
+    let world = turn.world;
+    if !world.knows("stack deploy --atomic")? {
+        turn.skip();
+        return Ok(());
+    }
+    turn.deploy_again(Workload::Web)?;
+    let version = world.fresh();
+    let deploy = Workload::Web.deploy(&version);
+    let (line, code) = if turn.variant == "atomic" {
+        let file = "services: {web: {environment: [MOOD=crash]}}";
+        (
+            format!("echo '{file}' >crash.yml && {deploy} -c crash.yml --atomic"),
+            2,
+        )
+    } else {
+        turn.insist(&deploy)?;
+        turn.attempt("rswarm service scale site_web=4")?;
+        ("rswarm stack rollback -q --to good site".to_owned(), 0)
+    };
+    let output = turn.attempt(&line)?;
+    if !output.all().contains("E_LEVEL") {
+        turn.expect_code(&output, code, "site_web");
+    }
+    // The expected version is still the good one.
+    if output.code == Some(code) && turn.round.troubles() == 0 {
+        return Ok(());
+    }
+    turn.deploy_again(Workload::Web)
 }
 
 fn steer(turn: &Turn) -> Outcome {

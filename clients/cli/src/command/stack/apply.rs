@@ -3,8 +3,7 @@
 use std::ops::ControlFlow;
 
 use client::stack::{DeployAttempts, ProjectOptions};
-use proto::control::{DeployStackReply, DeployStackRequest};
-use proto::types::DeployPhase;
+use proto::control::DeployStackRequest;
 
 use super::args::{ChangeArgs, DeployMode};
 use super::outcome::{self, Before};
@@ -27,6 +26,9 @@ pub(crate) struct DeployArgs {
     /// Wait until all services have converged, also with --detach
     #[arg(long)]
     wait: bool,
+    /// Wait, and let the cluster take the deploy back if a part fails or --timeout passes (exit code 2). Jobs stay, and so do new versions that may have written data
+    #[arg(long)]
+    atomic: bool,
     #[command(flatten)]
     budget: BudgetFlag,
 }
@@ -63,58 +65,6 @@ pub(super) async fn preview(
     }
 }
 
-/// The hooks that run before the rest of a request; none: it is deployed in one step.
-fn hooks_before(request: &DeployStackRequest) -> Vec<String> {
-    let stack = request.stack.iter();
-    let stack = stack.filter(|stack| stack.starts.as_ref().is_none_or(|starts| !starts.stops_changed));
-    let own = stack.flat_map(|stack| {
-        let hooks = stack.release.iter().flat_map(|release| &release.before_upgrade);
-        hooks.filter(|name| stack.services.iter().any(|spec| spec.name == **name))
-    });
-    own.cloned().collect()
-}
-
-/// Sends a request. An upgrade runs its hooks first, and ends with their exit code if they fail.
-async fn send(
-    client: &Client,
-    mut request: DeployStackRequest,
-    before: &mut Before,
-    wait: &Wait,
-) -> Result<ControlFlow<u8, DeployStackReply>, Fail> {
-    let (hooks, mut control) = (hooks_before(&request), client.control());
-    if hooks.is_empty() {
-        return Ok(ControlFlow::Continue(
-            control.deploy_stack(request).await?.into_inner(),
-        ));
-    }
-    // A policy or a quota may refuse the rest.
-    client::stack::judge(client, request.clone()).await?;
-    request
-        .stack
-        .get_or_insert_default()
-        .set_phase(DeployPhase::Hooks);
-    let first = control.deploy_stack(request.clone()).await?.into_inner();
-    let code = outcome::follow_hooks(client, before, (&first, &hooks), wait).await;
-    if !matches!(code, Ok(0)) {
-        render::progress(
-            "The hooks have not completed, so the workloads and the stored values are the old ones. Repeat the command, with --skip Job/NAME to leave a hook out. Before any other change, also of a Secret that a hook reads, run `rswarm stack rollback`",
-        );
-        return code.map(ControlFlow::Break);
-    }
-    request.stack.get_or_insert_default().set_phase(DeployPhase::Rest);
-    request.check_index = None;
-    before
-        .of_release
-        .extend(first.changes.iter().map(|change| change.name.clone()));
-    let rest = control.deploy_stack(request).await;
-    let rest = rest.inspect_err(|_| {
-        render::progress("The hooks have run, but the workloads may not be upgraded: repeat the command")
-    });
-    let mut rest = rest?.into_inner();
-    rest.warnings.retain(|text| !first.warnings.contains(text));
-    Ok(ControlFlow::Continue(rest))
-}
-
 /// Runs `stack deploy` or `up`, and returns the exit code.
 pub(crate) async fn deploy(
     client: &Client,
@@ -125,7 +75,10 @@ pub(crate) async fn deploy(
         return preview(client, project, &args.change, args.preview.output()).await;
     }
     args.budget.check(client).await?;
-    args.waiting.detach &= !args.wait;
+    if args.atomic {
+        super::atomic::require_results(client, "--atomic").await?;
+    }
+    args.waiting.detach &= !(args.wait || args.atomic);
     let attempt =
         async |attempts: &mut DeployAttempts| try_deploy(client, project.clone(), &args, attempts).await;
     DeployAttempts::run(&Terminal::default(), attempt).await
@@ -147,7 +100,10 @@ async fn try_deploy(
         .change
         .request_and_notes(client, project, &mode, attempts)
         .await?;
-    let request = request.expect("only a dry run goes on without a cluster");
+    let mut request = request.expect("only a dry run goes on without a cluster");
+    request.is_atomic = args.atomic;
+    let limit = args.waiting.timeout.filter(|_| args.atomic);
+    request.time_limit_ns = limit.and_then(|limit| u64::try_from(limit.as_nanos()).ok());
     let name = request.stack.as_ref().map_or("", |stack| &stack.namespace);
     let stack = name.to_owned();
     let mut before = Before::read(client, name).await?;
@@ -156,6 +112,7 @@ async fn try_deploy(
         .as_ref()
         .map(|stack| stack.reading().into())
         .unwrap_or_default();
+    before.is_atomic = args.atomic;
     before.starts = request.stack.as_ref().and_then(|stack| stack.starts.clone());
     let release = request.stack.as_ref().and_then(|stack| stack.release.as_ref());
     before.of_release = release.map(|release| release.parts.clone()).unwrap_or_default();
@@ -163,7 +120,7 @@ async fn try_deploy(
     let has_passwords = secrets.any(|spec| spec.generated.is_some());
     let hint = has_passwords
         .then(|| format!("`rswarm stack passwords {name}` lists the generated passwords, and prints one"));
-    let reply = match send(client, request, &mut before, &args.waiting).await? {
+    let reply = match super::steps::send(client, request, &mut before, &args.waiting).await? {
         ControlFlow::Continue(reply) => reply,
         ControlFlow::Break(code) => return Ok(code),
     };

@@ -128,7 +128,16 @@ pub(crate) async fn run(client: &Client, command: Command) -> Result<u8, Fail> {
 }
 
 pub(super) async fn follow(client: &Client, args: FollowArgs) -> Result<u8, Fail> {
-    let (wanted, change) = args.wish()?;
+    let (wanted, mut change) = args.wish()?;
+    if change.replaced.contains(&FollowOption::Atomic)
+        && let Err(error) = super::atomic::require_results(client, "--atomic").await
+    {
+        if wanted.repository.as_ref().is_some_and(|own| own.is_atomic) || error.code.is_some() {
+            return Err(error);
+        }
+        // `--unset all` must not name an option that the leader does not know.
+        change.replaced.remove(&FollowOption::Atomic);
+    }
     check_leader_keeps(client, &wanted, &change).await?;
     let request = FollowStackRequest {
         stack: wanted.name.clone(),
@@ -355,6 +364,15 @@ async fn ask_and_wait(
     if of.service {
         return service::wait_for_service(client, &of.name, rollout, &wait).await;
     }
+    let results = client::stack::results(client, &of.name).await?;
+    let own = (record.deployed_at).and_then(|at| results.iter().find(|result| result.started_at >= at));
+    if let Some(own) = own
+        && let Some(code) = super::steps::follow(client, &before, own.clone(), &wait)
+            .await?
+            .break_value()
+    {
+        return Ok(code);
+    }
     let (new, mut reply) = (client.services(&filter).await?, DeployStackReply::default());
     let removed = old.iter().filter(|was| new.iter().all(|is| is.0.id != was.0.id));
     let kept = new
@@ -379,8 +397,7 @@ async fn ask_and_wait(
             change: change.into(),
         });
     }
-    let results = client::stack::results(client, &of.name).await?;
-    let own = (record.deployed_at).and_then(|at| results.iter().find(|result| result.started_at >= at));
+    before.is_atomic = own.is_some_and(|result| result.is_atomic);
     reply.revision = own.map_or(0, |result| result.revision);
     outcome::follow(client, &before, &reply, &wait).await
 }
@@ -435,7 +452,7 @@ fn row((record, failed_services, end): &Listed, is_whole: bool) -> Value {
             "Secret": r.secret, "WebhookSecret": r.webhook_secret, "HostKeys": record.host_keys, "Files": r.files, "EnvFiles": r.env_files,
             "Profiles": r.profiles, "Variables": r.variables, "Prune": r.prune, "Build": r.build, "AllowForcePush": r.allow_force_push,
             "Values": r.values, "Set": r.set, "Skip": r.skip, "Host": r.host, "Reach": r.reach, "KeepSecrets": r.keeps_secrets, "NewSecrets": r.new_secrets,
-            "Dialect": r.reading().as_str(),
+            "Dialect": r.reading().as_str(), "Atomic": r.is_atomic,
         })
     });
     let version = if is_whole {

@@ -69,6 +69,9 @@ pub(crate) struct FollowArgs {
     /// Deploy a branch also after its history was rewritten
     #[arg(long)]
     allow_force_push: bool,
+    /// Take the deploy of a commit back if a part fails, as `up --atomic` does, and go on following; --timeout ends only the wait
+    #[arg(long)]
+    atomic: bool,
     /// Remove a stored option; `all` keeps only the dialect and the keys of the ssh server (repeatable)
     #[arg(long, value_name = "OPTION", value_delimiter = ',', value_parser = removable_options())]
     unset: Vec<String>,
@@ -121,6 +124,7 @@ impl FollowArgs {
             keeps_secrets: choices.keeps_secrets,
             new_secrets: choices.new_secrets,
             has_swarm_dialect: self.dialect.as_deref() == Some("swarm"),
+            is_atomic: self.atomic,
         };
         let mut host_keys = String::new();
         if let Some(file) = &self.known_hosts {
@@ -165,6 +169,7 @@ impl FollowArgs {
             O::KeepSecrets => given.keeps_secrets,
             O::NewSecrets => !given.new_secrets.is_empty(),
             O::Dialect => self.dialect.is_some(),
+            O::Atomic => self.atomic,
             // These join the stored ones.
             O::Env | O::Set => false,
         };

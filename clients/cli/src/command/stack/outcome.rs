@@ -17,18 +17,22 @@ use crate::render;
 
 /// Maximum number of failed services whose logs are shown. More would push the first cause off the screen.
 const LOGS_MAX: usize = 5;
+/// The advice after a hook has ended an upgrade.
+pub(super) const HOOKS_FAILED: &str = "The hooks have not completed, so the workloads and the stored values are the old ones. Repeat the command, with --skip Job/NAME to leave a hook out. Before any other change, also of a Secret that a hook reads, run `rswarm stack rollback`";
 
 /// A stack before its change.
 pub(crate) struct Before {
-    name: String,
+    pub(super) name: String,
     /// The services by their IDs, each with its name and the start of its last rollout, whose result this command does not report.
-    services: BTreeMap<String, (String, Option<Timestamp>)>,
+    pub(super) services: BTreeMap<String, (String, Option<Timestamp>)>,
     /// The reading of the change. Scripts for Swarm's stacks get Docker's output, and wait without a limit.
     pub(crate) reading: Reading,
     /// What `up` starts and leaves alone; absent for other commands.
     pub(crate) starts: Option<Starts>,
     /// The names of the services that earlier manifests have made. They are no orphans.
     pub(crate) of_release: Vec<String>,
+    /// Whether the leader takes the change back if it fails.
+    pub(crate) is_atomic: bool,
 }
 
 impl Before {
@@ -41,6 +45,7 @@ impl Before {
             reading: Reading::Swarm,
             starts: None,
             of_release: Vec::new(),
+            is_atomic: false,
         })
     }
 }
@@ -138,6 +143,8 @@ pub(crate) async fn follow(
     let services = Box::pin(wait_for_changes(client, before, reply, wait, on_crashes));
     let code = if wait.detach || reply.revision == 0 {
         services.await?
+    } else if before.is_atomic {
+        super::atomic::follow(client, (&before.name, reply.revision), wait.timeout, services).await?
     } else {
         own_change::of_revision(client, (&before.name, reply.revision), until_started, services).await?
     };

@@ -237,7 +237,7 @@ impl Follower {
         complete(&self.0.require_cluster()?.log.read(), seen, &mut request)
             .map_err(|refusal| refused(&refusal))?;
         let control = ControlRpc::new(self.0.clone());
-        let mut deploy = control.unless_stale(request, &origin, ControlRpc::deploy_decision)?;
+        let mut deploy = control.unless_stale(request, &origin, ControlRpc::first_step_decision)?;
         let (seen, commit) = (seen.clone(), commit.to_owned());
         let once: Decision = Box::new(move |state, now, ids| {
             follow::deploy_once(state, &seen, &commit, now, || deploy(state, now, ids))
@@ -302,5 +302,6 @@ fn complete(state: &State, seen: &Follow, request: &mut DeployStackRequest) -> R
     stack.changes_origin = takes_over;
     stack.starts_empty = seen.starts_empty();
     request.change_reading = is_new || takes_over;
+    request.is_atomic = seen.repository.as_ref().is_some_and(|own| own.is_atomic);
     Ok(())
 }

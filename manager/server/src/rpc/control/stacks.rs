@@ -1,6 +1,7 @@
 //! The calls that deploy, roll back and remove stacks, and those that show their history.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use manager_core::access::{self, Sight};
 use manager_core::admit::{self, Pinning, ResolveImage, StackVerdict};
@@ -54,11 +55,57 @@ impl ControlRpc {
         }))
     }
 
+    /// The decision about all steps of a request together, as a plan shows it.
     pub(super) fn deploy_decision(
         &self,
         request: wire::DeployStackRequest,
         origin: &RequestOrigin,
     ) -> Result<Decision, Status> {
+        self.decide_deploy(request, origin, false)
+    }
+
+    /// The decision that a request writes. An older client would not wait for later steps.
+    pub(super) fn first_step_decision(
+        &self,
+        request: wire::DeployStackRequest,
+        origin: &RequestOrigin,
+    ) -> Result<Decision, Status> {
+        self.decide_deploy(
+            request,
+            origin,
+            origin.client_level >= Some(model::Level::DEPLOY_STEPS),
+        )
+    }
+
+    fn decide_deploy(
+        &self,
+        request: wire::DeployStackRequest,
+        origin: &RequestOrigin,
+        takes_steps: bool,
+    ) -> Result<Decision, Status> {
+        if !request.is_atomic {
+            return self.plain_deploy(request, origin, takes_steps);
+        }
+        let (author, limit) = (
+            origin.actor.clone(),
+            request.time_limit_ns.map(Duration::from_nanos),
+        );
+        let mut deploy = self.plain_deploy(request, origin, takes_steps)?;
+        Ok(Box::new(move |state, now, ids| {
+            admit::atomic::arm(state, deploy(state, now, ids)?, &author, limit, now)
+        }))
+    }
+
+    fn plain_deploy(
+        &self,
+        request: wire::DeployStackRequest,
+        origin: &RequestOrigin,
+        takes_steps: bool,
+    ) -> Result<Decision, Status> {
+        let (user, volumes) = (
+            origin.clone(),
+            self.manager.require_cluster()?.dispatcher.volumes.clone(),
+        );
         let (rights, client) = (origin.rights.clone(), origin.client_level);
         let when = image_pins::resolve_image(request.resolve_image());
         let stack = (request.stack).ok_or_else(|| Status::invalid_argument("the request has no stack"))?;
@@ -92,6 +139,15 @@ impl ControlRpc {
                 warnings.extend(pinning.apply(state, spec).filter(|_| !is_built));
             }
             access::confine_stack(state, &rights, &mut wanted)?;
+            if takes_steps && admit::steps::are_needed(state, &wanted) {
+                let whole = deploy(state, wanted.clone(), request.prune, now, ids);
+                let whole = image_pins::with_warnings(whole, warnings)?;
+                if let Some(shown) = request.check_index {
+                    preview::check(state, &whole, &stack.namespace, &request.built, shown)?;
+                }
+                let whole = volumes.reviewed(state, whole)?;
+                return super::steps::begin(state, &user, (wanted, request.prune), whole, now, ids);
+            }
             if let Some(shown) = request.check_index {
                 // The plan that the user has seen is that of both phases.
                 let mut whole = wanted.clone();
@@ -361,6 +417,7 @@ pub(super) fn release(
         passwords: passwords.iter().map(|secret| (&*secret.spec).into()).collect(),
         is_installed: admit::is_installed(state, name),
         has_failed_hook: admit::has_failed_hook(state, name),
+        takes_steps: state.level() >= model::Level::DEPLOY_STEPS,
     })
 }
 
@@ -475,7 +532,14 @@ mod tests {
         let removed = admit::remove_stacks(&state, &["shop".into()]);
         assert!(commit(&mut state, removed) < 100_000);
 
-        let record = Object::Stack(Arc::clone(state.stack("shop").unwrap()));
+        let mut steps = model::object::DeploySteps::default();
+        steps.request.secrets.push(SecretSpec {
+            data: "s3cret 4".into(),
+            ..SecretSpec::default()
+        });
+        let mut record = Arc::clone(state.stack("shop").unwrap());
+        Arc::make_mut(&mut record).steps = Some(Arc::new(steps));
+        let record = Object::Stack(record);
         let stored = types::Object::from(&record);
         assert_eq!(Object::try_from(stored.clone()), Ok(record.clone()));
         let has_secret = |bytes: Vec<u8>| bytes.windows(6).any(|part| part == b"s3cret");

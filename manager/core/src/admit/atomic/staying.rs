@@ -1,0 +1,257 @@
+//! Decides which changes of a failed deploy the leader may undo without a user.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::object::{Object, ObjectKind, Service, Stack, Task};
+use model::spec::{DependencyCondition, Route, ServiceMode, ServiceSpec};
+use model::task_state::{DesiredState, TaskState};
+
+use crate::stacks::way_back::{common_place, written_places};
+use crate::stacks::{differences, objects_at};
+use crate::state::{Kind, State, refers_to};
+use crate::txn::Change;
+
+/// Maximum number of objects in one list of a result.
+const NAMED_MAX: usize = 20;
+
+/// The identity of an object across revisions.
+pub(super) type ObjectName = (Option<Kind>, String);
+
+pub(super) fn name_of(object: &Object) -> ObjectName {
+    (
+        object.key().parts().map(|(kind, _)| kind),
+        object.name().to_owned(),
+    )
+}
+
+fn changed_name(change: &Change) -> ObjectName {
+    change
+        .after
+        .as_ref()
+        .or(change.before.as_ref())
+        .map(name_of)
+        .unwrap_or_default()
+}
+
+/// The changes of a deploy, parted into those that go back and those that stay.
+pub(super) struct StackParting {
+    /// The objects that become as they were before the deploy.
+    pub(super) returning: BTreeSet<ObjectName>,
+    /// The modes of the services that a user has scaled since.
+    pub(super) scaled: BTreeMap<String, ServiceMode>,
+    /// Whether the whole stack becomes as it was.
+    pub(super) is_whole: bool,
+    /// Whether a service stays that is no job.
+    pub(super) keeps_workload: bool,
+    /// What stays, and which secrets return, as the end of a cause.
+    pub(super) notes: String,
+}
+
+impl StackParting {
+    pub(super) fn new(state: &State, stack: &Stack, revision: u64) -> Self {
+        let at = |number| objects_at(state, stack, number).into_values();
+        let own = BTreeSet::from_iter(
+            differences(at(revision - 1), at(revision))
+                .iter()
+                .map(changed_name),
+        );
+        let mut changes = differences(at(revision - 1), at(u64::MAX));
+        let count = changes.len();
+        changes.retain(|change| own.contains(&changed_name(change)));
+        let specs = Vec::from_iter(at(revision - 1).chain(at(u64::MAX)).filter_map(Service::of));
+        let needs = specs.iter().flat_map(|s| &s.spec.task.depends_on);
+        let awaited = needs.filter(|on| on.condition == DependencyCondition::Completed);
+        let awaited = BTreeSet::from_iter(awaited.map(|on| on.service.as_str()));
+        let services = Vec::from_iter(
+            changes
+                .iter()
+                .filter_map(|c| UndoneService::of(state, c, &awaited)),
+        );
+        let hooks = stack.release_at(revision).map_or(&[][..], |r| &r.before_upgrade);
+        let staying = staying(state, &services, hooks);
+        let is_needed = |object: &Object| {
+            let mut users = staying.iter().filter_map(|(s, _)| s.new.as_ref());
+            users.any(|s| refers_to(&s.spec, object))
+                || (matches!(object, Object::Secret(_))
+                    && (state.is_secret_of_follow(object.name())
+                        || specs.iter().any(|s| guards_with(&s.spec, object.name()))))
+        };
+        let mut kept = Vec::from_iter(
+            staying
+                .iter()
+                .map(|(s, why)| format!("service {} ({why})", s.name)),
+        );
+        let (mut returning, mut secrets) = (BTreeSet::new(), Vec::new());
+        for change in &changes {
+            let (kind, name) = changed_name(change);
+            if change.after.as_ref().is_some_and(is_needed) {
+                kept.push(format!("{} {name}", kind.map_or("", Kind::as_str)));
+            } else if kind != Some(Kind::Service) || staying.iter().all(|(s, _)| s.name != name) {
+                if matches!(&change.before, Some(Object::Secret(old)) if old.spec.generated.is_none()) {
+                    secrets.push(name.clone());
+                }
+                returning.insert((kind, name));
+            }
+        }
+        let scaled = BTreeMap::from_iter(at(revision).filter_map(Service::of).filter_map(|then| {
+            let spec = &state.service(then.id)?.spec;
+            (spec.mode != then.spec.mode).then(|| (spec.name.clone(), spec.mode.clone()))
+        }));
+        Self {
+            is_whole: returning.len() == count && scaled.is_empty(),
+            keeps_workload: staying.iter().any(|(s, _)| !s.is_job),
+            notes: listed("left as deployed", &kept)
+                + &listed("secrets with their earlier content", &secrets),
+            returning,
+            scaled,
+        }
+    }
+}
+
+fn listed(heading: &str, names: &[String]) -> String {
+    match names.len() {
+        0 => String::new(),
+        1..=NAMED_MAX => format!("; {heading}: {}", names.join(", ")),
+        all => format!(
+            "; {heading}: {} and {} more",
+            names[..NAMED_MAX].join(", "),
+            all - NAMED_MAX
+        ),
+    }
+}
+
+/// Whether a route or a login reads this secret. Its earlier content may let someone in.
+fn guards_with(spec: &ServiceSpec, secret: &str) -> bool {
+    spec.routes
+        .iter()
+        .flat_map(Route::secrets)
+        .any(|name| name == secret)
+        || spec.secrets_of_logins().any(|name| name == secret)
+}
+
+/// A service that the deploy has created, changed or removed.
+struct UndoneService {
+    name: String,
+    old: Option<Arc<Service>>,
+    new: Option<Arc<Service>>,
+    /// Whether it runs to its end, so that its old spec would run again.
+    is_job: bool,
+}
+
+impl UndoneService {
+    fn of(state: &State, change: &Change, awaited: &BTreeSet<&str>) -> Option<Self> {
+        let (old, new) = (
+            change.before.clone().and_then(Service::of),
+            change.after.clone().and_then(Service::of),
+        );
+        let service = new.as_ref().or(old.as_ref())?;
+        let (name, tasks) = (
+            service.spec.name.clone(),
+            Vec::from_iter(state.tasks_of_service(service.id)),
+        );
+        let has_completed =
+            tasks.iter().all(|t| !t.is_live()) && tasks.iter().any(|t| t.status.state == TaskState::Complete);
+        let is_job = old.iter().chain(&new).any(|s| {
+            s.spec.schedule.is_none()
+                && (s.spec.mode.is_job() || has_completed || awaited.contains(name.as_str()))
+        });
+        Some(Self {
+            name,
+            old,
+            new,
+            is_job,
+        })
+    }
+
+    /// Why the service stays, whatever the others do.
+    fn own_reason(&self, state: &State) -> Option<&'static str> {
+        if self.is_job {
+            return Some("it is a job");
+        }
+        let (old, new) = (self.old.as_ref().map(|s| &*s.spec), self.new.as_ref()?);
+        let writes = self
+            .old
+            .iter()
+            .chain(&self.new)
+            .any(|s| !written_places(&s.spec).is_empty());
+        if writes && may_have_started(state, old, new) {
+            return Some("its new version may have written data");
+        }
+        has_new_guard(old, &new.spec).then_some("it has a new login or allow list")
+    }
+
+    /// Whether the service must stay because `other` does. All workloads depend on the `hooks`.
+    fn is_tied_to(&self, other: &Self, hooks: &[String]) -> bool {
+        let needs = |user: Option<&Arc<Service>>, name: &str| {
+            user.is_some_and(|s| s.spec.task.depends_on.iter().any(|on| on.service == name))
+        };
+        let Some(staying) = &other.new else {
+            return needs(self.old.as_ref(), &other.name);
+        };
+        (other.is_job && (needs(self.new.as_ref(), &other.name) || hooks.contains(&other.name)))
+            || (self.old.is_none() && needs(Some(staying), &self.name))
+            || self
+                .old
+                .as_ref()
+                .is_some_and(|old| common_place(&old.spec, &staying.spec).is_some())
+    }
+}
+
+/// The services that stay, each with the reason.
+fn staying<'a>(
+    state: &State,
+    services: &'a [UndoneService],
+    hooks: &[String],
+) -> Vec<(&'a UndoneService, String)> {
+    let (mut found, mut rest) = (Vec::new(), Vec::new());
+    for service in services {
+        match service.own_reason(state) {
+            Some(why) => found.push((service, why.to_owned())),
+            None => rest.push(service),
+        }
+    }
+    let mut next = 0;
+    while let Some(&(other, _)) = found.get(next) {
+        let tied = rest.extract_if(.., |service| service.is_tied_to(other, hooks));
+        found.extend(tied.map(|service| (service, format!("with {}", other.name))));
+        next += 1;
+    }
+    found
+}
+
+/// Whether a task of the new spec may have run. A node that was told to start one may have died before its report.
+fn may_have_started(state: &State, old: Option<&ServiceSpec>, new: &Service) -> bool {
+    if old.is_some_and(|old| old.task.runs_like(&new.spec.task)) {
+        return false;
+    }
+    let tasks = state.tasks_of_service(new.id).map(|task| &**task);
+    let (later, earlier): (Vec<&Task>, Vec<&Task>) =
+        tasks.partition(|t| old.is_none_or(|old| !t.spec.runs_like(&old.task)));
+    let is_rejected = |t: &Task| {
+        t.status.state == TaskState::Rejected
+            && !t.spec.is_pod()
+            && t.spec.containers().all(|own| own.pre_start.is_empty())
+    };
+    let is_unstarted = |t: &Task| {
+        !t.has_started() && (t.node.is_none() || t.desired == DesiredState::Ready || is_rejected(t))
+    };
+    // A slot forgets its oldest tasks first, so only a task of the old spec proves that none is missing.
+    let is_known = |t: &Task| earlier.iter().any(|first| first.slot == t.slot);
+    earlier.is_empty() || !later.iter().all(|t| is_unstarted(t) && is_known(t))
+}
+
+/// Whether the way back would drop or change a rule about who may reach the service.
+fn has_new_guard(old: Option<&ServiceSpec>, new: &ServiceSpec) -> bool {
+    let is_known = |route: &Route| {
+        old.iter().flat_map(|old| &old.routes).any(|was| {
+            (&was.host, &was.path, was.exact, &was.auth, &was.allow)
+                == (&route.host, &route.path, route.exact, &route.auth, &route.allow)
+        })
+    };
+    new.routes
+        .iter()
+        .any(|route| (route.auth.is_some() || !route.allow.is_empty()) && !is_known(route))
+        || (!new.logins.is_empty() && old.is_none_or(|old| old.logins != new.logins))
+        || old.is_some_and(|old| new.allow_from.is_some() && old.allow_from != new.allow_from)
+}
