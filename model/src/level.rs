@@ -167,6 +167,8 @@ impl Level {
     pub const DOCKER_DEPLOYS: Self = Self(8);
     /// Lowest level at which the revisions of a stack have results. An older manager would lose them.
     pub const DEPLOY_RESULTS: Self = Self(8);
+    /// Lowest level at which the leader takes the steps of a deploy with hooks. An older manager would lose them.
+    pub const DEPLOY_STEPS: Self = Self(8);
     /// The highest level that this build knows. The lower ones are released, and therefore closed.
     pub const OURS: Self = Self(8);
 

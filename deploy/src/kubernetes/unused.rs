@@ -54,10 +54,11 @@ const FIELDS: &[(&str, &str, FieldRule)] = &[
         "whenDeleted=Retain whenScaled=Retain",
         Ignored("volumes stay until `rswarm down -v`"),
     ),
+    (JOB, "manualSelector podReplacementPolicy", Unneeded),
     (
         JOB,
-        "manualSelector podReplacementPolicy ttlSecondsAfterFinished",
-        Unneeded,
+        "ttlSecondsAfterFinished",
+        Ignored("a completed Job stays, and `rswarm up --force-recreate SERVICE` repeats it"),
     ),
     (
         JOB,

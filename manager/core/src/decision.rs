@@ -45,6 +45,7 @@ impl Admitted {
             }
             if let Action::Put(Object::Stack(stack)) = action
                 && let Some(revision) = Arc::make_mut(stack).history.last_mut()
+                && revision.origin.by.is_empty()
             {
                 Arc::make_mut(revision).origin.by = by.chars().take(BY_MAX).collect();
             }

@@ -15,6 +15,7 @@ mod released_addresses;
 mod scratch;
 pub(crate) mod stack_history;
 mod stack_names;
+pub(crate) mod stored_steps;
 mod tasks_by_node;
 mod users;
 pub mod volumes;

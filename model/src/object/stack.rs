@@ -40,6 +40,10 @@ pub struct Stack {
     pub results: Vec<DeployRecord>,
     /// Secrets and configs that were created one by one, and that no deploy has declared since. No prune removes them.
     pub manual_files: Vec<Key>,
+    /// What the leader has yet to do for the last revision.
+    pub steps: Option<Arc<super::DeploySteps>>,
+    /// The hooks that have completed for the present workloads. No service waits for a later run of them.
+    pub passed_hooks: Vec<String>,
 }
 
 /// One change of a stack. It stores what the change replaced, so the managers find an earlier stack by undoing the

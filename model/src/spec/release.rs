@@ -34,7 +34,7 @@ pub struct Release {
 /// The part of its request that a deploy carries out. The two phases of an upgrade, and all their attempts, are one revision of the stack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum DeployPhase {
-    /// All at once. New tasks wait for the hooks.
+    /// All. New tasks wait for the hooks, unless the leader takes the phases as steps.
     #[default]
     Whole,
     /// Only [`Release::before_upgrade`]. All other objects and the stored values stay.

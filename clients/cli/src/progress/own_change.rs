@@ -64,7 +64,7 @@ pub(crate) async fn of_revision(
 }
 
 /// Shows a final result that is no success, and returns its exit code.
-fn tell(stack: &str, record: &DeployRecord) -> u8 {
+pub(crate) fn tell(stack: &str, record: &DeployRecord) -> u8 {
     let (revision, result, cause) = (record.revision, record.result.as_str(), &record.cause);
     render::progress(&format!(
         "revision {revision} of stack {stack} has ended as {result} ({cause}): `rswarm stack history {stack}` shows the later changes"

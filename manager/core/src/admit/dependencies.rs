@@ -114,6 +114,7 @@ pub(super) fn restart_dependents(
             if !asks
                 || kept.contains(&service.spec.name)
                 || is_for_install
+                || (scratch.occasion.cause.is_none() && before.is_hook(&service))
                 || has_new_spec(scratch, id)
                 || service.spec.schedule.is_some()
             {

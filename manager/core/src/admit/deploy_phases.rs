@@ -1,7 +1,6 @@
 //! Divides an upgrade in two, as Helm does: its hooks run beside the old objects, and only their success changes the others.
 //!
-//! The client sends the whole request in each phase, so the guards judge all of it before a hook runs. It asks for a plan first, which
-//! has the verdict of policies and quotas.
+//! Each phase has the whole request, so the guards judge all of it before a hook runs. Older clients send the phases themselves.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,12 +13,16 @@ use super::hook_jobs::last_run;
 use crate::stacks::generated;
 use crate::state::{Kind, State};
 
-/// Leaves the part of a request that its phase deploys.
-pub(super) fn narrow(state: &State, stack: &mut StackSpec) {
+/// Leaves the part of a request that its phase deploys, or `only` some of its hooks.
+pub(super) fn narrow(state: &State, stack: &mut StackSpec, only: Option<&[String]>) {
     let Some(release) = stack.release.clone() else {
         stack.phase = DeployPhase::Whole;
         return;
     };
+    if let Some(hooks) = only {
+        stack.phase = DeployPhase::Hooks;
+        stack.services.retain(|spec| hooks.contains(&spec.name));
+    }
     match stack.phase {
         DeployPhase::Whole => {}
         DeployPhase::Hooks => keep_hooks(state, stack, &release),

@@ -2,11 +2,15 @@
 
 use std::sync::Arc;
 
+use model::Level;
 use model::job::RunState;
-use model::object::{ObjectKind, Service, SourceRole, Stack};
-use model::spec::{RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, ServiceMode, ServiceSpec, StackSpec};
+use model::object::{Object, ObjectKind, Service, SourceRole, Stack};
+use model::spec::{
+    CompanionRole, RUNS_AT_INSTALL, RUNS_AT_UPGRADE, RUNS_LABEL, ServiceMode, ServiceSpec, StackSpec,
+};
 
 use super::Refusal;
+use crate::network::routes::service_named;
 use crate::orchestrate::dependencies::runs_for_upgrade;
 use crate::orchestrate::has_run;
 use crate::stacks::{self, StackObjects, generated};
@@ -50,7 +54,62 @@ pub(super) fn choose(state: &State, scratch: &mut Scratch, stack: &mut StackSpec
         "stack {} is installed already, so these new jobs for installs are skipped (--force-recreate runs them): {skipped:.1000}", stack.namespace))
 }
 
-fn own_services(state: &State, stack: &str) -> Vec<Arc<Service>> {
+/// Lets no hook wait for a workload that may never get ready before it: one without replicas, or one whose init container may await the hook.
+pub(super) fn avoid_deadlocks(state: &State, stack: &mut StackSpec) {
+    let Some(release) = stack
+        .release
+        .as_ref()
+        .filter(|_| state.level() >= Level::DEPLOY_STEPS)
+    else {
+        return;
+    };
+    let is_late = |spec: &&ServiceSpec| {
+        let has_init = spec
+            .task
+            .companions
+            .iter()
+            .any(|own| own.role == CompanionRole::Init);
+        !spec.mode.is_job() && (has_init || spec.mode.replicas() == Some(0))
+    };
+    let late = Vec::from_iter(
+        stack
+            .services
+            .iter()
+            .filter(is_late)
+            .map(|spec| spec.name.clone()),
+    );
+    for spec in &mut stack.services {
+        if release.deploy_hooks.contains(&spec.name) || release.rollback_hooks.contains(&spec.name) {
+            spec.task.depends_on.retain(|on| !late.contains(&on.service));
+        }
+    }
+}
+
+/// Lets the services of a change wait for the hooks that it has `sent` with them. An earlier failure stays passed.
+pub(super) fn await_again(scratch: &mut Scratch, name: &str, sent: &[String]) {
+    let Some(known) = scratch.stack(name).cloned() else {
+        return;
+    };
+    let mut passed_hooks = known.passed_hooks.clone();
+    passed_hooks.retain(|hook| {
+        service_named(scratch, hook)
+            .is_some_and(|job| !sent.contains(hook) || last_run(job) == Some(RunState::Failed))
+    });
+    if passed_hooks != known.passed_hooks {
+        let stack = Stack {
+            passed_hooks,
+            ..(*known).clone()
+        };
+        scratch.put(Object::Stack(Arc::new(stack)));
+    }
+}
+
+/// Whether a service is a hook without a run to stop.
+pub(super) fn rests(state: &State, service: &Service) -> bool {
+    state.is_hook(service) && last_run(service) != Some(RunState::Active)
+}
+
+pub(super) fn own_services(state: &State, stack: &str) -> Vec<Arc<Service>> {
     let objects = state.stack_objects(stack).filter(|o| !o.is_one_off());
     objects.filter_map(Service::of).collect()
 }

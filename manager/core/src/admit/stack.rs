@@ -44,8 +44,20 @@ const NAMED_MAX: usize = 10;
 /// [`Refusal`] with the name of the first object that cannot be created or changed. Then nothing is deployed.
 pub fn deploy_stack(
     state: &State,
+    stack: StackSpec,
+    prune: bool,
+    now: Timestamp,
+    ids: &mut dyn IdSource,
+) -> Result<Admitted, Refusal> {
+    deploy_part(state, stack, prune, None, now, ids)
+}
+
+/// As [`deploy_stack`]. With `only`, it judges the whole request, but deploys only these hooks.
+pub(super) fn deploy_part(
+    state: &State,
     mut stack: StackSpec,
     prune: bool,
+    only: Option<&[String]>,
     now: Timestamp,
     ids: &mut dyn IdSource,
 ) -> Result<Admitted, Refusal> {
@@ -67,6 +79,7 @@ pub fn deploy_stack(
     let mut change = StackUpdate::new(state, stacks::way_back::DEPLOY);
     change.warnings = super::generated_secrets::keep_secrets(state, &mut stack)?;
     change.warnings.extend(dependencies::skip(state, &mut stack));
+    super::hook_jobs::avoid_deadlocks(state, &mut stack);
     let skipped = super::hook_jobs::choose(state, &mut change.scratch, &mut stack);
     change.warnings.extend(skipped);
     if stack.reading == Reading::Compose {
@@ -110,7 +123,9 @@ pub fn deploy_stack(
     let retried = super::job::retried(state, &stack);
     change.again.extend(retried.into_iter().map(|name| (name, false)));
     change.spared = super::manual_files::outside_of(&mut change.scratch, &stack);
-    super::deploy_phases::narrow(state, &mut stack);
+    change.scratch.occasion.is_later_step =
+        stack.phase == DeployPhase::Rest && state.stack(&stack.namespace).is_some_and(|s| s.steps.is_some());
+    super::deploy_phases::narrow(state, &mut stack, only);
     change.scratch.occasion.continues_revision = stack.release.is_some();
     change.deploy(stack, prune, now, ids)?;
     change.finish()
@@ -402,6 +417,7 @@ impl<'a> StackUpdate<'a> {
             }
         }
         self.start_services(&namespace, &starts, now)?;
+        super::hook_jobs::await_again(&mut self.scratch, &namespace, &sent);
         let named = self.services();
         stop_timeout::record(self.state, &mut self.scratch, &named, stack.stop_grace);
         self.warnings.extend(super::health_notice::announce(

@@ -1,6 +1,6 @@
 //! Stops, starts and restarts services. Their specs, replicas and volumes stay.
 
-use model::object::{Key, Service, UpdateState};
+use model::object::{DeployResult, Key, Service, UpdateState};
 use model::spec::{DependencyCondition, Life};
 use model::{Level, ServiceId, Timestamp};
 
@@ -8,7 +8,7 @@ use super::{Admitted, Refusal, RefusalKind, dependencies, hook_jobs, level, serv
 use crate::orchestrate::dependencies::{has_run, is_unhealthy, serves_upgrade_job};
 use crate::orchestrate::shortfall::{has_ended, has_failed_for_good};
 use crate::orchestrate::{has_reached_all_slots, is_paused_by_failure, job, only_restarts, revision};
-use crate::state::{Kind, Scratch, State};
+use crate::state::{Kind, Scratch, State, stack_of_service, stored_steps};
 
 /// What a user does with a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,12 +78,26 @@ pub(super) fn decide(
                 stop(&mut scratch, id, now)?;
                 force_update(&mut scratch, found, now)?;
             }
-            Switch::Stop if hook_jobs::is_settled(found) => {}
+            Switch::Stop if hook_jobs::is_settled(found) || hook_jobs::rests(state, found) => {}
             Switch::Start | Switch::Restart | Switch::RestartAlone if hook_jobs::is_settled(found) => warnings.push(format!(
                 "job {} has done its work, so it is left out: `rswarm up --force-recreate SERVICE` repeats it",
                 found.spec.name
             )),
-            Switch::Stop => stop(&mut scratch, id, now)?,
+            Switch::Stop => {
+                stop(&mut scratch, id, now)?;
+                if let Some(stack) = stack_of_service(found).filter(|_| found.spec.one_off_of().is_none()) {
+                    let why = format!("service {} was stopped", found.spec.name);
+                    stored_steps::end(&mut scratch, stack, DeployResult::Superseded, &why);
+                }
+            }
+            // An install whose hook was stopped has yet to run it.
+            Switch::Start | Switch::Restart | Switch::RestartAlone
+                if state.is_passed_hook(found) || (state.is_hook(found) && !found.is_stopped) =>
+            {
+                let name = &found.spec.name;
+                warnings.push(format!("job {name} is a hook, so it is left out: `rswarm up` runs it"));
+                continue;
+            }
             Switch::Restart | Switch::RestartAlone
                 if !found.is_stopped && state.tasks_of_service(id).any(|t| t.is_live()) =>
             {
@@ -284,7 +298,8 @@ pub(super) fn check_dependencies(before: &State, after: &State, id: ServiceId) -
         let Some(Key::Service(other)) = after.named(Kind::Service, &dependency.service) else {
             continue;
         };
-        if dependency.optional && found.spec.task.life() == Life::Compose {
+        let is_passed = after.service(other).is_some_and(|s| after.is_passed_hook(s));
+        if is_passed || (dependency.optional && found.spec.task.life() == Life::Compose) {
             continue;
         }
         let is_done = |s: &Service| {

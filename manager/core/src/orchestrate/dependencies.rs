@@ -333,6 +333,9 @@ fn check(state: &State, dependency: &Dependency) -> Result<Vec<Key>, String> {
             Err("there is no such service".into())
         };
     };
+    if state.is_passed_hook(service) {
+        return Ok(vec![Key::Service(service.id)]);
+    }
     if let Some(why) = dependency.condition.never(&service.spec) {
         return Err(format!("it {why}"));
     }

@@ -4,6 +4,7 @@ mod first_deploy;
 mod passwords;
 mod releases;
 mod stale;
+mod steps;
 mod ways;
 
 use std::collections::BTreeMap;

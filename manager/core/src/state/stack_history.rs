@@ -16,7 +16,7 @@ use model::object::{
 use model::spec::{RUNS_LABEL, Reading, Release, ServiceMode, ServiceSpec, StackSource};
 use model::{StackId, Timestamp};
 
-use super::{State, deploy_records, name_key};
+use super::{State, deploy_records, name_key, stored_steps};
 use crate::txn::Change;
 
 /// Upper bound of the size of a key, and of the fields of an object beside its spec, in bytes.
@@ -39,6 +39,8 @@ pub(crate) struct Occasion {
     pub(crate) changes_origin: bool,
     /// Whether the changes belong to the last revision, if that is an unfinished upgrade.
     pub(crate) continues_revision: bool,
+    /// Whether the changes are a stored step of the last revision.
+    pub(crate) is_later_step: bool,
     /// The revision to which the whole stack returns.
     pub(crate) back_to: Option<u64>,
     /// Whether no user asked for the changes.
@@ -91,6 +93,8 @@ impl State {
             pruned: Vec::new(),
             results: Vec::new(),
             manual_files: Vec::new(),
+            steps: None,
+            passed_hooks: Vec::new(),
         };
         self.stack(name).map_or_else(new, |known| (**known).clone())
     }
@@ -159,6 +163,7 @@ pub(super) fn next(
     // As in Helm, each new release is a step for rollbacks, also if it has the same objects.
     let is_same = first.is_none()
         && !prunes_more
+        && !(occasion.is_later_step && asked.is_some())
         && ((reading == stack.reading() && new_release.is_none()) || !after.has_stack(name));
     let completes_source = source.is_some_and(|source| !source.is_edited)
         && !occasion.bypasses_source
@@ -177,7 +182,11 @@ pub(super) fn next(
         stack.history.extend(found(before, name));
     }
     let is_unfinished = |last: &StackRevision| last.release.as_ref().is_some_and(|own| own.is_unfinished);
-    let begun = (stack.history).pop_if(|last| occasion.continues_revision && is_unfinished(last));
+    let is_aside = asked.is_none() && stored_steps::absorb(&mut stack, changes);
+    // A deploy that still runs keeps its own revision, so that its command does not report the result of the next one.
+    let continues =
+        occasion.continues_revision && (occasion.is_later_step || !stored_steps::are_running(&stack));
+    let begun = (stack.history).pop_if(|last| (continues || is_aside) && is_unfinished(last));
     let next = stack.history.last().map_or(1, |r| r.number + 1);
     let number = begun.as_ref().map_or(next, |r| r.number);
     let begun = begun.unwrap_or_default();
@@ -220,6 +229,13 @@ pub(super) fn next(
         bytes <= STACK_HISTORY_BYTES
     });
     stack.oldest = stack.oldest.max(number - newer.count() as u64);
+    if let Some(last) = stack.history.last_mut().filter(|_| is_aside).map(Arc::make_mut) {
+        last.origin.by.clone_from(&begun.origin.by);
+        last.origin.cause.clone_from(&begun.origin.cause);
+        last.is_automatic = false;
+        return Some(stack);
+    }
+    stack.steps = None;
     Some(deploy_records::with_new_result(
         (before, after),
         stack,
@@ -322,6 +338,7 @@ pub(super) fn remembering(state: &State, logged: &Stack, now: Timestamp) -> Stac
     }
     stack.history.splice(..0, earlier);
     stack.forget_before(stack.oldest);
+    stored_steps::settle(&mut stack);
     stack
 }
 

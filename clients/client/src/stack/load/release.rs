@@ -63,6 +63,8 @@ pub(crate) struct KnownRelease {
     pub(crate) is_stored: bool,
     /// Whether the next deploy is an upgrade.
     pub(crate) is_installed: bool,
+    /// Whether the leader takes the steps of an upgrade.
+    pub(crate) takes_steps: bool,
     pub(crate) release: Release,
     /// The index of the log before the release was read; absent: none was read.
     pub(crate) index: Option<u64>,
@@ -140,6 +142,7 @@ impl KnownRelease {
             index: None,
             is_stored,
             is_installed: reply.is_installed,
+            takes_steps: reply.takes_steps,
             release,
             unlisted: BTreeSet::new(),
             content,

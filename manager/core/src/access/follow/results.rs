@@ -49,12 +49,7 @@ pub fn deploy_once(
     };
     let is_same = !is_retry && !seen.specs.is_empty() && seen.specs == follow.specs;
     let mut admitted = if is_same { Admitted::default() } else { deploy()? };
-    check_services_remain(state, seen, &admitted.txn.actions)?;
-    // `stack follow` is the way past a migration that hangs, but only for the commit that it has found.
-    let is_ordered = seen.deployed.is_empty() && (seen.accepted.is_empty() || seen.accepted == version);
-    if seen.is_service() || !is_ordered {
-        check_no_run_is_cut(state, seen, &admitted.txn.actions)?;
-    }
+    check_version(state, seen, version, &admitted)?;
     let stopped = services_of(state, seen).filter(|service| service.is_stopped);
     admitted.warnings.extend(stopped.map(|service| {
         format!(
@@ -81,6 +76,25 @@ pub fn deploy_once(
     follow.answered = follow.answered.max(seen.asked);
     put(state, &mut admitted, follow);
     Ok(admitted)
+}
+
+/// Checks all that the deploy of a version changes.
+///
+/// # Errors
+/// [`Refusal`] if it would remove all services or interrupt a migration.
+pub fn check_version(
+    state: &State,
+    seen: &Follow,
+    version: &str,
+    admitted: &Admitted,
+) -> Result<(), Refusal> {
+    check_services_remain(state, seen, &admitted.txn.actions)?;
+    // `stack follow` is the way past a migration that hangs, but only for the commit that it has found.
+    let is_ordered = seen.deployed.is_empty() && (seen.accepted.is_empty() || seen.accepted == version);
+    if seen.is_service() || !is_ordered {
+        check_no_run_is_cut(state, seen, &admitted.txn.actions)?;
+    }
+    Ok(())
 }
 
 /// Removes the stopped services from those that a commit starts. Whoever pushes does not know why an operator has stopped one.

@@ -11,7 +11,7 @@ use model::spec::{
 use super::*;
 
 /// The stack of [`shop`] as a release of the chart `store`.
-fn released(revision: u64, edit: impl FnOnce(&mut StackSpec, &mut Release)) -> StackSpec {
+pub(super) fn released(revision: u64, edit: impl FnOnce(&mut StackSpec, &mut Release)) -> StackSpec {
     let mut stack = shop("one", "key");
     let mut release = Release {
         revision,
@@ -53,7 +53,7 @@ fn stored(sim: &Sim) -> Option<(u64, String)> {
     ))
 }
 
-fn add_job(stack: &mut StackSpec, name: &str) {
+pub(super) fn add_job(stack: &mut StackSpec, name: &str) {
     let mut job = service(name);
     job.mode = ServiceMode::ReplicatedJob {
         completions: 1,

@@ -14,6 +14,7 @@ mod shown;
 mod stack_plan;
 mod stacks;
 mod stale;
+mod steps;
 mod watch;
 
 use std::collections::BTreeSet;
@@ -532,7 +533,7 @@ impl Control for ControlRpc {
             Kind::Stack,
             request.get_ref().stack.as_ref().map(|stack| &stack.namespace),
         );
-        let decision = self.unless_stale(request.into_inner(), &origin, Self::deploy_decision)?;
+        let decision = self.unless_stale(request.into_inner(), &origin, Self::first_step_decision)?;
         self.change_stacks(origin, decision).await
     }
 

@@ -1,0 +1,172 @@
+//! The leader takes the steps of an upgrade, and hooks run at their events only.
+
+use model::object::DeployResult::{Failed, RolledBack, Succeeded, Superseded};
+use model::object::DeployStage::{Applied, Dropped, Hooks, Queued};
+use model::object::{DeployResult, DeployStage};
+use model::spec::{Companion, CompanionRole, Dependency, DependencyCondition};
+
+use super::releases::{add_job, released};
+use super::*;
+use crate::admit::steps::{self, StepTurn};
+use crate::orchestrate::dependencies::holds;
+
+fn on(service: &str) -> Dependency {
+    Dependency {
+        service: service.into(),
+        condition: DependencyCondition::Completed,
+        ..Dependency::default()
+    }
+}
+
+/// A chart with the hooks `first` and `second` before its web server, and `after` behind it. The first has the `image`.
+fn chart(revision: u64, image: &str) -> StackSpec {
+    released(revision, |stack, release| {
+        release.deploy_hooks = ["shop_first", "shop_second", "shop_after"]
+            .map(String::from)
+            .into();
+        for name in &release.deploy_hooks {
+            add_job(stack, name);
+        }
+        if revision > 1 {
+            release.before_upgrade = release.deploy_hooks[..2].to_vec();
+        }
+        for spec in &mut stack.services {
+            let task = &mut spec.task;
+            task.container.env = vec![format!("V={revision}")];
+            match spec.name.as_str() {
+                "shop_first" => task.container.image = image.into(),
+                "shop_second" => task.depends_on = vec![on("shop_first")],
+                "shop_web" => task.depends_on = vec![on("shop_first"), on("shop_second")],
+                "shop_after" => {
+                    task.depends_on = vec![Dependency {
+                        condition: DependencyCondition::Healthy,
+                        restart: true,
+                        ..on("shop_web")
+                    }]
+                }
+                _ => {}
+            }
+        }
+    })
+}
+
+/// Does the work of the leader for some seconds.
+fn lead(sim: &mut Sim, seconds: u64) {
+    for _ in 0..seconds {
+        sim.run(1);
+        sim.admit(Ok(crate::deploys::plan(&sim.state, sim.now)));
+        let stack = sim.state.stack("shop").unwrap().clone();
+        let step = match steps::turn(&sim.state, &stack, sim.now) {
+            StepTurn::Wait => continue,
+            StepTurn::Take => steps::take_next(&sim.state, &stack, sim.now, &mut sim.ids),
+            StepTurn::GiveUp(why) => Ok(steps::give_up(&sim.state, &stack, why.as_deref())),
+        };
+        sim.admit(step);
+    }
+}
+
+fn upgrade(sim: &mut Sim, request: StackSpec) {
+    assert!(steps::are_needed(&sim.state, &request));
+    let whole = sim.tries(request.clone(), false).unwrap();
+    let first = steps::begin(&sim.state, (request, false), whole, sim.now, &mut sim.ids);
+    sim.admit(first);
+}
+
+fn upgrading(image: &str) -> Sim {
+    let mut sim = Sim::new(2);
+    sim.deploys(chart(1, "exit"), false);
+    lead(&mut sim, 45);
+    upgrade(&mut sim, chart(2, image));
+    sim
+}
+
+/// The versions of the two early hooks and of the web server.
+fn versions(sim: &Sim) -> String {
+    ["shop_first", "shop_second", "shop_web"]
+        .map(|name| sim.spec_of(name).task.container.env[0].replace("V=", ""))
+        .concat()
+}
+
+fn result(sim: &Sim, revision: u64) -> (DeployResult, DeployStage) {
+    let record = sim.state.stack("shop").unwrap().result(revision).unwrap();
+    (record.result, record.stage)
+}
+
+#[test]
+fn the_steps_come_in_order_in_one_revision_and_keep_a_scaling() {
+    let mut sim = upgrading("exit");
+    sim.admit(admit::scale_services(&sim.state, &[("shop_web".into(), 3)]));
+    let mut seen = vec![versions(&sim)];
+    for _ in 0..90 {
+        lead(&mut sim, 1);
+        seen.push(versions(&sim));
+    }
+    seen.dedup();
+    assert_eq!(seen, ["211", "221", "222"]);
+    assert_eq!(result(&sim, 2), (Succeeded, Applied));
+    assert_eq!(sim.spec_of("shop_web").mode.replicas(), Some(3));
+
+    let hook = sim.spec_of("shop_after");
+    sim.changes_service("shop_web", |spec| spec.task.force_update += 1);
+    assert_eq!(sim.spec_of("shop_after"), hook, "a restart repeats no hook");
+}
+
+#[test]
+fn a_failure_and_each_other_change_drop_the_steps() {
+    for (event, wanted) in [
+        ("broken", Failed),
+        ("rollback", RolledBack),
+        ("stop", Superseded),
+        ("fix", Superseded),
+    ] {
+        let mut sim = upgrading(if event == "broken" { event } else { "exit" });
+        match event {
+            "rollback" => drop(sim.goes_back(None)),
+            "stop" => drop(sim.admit(admit::switch_services(
+                &sim.state,
+                &["shop_web".into()],
+                admit::Switch::Stop,
+                sim.now,
+            ))),
+            "fix" => sim.changes_service("shop_db", |spec| spec.task.container.image = "fix".into()),
+            _ => {}
+        }
+        lead(&mut sim, 30);
+        assert_eq!(result(&sim, 2), (wanted, Dropped), "{event}");
+        assert!(versions(&sim).ends_with("11"), "{event}");
+        assert!(sim.state.stack("shop").unwrap().steps.is_none(), "{event}");
+        assert!(holds(&sim.state, &on("shop_first")), "{event}");
+    }
+}
+
+#[test]
+fn a_later_deploy_waits_for_the_running_hook() {
+    let mut sim = upgrading("endless");
+    lead(&mut sim, 10);
+    assert_eq!(result(&sim, 2).1, Hooks);
+    upgrade(&mut sim, chart(3, "exit"));
+    lead(&mut sim, 10);
+    assert_eq!(result(&sim, 2), (Superseded, Dropped));
+    assert_eq!((&*versions(&sim), result(&sim, 3).1), ("211", Queued));
+    let stack = sim.state.stack("shop").unwrap();
+    let late = steps::turn(&sim.state, stack, sim.now + Duration::from_secs(600));
+    assert!(matches!(late, StepTurn::GiveUp(Some(why)) if why.contains("scale shop_first=0")));
+    sim.admit(admit::scale_services(&sim.state, &[("shop_first".into(), 0)]));
+    lead(&mut sim, 90);
+    assert_eq!((&*versions(&sim), result(&sim, 3)), ("333", (Succeeded, Applied)));
+}
+
+#[test]
+fn no_hook_waits_for_a_pod_with_an_init_container() {
+    let (mut sim, mut stack) = (Sim::new(2), chart(1, "exit"));
+    let mut init = Companion {
+        name: "wait".into(),
+        role: CompanionRole::Init,
+        ..Companion::default()
+    };
+    init.container.image = "endless".into();
+    let web = stack.services.iter_mut().find(|spec| spec.name == "shop_web");
+    web.unwrap().task.companions.push(init);
+    sim.deploys(stack, false);
+    assert!(sim.spec_of("shop_after").task.depends_on.is_empty());
+}
