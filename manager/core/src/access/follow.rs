@@ -14,8 +14,8 @@ use std::time::Duration;
 use model::access::{Rights, Role};
 use model::audit::Actor;
 use model::object::{
-    Access, AccessEntry, Confidential, FOLLOW_IMAGE_LABEL, Follow, FollowedRepository, Key, Object,
-    ObjectKind, Service, UpdateState,
+    Access, AccessEntry, Confidential, DeployStage, FOLLOW_IMAGE_LABEL, Follow, FollowedRepository, Key,
+    Object, ObjectKind, Service, UpdateState,
 };
 use model::policy::PolicySetting;
 use model::spec::{ImageRef, check_name};
@@ -149,8 +149,8 @@ fn failed<'a>(state: &'a State, follow: &Follow) -> Vec<&'a Arc<Service>> {
         let stack = stack_of_service(service).and_then(|name| state.stack(name));
         let mut results = stack.into_iter().flat_map(|stack| &stack.results);
         let is_blamed = results.any(|r| {
-            // The failed service of an atomic deploy may be gone. Then the whole stack lacks the commit.
-            let is_undone = r.is_failed_atomic()
+            // Without a service to blame, the whole stack lacks the commit.
+            let is_undone = (r.is_failed_atomic() || r.stage == DeployStage::Dropped)
                 && !follow.is_service()
                 && r.blamed
                     .is_none_or(|id| id == service.id || state.service(id).is_none());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 use model::notify::{Notice, NoticeEvent, NoticeOutbox};
-use model::object::{DeployRecord, DeployResult, Key, Service, UpdateState};
+use model::object::{DeployRecord, DeployResult, DeployStage, Key, Service, UpdateState};
 
 use super::outbox::{NAMED_MAX, NOTICES_MAX};
 use crate::deploys::{ServiceResult, of_service};
@@ -121,6 +121,10 @@ fn outcome(state: &State, service: &Service, now: Timestamp) -> Option<Result<()
         Some(record) if record.is_open() => {
             let blamed = state.service(record.blamed?)?;
             Some(Err((blamed.spec.name.clone(), record.cause.clone())))
+        }
+        // Its hooks may all have completed.
+        Some(record) if record.stage == DeployStage::Dropped => {
+            Some(Err((name.clone(), record.cause.clone())))
         }
         // No deploy awaits the service: it is outside of stacks, was only restarted, or its deploy was overtaken.
         Some(_) | None => {

@@ -136,6 +136,19 @@ fn a_failure_and_each_other_change_drop_the_steps() {
         assert!(versions(&sim).ends_with("11"), "{event}");
         assert!(sim.state.stack("shop").unwrap().steps.is_none(), "{event}");
         assert!(holds(&sim.state, &on("shop_first")), "{event}");
+        let follow = model::object::Follow {
+            name: "shop".into(),
+            repository: Some(model::object::FollowedRepository::default()),
+            deployed_at: Some(model::Timestamp::default()),
+            ..model::object::Follow::default()
+        };
+        let behind = crate::access::follow::failed_services(&sim.state, &follow);
+        let lacks_it = if event == "broken" {
+            "shop_first"
+        } else {
+            "shop_web"
+        };
+        assert!(behind.iter().any(|name| name == lacks_it), "{event}");
     }
 }
 

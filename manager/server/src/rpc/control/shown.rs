@@ -20,7 +20,14 @@ const REPLY_BYTES: usize = 224 << 20;
 /// Converts an object to a message for clients, without the data of secrets and without keys. Only the nodes whose
 /// tasks use a secret get its data.
 pub(super) fn without_secrets(object: &Object) -> types::Object {
-    let mut wire = types::Object::from(object);
+    let mut wire = if let Object::Stack(stack) = object {
+        // Commands poll a stack, and these parts can have megabytes.
+        let mut light = (**stack).clone();
+        (light.history, light.steps) = (Vec::new(), None);
+        types::Object::from(&Object::Stack(light.into()))
+    } else {
+        types::Object::from(object)
+    };
     match &mut wire.object {
         Some(Wire::Secret(secret)) => secret.spec.iter_mut().for_each(|spec| spec.data.clear()),
         Some(Wire::Service(service)) => service.history.clear(),
