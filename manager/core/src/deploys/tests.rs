@@ -2,7 +2,7 @@
 
 use model::Level;
 use model::object::DeployResult::{Failed, Paused, RolledBack, Running, Succeeded, Superseded};
-use model::spec::{FailureAction, StackSpec};
+use model::spec::{FailureAction, RestartCondition, ServiceMode, StackSpec};
 
 use super::*;
 use crate::admit::{self, Steer};
@@ -13,13 +13,15 @@ use crate::txn::Action;
 fn after(level: Level, script: &str) -> Sim {
     let mut sim = Sim::new(2);
     sim.write_at(level);
-    let (mut replicas, mut action) = (2, FailureAction::Pause);
+    let (mut replicas, mut action, mut is_job) = (2, FailureAction::Pause, false);
     for step in script.split(' ') {
         let (state, now) = (sim.state.clone(), sim.now);
         let mut decision = None;
         match step {
             "wait" => (0..90).for_each(|_| second(&mut sim)),
             "unseen" => sim.run(90),
+            "judge" => decision = Some(Ok(plan(&state, now))),
+            "job" => is_job = true,
             "three" => replicas = 3,
             "guarded" => action = FailureAction::Rollback,
             "back" => decision = Some(admit::rollback_stack(&state, "shop", None, now, &mut sim.ids)),
@@ -29,6 +31,14 @@ fn after(level: Level, script: &str) -> Sim {
                 let mut web = spec(image, replicas);
                 (web.name, web.update.failure_action) = ("shop_web".into(), action);
                 web.update.progress_deadline = Duration::from_secs(80);
+                if is_job {
+                    web.mode = ServiceMode::ReplicatedJob {
+                        completions: 1,
+                        max_concurrent: 0,
+                    };
+                    web.task.restart.condition = RestartCondition::None;
+                    (web.update, web.rollback) = Default::default();
+                }
                 let stack = StackSpec {
                     namespace: "shop".into(),
                     services: vec![web],
@@ -60,6 +70,8 @@ fn each_revision_gets_its_own_result() {
         ("a unseen b", &[Succeeded, Running]),
         ("a b wait", &[Superseded, Succeeded]),
         ("a three a wait", &[Succeeded, Succeeded]),
+        ("job crash wait crash judge", &[Running]),
+        ("job crash wait crash judge wait", &[Failed]),
         ("slow wait", &[Failed]),
         ("crash wait a wait", &[Failed, Succeeded]),
         ("a wait crash wait", &[Succeeded, Failed]),
