@@ -11,7 +11,7 @@ use std::time::Duration;
 use model::audit::Actor;
 use model::ids::IdSource;
 use model::object::{
-    DeployRecord, DeployResult, Key, Object, ObjectKind, Secret, Service, Stack, StackPoint,
+    DeployRecord, DeployResult, Key, Object, ObjectKind, Secret, Service, Stack, StackPoint, StackRevision,
 };
 use model::spec::{StackSpec, Starts};
 use model::{Level, Timestamp};
@@ -19,7 +19,7 @@ use model::{Level, Timestamp};
 use self::staying::{ObjectName, StackParting, name_of};
 use super::stack::StackUpdate;
 use super::stack_rollback::{has_content_of, restore_service};
-use super::{Admitted, Refusal, claim_sizes, generated_secrets, level, planner, releases};
+use super::{Admitted, Refusal, RefusalKind, claim_sizes, generated_secrets, level, planner, releases};
 use crate::stacks::{self, StackObjects, way_back};
 use crate::state::{Kind, Scratch, State};
 use crate::txn::Action;
@@ -93,8 +93,64 @@ fn store(scratch: &mut Scratch, name: &str, record: DeployRecord) {
     scratch.put(Object::Stack(Arc::new(stack)));
 }
 
-/// Records why a deploy was not taken back. If it is open, it can still succeed.
-pub fn give_up(state: &State, deploy: (&str, u64), why: &str, now: Timestamp) -> Admitted {
+/// The revision to which a deploy returns, and what returns; or why nothing does. The reason names only objects of the stack.
+fn way_back_of<'a>(
+    state: &State,
+    stack: &'a Stack,
+    record: &DeployRecord,
+) -> Result<(&'a StackRevision, StackParting), String> {
+    // A deploy that still has steps may have changed no object yet.
+    let begun = stack.results.last().filter(|r| r.stage.has_steps());
+    let present = way_back::present_version(state, stack).max(begun.map(|r| r.revision));
+    if let Some(later) = present.filter(|later| *later > record.revision) {
+        return Err(format!("a user has changed it since, in revision {later}"));
+    }
+    let number = record.revision.saturating_sub(1);
+    let objects = stacks::objects_at(state, stack, number);
+    let had_services = objects.keys().any(|key| matches!(key, Key::Service(_)));
+    let Some(target) = stack
+        .revision(StackPoint::Revision(number))
+        .filter(|_| had_services)
+    else {
+        return Err("it has no earlier version".to_owned());
+    };
+    let parting = StackParting::new(state, stack, record.revision);
+    let release = releases::for_rollback(state, &stack.name, stack.release_at(number));
+    let keeps_release = release.is_none() || parting.keeps_workload;
+    if parting.returning.is_empty() && keeps_release && record.result != DeployResult::RolledBack {
+        return Err(format!("no change can be undone{}", parting.notes));
+    }
+    Ok((&**target, parting))
+}
+
+/// Why a deploy was not taken back, for every reader of its stack. The text of a refusal may name objects of other stacks.
+fn obstacle(state: &State, stack: &Stack, record: &DeployRecord, refusal: Option<RefusalKind>) -> String {
+    let number = match way_back_of(state, stack, record) {
+        Ok((target, _)) => target.number,
+        Err(why) => return why,
+    };
+    let why = match refusal {
+        None => "the leader could not check or write the rollback in time",
+        Some(RefusalKind::Denied | RefusalKind::Forbidden) => {
+            "the token of its author was revoked, or lacks a right"
+        }
+        Some(RefusalKind::Policy) => "its policy refuses the earlier version",
+        Some(
+            RefusalKind::NotFound
+            | RefusalKind::AlreadyExists
+            | RefusalKind::Invalid
+            | RefusalKind::InUse
+            | RefusalKind::Conflict,
+        ) => "the earlier version no longer fits the cluster",
+    };
+    format!(
+        "{why}: see `rswarm stack rollback --dry-run --to {number} {}`",
+        stack.name
+    )
+}
+
+/// Records why a deploy was not taken back: a `refusal`, or else writes that failed. If it is open, it can still succeed.
+pub fn give_up(state: &State, deploy: (&str, u64), refusal: Option<RefusalKind>, now: Timestamp) -> Admitted {
     let mut scratch = Scratch::new(state);
     if let Some((stack, mut record)) = failed(state, deploy, now) {
         let mut later = stack.results.iter().filter(|r| r.revision > record.revision);
@@ -103,7 +159,7 @@ pub fn give_up(state: &State, deploy: (&str, u64), why: &str, now: Timestamp) ->
             record.cause = format!(
                 "{}; the stack was not taken back: {:.1000}",
                 record.cause,
-                why.replace('\n', " ")
+                obstacle(state, stack, &record, refusal)
             );
             // Without a service to blame, `status` shows this cause at once.
             (record.result, record.blamed) = (DeployResult::Failed, None);
@@ -130,29 +186,9 @@ pub fn take_back(
         return Ok(Admitted::default());
     };
     let (name, revision) = deploy;
-    if let Some(later) = way_back::present_version(state, stack).filter(|later| *later > revision) {
-        return Err(Refusal::invalid(format!(
-            "a user has changed it since, in revision {later}"
-        )));
-    }
-    let number = revision.saturating_sub(1);
+    let (target, parting) = way_back_of(state, stack, &record).map_err(Refusal::invalid)?;
+    let number = target.number;
     let objects = stacks::objects_at(state, stack, number);
-    let had_services = objects.keys().any(|key| matches!(key, Key::Service(_)));
-    let Some(target) = stack
-        .revision(StackPoint::Revision(number))
-        .filter(|_| had_services)
-    else {
-        return Err(Refusal::invalid("it has no earlier version"));
-    };
-    let parting = StackParting::new(state, stack, revision);
-    let release = releases::for_rollback(state, name, stack.release_at(number));
-    let keeps_release = release.is_none() || parting.keeps_workload;
-    if parting.returning.is_empty() && keeps_release && record.result != DeployResult::RolledBack {
-        return Err(Refusal::invalid(format!(
-            "no change can be undone{}",
-            parting.notes
-        )));
-    }
     let mut change = StackUpdate::new(state, &format!("atomic rollback to {number}"));
     let mut spec = StackSpec {
         namespace: name.to_owned(),
@@ -166,13 +202,13 @@ pub fn take_back(
             .source_at(number)
             .filter(|_| !parting.keeps_workload)
             .cloned(),
-        release,
+        release: releases::for_rollback(state, name, stack.release_at(number)),
         ..StackSpec::default()
     };
     restore(state, &mut change, &objects, &parting, &mut spec);
     leave_others(state, &parting.returning, &mut spec);
     claim_sizes::keep_in_rollback(state, &mut spec);
-    if keeps_release {
+    if parting.keeps_workload {
         spec.release = None;
     }
     planner::admit_rollback(state, spec.clone(), number)?;

@@ -13,7 +13,6 @@ mod superseded;
 mod lock;
 
 pub(crate) mod address;
-mod atomic_loop;
 mod log_folder;
 mod step_loop;
 
@@ -586,7 +585,6 @@ impl Manager {
         tasks.spawn(traffic_loop::run(writer.clone(), dispatcher.traffic.clone()));
         tasks.spawn(certificates::run(writer.clone(), dispatcher.assignments.clone()));
         tasks.spawn(deploy_loop::run(writer.clone()));
-        tasks.spawn(atomic_loop::run(self.clone(), writer.clone()));
         tasks.spawn(step_loop::run(self.clone(), writer.clone()));
         tasks.spawn(notify_loop::run(writer.clone()));
         tasks.spawn(log.clone().watch_leaders());

@@ -1,11 +1,13 @@
-//! Takes the later steps of deploys, with the rights of their authors.
+//! Takes the later steps of deploys, and failed atomic deploys back, with the rights of their authors.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use manager_core::admit::steps::{self, StepTurn};
+use manager_core::admit::{RefusalKind, atomic};
 use manager_core::{Admitted, State};
-use model::object::{Object, Stack};
+use model::object::{DeployRecord, Object, Stack};
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
@@ -14,10 +16,12 @@ use crate::dispatcher::while_leading;
 use crate::leader::write_queue::WriteQueue;
 use crate::raft::{LogEvent, Subscription};
 
-/// The call whose checks and audit record each step has.
+/// The call whose checks and audit record each step has. That of a user's rollback would pause a following.
 const DEPLOY: &str = "/rswarm.control.Control/DeployStack";
 /// Time between two looks at the deadlines, and the pause after a failed write.
 const TICK: Duration = Duration::from_secs(1);
+/// Longest time for which failed writes delay a rollback.
+const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Takes the due steps whenever this manager is the leader. Returns when the Raft log has stopped.
 pub(super) async fn run(manager: Manager, writer: Arc<WriteQueue>) {
@@ -25,25 +29,42 @@ pub(super) async fn run(manager: Manager, writer: Arc<WriteQueue>) {
 }
 
 async fn lead(manager: &Manager, writer: &WriteQueue) {
+    let has_work =
+        |stack: &Stack| stack.steps.is_some() || stack.results.iter().any(|r| atomic::due_at(r).is_some());
+    let mut failing_since = BTreeMap::new();
     loop {
         let (state, mut changes) = writer.log.read_and_subscribe();
         let now = writer.log.now();
         let open = Vec::from_iter(
             state
                 .stacks()
-                .filter(|stack| stack.steps.is_some())
+                .filter(|stack| has_work(stack))
                 .map(|stack| (stack.clone(), steps::turn(&state, stack, now))),
         );
         drop(state);
-        let has_steps = !open.is_empty();
+        let has_steps = open.iter().any(|(stack, _)| stack.steps.is_some());
+        let pause = if open.is_empty() { Duration::MAX } else { TICK };
+        let earlier = std::mem::take(&mut failing_since);
         for (stack, turn) in open {
-            if let Err(error) = advance(manager, writer, stack, turn).await {
+            let is_due = |r: &&DeployRecord| atomic::due_at(r).is_some_and(|at| at <= now);
+            let due = stack.results.iter().find(is_due);
+            let work = (stack.id, due.map(|record| record.revision));
+            let since = earlier.get(&work).copied().unwrap_or_else(Instant::now);
+            // A deploy that must go back takes no further step.
+            let written = match due {
+                Some(record) => go_back(manager, writer, stack.clone(), record, since).await,
+                None => advance(manager, writer, stack.clone(), turn).await,
+            };
+            if let Err(error) = written {
                 tracing::debug!(%error, "the next step of a deploy is taken later");
-                sleep(TICK).await;
+                failing_since.insert(work, since);
             }
         }
-        let pause = if has_steps { TICK } else { Duration::MAX };
-        let _ = timeout(pause, next_change(&mut changes, has_steps)).await;
+        if failing_since.is_empty() {
+            let _ = timeout(pause, next_change(&mut changes, has_steps)).await;
+        } else {
+            sleep(TICK).await;
+        }
     }
 }
 
@@ -82,6 +103,42 @@ async fn advance(
     };
     let written = writer.write(move |state, _, _| {
         let ended = unchanged(state, &seen).map(|stack| steps::give_up(state, stack, why.as_deref()));
+        Ok(ended.unwrap_or_default())
+    });
+    written.await?;
+    Ok(())
+}
+
+/// Writes the rollback of a deploy, or the reason why there is none. `since` is the time of the first attempt.
+async fn go_back(
+    manager: &Manager,
+    writer: &WriteQueue,
+    seen: Arc<Stack>,
+    record: &DeployRecord,
+    since: Instant,
+) -> Result<(), Status> {
+    let revision = record.revision;
+    let refusal = if let Some(author) = &record.author {
+        let own = seen.clone();
+        let written =
+            manager.write_as_author(author, (seen.name.as_str(), DEPLOY), move |state, now, ids| {
+                let Some(stack) = unchanged(state, &own) else {
+                    return Ok(Admitted::default());
+                };
+                atomic::take_back(state, (&stack.name, revision), now, ids)
+            });
+        match written.await {
+            Ok(Ok(_)) => return Ok(()),
+            Ok(Err(refusal)) => Some(refusal.kind()),
+            Err(error) if since.elapsed() < PATIENCE => return Err(error),
+            Err(_) => None,
+        }
+    } else {
+        Some(RefusalKind::Denied)
+    };
+    let written = writer.write(move |state, now, _| {
+        let ended = unchanged(state, &seen)
+            .map(|stack| atomic::give_up(state, (&stack.name, revision), refusal, now));
         Ok(ended.unwrap_or_default())
     });
     written.await?;

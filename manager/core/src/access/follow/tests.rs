@@ -115,6 +115,33 @@ fn each_commit_is_deployed_once_until_a_rollback_pauses_and_a_removal_ends() {
 }
 
 #[test]
+fn an_atomic_rollback_neither_pauses_nor_repeats_its_commit() {
+    let mut sim = following();
+    let first = shop(&sim);
+    assert!(deploys(&mut sim, &first, "a"));
+    let mut service = spec("slow", 1);
+    service.name = "shop_web".into();
+    let stack = StackSpec {
+        namespace: "shop".into(),
+        services: vec![service],
+        ..StackSpec::default()
+    };
+    let deploy = admit::deploy_stack(&sim.state, stack, false, sim.now, &mut sim.ids);
+    let decision = deploy_once(&sim.state, &shop(&sim), "slow", sim.now, || sim.armed(deploy));
+    assert!(written(&mut sim, decision, false));
+    sim.run(60);
+    let back = admit::atomic::take_back(&sim.state, ("shop", 2), sim.now, &mut sim.ids);
+    assert!(written(&mut sim, back, false));
+
+    let (seen, web) = (shop(&sim), service_named(&sim.state, "shop_web").unwrap());
+    assert_eq!(web.spec.task.container.image, "a");
+    assert_eq!(failed_services(&sim.state, &seen), ["shop_web"]);
+    assert!(seen.paused.is_empty() && !seen.wants("slow") && !tries_again(&sim.state, &seen));
+    assert!(deploys(&mut sim, &seen, "b"));
+    assert!(failed_services(&sim.state, &shop(&sim)).is_empty());
+}
+
+#[test]
 fn a_commit_interrupts_no_migration_and_removes_not_all_services() {
     let project = |migration: &str, image: &str| -> Vec<ServiceSpec> {
         let (mut first, mut web) = (spec(migration, 1), spec(image, 1));

@@ -1,7 +1,10 @@
 //! Atomic deploys, and the last good deploy.
 
 use model::object::DeployResult::{Failed, RolledBack, Succeeded};
-use model::spec::{FailureAction, Mount, MountKind};
+use model::spec::{
+    Dependency, DependencyCondition, FailureAction, FileTarget, Mount, MountKind, SecretRef, SecretSpec,
+    ServiceMode,
+};
 
 use super::*;
 use crate::orchestrate::tests::{Sim, spec};
@@ -28,10 +31,58 @@ fn files(step: &str) -> StackSpec {
         target: "/data".into(),
         read_only: !words.contains(&"writes"),
     });
-    StackSpec {
+    let mut stack = StackSpec {
         namespace: "shop".into(),
-        services: vec![web, db],
         ..StackSpec::default()
+    };
+    if words.contains(&"job") {
+        let mut job = spec("exit", 1);
+        job.name = "shop_job".into();
+        job.mode = ServiceMode::ReplicatedJob {
+            completions: 1,
+            max_concurrent: 1,
+        };
+        job.task.restart.condition = model::spec::RestartCondition::None;
+        job.task.container.env = vec![format!("V={}", words[1])];
+        db.task.depends_on = vec![Dependency {
+            service: job.name.clone(),
+            condition: DependencyCondition::Completed,
+            ..Dependency::default()
+        }];
+        stack.services.push(job);
+    }
+    if words.contains(&"key") {
+        stack.secrets.push(SecretSpec {
+            name: "shop_key".into(),
+            data: words[1].into(),
+            ..SecretSpec::default()
+        });
+        db.task.container.secrets = vec![SecretRef {
+            variable: String::new(),
+            id: model::SecretId::NIL,
+            name: "shop_key".into(),
+            target: FileTarget {
+                name: "key".into(),
+                uid: 0,
+                gid: 0,
+                mode: 0o444,
+            },
+        }];
+    }
+    stack.services.extend([web, db]);
+    stack
+}
+
+impl Sim {
+    /// Makes a deploy atomic, with a timeout of one minute.
+    pub(crate) fn armed(&self, deploy: Result<Admitted, Refusal>) -> Result<Admitted, Refusal> {
+        arm(
+            &self.state,
+            deploy?,
+            &Actor::default(),
+            Some(Duration::from_secs(60)),
+            self.now,
+        )
     }
 }
 
@@ -51,13 +102,7 @@ fn after(script: &str) -> Sim {
             Err(_) => admit::deploy_stack(&sim.state, files(step), false, sim.now, &mut sim.ids),
         };
         if step.ends_with("atomic") {
-            decision = arm(
-                &sim.state,
-                decision.unwrap(),
-                &Actor::default(),
-                Some(Duration::from_secs(60)),
-                sim.now,
-            );
+            decision = sim.armed(decision);
         }
         sim.commit(decision.unwrap().txn);
         let deploy = (
@@ -68,7 +113,7 @@ fn after(script: &str) -> Sim {
             sim.run(1);
             sim.commit(deploys::plan(&sim.state, sim.now).txn);
             let back = take_back(&sim.state, deploy, sim.now, &mut sim.ids);
-            let back = back.unwrap_or_else(|why| give_up(&sim.state, deploy, &why.to_string(), sim.now));
+            let back = back.unwrap_or_else(|why| give_up(&sim.state, deploy, Some(why.kind()), sim.now));
             sim.commit(back.txn);
         }
     }
@@ -86,6 +131,7 @@ fn an_atomic_deploy_goes_back_but_for_data_and_guards() {
         ("a,a,writes crash,b,writes,atomic", RolledBack, "a,b", "shop_db (its new version"),
         ("a,a,writes a,crash,writes,atomic", Failed, "a,crash", "shop_db (its new version"),
         ("a,a crash,b,closed,atomic", RolledBack, "a,b", "allow list"),
+        ("a,a,job crash,b,job,atomic", RolledBack, "a,b", "shop_job (it is a job), service shop_db (with shop_job)"),
         ("crash,a,atomic", Failed, "crash,a", "no earlier version"),
         ("crash,a slow,a,atomic b,b", RolledBack, "b,b", ""),
     ];
@@ -113,6 +159,59 @@ fn an_atomic_deploy_goes_back_but_for_data_and_guards() {
         );
         assert_eq!(record.way_back.is_empty(), result != RolledBack, "{script}");
     }
+}
+
+#[test]
+fn the_way_back_runs_no_job() {
+    let runs = |script| {
+        let state = after(script).state;
+        let job = state.services().find_map(|s| s.job.as_ref()).unwrap();
+        job.runs.len()
+    };
+    assert_eq!(runs("a,a,job crash,b,job,atomic"), runs("a,a,job b,b,job"));
+}
+
+#[test]
+fn a_secret_goes_back_unless_its_user_stays() {
+    for (script, content, note) in [
+        ("a,a,key crash,b,key,atomic", b"a", "earlier content: shop_key"),
+        (
+            "a,a,key,writes crash,b,key,writes,atomic",
+            b"b",
+            ", secret shop_key",
+        ),
+    ] {
+        let state = after(script).state;
+        let used = state
+            .services()
+            .find_map(|s| s.spec.task.secrets().next())
+            .unwrap()
+            .id;
+        assert_eq!(state.secret(used).unwrap().spec.data, content, "{script}");
+        assert_eq!(
+            state.named(Kind::Secret, "shop_key"),
+            Some(Key::Secret(used)),
+            "{script}"
+        );
+        let record = state.stack("shop").unwrap().result(2).unwrap();
+        assert!(
+            record.result == RolledBack && record.cause.contains(note),
+            "{record:?}"
+        );
+    }
+}
+
+#[test]
+fn a_refused_rollback_is_not_repeated_and_quotes_no_refusal() {
+    let mut sim = after("a,a");
+    let deploy = admit::deploy_stack(&sim.state, files("slow,a"), false, sim.now, &mut sim.ids);
+    sim.commit(sim.armed(deploy).unwrap().txn);
+    sim.run(61);
+    sim.commit(give_up(&sim.state, ("shop", 2), Some(RefusalKind::InUse), sim.now).txn);
+    let record = sim.state.stack("shop").unwrap().result(2).unwrap();
+    let end = "fits the cluster: see `rswarm stack rollback --dry-run --to 1 shop`";
+    assert!(record.cause.ends_with(end), "{record:?}");
+    assert_eq!((record.result, due_at(record)), (Failed, None));
 }
 
 #[test]

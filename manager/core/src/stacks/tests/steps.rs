@@ -183,3 +183,21 @@ fn no_hook_waits_for_a_pod_with_an_init_container() {
     sim.deploys(stack, false);
     assert!(sim.spec_of("shop_after").task.depends_on.is_empty());
 }
+
+#[test]
+fn an_atomic_upgrade_whose_hook_fails_or_hangs_loses_its_steps() {
+    for image in ["broken", "a"] {
+        let mut sim = Sim::new(2);
+        sim.deploys(chart(1, "exit"), false);
+        lead(&mut sim, 45);
+        let whole = sim.tries(chart(2, image), false).unwrap();
+        let first = steps::begin(&sim.state, (chart(2, image), false), whole, sim.now, &mut sim.ids);
+        sim.admit(sim.armed(first));
+        lead(&mut sim, 61);
+        let back = admit::atomic::take_back(&sim.state, ("shop", 2), sim.now, &mut sim.ids);
+        sim.admit(back);
+        lead(&mut sim, 30);
+        assert_eq!(result(&sim, 2), (RolledBack, Dropped), "{image}");
+        assert_eq!(versions(&sim), "211", "{image}");
+    }
+}
