@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use deploy::{BuildWhen, Converted, Problem, ProjectNode};
-use model::spec::{Mount, ProjectFacts, Reading, ServiceSpec, StackSource};
+use model::spec::{Mount, ProjectFacts, RELEASE_BYTES, Reading, ServiceSpec, StackSource};
+use prost::Message;
 
-use super::options::{DeployOptions, ImageOptions};
+use super::options::{DeployOptions, ImageOptions, REQUEST_BYTES};
 use super::unnamed_workloads::{self, WorkloadFate, keep_replicas};
 use super::view::ClusterView;
 use super::{builds, per_container};
@@ -124,6 +125,12 @@ impl ProjectDraft {
             {
                 keep_replicas(spec, &stored);
             }
+        }
+        // A decision runs several times, and the compression of a large chart is slow.
+        if project.has_manifests() {
+            let used = proto::types::StackSpec::from(&converted.stack).encoded_len();
+            let room = REQUEST_BYTES.saturating_sub(used) / 2;
+            converted.stack.release = project.release(&converted.stack, RELEASE_BYTES.min(room));
         }
         let local = match node {
             ProjectNode::Local(id) => Some(id),

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use deploy::Converted;
 use model::Level;
-use model::spec::{RELEASE_BYTES, Reading, ServiceSpec, StackSource, StackSpec};
-use prost::Message;
+use model::spec::{Reading, ServiceSpec, StackSource, StackSpec};
 use proto::control::Info;
 
 use super::convert::ProjectDraft;
-use super::options::{DeployOptions, REQUEST_BYTES};
+use super::options::DeployOptions;
 use super::view::{ClusterView, Halt};
 use super::{
     external_networks, folders, host_paths, left_out, levels, manifest_gaps, takeover, unnamed_workloads,
@@ -55,7 +54,7 @@ pub(crate) fn decide(
         let at = keys.iter().position(|own| own == key)?;
         Some(converted.stack.services.get(at)?.name.clone())
     });
-    add_release(project, out, &mut converted.stack);
+    warn_of_large_release(out, &converted.stack);
     let mut only_scaled = Vec::new();
     if is_compose {
         only_scaled = select(project, draft, options, &stored, out, &mut converted)?;
@@ -97,12 +96,7 @@ pub(crate) fn decide(
     })
 }
 
-/// Adds the manifests that the cluster stores for later deploys.
-fn add_release(project: &LoadedProject<'_>, out: &impl Messages, stack: &mut StackSpec) {
-    if project.has_manifests() {
-        let room = REQUEST_BYTES.saturating_sub(proto::types::StackSpec::from(&*stack).encoded_len());
-        stack.release = project.release(stack, RELEASE_BYTES.min(room / 2));
-    }
+fn warn_of_large_release(out: &impl Messages, stack: &StackSpec) {
     if stack
         .release
         .as_ref()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use model::spec::{Mount, ServiceSpec, StackOrigin, StackSource, StackSpec};
 
-use super::view::{ClusterView, EarlierFolder, Halt, ViewQuestion, need};
+use super::view::{ClusterView, EarlierFolder, Halt, MountedFolder, ViewQuestion};
 use crate::stack::frontend::{Messages, StackError};
 
 /// Adds these facts. The `earlier` specs are those of the deployed and of removed services.
@@ -38,16 +38,14 @@ pub(super) fn add_facts(
         let inside = known.and_then(|known| Path::new(path).strip_prefix(&known.folder).ok());
         Path::new(&here.folder).join(inside.filter(|_| !new.contains(path)).unwrap_or(Path::new(path)))
     }));
-    let targets = view.need_real_paths(&places)?;
-    let pairs = targets.iter().zip(places);
-    let reals = Vec::from_iter(pairs.map(|(target, place)| target.clone().unwrap_or(place)));
-    for ((path, real), target) in new.union(&old).zip(&reals).zip(&targets) {
-        let empty = need(
-            view.empty_folders.as_ref(),
-            ViewQuestion::EmptyFolders(reals.clone()),
-        )?;
+    if !places.iter().all(|place| view.folders.contains_key(place)) {
+        return Err(Halt::Ask(ViewQuestion::Folders(places)));
+    }
+    for (path, place) in new.union(&old).zip(&places) {
+        let MountedFolder { target, lacks_data } = &view.folders[place];
+        let real = target.as_ref().unwrap_or(place);
         // The data of a folder that has vanished may be anywhere.
-        if empty.contains(real) && (!old.contains(path) || target.is_some()) {
+        if *lacks_data && (!old.contains(path) || target.is_some()) {
             stack.facts.get_or_insert_default().empty.push(path.clone());
         }
         stack.real_paths.insert(path.clone(), real.display().to_string());
@@ -57,23 +55,26 @@ pub(super) fn add_facts(
         return Ok(());
     };
     // A fresh copy has replaced the folder of the project, so its paths are the same and its folders are not.
+    let mut mounted = Vec::new();
     for old in of_this_node {
         let declared = &stack.facts.get_or_insert_default().services;
         let is_declared = declared.iter().any(|own| own.name == old.name);
-        let is_deployed = view.deployed.iter().any(|live| live.spec.name == old.name);
         let written = old.task.mounts().filter(|mount| !mount.read_only);
         let paths = written.filter_map(Mount::node_path);
-        for path in paths.filter(|path| is_declared || new.contains(path)) {
-            let question = ViewQuestion::EarlierFolder {
-                path: path.clone(),
+        let paths = paths.filter(|path| is_declared || new.contains(path));
+        mounted.extend(paths.map(|path| (old.name.as_str(), path)));
+    }
+    for (name, path) in &mounted {
+        let Some(folder) = view.earlier_folders.get(path) else {
+            return Err(Halt::Ask(ViewQuestion::EarlierFolders {
+                paths: mounted.iter().map(|(_, path)| path.clone()).collect(),
                 node,
                 folder: here.folder.clone(),
                 known: Box::new(known.clone()),
-            };
-            let folder = need(view.earlier_folder.get(&path), question)?;
-            let stays_mounted = is_deployed && new.contains(&path);
-            judge_replaced(out, stack, &old.name, &path, folder, stays_mounted)?;
-        }
+            }));
+        };
+        let is_deployed = view.deployed.iter().any(|live| live.spec.name == *name);
+        judge_replaced(out, stack, name, path, folder, is_deployed && new.contains(path))?;
     }
     Ok(())
 }

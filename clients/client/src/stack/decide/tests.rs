@@ -1,7 +1,6 @@
 //! What a deploy asks and decides, without a daemon.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,7 +12,7 @@ use model::{Level, NodeId, ServiceId};
 use super::convert::{ProjectDraft, check};
 use super::decision::{DeployDecision, decide};
 use super::options::DeployOptions;
-use super::view::{ClusterView, Halt, ViewQuestion};
+use super::view::{ClusterView, EarlierFolder, Halt, MountedFolder, ViewQuestion};
 use crate::stack::{Disk, FoundProject, Machine, Messages, NoMessages, ProjectOptions, Start};
 
 #[derive(Default)]
@@ -35,8 +34,14 @@ fn answer(view: &mut ClusterView, question: ViewQuestion) -> Option<&'static str
         ViewQuestion::Nodes => view.nodes = Some(Vec::new()),
         ViewQuestion::Volumes => view.volumes = Some(Vec::new()),
         ViewQuestion::LeaderLevel => view.leader_level = Some(Some(Level::OURS)),
-        ViewQuestion::RealPaths(paths) => view.real_paths.extend(paths.into_iter().map(|path| (path, None))),
-        ViewQuestion::EmptyFolders(_) => view.empty_folders = Some(BTreeSet::new()),
+        ViewQuestion::Folders(paths) => {
+            view.folders
+                .extend(paths.into_iter().map(|path| (path, MountedFolder::default())));
+        }
+        ViewQuestion::EarlierFolders { paths, .. } => {
+            view.earlier_folders
+                .extend(paths.into_iter().map(|path| (path, EarlierFolder::Unknown)));
+        }
         ViewQuestion::Compose(_) => {
             view.compose = Some(vec![("h2".into(), None)]);
             return Some("compose");
@@ -119,6 +124,20 @@ fn a_decision_repeats_itself_and_on_its_own_result_changes_nothing_and_asks_no_n
         assert_eq!(second.converted, first.converted, "{keys}");
         assert_eq!(asked, "", "{keys}");
     }
+}
+
+#[test]
+fn a_replaced_project_names_each_lost_folder_without_a_run_for_each() {
+    let folder = tempfile::tempdir().unwrap();
+    let mounts = Vec::from_iter((0..20).map(|n| format!("'./data{n}:/d{n}'")));
+    let keys = format!("volumes: [{}]", mounts.join(", "));
+    let (mut first, _) = up(folder.path(), &keys, None);
+    Arc::make_mut(first.converted.stack.source.as_mut().unwrap()).folder_id = "earlier".into();
+    let (second, _) = up(folder.path(), &keys, Some(&first));
+    assert_eq!(
+        second.converted.stack.facts.unwrap().elsewhere.len(),
+        mounts.len()
+    );
 }
 
 #[test]

@@ -39,11 +39,11 @@ pub(crate) struct ClusterView {
     pub compose: Option<Vec<ComposeAnswer>>,
     pub docker: Option<Vec<DockerAnswer>>,
     pub real_paths: BTreeMap<PathBuf, Option<PathBuf>>,
-    pub empty_folders: Option<BTreeSet<PathBuf>>,
-    pub earlier_folder: BTreeMap<String, EarlierFolder>,
+    pub folders: BTreeMap<PathBuf, MountedFolder>,
+    pub earlier_folders: BTreeMap<String, EarlierFolder>,
 }
 
-/// A part of the view that only some deploys need.
+/// A part of the view that only some deploys need. Each question costs one more run of the decision.
 #[derive(Debug)]
 pub(crate) enum ViewQuestion {
     // For the managers.
@@ -76,11 +76,11 @@ pub(crate) enum ViewQuestion {
     // For the disk of this machine.
     /// Where these paths lead, if they exist.
     RealPaths(Vec<PathBuf>),
-    /// Which of these paths have no data.
-    EmptyFolders(Vec<PathBuf>),
-    /// What became of a `path` on this `node` when a copy replaced the project's `folder`, which the source `known` describes.
-    EarlierFolder {
-        path: String,
+    /// Where these paths lead, and whether they have data.
+    Folders(Vec<PathBuf>),
+    /// What became of the `paths` on this `node` when a copy replaced the project's `folder`, which the source `known` describes.
+    EarlierFolders {
+        paths: BTreeSet<String>,
         node: NodeId,
         folder: String,
         known: Box<StackSource>,
@@ -153,6 +153,14 @@ pub(crate) type ComposeAnswer = (String, Option<ComposeObjects>);
 pub(crate) struct ComposeObjects {
     pub containers: Vec<Container>,
     pub volumes: Result<Vec<Volume>, String>,
+}
+
+/// A path that a project mounts on this machine.
+#[derive(Default)]
+pub(crate) struct MountedFolder {
+    /// Where it leads, if it exists.
+    pub target: Option<PathBuf>,
+    pub lacks_data: bool,
 }
 
 /// What became of a mounted folder when a copy replaced the folder of its project.

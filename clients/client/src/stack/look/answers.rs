@@ -10,7 +10,7 @@ use super::folder_facts::earlier_folder;
 use super::node_volumes::{cluster_volumes, node_volumes, wait_until_known};
 use super::takeover::{COMPARISON_LIMIT, ask_hosts, ask_own_sockets};
 use crate::calls::{CallError, Client};
-use crate::stack::decide::view::{ClusterView, Halt, ViewQuestion};
+use crate::stack::decide::view::{ClusterView, Halt, MountedFolder, ViewQuestion};
 use crate::stack::frontend::{Frontend, Messages, StackError};
 
 /// Shows the messages of a decision, apart from those that its last run has shown.
@@ -121,17 +121,22 @@ where
                 view.real_paths.entry(path).or_insert(target);
             }
         }
-        ViewQuestion::EmptyFolders(paths) => {
-            view.empty_folders = Some(paths.into_iter().filter(|path| files::lacks_data(path)).collect());
+        ViewQuestion::Folders(paths) => {
+            for path in paths {
+                let (target, lacks_data) = (path.canonicalize().ok(), files::lacks_data(&path));
+                view.folders.insert(path, MountedFolder { target, lacks_data });
+            }
         }
-        ViewQuestion::EarlierFolder {
-            path,
+        ViewQuestion::EarlierFolders {
+            paths,
             node,
             folder,
             known,
         } => {
-            let found = earlier_folder(client, (node, path.as_str()), &folder, &known).await?;
-            view.earlier_folder.insert(path, found);
+            for path in paths {
+                let found = earlier_folder(client, (node, path.as_str()), &folder, &known).await?;
+                view.earlier_folders.insert(path, found);
+            }
         }
     }
     Ok(())
