@@ -104,6 +104,11 @@ impl ShownPlan {
         self.objects.iter().any(|object| !object.runs_again) || !self.built.is_empty()
     }
 
+    /// Whether the deploy changes an object, or runs a service again.
+    pub fn has_effect(&self) -> bool {
+        !self.objects.is_empty() || !self.built.is_empty()
+    }
+
     /// The whole plan: its details, its summary, and how to apply it.
     pub fn lines(&self) -> Vec<String> {
         let mut lines = self.details();

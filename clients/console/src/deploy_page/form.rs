@@ -90,7 +90,7 @@ pub(super) fn plan(draft: &StackDraft, plan: &ShownPlan, index: u64, saves: bool
                 @for line in &details { div class=(class(line)) { (line.replace('\n', "\\n")) } }
             }
         }
-        @if plan.has_changes() || saves {
+        @if plan.has_effect() || saves {
             form .tool-bar method="post" action=(action(draft)) {
                 (opened_fields(draft))
                 @for (path, text) in &draft.texts.others { input type="hidden" name={ "file:" (path) } value=(text); }
@@ -101,7 +101,7 @@ pub(super) fn plan(draft: &StackDraft, plan: &ShownPlan, index: u64, saves: bool
                 @if draft.start_empty { input type="hidden" name="start-empty"; }
                 @if draft.compose { input type="hidden" name="compose"; }
                 button #deploy-apply .primary name="index" value=(index) {
-                    @if plan.has_changes() { "Apply these changes" } @else { "Save the texts" }
+                    @if plan.has_changes() { "Apply these changes" } @else if saves { "Save the texts" } @else { "Run again" }
                 }
             }
             @if draft.opened.is_none() { (parts::command(&draft.command(index))) }
