@@ -90,6 +90,8 @@ pub(super) fn replacement(change: &Change) -> Option<(ServiceId, (&str, DeployRe
     if let (Some(Object::Service(was)), Some(Object::Service(is))) = (&change.before, &change.after) {
         let mut scaled = (*was.spec).clone();
         (scaled.mode, scaled.task.force_update) = (is.spec.mode.clone(), is.spec.task.force_update);
+        // The same file from a user with other rights is no other version.
+        scaled.is_confined = is.spec.is_confined;
         if scaled == *is.spec {
             return None;
         }
