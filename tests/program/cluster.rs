@@ -26,6 +26,8 @@ mod console_sessions;
 mod container_names;
 #[path = "cluster/crashes.rs"]
 mod crashes;
+#[path = "cluster/deploy_steps.rs"]
+mod deploy_steps;
 #[path = "cluster/drain.rs"]
 mod drain;
 #[path = "cluster/dual.rs"]
@@ -820,6 +822,11 @@ const ON_DATABASES: &[(&str, Start, Scenario)] = &[
     ),
     (pairs::SCENARIO, Start::Hosts(3), pairs::lose_nothing),
     (chart::SCENARIO, Start::Cluster(1, 2), chart::keeps_its_rows),
+    (
+        deploy_steps::SCENARIO,
+        Start::Cluster(1, 0),
+        deploy_steps::end_without_the_client,
+    ),
     (
         "databases move under load, and stay if a move fails",
         Start::Cluster(1, 2),

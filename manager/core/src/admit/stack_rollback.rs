@@ -219,6 +219,7 @@ pub fn rollback_with(
         .warnings
         .extend(generated_secrets::keep_secrets_in_rollback(state, &mut stack));
     hook_jobs::check_migrated(state, record, number)?;
+    super::steps::check_rollback(state, name, number)?;
     change
         .warnings
         .extend(hook_jobs::keep_install(state, &objects, &mut stack));

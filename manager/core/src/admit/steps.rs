@@ -55,6 +55,18 @@ fn still_runs(hook: &Service) -> String {
     format!("hook {name} of an earlier deploy still runs: `rswarm service scale {name}=0` ends it")
 }
 
+/// Refuses a rollback to the revision `number` while a hook is at work. It would end the hook, which may be half of a migration.
+pub(super) fn check_rollback(state: &State, stack: &str, number: u64) -> Result<(), Refusal> {
+    let Some(hook) = running_hook(state, stack) else {
+        return Ok(());
+    };
+    let text = format!(
+        "stack {stack} was not changed, because {}. When it has ended, run `rswarm stack rollback --to {number} {stack}`",
+        still_runs(&hook)
+    );
+    Err(Refusal::new(RefusalKind::InUse, text))
+}
+
 /// The hooks before the upgrade whose turn has come. The request has their weights as dependencies.
 fn next_hooks(request: &StackSpec, begun: &[String]) -> Vec<String> {
     let early = request

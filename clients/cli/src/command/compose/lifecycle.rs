@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use client::stack::{self, CommandWords, FoundProject, Machine, NoMessages, ProjectOptions};
+use model::job::RunState;
+use model::object::Object;
 use model::spec::{Dependency, DependencyCondition, Life, ServiceMode, ServiceSpec};
 use proto::control::Switch;
 use proto::types::Kind;
@@ -278,7 +280,10 @@ pub(super) async fn start(
     } else {
         OnCrashes::GiveUpUnlessStarted
     };
-    outcome(&missing, wait(client, &members, limit, on_crashes).await?)
+    outcome(
+        &missing,
+        wait(client, project, &members, limit, on_crashes).await?,
+    )
 }
 
 pub(super) async fn restart(
@@ -314,7 +319,7 @@ pub(super) async fn restart(
     }
     let watched = with_awaited(client, project, &members).await?;
     switch(client, project, options, &members, how, args.timeout()).await?;
-    let code = wait(client, &watched, None, OnCrashes::GiveUpUnlessStarted).await?;
+    let code = wait(client, project, &watched, None, OnCrashes::GiveUpUnlessStarted).await?;
     outcome(&missing, code)
 }
 
@@ -352,12 +357,48 @@ async fn with_awaited<'a>(
     Ok(watched)
 }
 
+/// Leaves out the jobs that the command has not touched, if one of them had failed before it, as a hook of an earlier deploy may have.
+/// A job that holds another member stays: only its failure ends the wait for that member.
+async fn without_earlier_failures<'a>(
+    client: &Client,
+    project: &Deployed,
+    members: &[&'a Member],
+) -> Result<Vec<&'a Member>, Fail> {
+    let has_failed = |member: &&Member| {
+        let last = member.service.job.as_ref().and_then(|job| job.runs.last());
+        last.is_some_and(|run| run.state == RunState::Failed)
+    };
+    if !members.iter().any(has_failed) {
+        return Ok(members.to_vec());
+    }
+    let present = client.services(&[stack::label(&project.name)]).await?;
+    let (mut idle, own): (Vec<&Member>, Vec<&Member>) = members.iter().copied().partition(|member| {
+        let was = &member.service;
+        was.spec.mode.is_job()
+            && present
+                .iter()
+                .any(|(is, ..)| is.id == was.id && is.meta.version == was.meta.version)
+    });
+    if own.is_empty() || !idle.iter().any(has_failed) {
+        return Ok(members.to_vec());
+    }
+    // An older daemon shows no record, and has no passed hooks.
+    if let Ok(Object::Stack(record)) = client.get(Kind::Stack, &project.name).await {
+        idle.retain(|job| !record.passed_hooks.contains(&job.service.spec.name));
+    }
+    Ok(stack::with_related(own, idle, |own, job| {
+        (own.service.spec.task.depends_on.iter()).any(|on| on.service == job.service.spec.name)
+    }))
+}
+
 async fn wait(
     client: &Client,
+    project: &Deployed,
     members: &[&Member],
     limit: Option<Duration>,
     on_crashes: OnCrashes,
 ) -> Result<u8, Fail> {
+    let members = without_earlier_failures(client, project, members).await?;
     let targets = Vec::from_iter(members.iter().map(|member| Target {
         service: &member.service.spec.name,
         label: &member.key,

@@ -109,7 +109,7 @@ pub(super) async fn follow(
             render::progress(outcome::HOOKS_FAILED);
         }
         _ => render::progress(&format!(
-            "The cluster goes on, and changes the workloads if the hooks complete: `rswarm stack rollback {stack}` cancels that"
+            "The cluster goes on, and changes the workloads if the hooks complete: `rswarm stack rollback {stack}` cancels that, or names a hook that must end first"
         )),
     }
     code.map(ControlFlow::Break)

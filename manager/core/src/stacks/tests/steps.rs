@@ -170,6 +170,19 @@ fn a_later_deploy_waits_for_the_running_hook() {
 }
 
 #[test]
+fn a_rollback_ends_no_running_hook() {
+    let mut sim = upgrading("endless");
+    lead(&mut sim, 10);
+    let text = refusal(sim.tries_back(None));
+    assert!(text.contains("scale shop_first=0") && text.contains("--to 1 shop"));
+    sim.admit(admit::scale_services(&sim.state, &[("shop_first".into(), 0)]));
+    lead(&mut sim, 10);
+    assert_eq!(versions(&sim), "211");
+    sim.goes_back(Some(StackPoint::Revision(1)));
+    assert_eq!(versions(&sim), "111");
+}
+
+#[test]
 fn no_hook_waits_for_a_pod_with_an_init_container() {
     let (mut sim, mut stack) = (Sim::new(2), chart(1, "exit"));
     let mut init = Companion {
