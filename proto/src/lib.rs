@@ -18,6 +18,7 @@ pub mod rpc;
 pub mod secrets;
 pub mod shared_specs;
 pub mod status;
+pub mod stored_login;
 pub mod token;
 pub mod unlock_key;
 pub mod user_port;

@@ -7,7 +7,6 @@ use std::time::Duration;
 use model::Level;
 use model::constraint::canonical;
 use model::spec::{ImageId, ImageRef, STACK_LABEL, SecretSpec, ServiceSpec};
-use prost::Message;
 use proto::control::{CreateRequest, Spec, spec};
 use proto::host::{CheckLoginRequest, RegistryAuth, RegistryFailure, ResolveImageReply, ResolveImageRequest};
 use proto::types::Kind;
@@ -249,8 +248,8 @@ pub async fn share_login<E: CallError>(
         _ => image.login_secret(),
     };
     let secret = SecretSpec {
+        data: proto::stored_login::encode(login, &name, &image),
         name,
-        data: login.encode_to_vec(),
         ..SecretSpec::default()
     };
     let wanted = || spec::Spec::Secret((&secret).into());

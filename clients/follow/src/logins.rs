@@ -10,7 +10,6 @@ use client::{credential_helper, images};
 use manager_server::Follower;
 use model::InvalidValue;
 use model::spec::{ImageRef, SecretSpec, check_name};
-use prost::Message;
 use serde::Deserialize;
 use tokio::task::JoinSet;
 
@@ -86,11 +85,12 @@ impl CredentialHelper {
         let login = login.ok_or_else(|| {
             Setback::passing(format!("docker-credential-{} has no login for it", self.helper))
         })?;
+        let image = format!("{}/any", self.registry);
         let mut result = Ok(());
         for name in &self.secrets {
             let secret = SecretSpec {
                 name: name.clone(),
-                data: login.encode_to_vec(),
+                data: proto::stored_login::encode(&login, name, &ImageRef::parse(&image)),
                 ..SecretSpec::default()
             };
             // The failure of one stack must not end the logins of the others.

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use manager_core::Refusal;
 use manager_core::access::ImageQuestion;
-use prost::Message;
 use proto::host::RegistryAuth;
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Status};
@@ -16,9 +15,9 @@ pub(super) const CONFIRM_LIMIT: Duration = Duration::from_secs(10);
 /// Maximum number of questions that one request has under way.
 const AT_ONCE: usize = 16;
 
-/// Reads the login in the secret `name`.
-pub(super) fn stored_login(name: &str, data: &[u8]) -> Result<RegistryAuth, Status> {
-    RegistryAuth::decode(data).map_err(|_| {
+/// Reads the login in the secret `name`, if it is for the registry of `image`.
+pub(super) fn stored_login(name: &str, data: &[u8], image: &str) -> Result<Option<RegistryAuth>, Status> {
+    proto::stored_login::decode(data, image).map_err(|_| {
         Status::failed_precondition(format!(
             "the secret {name} contains no valid login for a registry: deploy with --with-registry-auth to replace it, or remove it"
         ))
@@ -48,8 +47,8 @@ impl Manager {
                 let login = question
                     .login
                     .as_ref()
-                    .map(|(name, data)| stored_login(name, data));
-                asked.push(timeout_at(end, check(question.image.clone(), login.transpose()?)));
+                    .map_or(Ok(None), |(name, data)| stored_login(name, data, &question.image))?;
+                asked.push(timeout_at(end, check(question.image.clone(), login)));
             }
             let answers = futures::future::join_all(asked).await;
             for (question, answer) in batch.iter().zip(answers) {
@@ -80,7 +79,7 @@ mod tests {
 
     #[test]
     fn a_damaged_login_is_an_error_that_names_its_secret() {
-        let error = stored_login("registry-login.r.test", b"\xff").unwrap_err();
+        let error = stored_login("registry-login.r.test", b"\xff", "r.test/a").unwrap_err();
         assert!(error.message().contains("registry-login.r.test"));
     }
 }

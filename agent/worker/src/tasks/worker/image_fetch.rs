@@ -4,8 +4,7 @@ use image::{Image, ImageStore, RegistryLogin, StoreError};
 use model::assignment::AssignmentSet;
 use model::object::Activity;
 use model::spec::ContainerSpec;
-use prost::Message;
-use proto::host::RegistryAuth;
+use proto::stored_login;
 
 use super::{Preparation, Worker};
 use crate::blocking::{ThreadError, blocking};
@@ -100,8 +99,9 @@ fn registry_login(set: &AssignmentSet, container: &ContainerSpec) -> Result<Opti
     let Some(secret) = container.login_secrets().find_map(named) else {
         return Ok(None);
     };
-    let login = RegistryAuth::decode(secret.spec.data.as_slice()).map_err(|_| secret.spec.name.clone())?;
-    Ok(credentials(Some(login)))
+    let login =
+        stored_login::decode(&secret.spec.data, &container.image).map_err(|_| secret.spec.name.clone())?;
+    Ok(credentials(login))
 }
 
 /// Text for the status of a task while its image is fetched. `have` and `total` are bytes.

@@ -163,7 +163,7 @@ impl Follower {
         let state = self.0.require_cluster()?.log.read();
         let rights = rights_of(&state, seen)?;
         let login = follow::registry_login(Sight::new(&state, &rights), seen, image);
-        login.map(|(name, data)| stored_login(&name, &data)).transpose()
+        login.map_or(Ok(None), |(name, data)| stored_login(&name, &data, image))
     }
 
     /// Whether this node leads its cluster.

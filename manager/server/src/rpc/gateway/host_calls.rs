@@ -197,7 +197,8 @@ impl HostCall<'_> {
                 let stack = (!stack.is_empty()).then_some(stack);
                 let login = access::login_for_lookup(self.sight, stack, &r.reference);
                 // A public image needs no login, and the task of a private one reports a damaged login.
-                r.stored_auth = login.and_then(|(_, data)| decode(&data).ok());
+                r.stored_auth =
+                    login.and_then(|(_, data)| proto::stored_login::decode(&data, &r.reference).ok()?);
             }
             Ok(())
         })
