@@ -60,8 +60,13 @@ impl<F: Frontend> Deploy<'_, F> {
         self.stack.services = per_container::services(&self.stack.services);
         let (images, stored) = (&per_container::images(images), &per_container::stored(stored));
         for (spec, image) in self.stack.services.iter_mut().zip(images) {
-            spec.renews_image =
-                self.options.images.renews(image) && images::is_open(&spec.task.container.image);
+            let name = &spec.task.container.image;
+            spec.renews_image = if images::is_open(name) {
+                self.options.images.renews(image)
+            } else {
+                // An edit begins with the stored spec.
+                spec.renews_image && stored.iter().any(|old| old.task.container.image == *name)
+            };
         }
         let jobs = self.resolve(images, stored).await?;
         let built: BTreeSet<usize> = jobs.iter().flat_map(|job| job.services.clone()).collect();
