@@ -169,6 +169,7 @@ fn main() -> ExitCode {
             "three-hosts",
             all_agree::<Compose>,
         ),
+        // Without a recent docker, `tests/run` skips this test by its name.
         trial(
             "a stack file has the same effect by each way",
             1,

@@ -2,12 +2,17 @@
 
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::{fs, io};
+use std::{env, fs, io};
 
 use super::life::Way;
 use super::shop::Shop;
 use crate::entrances::{DeployForm, Entrances};
 use crate::registry::ADDRESS;
+
+/// The client of Debian 12 knows no jobs in stack files, so `BESIDE_DOCKER` can name another one.
+fn docker_program() -> PathBuf {
+    env::var_os("BESIDE_DOCKER").map_or_else(|| "docker".into(), PathBuf::from)
+}
 
 /// A command that may still run, or a form that the console has answered.
 pub(super) struct Sent {
@@ -141,7 +146,11 @@ impl<'a> StackSender<'a> {
 
     pub(super) fn docker(&self, words: &str) -> io::Result<Sent> {
         let site = self.entrances.site;
-        self.start(Way::Docker, site.command(site.hosts.host(1), "docker"), words)
+        self.start(
+            Way::Docker,
+            site.command(site.hosts.host(1), docker_program()),
+            words,
+        )
     }
 
     /// Starts rswarm with the rights that the user of this way has.
