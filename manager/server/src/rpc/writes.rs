@@ -52,7 +52,7 @@ pub(crate) struct RequestOrigin {
     needs: Option<Role>,
     id: Option<RequestId>,
     /// ID of the `docker stack deploy` that makes the call.
-    docker_deploy: Option<u64>,
+    pub(crate) docker_deploy: Option<u64>,
     /// The objects that the request names, for the audit record of a refusal.
     named: Vec<(Kind, String)>,
 }

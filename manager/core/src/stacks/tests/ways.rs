@@ -88,3 +88,32 @@ fn a_rollback_takes_back_the_calls_of_one_docker_deploy() {
         assert_eq!(sim.goes_back(None), undone);
     }
 }
+
+#[test]
+fn only_another_spec_outdates_what_a_docker_deploy_has_read() {
+    let version = |sim: &Sim| {
+        let web = sim.state.services().find(|s| s.spec.name == "shop_web");
+        web.unwrap().meta.version
+    };
+    for id in [0, 7] {
+        let mut sim = running();
+        let mut reads = Vec::new();
+        for name in ["shop_web", "shop_db"] {
+            reads.push(version(&sim));
+            let mut spec = sim.spec_of(name);
+            spec.task.container.args.push("x".into());
+            let update = admit::update_service(&sim.state, name, None, spec, sim.now);
+            let mut update = update.unwrap().signed("ann", sim.now);
+            admit::join_docker_deploy(&sim.state, &mut update.txn, id, sim.now);
+            sim.admit(Ok(update));
+        }
+        sim.run(15);
+        assert!(reads[1] < version(&sim), "the rollout writes the service");
+        let same = |read| admit::version_of_same_spec(&sim.state, "shop_web", read);
+        assert_eq!(
+            [reads[0], reads[1], u64::MAX].map(same),
+            [None, Some(version(&sim)), None],
+            "{id}"
+        );
+    }
+}

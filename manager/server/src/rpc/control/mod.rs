@@ -264,6 +264,7 @@ impl Control for ControlRpc {
         let renewed = self.with_image(&spec, request.image_for_new_tasks)?;
         let may_promote = matches!(&spec, ObjectSpec::Node(node) if node.role == NodeRole::Manager);
         let (kind, rights, client) = (spec.heading().0, id.rights.clone(), id.client_level);
+        let read_by_docker = id.docker_deploy.and(version);
         let id = id.naming(kind, [&reference]);
         let decide = move |state: &State, now, _: &mut RandomIds| {
             let sight = Sight::new(state, &rights);
@@ -281,6 +282,9 @@ impl Control for ControlRpc {
             };
             match &spec {
                 ObjectSpec::Service(spec) => {
+                    let same =
+                        read_by_docker.and_then(|read| admit::version_of_same_spec(state, reference, read));
+                    let version = same.or(version);
                     if let Some(spec) = shown::with_hidden_values(sight, reference, spec)? {
                         return admit::update_service(state, reference, version, spec, now);
                     }
