@@ -223,6 +223,19 @@ fn with_bind() -> Sim {
 }
 
 #[test]
+fn the_platforms_that_docker_adds_choose_no_manager() {
+    let mut sim = Sim::new(0);
+    assert_eq!(sim.deploy_as("deploy:shop", &stack("shop")), "");
+    let mut web = sim.stored_spec("shop_web");
+    web.task.placement.platforms = vec![model::spec::Platform::default()];
+    confine(&sim.state, &rights("admin"), None, &mut web).unwrap();
+    assert!(web.is_confined);
+    web.task.placement.constraints.push("node.role==manager".into());
+    confine(&sim.state, &rights("admin"), None, &mut web).unwrap();
+    assert!(!web.is_confined);
+}
+
+#[test]
 fn an_ordinary_stack_runs_on_workers_and_its_second_deploy_changes_nothing() {
     let mut sim = cluster();
     assert_eq!(sim.deploy_as("deploy:shop", &stack("shop")), "");

@@ -41,7 +41,7 @@ pub fn confine(
     spec.is_confined = stored.is_some_and(|stored| stored.spec.is_confined);
     // An administrator may choose a manager.
     if !is_confined(state, rights, stack) && spec.is_confined && chooses_managers(state, spec) {
-        spec.is_confined = stored.is_some_and(|stored| stored.spec.task.placement == spec.task.placement);
+        spec.is_confined = stored.is_some_and(|stored| keeps_placement(state, &stored.spec, spec));
     }
     if !is_confined(state, rights, stack)
         && let Some(stored) = stored
@@ -92,6 +92,16 @@ pub fn confine_stack(state: &State, rights: &Rights, stack: &mut StackSpec) -> R
         source.trusted_owner = source.trusted_owner.filter(|_| is_stored && rights.is_admin());
     }
     Ok(())
+}
+
+/// Docker's clients copy the platforms from the image. These are no choice of a manager, unless they exclude the workers.
+fn keeps_placement(state: &State, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let (was, mut is) = (&old.task.placement, new.task.placement.clone());
+    if chooses_managers(state, old) {
+        is.platforms.clone_from(&was.platforms);
+        is.image_architecture.clone_from(&was.image_architecture);
+    }
+    is == *was
 }
 
 /// Adds the owner of the volumes. With `only_of`, it adds only those that this spec has.

@@ -229,10 +229,15 @@ pub fn update_service(
     let mut scratch = Scratch::new(state);
     let mut warnings = Vec::new();
     change(&mut scratch, id, spec, now, &mut warnings)?;
-    // A repeated `docker stack deploy` sends each job of the stack as it is.
+    // A repeated `docker stack deploy` sends each job of the stack as it is. Other rights of its user make it no other job.
+    let is_repeated = |spec: &ServiceSpec| {
+        let mut spec = spec.clone();
+        spec.is_confined = service.spec.is_confined;
+        spec == *service.spec
+    };
     if service.owner.is_some()
         && job::awaits_retry(state, service)
-        && let Some(repeated) = scratch.service(id).filter(|is| is.spec == service.spec)
+        && let Some(repeated) = scratch.service(id).filter(|is| is_repeated(&is.spec))
     {
         let mut again = (*repeated.spec).clone();
         again.task.force_update = again.task.force_update.wrapping_add(1);

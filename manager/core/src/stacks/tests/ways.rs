@@ -24,7 +24,7 @@ fn platforms_replace_a_task_only_if_they_choose_other_nodes() {
 
 #[test]
 fn a_repeated_deploy_runs_only_a_failed_job_again() {
-    for (image, runs) in [("exit", 1), ("crash", 3)] {
+    for (image, runs) in [("exit", 1), ("crash", 4)] {
         let (mut sim, mut stack) = (Sim::new(2), shop("one", "first"));
         let job = &mut stack.services[0];
         job.mode = ServiceMode::ReplicatedJob {
@@ -37,6 +37,7 @@ fn a_repeated_deploy_runs_only_a_failed_job_again() {
         sim.deploys(stack.clone(), false);
         sim.deploys(stack, false);
         sim.changes_service("shop_web", |_| {});
+        sim.changes_service("shop_web", |spec| spec.is_confined = true);
         let job = sim.state.services().find_map(|s| s.job.as_ref()).unwrap();
         assert_eq!(job.iteration, runs, "{image}");
     }
