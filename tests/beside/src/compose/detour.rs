@@ -4,7 +4,7 @@ use std::{fs, io};
 
 use serde_json::Value;
 
-use super::life::{Step, services};
+use super::life::{Record, Step, services};
 use crate::entrances::{Delivery, DeployForm, Detour, Entrances, Passage};
 use crate::site::Site;
 
@@ -16,6 +16,22 @@ const SHARED_FLAGS: [&str; 5] = [
     "--remove-orphans",
     "--start-empty",
 ];
+
+/// The record that judges a way. Git keeps no owners and no rights to read, so secrets and configs of a commit have the default ones.
+pub(super) fn record_for(detour: Option<Detour>, mut record: Record) -> Record {
+    if detour == Some(Detour::Follow) {
+        let subjects = record
+            .answers
+            .iter_mut()
+            .flat_map(|answer| answer.seen.0.values_mut());
+        for (aspect, values) in subjects.flatten() {
+            if aspect.starts_with("mode /run/secrets/") || aspect == "mode /in/ro-config" {
+                values.fill("444 0".to_owned());
+            }
+        }
+    }
+    record
+}
 
 /// `fails` tells whether the step has failed in Compose.
 pub(super) fn passage(

@@ -5,7 +5,7 @@ use std::{io, thread};
 
 use hosts::CommandOutput;
 
-use super::detour::passage;
+use super::detour::{passage, record_for};
 use super::excuses::{History, WayOn, deploys};
 use super::life::{Record, Step};
 use super::player::Player;
@@ -38,6 +38,7 @@ enum Ending {
 }
 
 pub(super) fn replay(candidate: &Candidate, record: &Record) -> io::Result<Verdict> {
+    let record = &record_for(candidate.detour, record.clone());
     let site = Site::cluster(&candidate.rswarm, candidate.hosts)?;
     let player = Player::new(&site, (&candidate.rswarm, "compose"), &record.life.files)?;
     let mut replay = Replay {
